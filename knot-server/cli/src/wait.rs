@@ -12,7 +12,7 @@ use super::events::Decoder;
 use super::failure::{Exit, Failure};
 use super::progress::Progress;
 use super::time::format_duration;
-use knot_api::{Desired, Observed, Setup, Space, SpaceDeleted, routes};
+use knot_api::{Desired, Observed, RestartRefusal, Setup, Space, SpaceDeleted, routes};
 
 /// Time without events after which the space is read again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,6 +70,7 @@ struct Before {
     generation: Option<(u64, u64)>,
     /// Generation and time of a failure that had happened before the request.
     failure: Option<(Option<String>, Option<String>)>,
+    refusal: Option<RestartRefusal>,
 }
 
 /// What the state of a space means for the goal.
@@ -78,6 +79,8 @@ enum WaitStatus {
     Waiting,
     Reached,
     Failed(String),
+    /// The home leaves the space running, with this message.
+    Refused(String),
     /// A later request asked for the opposite.
     Overruled,
 }
@@ -87,6 +90,7 @@ impl Expectation {
     pub(crate) fn new(goal: Goal, before: Option<&Space>) -> Self {
         let before = before.map(|space| Before {
             generation: generation(space),
+            refusal: space.restart_refusal.clone(),
             failure: (space.observed == Observed::Failed)
                 .then(|| (space.generation.clone(), space.since.clone())),
         });
@@ -127,6 +131,12 @@ impl Expectation {
         };
         if reached {
             return WaitStatus::Reached;
+        }
+        if let (Goal::Running | Goal::Restarted, Some(before), Some(refusal)) =
+            (self.goal, &self.before, &space.restart_refusal)
+            && before.refusal.as_ref() != Some(refusal)
+        {
+            return WaitStatus::Refused(refusal.message.clone());
         }
         let failure = (space.generation.clone(), space.since.clone());
         let is_known =
@@ -344,10 +354,20 @@ impl Waiting<'_> {
                 "{name} could not be {}: {cause}; it still runs: enter it with `knot space terminal {name}`",
                 self.expectation.goal.past_participle()
             ))),
+            WaitStatus::Failed(cause)
+                if space.value.observed == Observed::Failed
+                    && matches!(self.expectation.goal, Goal::Running | Goal::Restarted) =>
+            {
+                Err(Failure::operation(format!(
+                    "{name} could not be {}: {cause}; its owner still reaches its files with `knot cp` and `knot rm`",
+                    self.expectation.goal.past_participle()
+                )))
+            }
             WaitStatus::Failed(cause) => Err(Failure::operation(format!(
                 "{name} could not be {}: {cause}",
                 self.expectation.goal.past_participle()
             ))),
+            WaitStatus::Refused(message) => Err(Failure::operation(format!("{name}: {message}"))),
             WaitStatus::Overruled => Err(Failure::operation(format!(
                 "a later request replaced this one: {name} should now be {}",
                 space.value.desired
@@ -401,6 +421,7 @@ mod tests {
             deadline: None,
             confined_to: None,
             refused: Vec::new(),
+            restart_refusal: None,
             moving_to: None,
             empty_volumes: false,
             other_copies: Vec::new(),
@@ -430,6 +451,18 @@ mod tests {
             let now = space(Desired::Running, Observed::Running, Some(generation));
             assert_eq!(expectation.evaluate(&now), status, "{generation}");
         }
+    }
+
+    #[test]
+    fn only_a_new_refusal_ends_a_restart() {
+        let refused = |number| {
+            let mut space = space(Desired::Running, Observed::Running, Some("1.1"));
+            space.restart_refusal.get_or_insert_default().number = number;
+            space
+        };
+        let expectation = Expectation::new(Goal::Restarted, Some(&refused(1)));
+        assert_eq!(expectation.evaluate(&refused(1)), WaitStatus::Waiting);
+        assert_eq!(expectation.evaluate(&refused(2)), WaitStatus::Refused(String::new()));
     }
 
     #[test]

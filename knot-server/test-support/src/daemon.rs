@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    path::PathBuf,
     process::{Command, Stdio},
 };
 
@@ -30,18 +31,41 @@ impl Daemon {
     }
 
     /// Like [`Daemon::start`], with the content of its `daemon.json`.
-    pub fn start_with(prefix: Vec<String>, mut settings: Value) -> Self {
+    pub fn start_with(prefix: Vec<String>, settings: Value) -> Self {
+        Self::new(prefix).begin(settings)
+    }
+
+    /// Like [`Daemon::start`], with its data on a file system of this number of bytes.
+    pub fn start_on_disk(prefix: Vec<String>, bytes: u64) -> Self {
+        let daemon = Self::new(prefix);
+        let disk = daemon.directory.path().join("disk");
+        File::create(&disk).unwrap().set_len(bytes).unwrap();
+        fs::create_dir(daemon.data()).unwrap();
+        succeed(Command::new("mkfs.ext4").args(["-q", "-m0"]).arg(&disk), &[]);
+        succeed(Command::new("mount").args(["-o", "loop"]).arg(&disk).arg(daemon.data()), &[]);
+        daemon.begin(json!({}))
+    }
+
+    /// Returns the directory with its images, containers and volumes.
+    pub fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+
+    fn new(prefix: Vec<String>) -> Self {
         budget::take_engine();
-        let mut daemon = Self { process: None, prefix, directory: tempfile::tempdir().unwrap() };
-        let directory = daemon.directory.path();
+        Self { process: None, prefix, directory: tempfile::tempdir().unwrap() }
+    }
+
+    fn begin(mut self, mut settings: Value) -> Self {
+        let directory = self.directory.path();
         // Up to version 20, the id of a daemon follows from a key, which all daemons of a machine share by default.
-        let version = succeed(Command::new("dockerd").arg("--version"), &[]);
+        let version = succeed(on(&self.prefix, "dockerd").arg("--version"), &[]);
         if version.starts_with(b"Docker version 20.") {
             settings["deprecated-key-path"] = json!(directory.join("key.json"));
         }
         fs::write(directory.join("daemon.json"), settings.to_string()).unwrap();
-        daemon.run();
-        daemon
+        self.run();
+        self
     }
 
     pub fn host(&self) -> String {
@@ -81,5 +105,8 @@ impl Drop for Daemon {
         // The daemon leaves the mount of its default network behind.
         let mount = self.directory.path().join("run/netns/default");
         Command::new("umount").arg(mount).stderr(Stdio::null()).status().ok();
+        if self.directory.path().join("disk").exists() {
+            Command::new("umount").arg("--lazy").arg(self.data()).status().ok();
+        }
     }
 }

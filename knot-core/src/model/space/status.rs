@@ -3,7 +3,7 @@
 use knot_protocol::net::KeyFingerprint;
 use serde::{Deserialize, Serialize};
 
-use super::{CauseKind, FilesStatus, ObservedState, SpaceNotice, WorkspaceStatus};
+use super::{CauseKind, FilesStatus, ObservedState, SpaceNotice, StartBasis, WorkspaceStatus};
 use crate::{
     agent::{PlannedStop, query::Work},
     clock::Timestamp,
@@ -111,6 +111,15 @@ pub struct SpaceStatus {
     /// The last destinations that the space's gate has refused, each as `HOST:PORT`, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
+    /// The config hash of the last generation before the newest one that was ready for users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_config_hash: Option<String>,
+    /// The rights and settings of the newest generation, once it has an instance. Releases up to 0.2 do not write them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basis: Option<Box<StartBasis>>,
+    /// How often the home has refused to restart the newest generation. A notice has the last reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_restarts: Option<u64>,
 }
 
 /// The times from which a home counts towards the deletion of a space, by its own clock.

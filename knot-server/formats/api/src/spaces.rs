@@ -205,6 +205,9 @@ pub struct Space {
     /// The last destinations that its template's `outgoing` has refused, each as `HOST:PORT`, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
+    /// Why its home has refused the last restart or rebuild. Absent while another request is pending.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_refusal: Option<crate::RestartRefusal>,
     /// When it was created.
     pub created: String,
 }

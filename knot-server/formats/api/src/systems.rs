@@ -53,6 +53,16 @@ pub struct CopySpace {
     pub ttl: Option<u64>,
 }
 
+/// A restart or a rebuild that the home has refused, because the space could not start again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct RestartRefusal {
+    /// The number of refusals in this generation. It tells a new refusal from an earlier one.
+    pub number: u64,
+    /// The cause and the remedy.
+    pub message: String,
+}
+
 /// The state of a copy that lacks the files of its original.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]

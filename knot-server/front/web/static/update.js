@@ -71,6 +71,8 @@ async function update(row) {
 function hasRestarted(before, now) {
   if (now.desired === "stopped") throw new Error("stopped during the update");
   if (now.observed === "failed" && now.since !== before.since) throw new Error(now.cause);
+  const refusal = now.restart_refusal;
+  if (refusal && refusal.number !== before.restart_refusal?.number) throw new Error(refusal.message);
   return now.observed === "running" && now.generation !== before.generation;
 }
 

@@ -63,6 +63,7 @@ pub(super) struct Worker {
     workspace_reports: (Generation, u32),
     services: Option<services::ServiceWatch>,
     gate: Option<gate::GateWatch>,
+    check: Option<start::RestartCheck>,
 }
 
 /// When a worker takes its next step.
@@ -91,6 +92,7 @@ impl Worker {
             workspace_reports: (Generation::default(), 0),
             services: None,
             gate: None,
+            check: None,
         }
     }
 
@@ -187,6 +189,13 @@ impl Worker {
             Action::RecordWorkspace(report) => {
                 self.record_workspace(report, status.generation).await?
             }
+            Action::CheckRestart(request) => {
+                if let Some(space) = space {
+                    self.check_restart(space, request);
+                }
+            }
+            Action::RefuseRestart(request, why) => self.refuse_restart(request, &why).await?,
+            Action::WithdrawRebuild(request) => self.withdraw_rebuild(request).await?,
             Action::SaveImage => return Ok(self.save_image(&status).await),
             Action::Revive(interruption) => {
                 self.revive(interruption, status, &instances.unwrap_or_default()).await?;

@@ -86,7 +86,7 @@ impl Stage {
             |name: &Value| self.away.as_ref().is_some_and(|away| name == SERVERS[away.server]);
         let at_rest = until(async || {
             let space = self.look(self.together()[0], &path).await?;
-            let is_new = space["generation"] != *ended
+            let is_new = (space["generation"] != *ended || !space["restart_refusal"].is_null())
                 && space["generation"]
                     .as_str()
                     .is_some_and(|text| text.starts_with(&format!("{}.", space["term"])));
@@ -102,6 +102,10 @@ impl Stage {
         let seen = at_rest.await?;
         let (is_home_away, allowed) = (is_away(&seen["home"]), self.rights.secrets(n, false));
         let space = &mut self.spaces[n];
+        if !is_home_away && (seen["observed"] == "failed" || !seen["restart_refusal"].is_null()) {
+            // A rebuild does not wait for a later start.
+            space.files.rebuilt.clear();
+        }
         space.has_told |= seen["cause"].as_str().is_some_and(|cause| cause.contains("disappeared"));
         if seen["generation"] != space.seen["generation"] {
             space.variables.0 = space.variables.1.union(&allowed).cloned().collect();
@@ -118,8 +122,14 @@ impl Stage {
 
     /// Checks that a restart, a restore or a move has not cost the users a space that worked.
     pub(super) async fn check_restart(&mut self, n: Space) -> Result<(), String> {
+        let known = self.spaces[n].seen["restart_refusal"].clone();
         self.settle().await?;
         let seen = &self.spaces[n].seen;
+        // Images and room never lack here, and the server that has accepted the step knows the home's template.
+        let refusal = &seen["restart_refusal"];
+        ensure(refusal.is_null() || *refusal == known, || {
+            format!("the home of #{n} says {refusal}")
+        })?;
         ensure(seen["observed"] == "running", || {
             format!("the step has stopped #{n}: {}", seen["cause"])
         })

@@ -20,43 +20,43 @@ use uuid::Uuid;
 use super::site::Site;
 
 /// The repository of most tests.
-pub(super) const APP: &str = "team/app";
-pub(super) const CONFIG: &str = ".devcontainer/devcontainer.json";
-pub(super) const DOCKERFILE: &str = ".devcontainer/Dockerfile";
-pub(super) const COMPOSE: &str = ".devcontainer/compose.yaml";
+pub(crate) const APP: &str = "team/app";
+pub(crate) const CONFIG: &str = ".devcontainer/devcontainer.json";
+pub(crate) const DOCKERFILE: &str = ".devcontainer/Dockerfile";
+pub(crate) const COMPOSE: &str = ".devcontainer/compose.yaml";
 /// The token for private repositories.
-pub(super) const TOKEN: &str = "token-4f9c1d7e02b6";
+pub(crate) const TOKEN: &str = "token-4f9c1d7e02b6";
 /// The template's lines for development containers.
-pub(super) const DEVCONTAINER: &str = "devcontainer: true\nallow_sudo: true\n";
+pub(crate) const DEVCONTAINER: &str = "devcontainer: true\nallow_sudo: true\n";
 /// Installs the program `tool` outside all volumes.
-pub(super) const INSTALL_TOOL: &str = "ln -s /bin/busybox /usr/local/bin/tool";
-pub(super) const HAS_TOOL: &str = "test -x /usr/local/bin/tool";
+pub(crate) const INSTALL_TOOL: &str = "ln -s /bin/busybox /usr/local/bin/tool";
+pub(crate) const HAS_TOOL: &str = "test -x /usr/local/bin/tool";
 
-pub(super) struct Scene {
+pub(crate) struct Scene {
     /// The name of the template.
-    pub(super) name: String,
-    pub(super) forge: Forge,
-    pub(super) registry: Registry,
+    pub(crate) name: String,
+    pub(crate) forge: Forge,
+    pub(crate) registry: Registry,
     /// An image for repositories, whose user is root. Like the template's, it has the variable `IMAGE`.
-    pub(super) image: String,
-    pub(super) template_image: String,
+    pub(crate) image: String,
+    pub(crate) template_image: String,
     /// The server that gets the requests.
-    pub(super) through: usize,
+    pub(crate) through: usize,
     /// The API token of `knot`.
-    pub(super) token: String,
+    pub(crate) token: String,
     /// The ids of the spaces.
     spaces: Mutex<Vec<String>>,
-    pub(super) site: Arc<Site>,
+    pub(crate) site: Arc<Site>,
 }
 
 impl Scene {
     /// Returns a scene for development containers on the shared site.
-    pub(super) fn shared() -> Option<Self> {
+    pub(crate) fn shared() -> Option<Self> {
         Self::new(Site::shared(), DEVCONTAINER)
     }
 
     /// Returns a scene whose template has these lines, unless a program is missing.
-    pub(super) fn new(site: Option<Arc<Site>>, lines: &str) -> Option<Self> {
+    pub(crate) fn new(site: Option<Arc<Site>>, lines: &str) -> Option<Self> {
         let site = site?;
         let (forge, registry) = (Forge::start(site.address)?, Registry::start(&site.prefixes())?);
         site.labels.lock().push(registry.label());
@@ -77,7 +77,7 @@ impl Scene {
     }
 
     /// Applies the template with these lines in addition to the platform, the image and the repositories.
-    pub(super) fn apply(&self, lines: &str) -> Result<String, String> {
+    pub(crate) fn apply(&self, lines: &str) -> Result<String, String> {
         let Self { name, forge, template_image: image, site, .. } = self;
         let image = match site.platform {
             "local" | "manual" => String::new(),
@@ -99,12 +99,12 @@ impl Scene {
     }
 
     /// Returns the site, if no other test shares it.
-    pub(super) fn site_mut(&mut self) -> &mut Site {
+    pub(crate) fn site_mut(&mut self) -> &mut Site {
         Arc::get_mut(&mut self.site).unwrap()
     }
 
     /// Returns `knot` with these arguments.
-    pub(super) fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Command {
+    pub(crate) fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Command {
         let mut knot = self.site.cluster.client(self.through);
         // With a home, it sees its own writes through every server.
         let home = self.site.path(&format!("{}-home", self.name));
@@ -115,27 +115,27 @@ impl Scene {
     }
 
     /// Returns the stdout of `knot`, or all its output if it fails.
-    pub(super) fn try_knot(&self, line: &str) -> Result<String, String> {
+    pub(crate) fn try_knot(&self, line: &str) -> Result<String, String> {
         run(&mut self.command(line.split_whitespace()))
     }
 
     #[track_caller]
-    pub(super) fn knot(&self, line: &str) -> String {
+    pub(crate) fn knot(&self, line: &str) -> String {
         self.try_knot(line).expect(line)
     }
 
-    pub(super) fn try_shell(&self, space: &str, script: &str) -> Result<String, String> {
+    pub(crate) fn try_shell(&self, space: &str, script: &str) -> Result<String, String> {
         run(&mut self.command(["space", "exec", space, "--", "sh", "-ec", script]))
     }
 
     #[track_caller]
-    pub(super) fn shell(&self, space: &str, script: &str) -> String {
+    pub(crate) fn shell(&self, space: &str, script: &str) -> String {
         self.try_shell(space, script).expect(script)
     }
 
     /// Types a command into a new terminal, and returns all that the terminal shows until it has run.
     #[track_caller]
-    pub(super) fn terminal(&self, space: &str, line: &str) -> String {
+    pub(crate) fn terminal(&self, space: &str, line: &str) -> String {
         let mut user = TerminalUser::at(&mut self.command(["space", "terminal", space]));
         user.types(&format!("{line}; echo sum $((20 + 22))\r"));
         user.sees("sum 42")
@@ -143,7 +143,7 @@ impl Scene {
 
     /// Stores a secret of the admin for the repositories below `scope`, and returns it.
     #[track_caller]
-    pub(super) fn add_secret(&self, kind: &str, name: &str, value: &str, scope: &str) -> Value {
+    pub(crate) fn add_secret(&self, kind: &str, name: &str, value: &str, scope: &str) -> Value {
         let mut secret = json!({"name": name, "kind": kind, "scope": [scope]});
         if !value.is_empty() {
             secret["value"] = json!(value);
@@ -155,13 +155,13 @@ impl Scene {
     }
 
     /// Makes the repositories below `team` private, and gives the admin their token.
-    pub(super) fn add_token(&self) {
+    pub(crate) fn add_token(&self) {
         self.forge.protect("team", TOKEN);
         self.add_secret("token", &self.name, TOKEN, &self.forge.url("team"));
     }
 
     /// Commits a `devcontainer.json` and other files to [`APP`].
-    pub(super) fn commit(&self, config: &Value, files: &[(&str, &str)]) {
+    pub(crate) fn commit(&self, config: &Value, files: &[(&str, &str)]) {
         let config = config.to_string();
         self.forge
             .commit(APP, &[&[(CONFIG, config.as_str()), ("README", "hello\n")], files].concat());
@@ -169,7 +169,7 @@ impl Scene {
 
     /// Creates a space on `alpha` with these options, and requests its start. Returns its id.
     #[track_caller]
-    pub(super) fn create_with(&self, options: &str) -> String {
+    pub(crate) fn create_with(&self, options: &str) -> String {
         let (template, number) = (&self.name, self.spaces.lock().len());
         let space = self.knot(&format!(
             "space create {template}-{number} --template {template} --server alpha --start --no-wait --json {options}"
@@ -180,31 +180,31 @@ impl Scene {
     }
 
     /// Shows the logs of this space too if the test fails.
-    pub(super) fn adopt(&self, space: &str) {
+    pub(crate) fn adopt(&self, space: &str) {
         self.spaces.lock().push(space.to_owned());
     }
 
     /// Like [`Scene::create_with`], for [`APP`].
     #[track_caller]
-    pub(super) fn create(&self) -> String {
+    pub(crate) fn create(&self) -> String {
         self.create_with(&format!("--repo {}", self.forge.url(APP)))
     }
 
     /// Creates a space of [`APP`], and waits until its image is saved.
     #[track_caller]
-    pub(super) fn create_saved(&self) -> String {
+    pub(crate) fn create_saved(&self) -> String {
         let space = self.create();
         self.wait_until_saved(&space);
         space
     }
 
-    pub(super) fn space(&self, space: &str) -> Value {
+    pub(crate) fn space(&self, space: &str) -> Value {
         self.site.cluster.space(self.through, space)
     }
 
     /// Waits until a space runs, can be entered, and meets a condition. Returns the space.
     #[track_caller]
-    pub(super) fn wait_until(
+    pub(crate) fn wait_until(
         &self,
         space: &str,
         what: &str,
@@ -220,7 +220,7 @@ impl Scene {
 
     /// Waits until a space runs, which must have no problem.
     #[track_caller]
-    pub(super) fn wait_until_running(&self, space: &str) -> Value {
+    pub(crate) fn wait_until_running(&self, space: &str) -> Value {
         let shown = self.wait_until(space, "the space to run", |_| true);
         assert_eq!(problems(&shown), "");
         shown
@@ -228,7 +228,7 @@ impl Scene {
 
     /// Waits until a step has succeeded. The space must have no problem.
     #[track_caller]
-    pub(super) fn wait_for_step(&self, space: &str, name: &str) -> Value {
+    pub(crate) fn wait_for_step(&self, space: &str, name: &str) -> Value {
         self.wait_until(space, name, |shown| {
             assert_eq!(problems(shown), "");
             let is_done = |step: &Value| step["name"] == name && !step["millis"].is_null();
@@ -237,20 +237,20 @@ impl Scene {
     }
 
     #[track_caller]
-    pub(super) fn wait_until_saved(&self, space: &str) -> Value {
+    pub(crate) fn wait_until_saved(&self, space: &str) -> Value {
         self.wait_for_step(space, "save")
     }
 
     /// Waits until a space runs with a problem, and returns its notice.
     #[track_caller]
-    pub(super) fn wait_for_notice(&self, space: &str) -> String {
+    pub(crate) fn wait_for_notice(&self, space: &str) -> String {
         let shown = self.wait_until(space, "a problem", |shown| !problems(shown).is_empty());
         shown["cause"].as_str().expect("a notice").to_owned()
     }
 
     /// Requests a rebuild, and waits until the next generation runs.
     #[track_caller]
-    pub(super) fn rebuild(&self, space: &str) -> Value {
+    pub(crate) fn rebuild(&self, space: &str) -> Value {
         let before = self.space(space)["generation"].clone();
         self.knot(&format!("space rebuild {space} --no-wait"));
         self.wait_until(space, "the rebuild", |shown| shown["generation"] != before)
@@ -258,7 +258,7 @@ impl Scene {
 
     /// Writes a file in the checkout of a running space. A file that begins with `#!` is executable.
     #[track_caller]
-    pub(super) fn write(&self, space: &str, path: &str, content: impl ToString) {
+    pub(crate) fn write(&self, space: &str, path: &str, content: impl ToString) {
         let content = content.to_string();
         let mode = if content.starts_with("#!") { 755 } else { 644 };
         let write = format!("cat > {path} <<'END'\n{content}\nEND\nchmod {mode} {path}");
@@ -267,17 +267,17 @@ impl Scene {
 
     /// Runs `docker` for the first server's engine. It must succeed.
     #[track_caller]
-    pub(super) fn docker(&self, arguments: &[&str]) -> String {
+    pub(crate) fn docker(&self, arguments: &[&str]) -> String {
         try_docker(self.site.engine().as_deref(), arguments).unwrap()
     }
 
     /// Returns the containers or images on that engine that are based on an image of this scene.
-    pub(super) fn all(&self, kind: &str) -> Vec<String> {
+    pub(crate) fn all(&self, kind: &str) -> Vec<String> {
         labelled(self.site.engine().as_deref(), kind, &self.registry.label())
     }
 
     /// Returns the names of the images that knot has made from those of this scene.
-    pub(super) fn own_images(&self) -> Vec<String> {
+    pub(crate) fn own_images(&self) -> Vec<String> {
         let filter = format!("--filter=label={}", self.registry.label());
         let names = self.docker(&["images", "--format={{.Repository}}:{{.Tag}}", &filter]);
         names
@@ -292,7 +292,7 @@ impl Scene {
 
     /// Returns the id of the container of a space that has no services.
     #[track_caller]
-    pub(super) fn container(&self, space: &str) -> String {
+    pub(crate) fn container(&self, space: &str) -> String {
         let mut all =
             labelled(self.site.engine().as_deref(), "container", &format!("knot.space={space}"));
         assert_eq!(all.len(), 1, "{all:?}");
@@ -326,14 +326,14 @@ impl Drop for Scene {
 }
 
 /// Returns the problems of a space, one in each line.
-pub(super) fn problems(space: &Value) -> String {
+pub(crate) fn problems(space: &Value) -> String {
     let all = space["setup"]["problems"].as_array().into_iter().flatten();
     all.map(|problem| problem.as_str().unwrap()).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the omission of a space whose request has this text.
 #[track_caller]
-pub(super) fn omission<'a>(space: &'a Value, what: &str) -> &'a Value {
+pub(crate) fn omission<'a>(space: &'a Value, what: &str) -> &'a Value {
     let all = &space["setup"]["omissions"];
     let has_text = |omission: &&Value| omission["what"].as_str().unwrap().contains(what);
     let found = all.as_array().unwrap().iter().find(has_text);
@@ -342,7 +342,7 @@ pub(super) fn omission<'a>(space: &'a Value, what: &str) -> &'a Value {
 
 /// Asserts that a text has each of these parts.
 #[track_caller]
-pub(super) fn assert_has(text: impl ToString, parts: &[&str]) {
+pub(crate) fn assert_has(text: impl ToString, parts: &[&str]) {
     let text = text.to_string();
     for part in parts {
         assert!(text.contains(part), "`{part}` is not in: {text}");

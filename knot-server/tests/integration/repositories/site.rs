@@ -29,13 +29,13 @@ const SERVER_SECRET: &str = "only-the-server-knows";
 const SWITCH: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 254));
 
 /// A cluster. On drop, all that it has on its engines is removed.
-pub(super) struct Site {
-    pub(super) cluster: TestCluster,
-    pub(super) platform: &'static str,
+pub(crate) struct Site {
+    pub(crate) cluster: TestCluster,
+    pub(crate) platform: &'static str,
     /// The address of this test that spaces reach.
-    pub(super) address: IpAddr,
+    pub(crate) address: IpAddr,
     /// The labels of the things to remove.
-    pub(super) labels: Mutex<Vec<String>>,
+    pub(crate) labels: Mutex<Vec<String>>,
     /// The engine of each server that has its own.
     daemons: Vec<Option<Daemon>>,
     _bridge: Option<Bridge>,
@@ -45,7 +45,7 @@ pub(super) struct Site {
 impl Site {
     /// Returns a server on Docker that concurrent tests share. They must not stop it, and may only add to its
     /// host policy.
-    pub(super) fn shared() -> Option<Arc<Self>> {
+    pub(crate) fn shared() -> Option<Arc<Self>> {
         static SHARED: Mutex<Weak<Site>> = Mutex::new(Weak::new());
         budget::take_engine();
         let mut shared = SHARED.lock();
@@ -55,7 +55,7 @@ impl Site {
     }
 
     /// Starts servers that all use this machine's Docker.
-    pub(super) fn docker(servers: usize) -> Option<Arc<Self>> {
+    pub(crate) fn docker(servers: usize) -> Option<Arc<Self>> {
         let bridge = have_docker().then(Bridge::create)?;
         let cluster = start(servers, |_, _| {
             "[podman]\nenabled = false\n[ports]\ndomain = 'localhost'\n".to_owned()
@@ -63,7 +63,7 @@ impl Site {
         Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
     }
 
-    pub(super) fn podman() -> Option<Arc<Self>> {
+    pub(crate) fn podman() -> Option<Arc<Self>> {
         let bridge = (have_docker() && have_programs(&["podman"])).then(Bridge::create)?;
         podman::start();
         let settings =
@@ -71,19 +71,28 @@ impl Site {
         Some(Self::new(start(1, |_, _| settings.clone()), "podman", Some(bridge), None, Vec::new()))
     }
 
-    pub(super) fn nomad(nomad: &Nomad) -> Arc<Self> {
+    pub(crate) fn nomad(nomad: &Nomad) -> Arc<Self> {
         Self::new(start(1, |_, _| nomad.settings()), "nomad", None, None, Vec::new())
     }
 
     /// Starts each server on a machine of its own, where `docker` gives it an engine. This thread is on their
     /// network until the site is dropped.
-    pub(super) fn machines(servers: usize, platform: &'static str) -> Option<Arc<Self>> {
+    pub(crate) fn machines(servers: usize, platform: &'static str) -> Option<Arc<Self>> {
+        Self::machines_with(servers, platform, Daemon::start)
+    }
+
+    /// Like [`Site::machines`], with a function that starts an engine behind a prefix.
+    pub(crate) fn machines_with(
+        servers: usize,
+        platform: &'static str,
+        start_engine: impl Fn(Vec<String>) -> Daemon,
+    ) -> Option<Arc<Self>> {
         let has_engines = platform == "docker";
         if has_engines && !have_programs(&["dockerd"]) {
             return None;
         }
         let switch = Switch::enter()?;
-        let daemon = |n| has_engines.then(|| Daemon::start(switch.prefix(n)));
+        let daemon = |n| has_engines.then(|| start_engine(switch.prefix(n)));
         let daemons: Vec<_> = (0..servers).map(daemon).collect();
         let cluster = start(servers, |n, server| {
             let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
@@ -128,49 +137,59 @@ impl Site {
         Arc::new(site)
     }
 
-    pub(super) fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.cluster.directory.path()
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory().join(name)
     }
 
     /// Adds an element to the host policy.
-    pub(super) fn allow(&self, element: &str) {
+    pub(crate) fn allow(&self, element: &str) {
         let route = format!("/host-policy/{}", element.replace('/', "%2F"));
         self.cluster.try_request(0, Method::PUT, &route, None).unwrap().ok();
     }
 
     /// Returns the prefix of commands for the network of each server's machine.
-    pub(super) fn prefixes(&self) -> Vec<Vec<String>> {
+    pub(crate) fn prefixes(&self) -> Vec<Vec<String>> {
         let of_servers =
             |switch: &Switch| (0..self.daemons.len()).map(|n| switch.prefix(n)).collect();
         self.switch.as_ref().map_or_else(|| vec![Vec::new()], of_servers)
     }
 
     /// Returns the address of the first server's engine, unless it is this machine's Docker.
-    pub(super) fn engine(&self) -> Option<String> {
+    pub(crate) fn engine(&self) -> Option<String> {
         match self.daemons.first() {
             Some(daemon) => Some(daemon.as_ref().unwrap().host()),
             None => (self.platform == "podman").then(podman::address),
         }
     }
 
+    /// Returns the data directory of the first server's own engine.
+    pub(crate) fn engine_data(&self) -> PathBuf {
+        self.daemons[0].as_ref().unwrap().data()
+    }
+
     /// Returns the containers or volumes that the cluster has on that engine.
-    pub(super) fn all(&self, kind: &str) -> Vec<String> {
+    pub(crate) fn all(&self, kind: &str) -> Vec<String> {
         labelled(self.engine().as_deref(), kind, &self.labels.lock()[0])
     }
 
+    /// Returns the address of a server's own engine.
+    pub(crate) fn engine_of(&self, n: usize) -> String {
+        self.daemons[n].as_ref().unwrap().host()
+    }
+
     /// Stops the engine of a machine, and starts it again.
-    pub(super) fn restart_engine(&mut self, n: usize) {
+    pub(crate) fn restart_engine(&mut self, n: usize) {
         let daemon = self.daemons[n].as_mut().unwrap();
         daemon.stop();
         daemon.run();
     }
 
     /// Kills the server of a machine, and deletes its data and its engine.
-    pub(super) fn lose_disk(&mut self, n: usize) {
+    pub(crate) fn lose_disk(&mut self, n: usize) {
         self.cluster.kill(n);
         let daemon = self.daemons[n].take().unwrap();
         remove_labelled(Some(&daemon.host()), self.labels.get_mut());

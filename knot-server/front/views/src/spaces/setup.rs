@@ -1,9 +1,11 @@
 //! Builds the API's view of a space's repository, its set-up and its files, from the home's record.
 
-use knot_api::{Copying, Omission, Setup, SetupStep, SpaceRepository, SpaceSystem};
+use knot_api::{Copying, Omission, RestartRefusal, Setup, SetupStep, SpaceRepository, SpaceSystem};
 use knot_core::{
     agent::workspace::Step,
-    model::{ObservedState, Persist, Space, SpaceStatus, Stage, Template, WorkspaceStatus},
+    model::{
+        NoticeTopic, ObservedState, Persist, Space, SpaceStatus, Stage, Template, WorkspaceStatus,
+    },
 };
 use knot_server_rules::secrets::consent;
 
@@ -76,6 +78,15 @@ pub(super) fn system(
         system.rebuild_available = systems.has_newer_image;
     }
     Some(system)
+}
+
+/// Returns the last refusal of a restart, once the home has withdrawn the request. Until then, a new request would
+/// change nothing.
+pub(super) fn restart_refusal(space: &Space, status: &SpaceStatus) -> Option<RestartRefusal> {
+    let notice = status.notices.iter().find(|one| one.topic == NoticeTopic::RestartRefused)?;
+    let mut refusal = RestartRefusal::default();
+    (refusal.number, refusal.message) = (status.refused_restarts?, notice.message.clone());
+    (space.restart < status.generation).then_some(refusal)
 }
 
 /// Returns the state of a copy that lacks its files.

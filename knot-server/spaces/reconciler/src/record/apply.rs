@@ -58,6 +58,16 @@ fn lasting_notices(status: &SpaceStatus, event: &Event) -> Vec<SpaceNotice> {
         let is_transient = notice.lifetime == NoticeLifetime::Transient;
         match event {
             Event::Entered(ObservedState::Gone) => true,
+            // It says that the space keeps running.
+            Event::Entered(_)
+            | Event::StartBegun(_)
+            | Event::Failed { .. }
+            | Event::Interrupted { .. }
+            | Event::StoppedWithServer
+                if notice.topic == NoticeTopic::RestartRefused =>
+            {
+                true
+            }
             // If the home has stopped the space by itself, users may not have seen the notice yet.
             Event::Entered(ObservedState::Stopped) => {
                 !is_transient && notices::find(status, NoticeTopic::Automatic).is_none()
@@ -83,16 +93,17 @@ fn change(status: &mut SpaceStatus, event: Event, now: Timestamp) {
     match event {
         Event::StartBegun(start) => *status = begin(take(status), start, now),
         Event::SetUp(workspace) => status.workspace = workspace,
-        Event::Provisioned { platform, volumes, startup_timeout } => {
+        Event::Provisioned { platform, volumes, startup_timeout, basis } => {
             enter(status, ObservedState::Starting);
             status.startup_timeout = startup_timeout;
+            status.basis = Some(basis);
             status.files.home_of = (platform == Platform::Local).then_some(volumes);
             if platform == Platform::Manual {
                 note(status, notices::waiting_for_agent());
             }
         }
-        Event::StartFailed { why, retry } => {
-            fail(status, CauseKind::Start, why);
+        Event::StartFailed { kind, why, retry } => {
+            fail(status, kind, why);
             status.retry = retry;
         }
         Event::Entered(state) => enter(status, state),
@@ -113,6 +124,10 @@ fn change(status: &mut SpaceStatus, event: Event, now: Timestamp) {
                 None => enter(status, ObservedState::Stopping),
             }
             (status.retry, status.restart_reason, status.health) = (retry, Some(reason), None);
+        }
+        Event::RestartRefused(notice) => {
+            status.refused_restarts = Some(status.refused_restarts.unwrap_or(0).saturating_add(1));
+            note(status, notice);
         }
         Event::StepFailed(kind, why) => (status.cause_kind, status.cause) = (Some(kind), Some(why)),
         Event::StoppedWithServer => enter(status, ObservedState::Stopped),
@@ -201,6 +216,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
     if start.may_start_empty {
         before.files.empty_for = Some(start.generation);
     }
+    let earlier_config_hash = super::ran_with(&before);
     // Another term may have other files.
     let workspace = before.workspace.filter(|_| before.generation.term == start.generation.term);
     let workspace = workspace.map(|workspace| {
@@ -215,6 +231,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         agent: start.agent,
         driver: start.driver,
         config_hash: start.config_hash,
+        earlier_config_hash,
         startup_timeout: start.startup_timeout,
         has_shutdown: start.has_shutdown,
         restarts: if start.is_retry { before.restarts.saturating_add(1) } else { 0 },

@@ -6,7 +6,7 @@ use knot_core::{
     generation::Generation,
     model::{
         CauseKind, Countdowns, Incoming, NoticeTopic, ObservedState, Placement, ScheduleCursor,
-        SpaceNotice, StandInStatus, SystemsStatus, WorkspaceStatus,
+        SpaceNotice, StandInStatus, StartBasis, SystemsStatus, WorkspaceStatus,
     },
     net::KeyFingerprint,
 };
@@ -21,15 +21,22 @@ pub(crate) enum Event {
     /// The home's set-up has come this far; `None` if the space needs none.
     SetUp(Option<Box<WorkspaceStatus>>),
     /// The instance runs, with the volumes that are named after this placement.
-    Provisioned { platform: Platform, volumes: Placement, startup_timeout: Option<u64> },
+    Provisioned {
+        platform: Platform,
+        volumes: Placement,
+        startup_timeout: Option<u64>,
+        basis: Box<StartBasis>,
+    },
     /// The start has ended without an instance.
-    StartFailed { why: String, retry: Option<Timestamp> },
+    StartFailed { kind: CauseKind, why: String, retry: Option<Timestamp> },
     /// The space has reached this state without a failure.
     Entered(ObservedState),
     /// The plan has failed the space. `restart_reason` is set if the retry follows a crash.
     Failed { cause: Cause, why: String, retry: Option<Timestamp>, restart_reason: Option<String> },
     /// Something outside the space has ended its instance. Without a `failure`, the space restarts at once.
     Interrupted { reason: String, failure: Option<String>, retry: Option<Timestamp> },
+    /// The home has refused to restart the running generation. The notice says why.
+    RestartRefused(SpaceNotice),
     /// A step has failed, and the worker will repeat it.
     StepFailed(CauseKind, String),
     /// The server has stopped the instance, because the server itself stops.

@@ -24,7 +24,12 @@ fn begun(n: u64) -> Event {
 }
 
 fn provisioned(platform: Platform) -> Event {
-    Event::Provisioned { platform, volumes: Placement::default(), startup_timeout: None }
+    Event::Provisioned {
+        platform,
+        volumes: Placement::default(),
+        startup_timeout: None,
+        basis: Box::default(),
+    }
 }
 
 fn failed(cause: Cause) -> Event {

@@ -7,18 +7,23 @@ mod absence;
 mod chores;
 mod deadline;
 mod observation;
+mod restarts;
 
 use std::{ops::Deref, time::Duration};
 
 use knot_core::{
     agent::workspace::WorkspaceReport,
+    generation::Generation,
     id::ServerId,
     model::{
         DesiredState, NoticeTopic, ObservedState, ScheduleCursor, Space, SpaceStatus, Template,
     },
 };
 
-pub(super) use self::observation::{Home, Memory, Observation, ServiceCheck, ServiceStates};
+pub(super) use self::{
+    observation::{Home, Memory, Observation, ServiceCheck, ServiceStates},
+    restarts::{Request, Verdict},
+};
 use crate::{
     drivers::Instance,
     plan::{self, Interruption, Step},
@@ -28,7 +33,7 @@ use crate::{
     workspace::ServiceNews,
 };
 
-/// What a worker does next, and what it has learned from its observation.
+/// The next step of a worker, and what it has learned from its observation.
 #[derive(Debug)]
 pub(super) struct Decision {
     pub(super) chores: Vec<Chore>,
@@ -78,6 +83,12 @@ pub(super) enum Action {
     RecordWorkspace(Box<WorkspaceReport>),
     /// Save the instance as an image, because its creation commands have succeeded.
     SaveImage,
+    /// Begin to check whether the space could start again.
+    CheckRestart(Request),
+    /// End this request for this cause, and leave the space running.
+    RefuseRestart(Request, String),
+    /// End the request to rebuild this generation.
+    WithdrawRebuild(Generation),
     /// Remove the instance that something outside the space has ended, and start the space again.
     Revive(Interruption),
     /// Give the space the next term on this server.
@@ -170,10 +181,19 @@ fn next_action(
     {
         return action;
     }
-    if seen.has_rival && seen.freshness.may_act() && !seen.managed_elsewhere && !decision.stale {
+    let may_edit = seen.freshness.may_act() && !seen.managed_elsewhere && !decision.stale;
+    if seen.has_rival && may_edit {
         return Action::RaiseTerm;
     }
+    if let Some(action) = seen.rebuild_action().filter(|_| may_edit) {
+        return action;
+    }
     let step = plan::next_step(inputs);
+    let step = match seen.restart_action(&step) {
+        None => step,
+        Some(Action::Plan(other)) => other,
+        Some(action) => return action,
+    };
     let seen_running = seen.memory.seen_running == Some(seen.status.generation);
     if let Some(interruption) = Interruption::behind(&step, inputs, seen_running) {
         decision.memory.waiting_since = None;

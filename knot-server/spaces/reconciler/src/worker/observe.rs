@@ -10,8 +10,13 @@ use knot_core::{
 };
 use tokio::time::Instant;
 
-use super::{Worker, decide::Observation, platform};
+use super::{
+    Worker,
+    decide::{Observation, Request},
+    platform,
+};
 use crate::{
+    basis,
     expiry::{self, Deadline},
     freshness::Freshness,
     mask, masks,
@@ -66,6 +71,9 @@ impl Worker {
             let template = template.as_deref();
             Deadline::of(space, template, expiry::count(space, template, status.countdowns, now))
         });
+        let request = own_space.and_then(|space| Request::of(space, status.generation));
+        let asked = own_space.zip(template.as_ref()).filter(|_| request.is_some());
+        let rights = asked.map(|(space, template)| basis::rights(replica, space, template));
         let mut seen = Observation {
             me,
             target: self.observe_target(own_space, now),
@@ -99,6 +107,8 @@ impl Worker {
             missing_volumes,
             refused: None,
             services: None,
+            verdict: self.verdict(request.as_ref()),
+            rights,
         };
         seen.refused = self.watch_gate(&seen);
         seen.services = self.check_services(&seen).await;

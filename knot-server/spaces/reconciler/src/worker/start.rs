@@ -1,5 +1,6 @@
 //! Starts a generation of a space. [`Worker::start`] and [`Worker::provision`] list the steps.
 
+mod check;
 mod instance;
 mod spec;
 mod template;
@@ -11,21 +12,26 @@ use knot_core::{
     agent::STARTUP_LIMIT,
     clock::Timestamp,
     generation::Generation,
-    model::{DesiredState, LocalIsolation, ObservedState, Space, SpaceStatus, Template},
+    model::{
+        CauseKind, DesiredState, LocalIsolation, ObservedState, Space, SpaceStatus, StartBasis,
+        Template,
+    },
     net::KeyPair,
     replica::{Doc, EditError},
 };
 
+pub(super) use self::check::RestartCheck;
 use super::{Worker, platform};
 use crate::{
     confinement,
     drivers::{Driver, Instance, Platform},
-    failure::Failure,
+    failure::{Failure, StartFailure},
     logs::Kind,
     masks,
     plan::copying_move,
     record::{Event, Start},
     resolved_template::ResolvedTemplate,
+    secrets::parameters,
     transfer,
     workspace::{self, Setup},
 };
@@ -46,9 +52,9 @@ struct Attempt<'a> {
 
 /// The end of an [`Attempt`].
 enum Outcome {
-    Started(Platform, Instance),
+    Started(Platform, Instance, Box<StartBasis>),
     Cancelled,
-    Failed(Failure),
+    Failed(StartFailure),
 }
 
 impl<'a> Attempt<'a> {
@@ -103,7 +109,7 @@ impl Worker {
         self.context.helpers.interrupt(self.space).await;
         let outcome = match template {
             Ok(template) => self.provision_until_cancelled(&attempt, &template).await,
-            Err(failure) => Outcome::Failed(failure),
+            Err(failure) => Outcome::Failed(Failure::of(CauseKind::Template)(failure)),
         };
         self.conclude(&attempt, outcome).await
     }
@@ -113,19 +119,26 @@ impl Worker {
         &self,
         attempt: &Attempt<'_>,
         template: &ResolvedTemplate,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<Outcome, StartFailure> {
         let Attempt { space, generation, .. } = *attempt;
-        transfer::restore(&self.context, space).await?;
-        masks::remember(&self.context, space, template, generation);
-        let template = self.resolve(space, template, generation).await?;
-        let spec = self.spec(space, &template, generation, &attempt.key).await;
-        let driver = self.driver(&template.platform)?;
-        check_limits(space, &template, &**driver)?;
-        transfer::restore_missing(&self.context, space, &**driver).await?;
+        let [of_files, of_template] = [CauseKind::Files, CauseKind::Template].map(Failure::of);
+        transfer::restore(&self.context, space).await.map_err(of_files)?;
+        let settled = parameters::settle(&self.context.replica, space).await?;
+        masks::remember(&self.context, &settled, template, generation);
+        let template = self.resolve(&settled, template, generation).await.map_err(of_template)?;
+        let mut spec = self.spec(space, &template, generation, &attempt.key).await;
+        let driver = self.driver(&template.platform).map_err(of_template)?;
+        check_limits(space, &template, &**driver).map_err(of_template)?;
+        transfer::restore_missing(&self.context, space, &**driver).await.map_err(of_files)?;
+        self.gather_images(space, &template, &**driver).await;
+        self.use_checked_images(&**driver, &mut spec);
         let setup = Setup::new(&self.context, space, &template, driver, spec);
+        let basis = Box::new(setup.basis());
         let instance = self.start_instance(&setup, &**driver, attempt.crash.clone()).await;
         self.record(Event::SetUp(setup.status())).await?;
-        Ok(Outcome::Started(driver.platform(), instance?))
+        let instance = instance?;
+        self.context.helpers.keep_reserve(driver.clone());
+        Ok(Outcome::Started(driver.platform(), instance, basis))
     }
 
     /// Lets a retry wait for its turn. Returns whether the attempt is still wanted.
@@ -133,7 +146,10 @@ impl Worker {
         let space = attempt.space;
         if attempt.is_retry && self.should_run(space) {
             self.turn = tokio::select! {
-                turn = self.wait_for_turn() => turn,
+                turn = async {
+                    self.context.helpers.wait_for_rescue(self.space).await;
+                    self.wait_for_turn().await
+                } => turn,
                 // A user who asks for the start does not queue.
                 () = self.wait_while(|| {
                     let now = self.context.replica.get(self.space);
@@ -171,20 +187,28 @@ impl Worker {
             self.context.engines.refresh_after_start(on, self.space.uuid()).await;
         }
         let event = match outcome {
-            Outcome::Started(platform, instance) => {
+            Outcome::Started(platform, instance, basis) => {
                 self.context.engines.set_instance(platform, &instance, true);
                 let volumes = attempt.space.volumes_reset_at;
-                Event::Provisioned { platform, volumes, startup_timeout: startup_timeout(&status) }
+                let startup_timeout = startup_timeout(&status);
+                Event::Provisioned { platform, volumes, startup_timeout, basis }
             }
             Outcome::Cancelled => return Ok(()),
-            Outcome::Failed(Failure(why)) => {
+            Outcome::Failed(StartFailure { kind, why }) => {
                 let why = masks::of(&self.context, self.space, generation).text(&why);
                 tracing::warn!(space = %self.space, %generation, why, "start failed");
                 let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
                 log.line(&format!("{} ERROR {why}", Timestamp::now()));
                 // An engine that is restarting must not leave the space failed. The plan waits for it.
-                let must_retry = attempt.is_retry && !self.context.engines.responds(on);
-                Event::StartFailed { why, retry: must_retry.then(|| self.context.replica.now()) }
+                let is_silent = !self.context.engines.responds(on);
+                let must_retry = attempt.is_retry && is_silent;
+                let kind =
+                    if is_silent && kind != CauseKind::Template { CauseKind::Engine } else { kind };
+                Event::StartFailed {
+                    kind,
+                    why,
+                    retry: must_retry.then(|| self.context.replica.now()),
+                }
             }
         };
         self.record(event).await

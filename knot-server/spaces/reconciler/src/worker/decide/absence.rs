@@ -12,7 +12,7 @@ const ADDRESSES_INTERVAL: Duration = Duration::from_secs(30);
 /// How long an agent may be without a link before users and operators learn of it.
 const MISSING_AFTER: Duration = Duration::from_secs(10);
 
-/// What a worker remembers about its space's agent.
+/// A worker's memory of its space's agent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AgentWatch {
     /// The last generation whose agent was connected.
@@ -27,7 +27,7 @@ struct Absence {
     addresses_due: Instant,
 }
 
-/// What follows from the absence of an agent.
+/// The consequence of an agent's absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Verdict {
     /// The agent was connected a moment ago. The plan must not take it for one that never came.

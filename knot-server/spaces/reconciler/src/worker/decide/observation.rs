@@ -7,12 +7,12 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{ObservedState, Placement, Space, SpaceStatus, Template},
+    model::{ObservedState, Placement, Space, SpaceStatus, StartBasis, Template},
     replica::Doc,
 };
 use tokio::time::Instant;
 
-use super::absence::AgentWatch;
+use super::{absence::AgentWatch, restarts::Verdict};
 use crate::{
     drivers::{FailedService, Instance, Job, Platform, State},
     freshness::Freshness,
@@ -85,9 +85,13 @@ pub(crate) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(crate) refused: Option<Vec<String>>,
     /// The services, if the space runs with any.
     pub(crate) services: Option<ServiceCheck>,
+    /// The state of the check of a requested restart, once that has begun.
+    pub(crate) verdict: Option<Verdict>,
+    /// The rights that a start would have now, if a restart is requested.
+    pub(crate) rights: Option<StartBasis>,
 }
 
-/// What a worker remembers from one step to the next.
+/// The state that a worker keeps from one step to the next.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {
     /// The generation that this process has seen run, if its engine has responded ever since.

@@ -1,5 +1,6 @@
 mod chores;
 mod deadline;
+mod restarts;
 
 use knot_core::{
     agent::{Report, Startup},
@@ -54,6 +55,8 @@ fn running() -> Seen {
         missing_volumes: Vec::new(),
         refused: None,
         services: None,
+        verdict: None,
+        rights: None,
         space: space(ME, DesiredState::Running),
         deleted: false,
         status: SpaceStatus {

@@ -18,6 +18,7 @@ use crate::{
     logs::Kind,
     record::{self, notices},
     resolved_template::{ResolvedTemplate, resolve},
+    secrets::parameters,
     worker::Worker,
 };
 
@@ -99,7 +100,10 @@ impl Worker {
         }
         let (topic, names) = (NoticeTopic::SecretsWithheld, &template.withheld);
         let withheld = (!names.is_empty()).then(|| notices::secrets_withheld(names));
-        record::renew_warnings(&self.context, self.space, topic, Vec::from_iter(withheld)).await?;
+        let names = parameters::cleared(space, &template);
+        let cleared = (!names.is_empty()).then(|| notices::parameters_cleared(&names));
+        let warnings = withheld.into_iter().chain(cleared).collect();
+        record::renew_warnings(&self.context, self.space, topic, warnings).await?;
         Ok(template)
     }
 }
