@@ -1,8 +1,8 @@
 //! Provides the files of the checkout that a repository wants mounted elsewhere, as links. Only the engine could
 //! mount them.
 //!
-//! A mount hides its target, and destroys nothing. So a file that outlasts a stop is never overwritten: in
-//! a volume it steps aside for a link, and returns once the repository no longer asks for the mount.
+//! A mount hides its target, and destroys nothing. So a file that outlasts a stop is never overwritten:
+//! it steps aside for a link, and returns once the repository no longer asks for the mount.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,6 +17,8 @@ use crate::program::CommandContext;
 
 /// The file at the top of a volume that lists the links in it.
 const RECORD: &str = ".knot-binds";
+/// The same for the container. A kept system takes it along.
+const ROOT_RECORD: &str = ".knot/binds";
 /// The end of the name of a file that has stepped aside.
 const ASIDE: &str = ".before-bind";
 /// Maximum number of such files for one target.
@@ -24,6 +26,8 @@ const MAX_ASIDE: usize = 100;
 
 /// The file system of a space.
 pub(super) struct Binds<'a> {
+    /// The root of the container.
+    pub(super) root: &'a Path,
     pub(super) checkout: &'a Path,
     /// The mount points of the volumes that belong to the user.
     pub(super) volumes: &'a BTreeSet<PathBuf>,
@@ -34,10 +38,8 @@ pub(super) struct Binds<'a> {
 
 /// The storage that a path is in.
 enum Ground<'a> {
-    /// The container, whose files end with a stop.
-    Image,
-    /// The user's volume with this mount point.
-    Volume(&'a Path),
+    /// The container or a volume of the user, with its top directory.
+    Own(&'a Path),
     /// The checkout, or a mount that others may use too.
     Untouchable,
 }
@@ -62,10 +64,14 @@ impl Binds<'_> {
                 ));
             }
         }
+        // In a container that is not kept, the agent's directory may be read-only.
+        if let Err(error) = self.tidy_up(self.root, &links) {
+            tracing::debug!(%error, "cannot record or end the mounts in the container");
+        }
         problems
     }
 
-    /// Adds a target in a volume to `links`. Returns what the user must know.
+    /// Adds the target to `links`. Returns what the user must know.
     fn provide(
         &self,
         source: &str,
@@ -76,7 +82,7 @@ impl Binds<'_> {
         target.parent().map_or(Ok(()), fs::create_dir_all)?;
         let target = real_path(target)?;
         let (ground, mut remark) = (self.ground(&target), None);
-        if let Ground::Volume(_) = ground {
+        if let Ground::Own(_) = ground {
             links.insert(target.clone());
         }
         if target.canonicalize().is_ok_and(|target| target == source) {
@@ -96,7 +102,17 @@ impl Binds<'_> {
                     "that would change a file which must stay; move it away, and restart the space";
                 return Err(io::Error::other(why));
             }
-            Ground::Image | Ground::Volume(_) => remark = step_aside(&target, self.mounts)?,
+            Ground::Own(top) => {
+                let new = step_aside(&target, self.mounts)?;
+                // Only a program of the user replaces a link, as `sed -i` does.
+                let was_link = new != aside(&target, 1)
+                    || self.recorded(top).lines().any(|line| Path::new(line) == target);
+                let (path, new) = (target.display(), new.display());
+                tracing::warn!(%path, kept_as = %new, "a mount of the repository has replaced a file");
+                remark = was_link.then(|| {
+                    format!("the repository mounts a file at {path}, so yours is now {new}")
+                });
+            }
         }
         symlink(source, &target)?;
         self.context.give(&target).map(|()| remark)
@@ -108,26 +124,24 @@ impl Binds<'_> {
         match mount.filter(|mount| mount.parent().is_some()) {
             Some(mount) if mount == path || mount == checkout => Ground::Untouchable,
             Some(mount) => {
-                self.volumes.get(mount).map_or(Ground::Untouchable, |top| Ground::Volume(top))
+                self.volumes.get(mount).map_or(Ground::Untouchable, |top| Ground::Own(top))
             }
             None if path.starts_with(checkout) => Ground::Untouchable,
-            None => Ground::Image,
+            None => Ground::Own(self.root),
         }
     }
 
-    /// Ends the links in a volume that are no longer wanted, and records the others.
+    /// Ends the links in a volume or the container that are no longer wanted, and records the others.
     fn tidy_up(&self, volume: &Path, links: &BTreeSet<PathBuf>) -> io::Result<()> {
-        let is_here =
-            |path: &Path| matches!(self.ground(path), Ground::Volume(top) if top == volume);
+        let is_here = |path: &Path| matches!(self.ground(path), Ground::Own(top) if top == volume);
         let lines = links.iter().filter(|link| is_here(link));
         let wanted: String =
             lines.filter_map(|link| Some(link.to_str()?.to_owned() + "\n")).collect();
-        let before = checkout::read(volume, RECORD).ok().flatten().unwrap_or_default();
-        if before == wanted.as_bytes() {
+        let before = self.recorded(volume);
+        if before == wanted {
             return Ok(());
         }
         // The user can write the record, and the agent is root.
-        let before = String::from_utf8_lossy(&before);
         for link in before.lines().filter_map(|line| real_path(Path::new(line)).ok()) {
             let is_ours =
                 fs::read_link(&link).is_ok_and(|source| source.starts_with(self.checkout));
@@ -137,13 +151,23 @@ impl Binds<'_> {
                 original.symlink_metadata().map_or(Ok(()), |_| fs::rename(&original, &link))?;
             }
         }
-        let record = volume.join(RECORD);
+        let record = volume.join(self.record_name(volume));
         let _ = fs::remove_file(&record);
         if !wanted.is_empty() {
             fs::File::create_new(&record)?.write_all(wanted.as_bytes())?;
             self.context.give(&record)?;
         }
         Ok(())
+    }
+
+    /// Returns the links that the last start has left below a top directory, one in each line.
+    fn recorded(&self, top: &Path) -> String {
+        let record = checkout::read(top, self.record_name(top)).ok().flatten().unwrap_or_default();
+        String::from_utf8_lossy(&record).into_owned()
+    }
+
+    fn record_name(&self, top: &Path) -> &'static str {
+        if top == self.root { ROOT_RECORD } else { RECORD }
     }
 }
 
@@ -164,16 +188,14 @@ fn aside(path: &Path, number: usize) -> PathBuf {
     name.into()
 }
 
-/// Renames a file or a directory. Returns a remark if it had replaced an earlier link.
-fn step_aside(path: &Path, mounts: &BTreeSet<PathBuf>) -> io::Result<Option<String>> {
+/// Renames a file or a directory, and returns its new path.
+fn step_aside(path: &Path, mounts: &BTreeSet<PathBuf>) -> io::Result<PathBuf> {
     let number = (1..=MAX_ASIDE).find(|number| aside(path, *number).symlink_metadata().is_err());
     let number =
         number.ok_or_else(|| io::Error::other(format!("remove the files *{ASIDE}-* there")))?;
     let new = aside(path, number);
     rename(path, &new, mounts)?;
-    let (path, new) = (path.display(), new.display());
-    Ok((number > 1)
-        .then(|| format!("the repository mounts a file at {path}, so yours is now {new}")))
+    Ok(new)
 }
 
 /// Renames an entry. An engine cannot rename a directory of an image, so its entries move one by one.
@@ -205,6 +227,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().canonicalize().unwrap().join(name);
         for (file, content) in [
+            (".knot/agent", ""),
             ("app/mine", "bound"),
             ("app/tracked", "tracked"),
             ("home/.bashrc", "own"),
@@ -220,6 +243,7 @@ mod tests {
         let (volumes, context) =
             ([path("app"), path("home")].into(), CommandContext::new(String::new(), [].into()));
         let binds = Binds {
+            root: &path(""),
             checkout: &path("app"),
             volumes: &volumes,
             mounts: &volumes,
@@ -254,5 +278,29 @@ mod tests {
         assert_eq!(binds.provide_all(&BTreeMap::new()), [""; 0]);
         assert_eq!(["home/.bashrc", "home/.config/kept"].map(content), ["own", "kept"]);
         assert!(!path("home").join(RECORD).exists());
+        assert_eq!(content("etc/plain"), "image");
+    }
+
+    #[test]
+    fn an_edit_that_has_replaced_a_link_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = &directory.path().canonicalize().unwrap();
+        let checkout = &root.join("app");
+        fs::create_dir(checkout).unwrap();
+        fs::create_dir(root.join(".knot")).unwrap();
+        fs::write(checkout.join("mine"), "bound").unwrap();
+        let volumes = &BTreeSet::from([checkout.clone(), root.join("home")]);
+        let context = &CommandContext::new(String::new(), [].into());
+        let binds = Binds { root, checkout, volumes, mounts: volumes, context };
+        for target in ["home/settings", "etc/settings"].map(|name| root.join(name)) {
+            let all = [(target.display().to_string(), "mine".to_owned())].into();
+            assert_eq!(binds.provide_all(&all), [""; 0]);
+            fs::remove_file(&target).unwrap();
+            fs::write(&target, "edited").unwrap();
+            let [remark] = binds.provide_all(&all).try_into().unwrap();
+            assert!(remark.ends_with("settings.before-bind"), "{remark}");
+            assert_eq!(fs::read_to_string(aside(&target, 1)).unwrap(), "edited");
+            assert_eq!(binds.provide_all(&all), [""; 0]);
+        }
     }
 }

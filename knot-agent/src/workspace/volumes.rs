@@ -54,7 +54,8 @@ pub(super) fn prepare(
     }
     let volumes = container.owned.iter().filter_map(|path| Path::new(path).canonicalize().ok());
     let volumes = volumes.collect();
-    let binds = Binds { checkout, volumes: &volumes, mounts: &mounts, context };
+    let binds =
+        Binds { root: Path::new("/"), checkout, volumes: &volumes, mounts: &mounts, context };
     problems.extend(binds.provide_all(&container.binds));
     for path in &container.engine_sockets {
         if let Err(error) = engine::link_socket(Path::new(path)) {

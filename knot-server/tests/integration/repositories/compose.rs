@@ -172,6 +172,33 @@ fn a_bind_is_the_file_in_the_checkout() {
 
 #[test]
 #[ignore = "slow"]
+fn an_edit_that_a_bind_sets_aside_is_named() {
+    let Some(scene) = Scene::new(Site::shared(), &format!("persist: all\n{DEVCONTAINER}")) else {
+        return;
+    };
+    let compose = "
+volumes: {shared: {}}
+services:
+  app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app', 'shared:/shared', '../notes:/etc/notes']}
+  web: {image: IMAGE, command: httpd -fp 8000 -h /shared, volumes: ['shared:/shared', '../notes:/shared/notes']}
+";
+    let files = [(COMPOSE, &*compose.replace("IMAGE", &scene.image)), ("notes", "note\n")];
+    scene.commit(&with_compose(json!({"remoteUser": "root"})), &files);
+    let space = scene.create_saved();
+    assert_eq!(shell(&scene, &space, "wget -qO- web:8000/notes"), "note\n");
+    // Newer engines mount the file into the service, and leave the volume's own alone.
+    let is_copied = scene.shell(&space, "cat /shared/notes") == "note\n";
+    scene.shell(&space, "sed -i s/note/edited/ /etc/notes; echo edited > /shared/notes");
+    scene.knot(&format!("space restart {space}"));
+    for path in ["/etc/notes"].into_iter().chain(is_copied.then_some("/shared/notes")) {
+        let remark = format!("is now {path}.before-bind");
+        scene.wait_until(&space, &remark, |shown| shown["setup"].to_string().contains(&remark));
+        assert_eq!(scene.shell(&space, &format!("cat {path}.before-bind")), "edited\n");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn services_on_one_port_answer_under_their_names() {
     let Some(scene) = Scene::shared() else { return };
     let compose = ONE_PORT.replace("IMAGE", &scene.image);

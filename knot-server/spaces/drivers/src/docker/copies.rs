@@ -1,6 +1,9 @@
-//! Copies files of the checkout into a service, if no [bind](super::binds) is possible. A copy never destroys a file in a volume.
+//! Copies files of the checkout into a service, if no [bind](super::binds) is possible. A volume keeps the file that a copy replaces.
 
-use std::{io, path::Path};
+use std::{
+    io::{self, Read as _},
+    path::Path,
+};
 
 use bollard::models::{Mount, MountType, MountVolumeOptions};
 use knot_reconciler::drivers::Progress;
@@ -48,23 +51,56 @@ impl Copy {
             ));
             return Ok(());
         };
+        let kept = self.set_aside(client, to, &original).await?;
+        let kept = kept.map(|path| format!("; the file that it has replaced is now {path}"));
         progress.shortfall(&format!(
             "{target} is a copy of {source}, so edits arrive only at the next start, and the service's own are \
-             lost; {REMEDY}"
+             lost{}; {REMEDY}",
+            kept.unwrap_or_default()
         ));
-        let aside = format!("{target}{ASIDE}");
-        if self.is_in_volume
-            && !self.is_directory
-            && client.kind(to, target).await? != Kind::Missing
-            && client.kind(to, &aside).await? == Kind::Missing
-        {
-            let too_large =
-                || io::Error::other(format!("{target} is in a volume, and too large to keep"));
-            let replaced = client.download(to, target, MAX_COPY).await?.ok_or_else(too_large)?;
-            client.upload(to, "/", rename(&replaced, &aside)?).await?;
-        }
         client.upload(to, "/", rename(&original, target)?).await
     }
+
+    /// Keeps the file in a volume that differs from its replacement, and returns its new path. The first
+    /// such file stays, and so does the latest.
+    async fn set_aside(
+        &self,
+        client: &Client,
+        service: &str,
+        replacement: &[u8],
+    ) -> EngineResult<Option<String>> {
+        let target = &self.target;
+        if !self.is_in_volume
+            || self.is_directory
+            || client.kind(service, target).await? == Kind::Missing
+        {
+            return Ok(None);
+        }
+        let first = format!("{target}{ASIDE}");
+        let is_first = client.kind(service, &first).await? == Kind::Missing;
+        let replaced = match client.download(service, target, MAX_COPY).await? {
+            Some(replaced) if content(&replaced)? != content(replacement)? => replaced,
+            None if is_first => {
+                let why = format!("{target} is in a volume, and too large to keep");
+                return Err(io::Error::other(why).into());
+            }
+            _ => return Ok(None),
+        };
+        let aside = if is_first { first } else { format!("{first}-2") };
+        client.upload(service, "/", rename(&replaced, &aside)?).await?;
+        Ok(Some(aside))
+    }
+}
+
+/// Returns the content of an archive's top entry, if that is a file.
+fn content(archive: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    let (mut archive, mut content) = (tar::Archive::new(archive), Vec::new());
+    let top = archive.entries()?.next().transpose()?;
+    let Some(mut file) = top.filter(|top| top.header().entry_type().is_file()) else {
+        return Ok(None);
+    };
+    file.read_to_end(&mut content)?;
+    Ok(Some(content))
 }
 
 /// Gives the top entry of an archive another path. Only files, directories and symbolic links remain.
