@@ -10,7 +10,7 @@ pub(crate) mod notices;
 
 use knot_core::{
     id::Id,
-    model::{NoticeTopic, Space, SpaceNotice, SpaceStatus},
+    model::{NoticeLifetime, NoticeTopic, Space, SpaceNotice, SpaceStatus},
     replica::{EditError, Replica},
 };
 
@@ -79,6 +79,14 @@ pub async fn skip_generations(
     publish(replica, space, Event::GenerationsSkipped(count), None).await
 }
 
+/// Joins urgent news and the lasting notices of a record, which may be from an older release.
+pub fn with_warnings(news: Vec<String>, status: &SpaceStatus) -> Option<String> {
+    let mut lasting = upgrade(status.clone()).notices;
+    lasting.retain(|notice| notice.lifetime != NoticeLifetime::Transient);
+    let all = news.iter().chain(lasting.iter().map(|notice| &notice.message));
+    Some(notices::join(all.map(String::as_str))).filter(|text| !text.is_empty())
+}
+
 fn stored(replica: &Replica, space: Id<Space>) -> SpaceStatus {
     upgrade(replica.record(space, replica.me()).unwrap_or_default())
 }
@@ -98,6 +106,11 @@ async fn publish(
         tracing::info!(%space, state = %status.state, generation = %status.generation);
     }
     replica.publish_record(space, &status).await
+}
+
+/// Returns the config hash of the newest generation that has run.
+pub(crate) fn ran_with(status: &SpaceStatus) -> Option<String> {
+    status.ready.map(|_| status.config_hash.clone()).or_else(|| status.earlier_config_hash.clone())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Builds the API's view of a space: a pure function of the documents and records about it.
 
+mod cause;
+
 use knot_api::{
     Conflict, Deadline, Desired, Health, NextStop, Observed, OtherCopy, Route, Space,
     ports::Forward,
@@ -8,13 +10,11 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::{ChangeHash, Id, ServerId},
-    model::{
-        self, NodeTrouble, NoticeLifetime, ServerStatus, SpaceStatus, StandInStatus, Template,
-    },
+    model::{self, ServerStatus, SpaceStatus, StandInStatus, Template},
 };
-use knot_reconciler::{drivers::Platform, expiry};
+use knot_reconciler::expiry;
 use knot_server_rules::spaces::postpone::next_stop;
-use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
+use knot_server_state::app::Reachability;
 use knot_templates::template_file::notation::{SEALED, is_sealed};
 
 use super::setup;
@@ -78,76 +78,13 @@ pub(super) struct SpaceContext<'a> {
     pub(super) token: Option<String>,
 }
 
-fn missing_volumes(status: &SpaceStatus) -> Option<String> {
-    let missing = Some(&status.files.missing).filter(|names| !names.is_empty())?;
-    Some(format!(
-        "these volumes have disappeared from the engine: {}; the next start restores them if a backup \
-         has them",
-        missing.join(", ")
-    ))
-}
-
-/// Adds the lasting notices to a more urgent message, which must not hide them.
-fn with_warnings(message: String, status: &SpaceStatus) -> String {
-    let lasting = status.notices.iter().filter(|one| one.lifetime != NoticeLifetime::Transient);
-    lasting.fold(message, |text, notice| format!("{text}; {}", notice.message))
-}
-
 /// Returns a space in the API's form.
 pub(super) fn show(context: SpaceContext<'_>) -> Space {
-    let SpaceContext {
-        id,
-        space,
-        name,
-        owner,
-        template,
-        config_hash,
-        home,
-        reachability,
-        status,
-        server,
-        stand_in,
-        conflicts,
-        ..
-    } = context;
+    let SpaceContext { id, space, name, owner, template, home, reachability, status, .. } = context;
     let ServerId(home_id) = space.placement.server;
     let home = home.map_or_else(|| home_id.to_string(), str::to_owned);
-    let observed = observed_state(stand_in.as_ref(), reachability, status);
-    let (since, cause) = match (stand_in, reachability, status) {
-        (Some(stand_in), ..) => (Some(stand_in.since), stand_in.message),
-        (None, Reachability::Unreachable { since }, _) => (
-            since,
-            Some(format!(
-                "its home {home} is unreachable from this server; requests are saved, and take \
-                 effect once the home learns of them"
-            )),
-        ),
-        (None, Reachability::Reachable, None) => (Some(space.created), context.progress),
-        (None, Reachability::Reachable, Some(status)) => {
-            let message = status
-                .cause
-                .clone()
-                .or(context.progress)
-                .or_else(|| missing_volumes(status))
-                .map(|message| with_warnings(message, status))
-                .or_else(|| status.notice.as_ref().map(|notice| notice.message.clone()));
-            let message = with_remarks(message, status, context.route.is_some());
-            // A space that has only received files has not changed its state yet.
-            let is_first = status.since == Timestamp::default();
-            (Some(if is_first { space.created } else { status.since }), message)
-        }
-    };
-    let reachable = reachability == Reachability::Reachable;
-    // On a shared engine, the home's own cause is more precise.
-    let is_shared = |status: &SpaceStatus| status.driver.parse().is_ok_and(Platform::is_shared);
-    let exclusive = reachable && !status.is_some_and(is_shared);
-    let stale_data = server.filter(|_| exclusive).and_then(|server| stale_data(server, id, &home));
-    let on_node = server.filter(|_| reachable).and_then(|server| node_trouble(server, id));
-    let cause = match observed {
-        Observed::Running => on_node.or(cause),
-        _ => cause.or(on_node),
-    };
-    let cause = stale_data.or(cause);
+    let observed = observed_state(context.stand_in.as_ref(), reachability, status);
+    let (since, cause) = (since(&context), cause::of(&context, &home, observed));
     let started = status.filter(|status| status.generation > Generation::default());
     let enterable = match observed {
         Observed::Running => true,
@@ -187,9 +124,11 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         home_id: home_id.to_string(),
         home_reachable: reachability == Reachability::Reachable,
         route: context.route,
-        update_available: update_available(started, config_hash.as_deref()),
+        update_available: update_available(started, context.config_hash.as_deref())
+            // A variable can change an image, and leaves the config hash as it is.
+            || (started.is_some_and(SpaceStatus::is_usable) && !context.resets.is_empty()),
         parameters: space.parameters.iter().map(parameter).collect(),
-        conflicts,
+        conflicts: context.conflicts,
         description: space.description.clone(),
         note: space.note.clone(),
         shares: context.shares,
@@ -223,7 +162,21 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         deadline: deadline(space, template.map(|(template, _)| template), status),
         confined_to: context.token.or(space.confined_to.map(|token| token.to_string())),
         refused: status.map(|status| status.refused.clone()).unwrap_or_default(),
+        restart_refusal: status.and_then(|status| setup::restart_refusal(space, status)),
         created: space.created.to_string(),
+    }
+}
+
+/// Returns since when a space has been in its state, if that is known.
+fn since(context: &SpaceContext<'_>) -> Option<Timestamp> {
+    match (&context.stand_in, context.reachability) {
+        (Some(stand_in), _) => Some(stand_in.since),
+        (None, Reachability::Unreachable { since }) => since,
+        (None, Reachability::Reachable) => {
+            // A space that has only received files has not changed its state yet.
+            let since = context.status.map(|status| status.since);
+            since.filter(|since| *since != Timestamp::default()).or(Some(context.space.created))
+        }
     }
 }
 
@@ -241,58 +194,6 @@ fn deadline(
     (shown.at, shown.unused) = (next.at().to_string(), next.is_for_disuse);
     shown.warn_from = next.at().minus(next.after / 4).to_string();
     Some(shown)
-}
-
-/// Adds to the message about a space why it was restarted, the first problem of its set-up, and what
-/// became of its agent and its command.
-fn with_remarks(message: Option<String>, status: &SpaceStatus, has_route: bool) -> Option<String> {
-    use model::ObservedState::{Provisioning, Running, Starting, Stopping};
-    let restart = status.restart_reason.as_ref().and_then(|why| match status.state {
-        Stopping if status.retry.is_some() => Some(format!("restarting because {why}")),
-        Provisioning | Starting | Running => Some(format!("restarted because {why}")),
-        _ => None,
-    });
-    let command = status.command_failure.as_ref().filter(|_| status.state == Running);
-    let command = command.map(|why| format!("the command {why}"));
-    let is_missing = status.agent_missing && status.is_usable() && !has_route;
-    let agent = is_missing.then(|| AGENT_MISSING.to_owned());
-    let workspace =
-        status.workspace.as_ref().filter(|_| matches!(status.state, Starting | Running));
-    let problem = workspace.and_then(|workspace| workspace.all_problems().next().cloned());
-    let problem =
-        problem.filter(|problem| !message.as_ref().is_some_and(|it| it.contains(problem)));
-    let parts: Vec<_> = [message, problem, agent, command, restart].into_iter().flatten().collect();
-    (!parts.is_empty()).then(|| parts.join("; "))
-}
-
-/// Returns a message if the space is on a node that is in trouble.
-fn node_trouble(server: &ServerStatus, id: Id<model::Space>) -> Option<String> {
-    let node = server.nodes.iter().find(|node| node.spaces.contains(&id.uuid()))?;
-    let name = &node.name;
-    match node.trouble {
-        NodeTrouble::Silent => Some(format!(
-            "its node {name} does not respond to Nomad, so the space cannot stop or restart; if the \
-             node is dead, let an admin run `knot space recover --node {name}`"
-        )),
-        NodeTrouble::Draining => Some(format!(
-            "its node {name} is being drained, which will stop the space; save your work in a volume"
-        )),
-        _ => None,
-    }
-}
-
-/// Returns a message if the home does not act on the space because its database may be stale.
-fn stale_data(server: &ServerStatus, id: Id<model::Space>, home: &str) -> Option<String> {
-    let why = match (server.restored, server.stale_spaces.contains(&id.uuid())) {
-        (true, _) => "was restored or rebuilt, and may be older than the state of its engine",
-        (false, true) => "is older than the state of its engine, damaged, or from a newer version",
-        (false, false) => return None,
-    };
-    Some(format!(
-        "its home {home} is waiting: its data {why}; requests are saved, and take effect once \
-         {home} has caught up with another server, or an operator runs `knot-server trust-data` on \
-         it"
-    ))
 }
 
 /// Returns whether the running generation was started from another config than the template has
@@ -331,152 +232,4 @@ fn observed(state: model::ObservedState) -> Observed {
 }
 
 #[cfg(test)]
-mod tests {
-
-    use super::*;
-
-    struct Fixture {
-        space: model::Space,
-        template: Template,
-        status: Option<SpaceStatus>,
-        server: ServerStatus,
-        stand_in: Option<StandInStatus>,
-        reachability: Reachability,
-    }
-
-    fn fixture() -> Fixture {
-        let template = Template { image: "busybox".to_owned(), ..Template::default() };
-        let status = SpaceStatus {
-            state: model::ObservedState::Running,
-            since: Timestamp(5_000),
-            generation: Generation { term: 1, n: 2 },
-            config_hash: template.config_hash(),
-            driver: "docker".to_owned(),
-            ..SpaceStatus::default()
-        };
-        let space = model::Space {
-            desired: model::DesiredState::Running,
-            created: Timestamp(1_000),
-            ..model::Space::default()
-        };
-        Fixture {
-            space,
-            template,
-            status: Some(status),
-            server: ServerStatus::default(),
-            stand_in: None,
-            reachability: Reachability::Reachable,
-        }
-    }
-
-    fn shown(fixture: &Fixture) -> Space {
-        show(SpaceContext {
-            token: None,
-            resets: Vec::new(),
-            id: Id::default(),
-            space: &fixture.space,
-            heads: &[],
-            name: "web",
-            owner: Some("anna"),
-            template: Some((&fixture.template, "rust")),
-            config_hash: Some(fixture.template.config_hash()),
-            home: Some("alpha"),
-            shares: Vec::new(),
-            offered_to: Vec::new(),
-            forwards: Vec::new(),
-            moving: None,
-            progress: None,
-            route: None,
-            reachability: fixture.reachability,
-            status: fixture.status.as_ref(),
-            server: Some(&fixture.server),
-            stand_in: fixture.stand_in.clone(),
-            conflicts: Vec::new(),
-            other_copies: Vec::new(),
-        })
-    }
-
-    #[test]
-    fn the_home_determines_the_observed_state() {
-        let space = shown(&fixture());
-        assert_eq!((space.observed, space.home_reachable), (Observed::Running, true));
-        assert_eq!(space.since.as_deref(), Some("1970-01-01T00:00:05.000Z"));
-        assert_eq!(space.generation.as_deref(), Some("1.2"));
-        assert_eq!(space.driver.as_deref(), Some("docker"));
-        assert!(!space.update_available);
-    }
-
-    #[test]
-    fn a_later_state_from_a_stand_in_is_shown() {
-        let message = Some("stopped".to_owned());
-        let (state, since) = (model::ObservedState::Stopped, Timestamp(9_000));
-        let stand_in = Some(StandInStatus {
-            state,
-            since,
-            message: message.clone(),
-            ..StandInStatus::default()
-        });
-        let reachability = Reachability::Unreachable { since: None };
-        let space = shown(&Fixture { stand_in, reachability, ..fixture() });
-        assert_eq!((space.observed, space.cause), (Observed::Stopped, message));
-        assert!(!space.home_reachable);
-    }
-
-    #[test]
-    fn a_space_without_a_record_is_created() {
-        let space = shown(&Fixture { status: None, ..fixture() });
-        assert_eq!((space.observed, space.generation), (Observed::Created, None));
-        assert_eq!(space.since, Some(space.created));
-    }
-
-    #[test]
-    fn an_unreachable_home_is_shown_with_the_last_known_generation() {
-        let reachability = Reachability::Unreachable { since: Some(Timestamp(9_000)) };
-        let space = shown(&Fixture { reachability, ..fixture() });
-        assert_eq!((space.observed, space.home_reachable), (Observed::Unreachable, false));
-        assert_eq!(space.since.as_deref(), Some("1970-01-01T00:00:09.000Z"));
-        assert_eq!(space.generation.as_deref(), Some("1.2"));
-        assert!(space.cause.unwrap().contains("alpha"));
-    }
-
-    #[test]
-    fn a_home_with_a_stale_database_is_named_as_the_cause() {
-        let mut fixture = fixture();
-        fixture.server.stale_spaces = [uuid::Uuid::from_u128(7)].into();
-        assert_eq!(shown(&fixture).cause, None, "another space is affected");
-        fixture.server.stale_spaces = [uuid::Uuid::nil()].into();
-        let stale = shown(&fixture);
-        assert_eq!(stale.observed, Observed::Running);
-        assert!(stale.cause.unwrap().starts_with(
-            "its home alpha is waiting: its data is older than the state of its engine,"
-        ));
-        fixture.server.restored = true;
-        let restored = shown(&fixture).cause.unwrap();
-        assert!(restored.contains("was restored") && restored.contains("knot-server trust-data"));
-        fixture.reachability = Reachability::Unreachable { since: None };
-        assert!(shown(&fixture).cause.unwrap().contains("is unreachable"));
-    }
-
-    #[test]
-    fn an_update_is_available_while_another_config_is_running() {
-        use model::ObservedState as State;
-        for (state, running) in [
-            (State::Created, false),
-            (State::Provisioning, true),
-            (State::Starting, true),
-            (State::Running, true),
-            (State::Stopping, true),
-            (State::Stopped, false),
-            (State::Failed, false),
-        ] {
-            let mut fixture = fixture();
-            fixture.status.as_mut().unwrap().state = state;
-            assert!(!shown(&fixture).update_available, "{state}: the same config hash");
-            fixture.template.image = "alpine".to_owned();
-            assert_eq!(shown(&fixture).update_available, running, "{state}");
-            fixture.template.image = "busybox".to_owned();
-            fixture.template.description = "changed".to_owned();
-            assert!(!shown(&fixture).update_available, "{state}: no field that a start uses");
-        }
-    }
-}
+mod tests;

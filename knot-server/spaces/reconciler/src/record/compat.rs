@@ -7,9 +7,8 @@ use knot_core::model::{
     SpaceNotice, SpaceStatus,
 };
 
-use super::notices;
+use super::notices::{self, SEPARATOR};
 
-const SEPARATOR: &str = "; ";
 /// The released phrases of the outcomes that can end before a stop.
 const PHRASES: [(&str, NoticeTopic); 4] = [
     ("was reset, because", NoticeTopic::SystemReset),
@@ -51,13 +50,7 @@ fn join(notices: &[SpaceNotice]) -> Option<Notice> {
         NoticeTopic::ManagedElsewhere => NoticeKind::ManagedElsewhere,
         _ => NoticeKind::Unknown,
     };
-    let mut messages = Vec::new();
-    for notice in notices {
-        if !messages.contains(&notice.message.as_str()) {
-            messages.push(notice.message.as_str());
-        }
-    }
-    Some(Notice::new(kind, messages.join(SEPARATOR)))
+    Some(Notice::new(kind, notices::join(notices.iter().map(|one| one.message.as_str()))))
 }
 
 fn split(notice: &Notice) -> Vec<SpaceNotice> {
