@@ -14,7 +14,7 @@ use std::{
 
 pub use knot_protocol::agent::workspace::SUPERVISE;
 use knot_protocol::{
-    agent::workspace::{KEEPS_ENDING_LINE, RECOVERED_LINE, Restart},
+    agent::workspace::{EXITED_PREFIX, KEEPS_ENDING_LINE, RECOVERED_LINE, Restart},
     backoff::Backoff,
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -111,7 +111,7 @@ async fn supervise(
         let Some(pause) = pause else { return Ok(status) };
         // They would keep its ports.
         child.signal(Signal::KILL);
-        say(&format!("knot-agent: the service exited with status {status}\n"));
+        say(&format!("{EXITED_PREFIX}{status}\n"));
         if restarts.in_a_row >= NOTICEABLE {
             say(KEEPS_ENDING_LINE);
         }

@@ -1,4 +1,5 @@
-//! Deprecated commands and options: those of release `0fe145f`. Help shows none of them.
+//! Deprecated commands and options: those of release `0fe145f`. Help shows none of them. Also the phrases
+//! that identify older servers.
 //!
 //! New code needs none of this. `docs/src/upgrading.md` lists the names.
 
@@ -26,6 +27,11 @@ pub(crate) const ALIASES: &[(&str, Old)] = &[
     ("knot volume keep", Old::Long { old: "no", new: "undo" }),
     ("knot volume reattach", Old::Command("adopt")),
 ];
+
+/// Returns whether the refusal of a confined token is from a release before 0.2.0, which misses the token's scopes.
+pub(crate) fn lacks_confined_tokens(refusal: &Failure) -> bool {
+    refusal.to_string().contains("invalid scopes")
+}
 
 /// Subcommands of `knot space` that differ from their replacements in more than the name.
 #[derive(Debug, Subcommand)]

@@ -95,7 +95,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure> {
     let response = context.client()?.send(&routes::CREATE_TOKEN.at([]), Body::Json(request)).await;
     let response: ApiResponse<CreatedToken> = response.map_err(|failure| {
-        match request.confined.is_some() && failure.to_string().contains("invalid scopes") {
+        match request.confined.is_some() && crate::compat::lacks_confined_tokens(&failure) {
             true => {
                 Failure::operation("this server is too old for confined tokens: use another one")
             }

@@ -20,6 +20,8 @@ pub const SUPERVISE: &str = "--supervise";
 pub const KEEPS_ENDING_LINE: &str = "knot-agent: the service keeps ending, and starts again\n";
 /// The line that revokes a [`KEEPS_ENDING_LINE`].
 pub const RECOVERED_LINE: &str = "knot-agent: the service has recovered\n";
+/// The start of the line that precedes each restart of a service. The exit status follows.
+pub const EXITED_PREFIX: &str = "knot-agent: the service exited with status ";
 /// The argument with which the agent's program brings new files of an image into a volume that hides them. The
 /// directory in the image and the volume's mount point follow.
 pub const UPDATE_VOLUME: &str = "--update-volume";

@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command},
 };
 
-use knot_reconciler::drivers::StartError;
+use knot_reconciler::drivers::{StartError, error::agent_failed};
 use parking_lot::Mutex;
 
 use super::{
@@ -56,7 +56,7 @@ pub(super) fn spawn(
     command.stdout(output).stderr(errors).process_group(0);
     let mut child = retry_while_busy(|| command.spawn()).map_err(|error| {
         let program = Path::new(command.get_program());
-        StartError::Agent { cause: with_path(program)(error).to_string() }
+        agent_failed(&with_path(program)(error).to_string())
     })?;
     match identify(&mut child, sandbox) {
         Ok(process) => Ok((child, process)),

@@ -33,7 +33,8 @@ pub(super) fn check(mounts: &[Mount]) -> Result<(), StartError> {
         if inner.path.strip_prefix(&outer.path).is_some_and(|rest| rest.starts_with('/')) {
             return Err(StartError::Mount {
                 cause: format!(
-                    "{} is inside {}, and the local platform does not support nested volumes",
+                    "{} is inside {}, and the local platform does not support nested volumes; change one \
+                     of the paths in the template",
                     inner.path, outer.path
                 ),
             });

@@ -2,6 +2,7 @@
 
 use knot_reconciler::drivers::{
     Ended, Error, InstanceSpec, Platform, StartError, State, VolumeError,
+    error::{agent_failed, mount_failed, no_room},
 };
 
 use super::{
@@ -54,9 +55,9 @@ fn of_event(spec: &InstanceSpec, event: &TaskEvent) -> StartError {
     } else if has(&["port is already allocated", "address already in use"]) {
         StartError::PortTaken { cause }
     } else if has(&["exec format error", "knot/agent"]) {
-        StartError::Agent { cause }
+        agent_failed(&cause)
     } else if has(&["mount"]) {
-        StartError::Mount { cause }
+        mount_failed(&cause)
     } else if has(&["network"]) {
         StartError::Network { cause }
     } else {
@@ -74,8 +75,7 @@ pub(super) fn of_placement(
     let evaluations = evaluations.iter().filter(|evaluation| evaluation.job_modify_index >= index);
     let newest = evaluations.max_by_key(|evaluation| evaluation.create_index)?;
     if newest.status == "failed" {
-        let cause = newest.status_description.clone();
-        return Some(StartError::NoRoom { cause });
+        return Some(no_room(&newest.status_description));
     }
     let metric = newest.failed.as_ref()?.values().next()?;
     Some(of_refusal(spec, described(metric), is_exhausted(metric)))
@@ -90,7 +90,7 @@ pub(super) fn of_refusal(spec: &InstanceSpec, cause: String, is_exhausted: bool)
     match claimed {
         Some(mount) => VolumeError::Claimed { volume: mount.volume.id, by: cause }.into(),
         None if cause.contains("reserved port collision") => StartError::PortTaken { cause },
-        None if is_exhausted => StartError::NoRoom { cause },
+        None if is_exhausted => no_room(&cause),
         None => StartError::NoRoom {
             cause: format!(
                 "{cause}; check `nomad node status`, `nomad.datacenters`, and the template's \

@@ -29,10 +29,7 @@ pub enum Error {
         cause: String,
     },
     /// The engine failed for an unknown reason.
-    #[error(
-        "{platform} could not {action}: {cause}{}",
-        default_remedy(cause, "its own log may say more")
-    )]
+    #[error("{platform} could not {action}: {cause}; its own log may say more")]
     Unknown {
         /// The platform of the engine.
         platform: Platform,
@@ -41,11 +38,6 @@ pub enum Error {
         /// The engine's message.
         cause: String,
     },
-}
-
-/// Returns the end of a message: a general remedy, unless the cause has its own after a semicolon.
-fn default_remedy(cause: &str, remedy: &str) -> String {
-    if cause.contains("; ") { String::new() } else { format!("; {remedy}") }
 }
 
 /// Converts other errors to errors of an engine.
@@ -119,12 +111,9 @@ pub enum StartError {
         cause: String,
     },
     /// A volume could not be mounted.
-    #[error(
-        "mounting a volume failed: {cause}{}",
-        default_remedy(cause, "check its path in the template")
-    )]
+    #[error("mounting a volume failed: {cause}")]
     Mount {
-        /// What prevents it.
+        /// The obstacle, and what to do.
         cause: String,
     },
     /// The network cannot be used.
@@ -134,12 +123,9 @@ pub enum StartError {
         cause: String,
     },
     /// The container exists, but the engine could not run the agent in it.
-    #[error(
-        "running the agent failed: {cause}{}",
-        default_remedy(cause, "check that this machine may run programs there")
-    )]
+    #[error("running the agent failed: {cause}")]
     Agent {
-        /// The engine's message.
+        /// The engine's message, and what to do.
         cause: String,
     },
     /// The template's job cannot be used.
@@ -149,12 +135,9 @@ pub enum StartError {
         cause: String,
     },
     /// No node of the engine has room for the instance.
-    #[error(
-        "Nomad found no node for the space: {cause}{}",
-        default_remedy(cause, "free resources there, or request less")
-    )]
+    #[error("Nomad found no node for the space: {cause}")]
     NoRoom {
-        /// The engine's message.
+        /// The engine's message, and what to do.
         cause: String,
     },
     /// Another partition manages the space on a shared engine. Nothing was changed.
@@ -198,6 +181,21 @@ pub enum StartError {
         /// The config hash of the existing instance.
         found: String,
     },
+}
+
+/// Returns [`StartError::Mount`] for a cause that has no remedy of its own.
+pub fn mount_failed(cause: &str) -> StartError {
+    StartError::Mount { cause: format!("{cause}; check its path in the template") }
+}
+
+/// Returns [`StartError::Agent`] for a cause that has no remedy of its own.
+pub fn agent_failed(cause: &str) -> StartError {
+    StartError::Agent { cause: format!("{cause}; check that this machine may run programs there") }
+}
+
+/// Returns [`StartError::NoRoom`] for a cause that has no remedy of its own.
+pub fn no_room(cause: &str) -> StartError {
+    StartError::NoRoom { cause: format!("{cause}; free resources there, or request less") }
 }
 
 /// Returns whether an engine's message says that a registry has answered with status 429.
@@ -352,6 +350,14 @@ pub enum LeftoversError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_punctuation_of_a_cause_does_not_cost_its_remedy() {
+        let unknown = Platform::Docker.unknown("start", "a; b").into();
+        for error in [mount_failed("a; b"), agent_failed("a; b"), no_room("a; b"), unknown] {
+            assert!(error.to_string().contains("a; b; "), "{error}");
+        }
+    }
 
     #[test]
     fn a_rate_limit_does_not_blame_the_name_of_the_image() {

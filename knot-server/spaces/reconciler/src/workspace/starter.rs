@@ -8,7 +8,10 @@ use std::{
 };
 
 use knot_core::{
-    agent::{excerpt, workspace::ServicePorts},
+    agent::{
+        excerpt,
+        workspace::{EXITED_PREFIX, KEEPS_ENDING_LINE, RECOVERED_LINE, ServicePorts},
+    },
     id::Id,
     model::{Omission, SetupProblemKind},
 };
@@ -383,13 +386,19 @@ async fn withdraw_names(
     }
 }
 
+/// Returns whether a line of a service's output is one of those that the protocol defines for its supervisor.
+fn is_from_supervisor(line: &str) -> bool {
+    let status = line.strip_prefix(EXITED_PREFIX);
+    [KEEPS_ENDING_LINE, RECOVERED_LINE].contains(&line)
+        || status.is_some_and(|status| status.trim_end().parse::<u8>().is_ok())
+}
+
 /// Copies the last output of a service to the log, and returns the end of its own lines as a part of a message.
 async fn log_output(engine: &dyn Services, name: &str, id: &str, progress: &Progress) -> String {
     let output = engine.service_log(id).await.unwrap_or_default();
     let output = String::from_utf8_lossy(&output);
     output.lines().for_each(|line| progress.line(format!("{name}: {line}")));
-    let own =
-        output.split_inclusive('\n').filter(|line| !line.starts_with("knot-agent: the service"));
+    let own = output.split_inclusive('\n').filter(|line| !is_from_supervisor(line));
     match own.collect::<String>().as_bytes() {
         [] => String::new(),
         own => format!(" (last output: {})", excerpt(own)),

@@ -1,6 +1,6 @@
 //! Tests that a home checks what templates ask of its machine.
 
-use knot_core::model::{DesiredState, HostAccess, HostPolicy, ObservedState, Template};
+use knot_core::model::{CauseKind, DesiredState, HostAccess, HostPolicy, ObservedState, Template};
 
 use crate::home::fixture::start_home;
 
@@ -16,6 +16,7 @@ async fn a_space_starts_only_if_the_host_policy_allows_what_its_template_asks() 
     let denied = home.space("data", DesiredState::Running, &[]).await;
     let cause = home.wait_for_state(denied, ObservedState::Failed).await.cause.unwrap();
     assert!(cause.contains("`knot host-policy allow mount:/srv/data`"), "{cause}");
+    assert_eq!(home.status(denied).cause_kind, Some(CauseKind::Template));
     let allow = home.replica.put::<HostPolicy, _>(HostPolicy::id(), home.author, |policy| {
         policy.insert(HostPolicy::allowed, &HostAccess::mount("/srv/data"));
         Ok(())
