@@ -61,7 +61,7 @@ pub(crate) async fn run(context: &Context, own: OwnLimits) -> Result<(), Failure
         Some(Command::Default { changes }) => {
             let (read, set) =
                 (routes::GET_DEFAULT_LIMITS.at([]), routes::SET_DEFAULT_LIMITS.at([]));
-            show_limits(context, &read, &set, changes, "There are no limits for all users\n").await
+            show_limits(context, &read, &set, changes, "No limits are set for all users\n").await
         }
     }
 }

@@ -69,7 +69,7 @@ pub mod home_queries {
     pub use knot_reconciler::home_queries::{HomeQuery, HomeQueryServer, HomeReply, Start};
 }
 
-/// What templates may ask of the host.
+/// The limits on what templates may ask of the host.
 pub mod host_policy {
     pub use knot_reconciler::host_policy::{current, violations, violations_when_saved};
 }

@@ -140,7 +140,7 @@ pub struct TerminalInfo {
     pub viewers: u32,
     /// Time of creation.
     pub since: Timestamp,
-    /// Who has created the terminal.
+    /// The creator of the terminal.
     #[serde(default)]
     pub creator: TerminalCreator,
 }

@@ -64,7 +64,7 @@ pub fn requests(template: &Template) -> Vec<Request<'_>> {
     let Template {
         mounts, devices, capabilities, network, allow_sudo, job, privileged, runtime, allow_docker,
         ports, registry_password,
-        // What a local space reaches depends on the isolation of its home, which each use checks.
+        // The reach of a local space depends on the isolation of its home, which each use checks.
         platform: _,
         // Services and repositories get at most the powers of their space.
         services: _, repositories: _, devcontainer: _,

@@ -56,7 +56,7 @@ pub enum ActionKind {
     SignIn,
 }
 
-/// What a request needs from the database. It decides whether a server with a full disk accepts it.
+/// The kind of database access that a request needs. It decides whether a server with a full disk accepts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// It stores nothing. The default for `GET`.

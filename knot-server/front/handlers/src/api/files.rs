@@ -1,13 +1,17 @@
 //! Access to a space's files: SFTP over a WebSocket.
 
+#![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
+
 use axum::{extract::State, response::Response};
 use knot_core::agent::Open;
-use knot_server_http::http::extract::PathParam;
+use knot_server_http::http::extract::{PathParam, QueryParams};
 use knot_server_state::{
     access::{Caller, Feature, lookup::find_with_feature},
-    app::{App, agent_stream},
+    app::{App, ReachError, agent_stream},
     problem::Problem,
 };
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     bridge::{Bridge, Kind, access_problem},
@@ -19,21 +23,36 @@ handlers! {
     /// Opens an SFTP session to a space's files, over a WebSocket.
     ///
     /// Binary messages carry SFTP version 3, in both directions. The text message `end` means that its
-    /// sender will send no more data.
-    OPEN_FILES => files { responses((status = 101)) }
+    /// sender will send no further data.
+    OPEN_FILES => files { responses((status = 101)), params(FilesQuery) }
+}
+
+/// Options of an SFTP session.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct FilesQuery {
+    /// Whether the owner also gets a session if the space does not run. It has the files that survive a stop.
+    #[serde(default)]
+    stopped: bool,
 }
 
 async fn files(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
+    QueryParams(FilesQuery { stopped }): QueryParams<FilesQuery>,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, Problem> {
     // This needs no feature of its own: a user who may run commands can read and write files
     // anyway.
     let space = find_with_feature(&app, &caller, &key, Feature::Exec).await?;
     app.refuse_if_draining()?;
-    let opened = agent_stream::open_ready(&*app.reach, space.id(), &Open::Sftp).await;
+    let opened = match agent_stream::open_ready(&*app.reach, space.id(), &Open::Sftp).await {
+        Err(agent_stream::Error::Reach(ReachError::NotRunning)) if stopped => {
+            agent_stream::open_stopped(&*app.reach, &space, caller.user).await
+        }
+        opened => opened,
+    };
     let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
     let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Bytes };
     Ok(bridge.answer(upgrade, reader, writer))

@@ -60,7 +60,7 @@ handlers! {
     /// Opens a TCP connection to a port of a space, over a WebSocket.
     ///
     /// Binary messages carry the bytes in both directions. The text message `end` means that its sender
-    /// will send no more data.
+    /// will send no further data.
     CONNECT_TO_PORT => connect { responses((status = 101)), params(PortQuery) }
 
     /// Exchanges datagrams with a UDP port of a space, over a WebSocket.
