@@ -44,6 +44,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let request = ForUser { user };
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
+            if space.value.enterable {
+                eprintln!(
+                    "Note: {} is running, and keeps any secret variables and parameters until you stop it",
+                    clean(&space.value.name)
+                );
+            }
             context.output.show(&space.raw, |_| {
                 let (name, user) = (clean(&space.value.name), clean(&request.user));
                 let files = match space.value.system {

@@ -62,6 +62,7 @@ pub(crate) struct EditSpace {
 }
 
 #[derive(Debug, Args)]
+#[group(skip)]
 pub(crate) struct Share {
     /// Name or id of the space
     pub(crate) name: String,

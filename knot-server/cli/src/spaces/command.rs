@@ -145,7 +145,13 @@ pub(crate) enum Command {
     /// Change a space's names, description, note or dependencies
     Edit(EditSpace),
     /// Let another user enter a space, start it and stop it
-    Share(Share),
+    Share {
+        #[command(flatten)]
+        share: Share,
+        /// Do not ask if the user could read secret parameters
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Stop sharing a space with a user
     Unshare(Share),
     /// Move a space to another server with its files; its current home must be up
@@ -278,8 +284,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         }
         Command::Parameters { name, set, unset } => parameters(context, &name, set, unset).await,
         Command::Edit(edit) => change::edit(context, edit).await,
-        Command::Share(share) => change::share(context, routes::SHARE_SPACE, share).await,
-        Command::Unshare(share) => change::share(context, routes::UNSHARE_SPACE, share).await,
+        Command::Share { share, yes } => change::share(context, share, yes).await,
+        Command::Unshare(share) => change::unshare(context, share).await,
         Command::Move(to) => relocate::move_to(context, to).await,
         Command::Recover(options) => relocate::recover(context, options).await,
         Command::RestoreCopy { name, from, wait } => {

@@ -243,7 +243,7 @@ pub async fn with_history<T: Send + 'static>(
     result.map_err(|_| Problem::internal())?
 }
 
-fn unreadable(error: HistoryError) -> Problem {
+pub(crate) fn unreadable(error: HistoryError) -> Problem {
     match error {
         HistoryError::Unknown(doc) => Problem::not_found(doc.kind.as_str(), &doc.uuid.to_string()),
         error => {

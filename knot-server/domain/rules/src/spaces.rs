@@ -24,8 +24,8 @@ pub mod volumes;
 use knot_api::EditBasis;
 use knot_core::{
     model::Space,
-    replica::{Committed, Doc},
-    schema::Edit,
+    replica::{Committed, Doc, EditError},
+    schema::{Edit, FieldValue as _},
 };
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
@@ -71,7 +71,8 @@ async fn base_of(
     }
 }
 
-/// Like [`change`], but merges the edit with those since `base`.
+/// Like [`change`], but merges the edit with those since `base`. Refuses the edit if the space changes hands
+/// first: a secret in it would count as the new owner's.
 async fn change_since(
     app: &App,
     caller: &Caller,
@@ -79,8 +80,21 @@ async fn change_since(
     base: Option<Base>,
     apply: impl FnOnce(&mut Edit<'_, Space>) + Send + 'static,
 ) -> Result<Committed<Space>, Problem> {
-    let Some(base) = base else { return change(app, caller, space, apply).await };
-    let changes = base.changes(apply);
+    let ownership = space.ownership;
+    let Some(base) = base else {
+        let edited = app.edit(space.id(), caller.author(), move |edit| {
+            if edit.ownership != ownership {
+                let why = "nothing was saved: the owner of the space has just changed";
+                return Err(EditError::Refused(why.to_owned()));
+            }
+            apply(edit);
+            Ok(())
+        });
+        return Ok(edited.await?);
+    };
+    let mut changes = base.changes(apply);
     Box::pin(base.check(app, space, &changes)).await?;
+    // The commit checks that no key has changed, and skips equal values.
+    changes.insert(Space::ownership.key().to_owned(), ownership.to_scalar());
     Box::pin(merge::commit(app, caller, space, changes)).await
 }

@@ -79,7 +79,8 @@ impl ParameterField {
             name,
             description,
             value: value.filter(|_| !secret).unwrap_or_default().to_owned(),
-            given: value.is_some(),
+            // A secret that was cleared is empty.
+            given: value.is_some_and(|value| !(secret && value.is_empty())),
             // Only users who may read the template may see a secret's default.
             default: default.map(|default| if secret { "a secret".to_owned() } else { default }),
             required,

@@ -3,6 +3,7 @@
 //! The home passes on variables at a start, and keeps registry logins to itself. Tokens and
 //! signatures are [requested](answer) one at a time, from any server.
 
+pub mod parameters;
 mod repairs;
 mod requests;
 mod scope;

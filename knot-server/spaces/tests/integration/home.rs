@@ -7,6 +7,7 @@ mod fixture;
 mod host_policy;
 mod lifecycle;
 mod newer_version;
+mod parameters;
 mod retention;
 mod schedule;
 mod stale_database;

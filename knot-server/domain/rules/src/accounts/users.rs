@@ -11,7 +11,7 @@ use knot_core::{
     schema::Edit,
 };
 use knot_input::repository::Url;
-use knot_reconciler::indexes::Among;
+use knot_reconciler::{indexes::Among, secrets::parameters};
 use knot_server_state::{
     access::{
         Caller, check_acts_in_spaces,
@@ -199,7 +199,8 @@ impl Reset {
         });
         for space in spaces {
             batch.edit(space.id(), move |edit| {
-                if edit.owner() == id {
+                if edit.owner() == id && edit.predates(count) {
+                    parameters::clear(edit);
                     Space::take_back(edit, count);
                 }
                 Ok(())

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Doc,
     secrets::SecretLocation,
 };
-use knot_reconciler::drivers::Platform;
+use knot_reconciler::{drivers::Platform, secrets::parameters::usable};
 use knot_server_state::{
     access::{Caller, Lookup},
     app::{App, Reachability, cluster::server_name},
@@ -18,6 +18,7 @@ use knot_server_state::{
 use knot_templates::template_file::notation::is_sealed;
 
 use super::lifecycle::{self, Created, FirstFiles};
+use crate::merge::unreadable;
 
 /// The feature of the servers that can make a copy.
 const FEATURE: &str = "persist";
@@ -62,7 +63,7 @@ pub async fn copy(
             "its home does not have all its files yet; start it first",
         );
     }
-    let like = request_like(app, caller, &space, wanted.name);
+    let like = request_like(app, caller, &space, wanted.name).await?;
     let new = CreateSpace {
         start: wanted.start,
         server: Some(home.0.to_string()),
@@ -80,25 +81,32 @@ pub async fn copy(
 }
 
 /// Returns the request to create and start a space with the template, parameters and repository of another one.
-pub(super) fn request_like(
+pub(super) async fn request_like(
     app: &App,
     caller: &Caller,
     space: &Doc<Space>,
     name: String,
-) -> CreateSpace {
-    let (template, parameters) = (space.template.to_string(), parameters(app, caller, space));
+) -> Result<CreateSpace, Problem> {
+    let values = usable(&app.replica, space).await.map_err(unreadable)?;
+    let (template, parameters) =
+        (space.template.to_string(), parameters(app, caller, space, &values));
     let repository =
         space.repository.clone().map(|model::Repository { url, reference, config }| {
             NewRepository { url, reference, config, ..NewRepository::default() }
         });
-    CreateSpace { name, template, start: true, server: None, parameters, repository, ttl: None }
+    Ok(CreateSpace { name, template, start: true, server: None, parameters, repository, ttl: None })
 }
 
 /// Returns the parameter values for a copy of a space. Only the owner's copy gets the secret ones.
-fn parameters(app: &App, caller: &Caller, space: &Doc<Space>) -> BTreeMap<String, String> {
+fn parameters(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    values: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
     let declared = app.replica.get(space.template).map(|template| template.declared());
     let value = |name: &str| {
-        let stored = space.parameters.get(name)?;
+        let stored = values.get(name)?;
         if !is_sealed(stored) {
             return Some(stored.clone());
         }

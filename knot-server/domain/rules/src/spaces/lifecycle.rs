@@ -68,6 +68,17 @@ pub(super) enum FirstFiles {
     Original(Id<Space>),
 }
 
+impl FirstFiles {
+    /// Returns the bytes that they will take, as far as that is known. The size of a snapshot includes holes.
+    fn size(&self, app: &App) -> u64 {
+        let Self::Original(id) = self else { return 0 };
+        app.replica.get(*id).map_or(0, |original| {
+            let status = app.replica.record(*id, original.placement.server).unwrap_or_default();
+            knot_reconciler::stored::current(&app.replica, &original, &status)
+        })
+    }
+}
+
 /// Like [`create`], with any files.
 pub(super) async fn create_with(
     app: &App,
@@ -110,7 +121,7 @@ pub(super) async fn create_with(
         &template,
     );
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
-    let values = parameters::validate(app, id, &template, wanted.parameters)?;
+    let values = parameters::validate(app, id, &template, wanted.parameters, files.is_some())?;
     let variables = resolved_template::variables_token(&app.replica, &template);
     let placement = {
         let lookup = Lookup::new(app);
@@ -134,7 +145,8 @@ pub(super) async fn create_with(
     let copy = key.and_then(|_| copies::first_placement(app, &template, server));
     let placement = copy.unwrap_or(placement);
     check_isolation(app, caller, template.id(), server)?;
-    let change = Change::Create { template: &template, start: wanted.start };
+    let bytes = files.as_ref().map(|files| files.size(app));
+    let change = Change::Create { template: &template, start: wanted.start, files: bytes };
     let quota = quota::admit(app, Some(caller), caller.user, change).await?;
     let (owner, template_id, heads) = (caller.user, template.id(), template_heads(&template));
     let mut batch = Batch::new(caller.author());

@@ -1,17 +1,21 @@
 //! Changes the owners of spaces: by an offer that the other user accepts, or because a user is deleted.
 //!
 //! Either begins a new ownership. Shares, public ports and other offers name the old one, so they
-//! end, even if another server grants them at the same time.
+//! end, even if another server grants them at the same time. Secret parameters are cleared.
 
 use knot_core::{
     id::Id,
-    model::{Ownership, Space, User, Volume},
+    model::{
+        DesiredState, ObservedState, Ownership, Secret, SecretKind, Space, SpaceStatus, User,
+        Volume,
+    },
     replica::{Batch, Committed, Doc, EditError},
     schema::Edit,
 };
 use knot_reconciler::{
     indexes::{Among, volumes_naming},
     reserved::{self, Obstacle},
+    secrets::{Holder, parameters},
 };
 use knot_rights::grants_hold;
 use knot_server_state::{
@@ -24,6 +28,7 @@ use knot_server_state::{
     names,
     problem::{Code, Problem},
 };
+use knot_templates::template_file::notation::is_sealed;
 
 use super::{
     confined,
@@ -88,6 +93,14 @@ pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>,
         let user = app.replica.get(caller.user).ok_or_else(Problem::internal)?;
         check_names(&Lookup::new(app), &space, &user)?;
         check_template(app, &space, caller.user, "you").await?;
+        if may_run(app, &space) && has_secret_parameters(app, &space) {
+            let detail = format!(
+                "{} is running, and keeps the secret parameters of its owner until it stops: ask the \
+                 owner to stop it",
+                space.name
+            );
+            return Err(Problem::new(Code::InvalidValue, detail));
+        }
         let change = Change::Accept(&space);
         let _quota = quota::admit(app, Some(caller), caller.user, change).await?;
         let (to, takeovers) = (caller.user, user.takeover_count());
@@ -185,7 +198,34 @@ async fn check_template(
     Err(Problem::new(Code::Forbidden, detail))
 }
 
+/// Returns whether a space has an instance or is about to get one, as far as this server knows.
+fn may_run(app: &App, space: &Doc<Space>) -> bool {
+    let status: SpaceStatus =
+        app.replica.record(space.id(), space.placement.server).unwrap_or_default();
+    match status.state {
+        ObservedState::Created | ObservedState::Stopped | ObservedState::Failed => {
+            space.desired == DesiredState::Running || status.is_usable()
+        }
+        _ => true,
+    }
+}
+
+/// Cleared ones count, because the space may have started before a reset of its owner's account.
+fn has_secret_parameters(app: &App, space: &Space) -> bool {
+    let template = app.replica.get(space.template);
+    space.parameters.values().any(|value| is_sealed(value))
+        || template.is_some_and(|template| !parameters::cleared(space, &template).is_empty())
+}
+
+/// Void and deleted ones count, whatever their scope is now: a space may have started before that changed.
+fn has_secret_variables(app: &App, user: Id<User>) -> bool {
+    let live = Holder::User(user).secrets(&app.replica);
+    let mut all = live.into_iter().chain(app.replica.all_deleted::<Secret>());
+    all.any(|secret| secret.owner == Some(user) && secret.secret_kind == Some(SecretKind::Variable))
+}
+
 fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>, takeovers: u64) {
+    parameters::clear(edit);
     let term = edit.ownership.term.saturating_add(1);
     Space::begin_ownership(edit, Ownership { term, user }, takeovers);
 }
@@ -212,6 +252,26 @@ impl Belongings {
         self.spaces.is_empty() && self.volumes.is_empty()
     }
 
+    /// Returns an error if the new owner could read secrets of the old one in a running space.
+    fn check_stopped(&self, app: &App, from: &Doc<User>, to: &User) -> Result<(), Problem> {
+        let has_variables = has_secret_variables(app, from.id());
+        let exposed = self.spaces.iter().filter(|space| {
+            may_run(app, space) && (has_variables || has_secret_parameters(app, space))
+        });
+        let names: Vec<_> = exposed.map(|space| space.name.as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let detail = format!(
+            "{} could read secret variables or parameters of {} in these running spaces: {}; stop them \
+             first",
+            to.name,
+            from.name,
+            names.join(", ")
+        );
+        Err(Problem::new(Code::InvalidValue, detail))
+    }
+
     /// Lets a batch make another user the owner of everything.
     pub(crate) async fn give_to(
         self,
@@ -229,6 +289,7 @@ impl Belongings {
         }
         let lookup = Lookup::new(app);
         self.spaces.iter().try_for_each(|space| check_names(&lookup, space, to))?;
+        self.check_stopped(app, from, to)?;
         let (from, takeovers, to) = (from.id(), to.takeover_count(), to.id());
         for space in self.spaces {
             batch.edit(space.id(), move |edit| {

@@ -12,6 +12,7 @@ use knot_core::{
 use knot_reconciler::{
     current::{self, NoValidRevision},
     resolved_template,
+    secrets::parameters::{CLEARED, usable},
 };
 use knot_server_state::{
     access::{Caller, permissions::SpaceAction},
@@ -21,7 +22,7 @@ use knot_server_state::{
 use knot_templates::template_file::{notation::is_sealed, parameter_value};
 
 use super::{base_of, change_since, start::template_deleted, to_change};
-use crate::merge::Base;
+use crate::merge::{Base, unreadable};
 
 /// Sets parameters of a space, and merges the edit with those since its basis.
 pub async fn set(
@@ -40,11 +41,10 @@ pub async fn set(
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     let declared = template.declared();
+    let stored = usable(&app.replica, &space).await.map_err(unreadable)?;
     let edited = wanted.parameters.into_iter().map(|(name, value)| {
         let value = match value {
-            Some(value) => {
-                Some(validate_value(app, space.id(), &declared, &name, value, &space.parameters)?)
-            }
+            Some(value) => Some(validate_value(app, space.id(), &declared, &name, value, &stored)?),
             None => {
                 // Values of parameters that the template no longer has can always be removed.
                 declared.get(&name).map_or(Ok(()), |parameter| check_optional(&name, parameter))?;
@@ -71,12 +71,13 @@ pub(super) fn entry(key: &str, value: &str) -> Option<(String, Option<String>)> 
     Some((name.to_owned(), (!value.is_empty()).then(|| value.to_owned())))
 }
 
-/// Validates the parameter values for a new space, and seals the secret ones.
+/// Validates the parameter values for a new space, and seals the secret ones. In a copy, cleared ones stay so.
 pub(super) fn validate(
     app: &App,
     space: Id<Space>,
     template: &Template,
     values: BTreeMap<String, String>,
+    is_copy: bool,
 ) -> Result<BTreeMap<String, String>, Problem> {
     let declared = template.declared();
     for (name, parameter) in declared.iter().filter(|(name, _)| !values.contains_key(*name)) {
@@ -84,6 +85,10 @@ pub(super) fn validate(
     }
     let stored = BTreeMap::new();
     let validated = values.into_iter().map(|(name, value)| {
+        let is_secret = declared.get(&name).is_some_and(|one| one.kind == ParameterKind::Secret);
+        if is_copy && is_secret && value == CLEARED {
+            return Ok((name, value));
+        }
         let value = validate_value(app, space, &declared, &name, value, &stored)?;
         Ok((name, value))
     });

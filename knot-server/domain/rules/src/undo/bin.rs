@@ -47,7 +47,7 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
     let _guard = app.names.lock().await;
     let bin = Bin::new(app, caller);
     let old = bin.find::<Space>(key)?;
-    let Some(plan) = bin.plan(&old)? else { return bin.finish(&old, None).await };
+    let Some(plan) = bin.plan(&old).await? else { return bin.finish(&old, None).await };
     if bin.is_being_removed(&old) {
         let detail = format!(
             "the home of {} is still stopping it or backing it up: try again in a moment",
@@ -67,7 +67,7 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
         );
         return Err(Problem::new(Code::Forbidden, detail));
     }
-    let change = Change::Create { template: &template, start: false };
+    let change = Change::Create { template: &template, start: false, files: None };
     let _quota = quota::admit(app, Some(caller), new.owner(), change).await?;
     bin.finish(&old, Some(plan)).await
 }
@@ -89,7 +89,7 @@ async fn undelete<E: Resource>(app: &App, caller: &Caller, key: &str) -> Result<
     let _guard = app.names.lock().await;
     let bin = Bin::new(app, caller);
     let old = bin.find::<E>(key)?;
-    bin.finish(&old, bin.plan(&old)?).await
+    bin.finish(&old, bin.plan(&old).await?).await
 }
 
 /// A type whose documents users can undelete.
@@ -294,9 +294,12 @@ impl<'a> Bin<'a> {
     }
 
     /// Returns `None` if an earlier request has undeleted the document.
-    fn plan<E: Resource>(&self, old: &Doc<E>) -> Result<Option<Plan<E>>, UndeleteError> {
-        let plan = || Plan::new(self.app.keys.keyring(), old, self.successors.follow(old.fields()));
-        self.offers(old).then(plan).transpose()
+    async fn plan<E: Resource>(&self, old: &Doc<E>) -> Result<Option<Plan<E>>, UndeleteError> {
+        if !self.offers(old) {
+            return Ok(None);
+        }
+        let fields = self.successors.follow(old.fields());
+        Plan::new(self.app.keys.keyring(), old, fields).await.map(Some)
     }
 
     /// Carries out a plan. Even without one, an earlier request may have left references to update.

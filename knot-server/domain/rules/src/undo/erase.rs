@@ -1,13 +1,15 @@
 //! Erases a deleted user at once: the account, the secrets and the API tokens, each with its history.
+//! Secret parameters are cleared, but stay sealed in the histories of their spaces.
 
 use std::collections::BTreeSet;
 
 use knot_core::{
     id::Id,
-    model::{Secret, Token, User},
+    model::{Secret, Space, Token, User},
     replica::{Batch, CausalityToken, Doc, Replica},
     schema::Entity,
 };
+use knot_reconciler::secrets::parameters;
 use knot_server_state::{
     access::{
         Caller,
@@ -18,6 +20,7 @@ use knot_server_state::{
 };
 
 use super::{Successors, bin::Bin};
+use crate::merge::unreadable;
 
 /// Erases a deleted user, by name or id. With the id, it can be repeated for secrets that arrive later.
 pub async fn erase_user(app: &App, caller: &Caller, key: &str) -> Result<CausalityToken, Problem> {
@@ -43,9 +46,35 @@ pub async fn erase_user(app: &App, caller: &Caller, key: &str) -> Result<Causali
     });
     erase_all(replica, &mut batch, |token: &Token| ids.contains(&token.user));
     ids.iter().filter(|id| replica.tombstone(**id).is_some()).for_each(|id| batch.erase(*id));
+    clear_parameters(replica, &mut batch, &ids).await?;
     let writes = replica.commit_large(batch).await?;
     tracing::info!(user = %latest, by = %caller.user, "user erased");
     Ok(writes.get(user).ok_or_else(Problem::internal)?.token())
+}
+
+/// Lets a batch clear the secret parameters of these users, and all that an older server has handed over.
+async fn clear_parameters(
+    replica: &Replica,
+    batch: &mut Batch,
+    users: &BTreeSet<Id<User>>,
+) -> Result<(), Problem> {
+    for space in replica.list::<Space>() {
+        if users.contains(&space.owner()) {
+            batch.edit(space.id(), |edit| {
+                parameters::clear(edit);
+                Ok(())
+            });
+            continue;
+        }
+        let usable = parameters::usable(replica, &space).await.map_err(unreadable)?;
+        if usable != space.parameters {
+            batch.edit(space.id(), move |edit| {
+                parameters::correct(edit, &space, usable);
+                Ok(())
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Lets a batch erase the live and deleted documents that `belongs` selects.

@@ -10,6 +10,7 @@ use knot_core::{
     model,
     replica::difference,
     schema::{Field, FieldValue, Fields, MergeRule, Scalar, Schema},
+    secrets::Sealed,
 };
 
 use crate::accounts::users::SCIM_MARK;
@@ -68,6 +69,7 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
 /// Returns the values that bring a document as close to `then` as is safe. Null removes a key.
 pub fn writes(kind: Kind, now: &Fields, then: &Fields, extent: Extent) -> Fields {
     let allowed = |(key, value): (String, Scalar)| match rule(kind, &key, extent) {
+        Rule::Restore if is_secret_of_other_owner(&key, now, then) => None,
         Rule::Restore => Some((key, value)),
         Rule::OnlyRemove => now.contains_key(&key).then_some((key, Scalar::Null)),
         Rule::OnlyAdd => {
@@ -76,6 +78,13 @@ pub fn writes(kind: Kind, now: &Fields, then: &Fields, extent: Extent) -> Fields
         Rule::Keep => None,
     };
     difference(now, then).into_iter().filter_map(allowed).collect()
+}
+
+/// Returns whether a key holds a secret of a space that has changed hands between two states.
+fn is_secret_of_other_owner(key: &str, now: &Fields, then: &Fields) -> bool {
+    let ownership = model::Space::ownership.key();
+    let is_secret = |fields: &Fields| fields.get(key).and_then(Sealed::from_scalar).is_some();
+    now.get(ownership) != then.get(ownership) && (is_secret(now) || is_secret(then))
 }
 
 /// Returns the field that a key belongs to.

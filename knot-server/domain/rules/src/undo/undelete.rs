@@ -5,14 +5,17 @@
 
 use knot_core::{
     id::{DocId, Id},
+    model::Space,
     names::MAX_NAME_LEN,
-    replica::{Batch, Doc, EditError, Replica},
-    schema::{Entity, FieldValue as _, Fields},
+    replica::{Batch, Doc, EditError, HistoryError, Replica},
+    schema::{Entity, FieldValue as _, Fields, Scalar},
     secrets::{Keyring, OpenError, SealError, Sealed, SecretLocation},
 };
+use knot_reconciler::secrets::parameters::{CLEARED, OwnValues};
 use knot_server_state::problem::{Code, Problem};
 
 use super::fields::{field_of, set};
+use crate::merge::unreadable;
 
 /// A document cannot be undeleted.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +30,8 @@ pub(crate) enum UndeleteError {
     Seal(#[from] SealError),
     #[error(transparent)]
     Edit(#[from] EditError),
+    #[error(transparent)]
+    History(#[from] HistoryError),
 }
 
 /// A type whose documents can be undeleted.
@@ -49,11 +54,15 @@ pub(crate) struct Plan<E> {
 
 impl<E: Undeletable> Plan<E> {
     /// Plans to bring a deleted document back with these fields.
-    pub(crate) fn new(
+    pub(crate) async fn new(
         keyring: &Keyring,
         old: &Doc<E>,
-        fields: Fields,
+        mut fields: Fields,
     ) -> Result<Self, UndeleteError> {
+        if E::KIND == Space::KIND {
+            let space = Id::from_uuid(old.id().uuid());
+            clear_foreign_secrets(keyring.replica(), space, &mut fields).await?;
+        }
         let id = Doc::<E>::successor_id(old.id());
         let mut plan = Self { old: old.clone(), id, fields, parts: Vec::new(), notes: Vec::new() };
         E::adapt(&mut plan, keyring.replica())?;
@@ -107,10 +116,29 @@ impl<E: Undeletable> Plan<E> {
     }
 }
 
+/// Clears the secret parameters of a deleted space's earlier owners. Sealed again, they would count as the last one's.
+async fn clear_foreign_secrets(
+    replica: &Replica,
+    id: Id<Space>,
+    fields: &mut Fields,
+) -> Result<(), HistoryError> {
+    let space = replica.deleted(id).ok_or(HistoryError::Unknown(id.into()))?;
+    let own = OwnValues::read(replica, &space).await?;
+    for value in fields.values_mut() {
+        if let Scalar::Text(value) = value
+            && own.excludes(value)
+        {
+            CLEARED.clone_into(value);
+        }
+    }
+    Ok(())
+}
+
 impl From<UndeleteError> for Problem {
     fn from(error: UndeleteError) -> Self {
         let code = match error {
             UndeleteError::Edit(error) => return error.into(),
+            UndeleteError::History(error) => return unreadable(error),
             UndeleteError::Needs { .. } => Code::NotFound,
             UndeleteError::Replaced(_) => Code::NameTaken,
             UndeleteError::Open(_) | UndeleteError::Seal(_) => Code::Behind,

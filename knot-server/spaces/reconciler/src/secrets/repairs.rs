@@ -7,19 +7,20 @@ use knot_core::{
     schema::Entity as _,
 };
 
-use crate::indexes::Among;
+use super::parameters;
+use crate::{failure::Failure, indexes::Among};
 
-/// Removes each consent that a share has ended, and takes back each space that predates a takeover of
-/// its owner's account, for as long as the future is polled.
+/// Removes each consent that a share has ended, takes back each space that predates a takeover of
+/// its owner's account, and clears the secret parameters of earlier owners, for as long as the future is polled.
 ///
 /// Older servers share a space without removing its consent. The consent must not return when the
 /// share ends, because the guest may have left a program behind.
 pub async fn remove_ended_consents(replica: Replica) {
     let is_watched = |changed| matches!(changed, Changed::Document(doc) if [Space::KIND, User::KIND].contains(&doc.kind));
     let mut changes = replica.watch_where(is_watched).ignoring(&Space::REMARKS).relaxed();
-    // This server may have stopped between a takeover and its repairs.
-    for user in replica.list::<User>() {
-        repair_all(&replica, user.id()).await;
+    // This server may have stopped before a repair, or have been of an older release.
+    for space in replica.list::<Space>() {
+        repair(&replica, space.id()).await;
     }
     loop {
         let doc = changes.next().await.subject();
@@ -39,6 +40,16 @@ async fn repair_all(replica: &Replica, user: Id<User>) {
 }
 
 async fn repair(replica: &Replica, id: Id<Space>) {
+    end_grants(replica, id).await;
+    // Each start checks this too, unless the home is of an older release.
+    if let Some(space) = replica.get(id).filter(|space| space.ownership.term > 1)
+        && let Err(Failure(error)) = parameters::settle(replica, &space).await
+    {
+        tracing::warn!(space = %id, error, "cannot clear the secret parameters of an earlier owner");
+    }
+}
+
+async fn end_grants(replica: &Replica, id: Id<Space>) {
     let Some(space) = replica.get(id) else { return };
     let owner = space.owner();
     let takeovers = replica.get(owner).map_or(0, |owner| owner.takeover_count());
