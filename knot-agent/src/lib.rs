@@ -46,6 +46,8 @@ pub mod children;
 mod compat;
 mod credentials;
 mod disk;
+#[doc(hidden)]
+pub mod disk_usage;
 pub mod dns;
 mod editor;
 mod engine;

@@ -24,6 +24,8 @@ mod health;
 pub mod profile;
 pub mod query;
 mod report;
+#[doc(hidden)]
+pub mod rescue;
 mod session;
 pub mod system;
 mod terminals;
@@ -85,6 +87,11 @@ pub const ADDRESSES_VARIABLE: &str = "KNOT_AGENT_ADDRESSES";
 
 /// Path of the file with [`NewAddresses`] in a container.
 pub const ADDRESSES_PATH: &str = "/.knot-addresses";
+
+/// The argument with which the agent's program measures the directory that follows it. It prints three numbers of
+/// bytes as a JSON array: the size of the files, and the used and the free part of their file system.
+#[doc(hidden)]
+pub const DISK_USAGE: &str = "--disk-usage";
 
 /// The current addresses of servers by their ids. A home writes them into a space as JSON if the
 /// agent reaches no server, because all servers may have new addresses.

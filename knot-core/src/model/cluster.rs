@@ -198,6 +198,9 @@ pub struct ServerStatus {
     /// If the platform is in `platforms`, the engine works in part.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub engine_faults: BTreeMap<String, String>,
+    /// For each engine whose disk is nearly full, an upper bound of the free bytes, by platform; 0 if the disk is full.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub low_disks: BTreeMap<String, u64>,
     /// The nodes of shared engines that have spaces and are in trouble. At most 64.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<EngineNode>,

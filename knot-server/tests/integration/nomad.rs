@@ -89,12 +89,13 @@ command: [sh, -c, 'echo "$0" > /tmp/word', '${{NOMAD_DC}}']"#,
     site.knot("space restart dev");
     site.shell("dev", "touch /extra/a; test -e .cache/tool/a");
 
-    // A restore archives the volumes, and the deletion of the space leaves them behind.
+    // A restore archives the volumes, and the deletion of the space removes the archives too.
     site.knot("backup now dev");
     site.knot("backup restore dev");
     site.knot("space delete dev");
-    patiently("the orphans", || {
-        (site.knot("volume ls --orphans").matches(" orphan ").count() == 2).then_some(())
+    patiently("the archives to go", || {
+        let removed = site.cluster.servers[0].log().matches("remnant of a deleted").count();
+        (removed >= 2 && !site.knot("volume ls --orphans").contains(" orphan ")).then_some(())
     });
     assert!(!site.cluster.servers[0].log().contains("desired state not found"));
 

@@ -126,9 +126,12 @@ pub struct VolumeStatus {
     /// The volume's id on the engine; `None` once it has been removed.
     pub engine_id: Option<String>,
     /// Volumes that were archived when the space moved away from this server, by their ids on the
-    /// engine. They are neither attached nor removed unless a user asks for it.
+    /// engine. They stay until a user or the end of the space removes them.
     #[serde(default)]
     pub archived: BTreeSet<String>,
+    /// Archived volumes that the engine no longer lists. They count as archived again if they return.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pruned: BTreeSet<String>,
     /// The cause, if creating, resizing or removing the volume failed.
     #[serde(default)]
     pub cause: Option<String>,

@@ -85,8 +85,8 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         Some(VolumeStatus { engine_id: Some(is), lost, .. }) if is == engine => {
             (if lost { "missing" } else { "present" }, is)
         }
-        Some(VolumeStatus { engine_id: None, archived, .. })
-            if archived.is_empty() && cause.is_none() =>
+        Some(VolumeStatus { engine_id: None, archived, pruned, .. })
+            if archived.is_empty() && pruned.is_empty() && cause.is_none() =>
         {
             ("removed", String::new())
         }
@@ -138,7 +138,7 @@ fn archived(
                 keep: true,
                 cause: Some(
                     "archived when its space got a new volume instead; kept until you reattach or \
-                     delete it"
+                     delete it, or delete the space"
                         .to_owned(),
                 ),
                 ..shown.clone()

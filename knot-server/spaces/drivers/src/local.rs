@@ -29,6 +29,7 @@
 
 mod agent;
 mod command;
+mod disk;
 mod embedded;
 pub(super) mod files;
 mod gate;
@@ -58,7 +59,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::agent::gate::Rules;
 use knot_core::model::LocalIsolation;
 use knot_reconciler::drivers::{
-    Driver, Ended, Engine, Error, FoundVolume, Gates, HomeDirectory, Instance, InstanceSpec,
+    Disk, Driver, Ended, Engine, Error, FoundVolume, Gates, HomeDirectory, Instance, InstanceSpec,
     Labels, LeftoversError, MAX_LOG, MAX_PAUSE, Owner, Platform, Progress, StartError, State,
     StopError, Stopped, VolumeError, VolumeSpec, error::EngineErrorExt as _, run::mark,
 };
@@ -305,6 +306,10 @@ impl Gates for Local {
 }
 
 impl Driver for Local {
+    fn disk(&self) -> Option<&dyn Disk> {
+        Some(self)
+    }
+
     fn gates(&self) -> Option<&dyn Gates> {
         Some(self)
     }

@@ -1,5 +1,6 @@
 //! The container engines of this server, and a snapshot of what runs on them.
 
+mod disks;
 mod faults;
 mod nodes;
 
@@ -59,6 +60,8 @@ pub(super) struct EngineSnapshot {
     pub(super) responding: BTreeSet<Platform>,
     /// The errors of engines that should work.
     pub(super) faults: Faults,
+    /// The value of [`ServerStatus::low_disks`].
+    pub(super) low_disks: BTreeMap<String, u64>,
     /// The nodes that are in trouble and have spaces.
     pub(super) nodes: BTreeMap<Platform, Vec<EngineNode>>,
     /// Identities of the engines that report one.
@@ -244,7 +247,8 @@ impl Engines {
             }
         };
         let nodes = stop.run_until_cancelled(self.poll_nodes());
-        tokio::join!(join_all(polls), stop.run_until_cancelled(removals), nodes);
+        let disks = stop.run_until_cancelled(self.poll_disks());
+        tokio::join!(join_all(polls), stop.run_until_cancelled(removals), nodes, disks);
     }
 
     /// Lets the drivers of the engines that respond remove what they have kept for later starts.

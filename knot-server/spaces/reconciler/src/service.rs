@@ -38,7 +38,7 @@ use super::{
     home_queries::HomeQueryServer,
     logs::Logs,
     record::Event,
-    survey,
+    stored, survey,
     usage::Usages,
     volumes,
     worker::{Worker, has_files},
@@ -100,6 +100,7 @@ impl Service {
         tasks.spawn(manage(Arc::clone(&context)));
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
+        tasks.spawn(stored::measure(Arc::clone(&context)));
         tasks.spawn(workspace::sweep(Arc::clone(&context)));
         tasks.spawn(editor_copies::spread(Arc::clone(&context)));
         tasks.spawn(backups::schedule(Arc::clone(&context)));
@@ -311,6 +312,7 @@ async fn publish_status(context: Arc<Context>) {
                 orphan_volumes: snapshot.orphan_volumes.clone(),
                 missing_volumes,
                 engine_faults: snapshot.faults.messages(),
+                low_disks: snapshot.low_disks.clone(),
                 nodes: snapshot.nodes.values().flatten().cloned().collect(),
                 restored,
                 memory: context.options.memory,

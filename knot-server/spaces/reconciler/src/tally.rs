@@ -8,7 +8,7 @@ use std::{
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{DesiredState, ObservedState, Space, SpaceStatus, Template, User},
+    model::{CauseKind, DesiredState, ObservedState, Server, Space, SpaceStatus, Template, User},
     net::AgentPresence,
     replica::{Changed, Doc, Replica, Watch},
     schema::Entity as _,
@@ -17,7 +17,11 @@ use knot_core::{
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::{drivers::Platform, indexes::Among};
+use crate::{
+    drivers::Platform,
+    indexes::Among,
+    stored::{self, Stored},
+};
 
 /// What spaces that are counted together have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +71,9 @@ pub struct Tally {
     /// Spaces by their state; `None` for those on a shared engine, where a stand-in may know a later one.
     by_state: BTreeMap<Option<ObservedState>, BTreeSet<Id<Space>>>,
     unusual: BTreeSet<Id<Space>>,
+    failed_by_engine: BTreeMap<(ServerId, Id<Space>), ()>,
+    /// The spaces that have files on other servers than their homes. These count only on members.
+    scattered: BTreeSet<Id<Space>>,
     /// Contains each name that several spaces of an owner have. It may contain others too.
     duplicates: BTreeSet<(Id<User>, String)>,
 }
@@ -87,10 +94,15 @@ impl Tally {
         let mut tally = shared.lock();
         let tally = tally.get_or_insert_with(|| Self::new(replica));
         while let Some(changed) = tally.watch.try_next() {
-            let id = Id::from_uuid(changed.subject().uuid);
-            tally.remove(id);
-            if let Some(space) = replica.get(id) {
-                tally.add(replica, &space, matches!(changed, Changed::Document(_)));
+            let is_document = matches!(changed, Changed::Document(_));
+            match changed.subject().kind {
+                Server::KIND if is_document => {
+                    for id in tally.scattered.clone() {
+                        tally.recount(replica, id, false);
+                    }
+                }
+                Server::KIND => {}
+                _ => tally.recount(replica, Id::from_uuid(changed.subject().uuid), is_document),
             }
         }
         tally.duplicates.retain(|(owner, name)| is_duplicate(replica, *owner, name));
@@ -127,6 +139,12 @@ impl Tally {
         self.unusual.iter().copied()
     }
 
+    /// Returns the spaces that an engine of a home has failed to start or to stop.
+    #[doc(hidden)]
+    pub fn failed_by_engine(&self, home: ServerId) -> impl Iterator<Item = Id<Space>> {
+        with_first(&self.failed_by_engine, home).map(|(space, ())| space)
+    }
+
     /// Returns the names that several spaces of an owner have, after a partition.
     pub fn duplicates(&self) -> impl Iterator<Item = &(Id<User>, String)> {
         self.duplicates.iter()
@@ -134,7 +152,9 @@ impl Tally {
 
     fn new(replica: &Replica) -> Self {
         let mut tally = Self {
-            watch: replica.watch(&[Space::KIND]).ignoring(&Space::REMARKS),
+            watch: replica
+                .watch(&[Space::KIND, Stored::KIND, Server::KIND])
+                .ignoring(&Space::REMARKS),
             spaces: HashMap::new(),
             classes: BTreeMap::new(),
             placed: BTreeMap::new(),
@@ -142,10 +162,19 @@ impl Tally {
             owned: BTreeMap::new(),
             by_state: BTreeMap::new(),
             unusual: BTreeSet::new(),
+            failed_by_engine: BTreeMap::new(),
+            scattered: BTreeSet::new(),
             duplicates: BTreeSet::new(),
         };
         replica.list().iter().for_each(|space| tally.add(replica, space, true));
         tally
+    }
+
+    fn recount(&mut self, replica: &Replica, id: Id<Space>, may_be_renamed: bool) {
+        self.remove(id);
+        if let Some(space) = replica.get(id) {
+            self.add(replica, &space, may_be_renamed);
+        }
     }
 
     fn add(&mut self, replica: &Replica, space: &Doc<Space>, may_be_renamed: bool) {
@@ -157,7 +186,16 @@ impl Tally {
         if may_be_renamed && is_duplicate(replica, owner, &space.name) {
             self.duplicates.insert((owner, space.name.clone()));
         }
-        let SpaceStatus { state, driver, config_hash, disk, .. } = status;
+        if status.state == ObservedState::Failed
+            && matches!(status.cause_kind, Some(CauseKind::Engine | CauseKind::Stop))
+        {
+            self.failed_by_engine.insert((home, space.id()), ());
+        }
+        if Stored::all(replica, space.id()).iter().any(|(server, _)| *server != home) {
+            self.scattered.insert(space.id());
+        }
+        let disk = stored::total(replica, space, &status);
+        let SpaceStatus { state, driver, config_hash, .. } = status;
         let should_run = space.desired == DesiredState::Running;
         let config = (should_run && state == ObservedState::Running).then_some(config_hash);
         let class = Class { home, template, desired: space.desired, state, driver, config };
@@ -179,6 +217,8 @@ impl Tally {
             return;
         };
         self.unusual.remove(&space);
+        self.failed_by_engine.remove(&(class.home, space));
+        self.scattered.remove(&space);
         self.by_state.entry(class.certain_state()).or_default().remove(&space);
         decrement(&mut self.classes, &class);
         decrement(&mut self.placed, &(class.home, class.template));

@@ -2,11 +2,14 @@
 //! when a space continues elsewhere without them, and removed when they are no longer needed.
 //!
 //! The server whose engine holds a volume removes it: the last home of a deleted space, or the
-//! server that a user chose. Archived volumes stay until a user discards them.
+//! server that a user chose. Archived volumes stay until a user discards them, or their document ends.
 
+mod archives;
 mod copies;
 pub(crate) mod missing;
 mod mount;
+mod orphans;
+mod remains;
 mod trees;
 
 use std::{
@@ -19,7 +22,7 @@ use std::{
 use knot_core::{
     id::{Author, Id, ServerId},
     model::{ObservedState, Server, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
-    replica::{Doc, EditError},
+    replica::{Doc, EditError, Replica},
     schema::Entity as _,
 };
 use uuid::Uuid;
@@ -34,17 +37,21 @@ pub(super) use self::{
 use super::{
     context::Context,
     drivers::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec},
-    engines,
     indexes::volumes_of,
 };
 use knot_core::with_causes;
+
+/// The name of the volume with the home directory of a development container's user.
+pub(crate) const HOME_VOLUME: &str = "user-home";
+/// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
+pub(crate) const OTHER_VOLUMES: &str = "/.volumes";
+/// The mount point of the space's newest previous changes.
+pub(crate) const PREVIOUS_PATH: &str = "/.previous";
 
 /// How often to compare engines with documents, in addition to each change of a volume's document.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to collect changes of volumes, so that they are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// Maximum number of orphaned volumes to report.
-const MAX_ORPHAN_VOLUMES: usize = 64;
 /// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
 const MAX_UNDELETES: usize = 64;
 
@@ -73,6 +80,7 @@ async fn record_volume(
         let before = status.engine_id.replace(engine.clone());
         status.archived.extend(before.filter(|before| *before != engine));
         status.archived.remove(&engine);
+        status.pruned.remove(&engine);
         status.size = status.size.or(size);
         status.cause = None;
         status.lost = false;
@@ -105,6 +113,7 @@ async fn archive_unless(context: &Context, id: Id<Volume>, current: Uuid) -> Res
 /// Creates, resizes and removes volumes as their documents say, until the server stops.
 pub(super) async fn reconcile(context: Arc<Context>) {
     let mut changes = context.replica.watch(&[Volume::KIND]);
+    let mut sweeper = remains::Sweeper::default();
     let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -122,9 +131,13 @@ pub(super) async fn reconcile(context: Arc<Context>) {
             pass_to_undeleted(&context).await?;
             let volumes = EngineVolumes::refresh(&context).await;
             apply_documents(&context, &volumes).await?;
+            let orphans = orphans::report(&context, &volumes);
             remove_deleted(&context).await?;
-            clean_up_deleted_spaces(&context).await?;
-            report_orphans(&context, &volumes);
+            // While this server was down, a space may have been undeleted.
+            if context.freshness.is_certain(&context.replica) {
+                clean_up_deleted_spaces(&context).await?;
+                sweeper.sweep(&context, &volumes, &orphans).await?;
+            }
             let lost = missing::lost(&context);
             context.lost.send_if_modified(|known| std::mem::replace(known, lost) != *known);
             Ok::<_, EditError>(())
@@ -161,6 +174,11 @@ impl EngineVolumes {
         Self { known, listed }
     }
 
+    /// Returns the platform whose engine lists a volume.
+    fn find(&self, volume: Uuid) -> Option<Platform> {
+        self.listed.iter().find(|(_, all)| all.contains_key(&volume)).map(|(on, _)| *on)
+    }
+
     /// Returns whether an engine lists a volume, or `None` if the engine cannot list volumes.
     fn lists(&self, on: Platform, volume: Uuid) -> Option<bool> {
         Some(self.listed.get(&on)?.contains_key(&volume))
@@ -183,6 +201,7 @@ async fn apply_documents(
         if !context.freshness.of(volume.space).may_act() {
             continue;
         }
+        archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
             remove_dropped(context, id, spec.id, &**driver).await?;
             continue;
@@ -295,29 +314,33 @@ async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
     for new in replica.list::<Volume>() {
         let Some(reattach) = new.reattach else { continue };
         // While this server was away, the space may have been deleted and undeleted several times.
-        let before =
-            |id: &Id<Space>| replica.get(*id).or_else(|| replica.deleted(*id))?.predecessor();
-        let earlier = successors(before(&new.space), before).take(MAX_UNDELETES);
-        let earlier = Vec::from_iter(earlier.map(|space| Volume::id_of(space, &new.name)));
+        let earlier = earlier_ids(replica, &new);
         let engine = Some(reattach.engine.to_string());
         let Some(old) = earlier.iter().find(|old| status(context, **old).engine_id == engine)
         else {
             continue;
         };
         let held = status(context, *old);
-        change(context, new.id(), |status| *status = held).await?;
+        let take_over = |status: &mut VolumeStatus| {
+            let own = std::mem::replace(status, held);
+            status.archived.extend(own.archived);
+            status.pruned.extend(own.pruned);
+        };
+        change(context, new.id(), take_over).await?;
         let between = earlier.iter().take_while(|id| *id != old);
         for id in between.filter(|id| replica.get(**id).is_some()).chain([old]) {
             replica.delete(*id, Author::Server(context.me)).await?;
         }
         change(context, *old, |status| *status = VolumeStatus::default()).await?;
     }
-    Ok(())
+    archives::inherit(context).await
 }
 
 /// Removes the volumes whose documents a user has deleted.
 async fn remove_deleted(context: &Context) -> Result<(), EditError> {
-    for volume in context.replica.all_deleted::<Volume>() {
+    let mut deleted = context.replica.all_deleted::<Volume>();
+    deleted.sort_by_key(|volume| turn(&volume.name));
+    for volume in deleted {
         let known = status(context, volume.id());
         let Some(engine) = known.engine_id.as_ref().and_then(|id| Uuid::parse_str(id).ok()) else {
             continue;
@@ -345,17 +368,16 @@ async fn remove_deleted(context: &Context) -> Result<(), EditError> {
 async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
     let mut volumes = context.replica.list::<Volume>();
     volumes.retain(|volume| context.replica.tombstone(volume.space).is_some());
-    // Systems go first, and that of the space last of them: a stopped container holds on to what it uses.
-    volumes.sort_by_key(|volume| match SystemVolume::parse(&volume.name) {
-        Some(SystemVolume::Current(service)) => u8::from(service.is_empty()),
-        _ => 2,
-    });
+    volumes.sort_by_key(|volume| turn(&volume.name));
     for volume in volumes {
         // An earlier state may name an earlier home, or earlier volumes.
         let Ok(space) = context.replica.last_state(volume.space) else { continue };
         let last = space.as_ref().map(|space| space.placement.server);
         // If nothing is left of the space, the server that the volume names is responsible.
-        if last.unwrap_or(ServerId(volume.server.uuid())) != context.me {
+        let last = last.unwrap_or(ServerId(volume.server.uuid()));
+        let stands_in = is_removed(&context.replica, last)
+            && names(status(context, volume.id())).next().is_some();
+        if last != context.me && !stands_in {
             continue;
         }
         if !has_retention_ended(context, volume.space) {
@@ -378,13 +400,21 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
                 .await?;
             continue;
         }
-        let driver =
-            volume.platform.parse().ok().and_then(|platform| context.engines.driver(platform));
-        let Some(driver) = driver.filter(|_| mine || volume.server.uuid().is_nil()) else {
+        if is_reattached(context, &volume, engine) {
             continue;
+        }
+        let platform = volume.platform.parse().ok();
+        let removed = match platform.and_then(|platform| context.engines.driver(platform)) {
+            Some(driver) if mine || context.engines.responds(platform) => {
+                driver.remove_volume(engine).await
+            }
+            None if mine => continue,
+            // The space has never used it here. Its server removes it once the document is gone.
+            _ => Ok(()),
         };
-        match driver.remove_volume(engine).await {
+        match removed {
             Ok(()) => {
+                archive_unless(context, id, engine).await?;
                 change(context, id, clear_status).await?;
                 context.replica.delete(id, Author::Server(context.me)).await?;
                 tracing::info!(volume = %id, "volume of a deleted space removed");
@@ -393,6 +423,23 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
         }
     }
     Ok(())
+}
+
+/// Returns whether an undeleted space has taken over the files of a volume.
+fn is_reattached(context: &Context, volume: &Volume, engine: Uuid) -> bool {
+    let later = later_ids(&context.replica, volume.space);
+    let mut heirs =
+        later.filter_map(|space| context.replica.get(Volume::id_of(space, &volume.name)));
+    heirs.any(|heir| heir.reattach.is_some_and(|one| one.engine == engine))
+}
+
+/// Returns the ids that a deleted space has got by being undeleted, the latest last.
+fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Space>> {
+    let after = move |id: &Id<Space>| {
+        let next = Doc::<Space>::successor_id(*id);
+        (replica.get(next).is_some() || replica.tombstone(next).is_some()).then_some(next)
+    };
+    successors(after(&space), after)
 }
 
 /// Returns whether this server has kept the volumes of a deleted space for long enough.
@@ -406,55 +453,32 @@ fn has_retention_ended(context: &Context, space: Id<Space>) -> bool {
     context.replica.has_passed(since, context.options.volume_retention)
 }
 
-/// Reports the volumes on this server's engines that have no document.
-fn report_orphans(context: &Context, engine_volumes: &EngineVolumes) {
-    let servers: BTreeSet<Uuid> =
-        context.replica.list::<Server>().iter().map(|server| server.id().uuid()).collect();
-    let mut orphans = BTreeMap::new();
-    for (platform, volumes) in &engine_volumes.listed {
-        let shares = |other: &Uuid| {
-            engines::share_engine(&context.replica, platform.as_str(), ServerId(*other), context.me)
-        };
-        let is_first = !platform.is_shared() || !servers.range(..context.me.0).any(shares);
-        // A member reports the volumes that it created itself. Nomad does not say who did.
-        let own = |volume: &&FoundVolume| {
-            volume.created_by == context.me.0 || (is_first && !servers.contains(&volume.created_by))
-        };
-        let own = volumes.values().filter(own);
-        orphans.extend(
-            own.map(|volume| (volume.id.to_string(), (platform.to_string(), &volume.name))),
-        );
+/// Returns the turn of a volume with this name in a removal. Systems go first, and that of the space last of them:
+/// a stopped container holds on to what it uses.
+fn turn(name: &str) -> u8 {
+    match SystemVolume::parse(name) {
+        Some(SystemVolume::Current(service)) => u8::from(service.is_empty()),
+        _ => 2,
     }
-    let volumes = context.replica.list::<Volume>();
-    for volume in &volumes {
-        let space =
-            context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
-        orphans.remove(&engine_id(volume.id(), volume, space.as_deref()).to_string());
-    }
-    let spaces = if orphans.is_empty() { Vec::new() } else { context.replica.list::<Space>() };
-    for space in spaces.iter().map(Doc::id) {
-        let status: SpaceStatus = context.replica.record(space, context.me).unwrap_or_default();
-        for id in status.files.incoming.iter().flat_map(|incoming| incoming.volumes(space)) {
-            orphans.remove(&id.to_string());
-        }
-    }
-    // A volume that any server's record names is not orphaned. This server's own record covers
-    // most.
-    let others = servers.iter().copied().filter(|server| *server != context.me.0);
-    for server in [context.me.0].into_iter().chain(others) {
-        if orphans.is_empty() {
-            break;
-        }
-        for volume in &volumes {
-            let status = context.replica.record::<VolumeStatus>(volume.id(), ServerId(server));
-            let status = status.unwrap_or_default();
-            for name in status.engine_id.iter().chain(&status.archived) {
-                orphans.remove(name);
-            }
-        }
-    }
-    let orphans = orphans.into_values().map(|(platform, name)| (platform, name.clone()));
-    context.engines.set_orphan_volumes(orphans.take(MAX_ORPHAN_VOLUMES).collect());
+}
+
+/// Returns whether a server is known to be no longer a member.
+pub(crate) fn is_removed(replica: &Replica, server: ServerId) -> bool {
+    let id = Id::<Server>::from_uuid(server.0);
+    replica.get(id).map_or_else(|| replica.tombstone(id).is_some(), |server| server.key.is_none())
+}
+
+/// Returns the ids that a volume had before its space was deleted and undeleted, the latest first.
+fn earlier_ids(replica: &Replica, volume: &Volume) -> Vec<Id<Volume>> {
+    let before = |id: &Id<Space>| replica.get(*id).or_else(|| replica.deleted(*id))?.predecessor();
+    let earlier = successors(before(&volume.space), before).take(MAX_UNDELETES);
+    earlier.map(|space| Volume::id_of(space, &volume.name)).collect()
+}
+
+/// Returns all engine ids in a record.
+fn names(status: VolumeStatus) -> impl Iterator<Item = Uuid> {
+    let all = status.engine_id.into_iter().chain(status.archived).chain(status.pruned);
+    all.filter_map(|name| name.parse().ok())
 }
 
 /// Returns this server's record of a volume.

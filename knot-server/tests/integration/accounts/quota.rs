@@ -116,6 +116,22 @@ async fn only_one_space_starts_while_its_owners_files_exceed_the_limit() {
 }
 
 #[tokio::test]
+async fn a_copy_counts_at_once_even_if_it_does_not_start() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    let anna = server.create_user("anna").await;
+    root.patch("/users/anna/limits", json!({"disk": "5g"})).await.ok();
+    let full = anna.create_space("full", "rust").await;
+    server.publish_status(&full, SpaceStatus { disk: 2 << 30, ..SpaceStatus::default() }).await;
+    anna.post("/spaces/full/copy", json!({"name": "second", "start": false})).await.ok();
+    assert_eq!(usage(&anna, "disk").await.0, json!(4_u64 << 30));
+    let third = anna.post("/spaces/full/copy", json!({"name": "third", "start": false})).await;
+    let detail = third.problem("quota_exceeded")["detail"].to_string();
+    assert!(detail.contains("(full 2 GiB, second 2 GiB), and this space needs 2 GiB"), "{detail}");
+}
+
+#[tokio::test]
 async fn a_user_accepts_a_space_only_within_the_limits() {
     let server = start_server().await;
     let root = server.root().await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_api::counted;
+use knot_api::{counted, size};
 use knot_core::model::{EngineNode, NodeTrouble, Outage, Template};
 use knot_reconciler::drivers::Platform;
 
@@ -127,7 +127,34 @@ impl ServerOverview {
             let what = format!("The {platform} engine of {name} does not work: {cause}.");
             problem(key, what, effect, remedy)
         };
-        platforms.into_iter().map(finding).collect()
+        platforms.into_iter().map(finding).chain(self.of_engine_disks()).collect()
+    }
+
+    fn of_engine_disks(&self) -> impl Iterator<Item = Finding> {
+        self.status.low_disks.iter().map(|(platform, free)| {
+            let key = format!("{}engine-disk/{platform}", self.key_prefix());
+            let engine = format!("The {platform} engine of {}", self.name);
+            let remedy = "Enlarge its disk, or delete spaces and the archives that `knot volume ls` lists. \
+                          Do not prune containers or volumes: they have the files of stopped spaces.";
+            if *free == 0 {
+                let effect = "Its spaces cannot write files, and may fail to start.";
+                return problem(key, format!("{engine} has a full disk."), effect, remedy);
+            }
+            let what = format!("{engine} has at most {} of disk space left.", size(*free));
+            warning(key, what, "Once the disk is full, its spaces cannot write files.", remedy)
+        })
+    }
+
+    /// Reports the spaces with these names, which an engine has failed to start or to stop.
+    pub(super) fn failed_by_engine(&self, spaces: &BTreeSet<String>) -> Outage {
+        Outage {
+            key: format!("{}engine-failures", self.key_prefix()),
+            what: format!("Spaces on {} have failed because of their engine: {}.", self.name, some_of(spaces)),
+            effect: "Their users cannot work in them.".to_owned(),
+            remedy: "`knot space show NAME` prints the cause. Remove it, and start or stop the spaces again."
+                .to_owned(),
+            is_warning: false,
+        }
     }
 }
 

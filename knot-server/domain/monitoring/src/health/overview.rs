@@ -145,6 +145,14 @@ impl Overview {
                     .entry(space.placement.server)
                     .and_modify(|home| home.add_agent(replica, &space));
             }
+            for (id, server) in &mut servers {
+                let failed = tally.failed_by_engine(*id).filter_map(|space| replica.get(space));
+                let names = BTreeSet::from_iter(failed.map(|space| space.name.clone()));
+                if !names.is_empty() {
+                    let outage = server.failed_by_engine(&names);
+                    server.status.outages.push(outage);
+                }
+            }
         });
         for service in Service::all(replica) {
             for (id, server) in &mut servers {

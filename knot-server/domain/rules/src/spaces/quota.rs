@@ -11,7 +11,7 @@ use knot_core::{
     },
     replica::{Doc, Replica},
 };
-use knot_reconciler::{drivers::Platform, tally::Tally};
+use knot_reconciler::{drivers::Platform, stored, tally::Tally};
 use knot_server_state::{
     access::{Caller, groups_of, lookup::Lookup},
     app::{App, locks::Held},
@@ -24,8 +24,8 @@ const MAX_NAMED_SPACES: usize = 5;
 /// A change after which a user's spaces use more.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change<'a> {
-    /// A new space of this template is created, and maybe started.
-    Create { template: &'a Template, start: bool },
+    /// A new space of this template is created, and maybe started. It may begin with `files` of this many bytes.
+    Create { template: &'a Template, start: bool, files: Option<u64> },
     /// A space of this template starts. If it already runs, it uses no more after a restart.
     Start { space: Id<Space>, template: &'a Template },
     /// The user becomes the owner of this space.
@@ -83,12 +83,13 @@ impl Change<'_> {
     /// though a start does not raise it.
     fn adds(self, replica: &Replica) -> Amounts {
         match self {
-            Self::Create { template, start } => {
+            Self::Create { template, start, files } => {
                 let mut adds = Amounts::from([(Resource::Spaces, Amount::Number(1))]);
                 if start {
                     adds.extend(while_running(template));
                     adds.insert(Resource::Disk, Amount::Number(0));
                 }
+                adds.extend(files.map(|bytes| (Resource::Disk, Amount::Number(bytes))));
                 adds
             }
             Self::Start { space, template } => {
@@ -153,9 +154,10 @@ impl Quota {
             (Resource::Cpus, _) => ("CPUs", "stop another space"),
             (Resource::Memory, Amount::Unlimited) => ("memory", "use a template that sets one"),
             (Resource::Memory, _) => ("memory", "stop another space"),
-            (Resource::Disk, _) => {
-                ("disk usage", "delete a space or files; one space can always run for that")
-            }
+            (Resource::Disk, _) => (
+                "disk usage",
+                "delete a space, an archived volume or files; one space can always run for that",
+            ),
         };
         let limit = text(resource, limit);
         let needs = match (resource, wanted) {
@@ -227,7 +229,7 @@ fn effective(own: &Amounts, groups: &[&Amounts], default: &Amounts) -> Amounts {
 /// Returns what a space uses.
 fn used_by(replica: &Replica, space: &Doc<Space>) -> Amounts {
     let status: Option<SpaceStatus> = replica.record(space.id(), space.placement.server);
-    let disk = status.map_or(0, |status| status.disk);
+    let disk = stored::total(replica, space, &status.unwrap_or_default());
     used_by_all(replica, space.template, 1, u64::from(space.desired == DesiredState::Running), disk)
 }
 

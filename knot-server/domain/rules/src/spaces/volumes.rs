@@ -159,7 +159,9 @@ pub async fn discard(
     key: &str,
     engine_id: String,
 ) -> Result<Committed<Volume>, Problem> {
-    let volume = find(app, caller, key)?;
+    let of_deleted = archived::of_deleted_space(app, key, &engine_id);
+    let of_deleted = of_deleted.and_then(|id| find(app, caller, &id.to_string()).ok());
+    let volume = of_deleted.map_or_else(|| find(app, caller, key), Ok)?;
     names::check_certain("volume", key)?;
     let servers = app.replica.list::<Server>();
     let mut records = records(app, &servers, volume.id());

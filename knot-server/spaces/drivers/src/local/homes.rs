@@ -7,7 +7,7 @@ use std::{
 };
 
 use knot_reconciler::drivers::HomeDirectory;
-use uuid::Uuid;
+use uuid::{Uuid, fmt::Hyphenated};
 
 use super::{
     files::{self, SpaceDirectory},
@@ -34,6 +34,20 @@ pub(super) fn list(root: &Path, space: Uuid) -> io::Result<Vec<HomeDirectory>> {
             let name = entry?.file_name().into_string().ok();
             homes
                 .extend(name.filter(|name| name.starts_with(&prefix)).map(HomeDirectory::Archived));
+        }
+    }
+    Ok(homes)
+}
+
+/// Returns the home directories of all spaces, each with the id of its space.
+pub(super) fn all(root: &Path) -> io::Result<Vec<(Uuid, HomeDirectory)>> {
+    let (spaces, archive) = (files::ids_in(&root.join("spaces"))?, root.join(ARCHIVE));
+    let mut homes = Vec::from_iter(spaces.into_iter().map(|id| (id, HomeDirectory::Current(id))));
+    if archive.try_exists()? {
+        for entry in fs::read_dir(archive)? {
+            let name = entry?.file_name().into_string().unwrap_or_default();
+            let space = name.get(..Hyphenated::LENGTH).and_then(|id| Uuid::try_parse(id).ok());
+            homes.extend(space.map(|space| (space, HomeDirectory::Archived(name))));
         }
     }
     Ok(homes)

@@ -17,7 +17,7 @@ use crate::{
     context::Context,
     drivers::{Driver, InstanceSpec, Mount, VolumeSpec},
     engines,
-    failure::Failure,
+    failure::{Failure, StartFailure},
     indexes::volumes_of,
 };
 
@@ -29,7 +29,7 @@ pub(crate) async fn mount(
     template: &Template,
     driver: &dyn Driver,
     spec: &mut InstanceSpec,
-) -> Result<(), Failure> {
+) -> Result<(), StartFailure> {
     for (name, path) in &template.volumes {
         let id = Volume::id_of(space.id(), name);
         let volume = context.replica.get(id).as_deref().cloned().unwrap_or_default();

@@ -80,7 +80,8 @@ pub(crate) async fn start_home_in(
     let isolation = Isolation::none("tests of the reconciler do not need it");
     let local: Arc<dyn Driver> =
         Arc::new(Local::new(owner, data.clone(), agent_binary::bytes(), isolation));
-    let options = Options { stop_on_exit: true, ..Options::default() };
+    let options =
+        Options { stop_on_exit: true, volume_retention: Duration::ZERO, ..Options::default() };
     let engines = Engines::new([Arc::clone(&local)]);
     let freshness = DataFreshness::new(&data);
     let keyring = net.net().keyring().clone();

@@ -8,6 +8,8 @@ use knot_core::{
         DesiredState, ObservedState, Placement, Reattach, Space, Template, Volume, VolumeStatus,
     },
 };
+use knot_spaces::drivers::VolumeSpec;
+use knot_test_support::wait::eventually;
 use uuid::Uuid;
 
 use crate::home::fixture::{Fixture, start_home};
@@ -102,5 +104,44 @@ async fn an_archived_volume_can_be_reattached_and_is_deleted_only_on_request() {
     .await;
     assert!(!home.directory(&new).exists());
     assert_eq!(fs::read_to_string(home.directory(&old).join("kept")).unwrap(), "old");
+    home.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_space_takes_its_archives_and_unfinished_volumes_along_but_no_others() {
+    let home = start_home(|template| {
+        for name in ["work", "kept"] {
+            template.put(Template::volumes, &name.to_owned(), format!("/{name}"));
+        }
+        template.insert(Template::volume_keeps, &"kept".to_owned());
+    })
+    .await;
+    let space = home.space("dev", DesiredState::Running, &[]).await;
+    home.wait_for_state(space, ObservedState::Running).await;
+    let placement = Placement { term: 2, server: home.replica.me() };
+    let edit = home.replica.edit(space, home.author, move |edit| {
+        edit.set(Space::placement, placement);
+        edit.set(Space::volumes_reset_at, placement);
+        Ok(())
+    });
+    edit.await.unwrap();
+    home.start(space, 2).await;
+    let [work, kept] = ["work", "kept"].map(|name| Volume::id_of(space, name));
+    let unfinished = Volume::engine_id_of(work, Placement { term: 3, ..placement });
+    let unknown = Uuid::new_v4();
+    for id in [unfinished, unknown] {
+        home.engine.ensure_volume(&VolumeSpec { id, ..VolumeSpec::default() }).await.unwrap();
+    }
+
+    home.replica.delete(space, home.author).await.unwrap();
+    let count = |name| fs::read_dir(home.data.join(name)).unwrap().count();
+    tokio::task::block_in_place(|| {
+        eventually("the files to go", || {
+            (count("archive") == 0 && count("volumes") <= 3).then_some(())
+        });
+    });
+    for id in [unknown, kept.uuid(), Volume::engine_id_of(kept, placement)] {
+        assert!(home.directory(&id.to_string()).exists());
+    }
     home.stop().await;
 }

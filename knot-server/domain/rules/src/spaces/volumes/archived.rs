@@ -9,6 +9,7 @@ use knot_core::{
 };
 use knot_reconciler::stale::Stale;
 use knot_server_state::{
+    access::Lookup,
     app::App,
     table::{Followed, Listed, Row, Table},
 };
@@ -21,6 +22,15 @@ pub(super) fn volume_of(app: &App, engine_id: &str) -> Option<Id<Volume>> {
         let next = table.rows_from(&[engine_id.to_owned()], |_| None).next()?;
         next.volume.parse().ok().filter(|_| next.engine_id == engine_id)
     })
+}
+
+/// Like [`volume_of`], if `key` is the `SPACE:NAME` of that volume, and its space is deleted.
+pub(super) fn of_deleted_space(app: &App, key: &str, engine_id: &str) -> Option<Id<Volume>> {
+    let (space_key, name) = key.split_once(':')?;
+    let volume = app.replica.get(volume_of(app, engine_id)?)?;
+    let space = app.replica.deleted(volume.space)?;
+    let names = [space.id().to_string(), space.name.clone(), Lookup::new(app).space_name(&space)];
+    (volume.name == name && names.iter().any(|one| one == space_key)).then(|| volume.id())
 }
 
 struct Archived {

@@ -8,11 +8,12 @@ use std::{
 use bollard::{
     models::{
         ContainerCreateBody, ContainerInspectResponse, ContainerState,
-        ContainerStateStatusEnum as Status, ContainerSummary,
+        ContainerStateStatusEnum as Status, ContainerSummary, ContainerUpdateBody,
     },
     query_parameters::{
-        CreateContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
-        RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder, StopContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, InspectContainerOptionsBuilder,
+        ListContainersOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
+        RenameContainerOptionsBuilder, StopContainerOptionsBuilder,
     },
 };
 use futures_util::{StreamExt as _, future::ready, stream::BoxStream};
@@ -58,6 +59,13 @@ impl Client {
         optional(found.or_else(|failure| read_again(failure, details)))
     }
 
+    /// Returns the size of a container's own layer in bytes, as the engine counts it.
+    pub(crate) async fn layer_size(&self, id: &str) -> EngineResult<u64> {
+        let options = InspectContainerOptionsBuilder::new().size(true).build();
+        let found = change(self.api.inspect_container(id, Some(options))).await?;
+        Ok(found.size_rw.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0))
+    }
+
     pub(crate) async fn state(&self, id: &str) -> EngineResult<Option<State>> {
         Ok(self.inspect(id).await?.and_then(|details| details.state).map(state))
     }
@@ -70,6 +78,10 @@ impl Client {
     ) -> EngineResult<String> {
         let options = CreateContainerOptionsBuilder::new().name(name).build();
         Ok(change(self.api.create_container(Some(options), body)).await?.id)
+    }
+
+    pub(crate) async fn update(&self, id: &str, limits: ContainerUpdateBody) -> EngineResult<()> {
+        change(self.api.update_container(id, limits)).await
     }
 
     pub(crate) async fn start(&self, id: &str) -> EngineResult<()> {

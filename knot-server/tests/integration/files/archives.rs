@@ -1,0 +1,118 @@
+//! The archives of a space count for its owner, and end with its retention.
+
+use std::{fs, path::PathBuf};
+
+use knot_test_support::wait::eventually;
+use serde_json::{Value, json};
+
+use crate::three::fixture::TestCluster;
+
+const TEMPLATE: &str = "name: box\nplatform: local\nvolumes: {a: /a, b: /b, c: /c}\n";
+
+/// Starts two servers that keep volumes for these hours, and a space on the first. It has 2 MiB in its home
+/// directory and in each volume. Returns the space's id.
+fn start(retentions: [u32; 2]) -> (TestCluster, String) {
+    let cluster = TestCluster::start_custom(2, |n, server| {
+        server.settings.insert_str(0, &format!("volume_retention_hours = {}\n", retentions[n]));
+    });
+    cluster.apply(0, TEMPLATE);
+    let request = json!({"name": "dev", "template": "box", "start": true, "server": "alpha"});
+    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    cluster.wait_for(1, &id, "observed", "running");
+    for directory in [".", "a", "b", "c"] {
+        let file = cluster.servers[0].data.join(format!("spaces/{id}/home/{directory}/file"));
+        fs::write(file, vec![1; 2 << 20]).unwrap();
+    }
+    (cluster, id)
+}
+
+#[track_caller]
+fn knot(cluster: &TestCluster, n: usize, line: &str) {
+    let output = cluster.client(n).args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+}
+
+/// Waits for this number of archived volumes in a space, and returns their ids on the engine.
+fn archives(cluster: &TestCluster, space: &str, count: usize) -> Vec<String> {
+    eventually("the archives", || {
+        let mut all = cluster.get(1, "/volumes").ok()["volumes"].as_array()?.clone();
+        all.retain(|one| one["state"] == "archived" && one["space_id"] == space);
+        let id = |one: &Value| one["engine_id"].as_str().unwrap().to_owned();
+        (all.len() == count).then(|| all.iter().map(id).collect())
+    })
+}
+
+/// Returns the volumes and home directories of a server.
+fn held(cluster: &TestCluster, n: usize) -> Vec<PathBuf> {
+    let read = |name| fs::read_dir(cluster.servers[n].data.join(name)).into_iter().flatten();
+    ["volumes", "archive", "spaces"]
+        .into_iter()
+        .flat_map(read)
+        .map(|one| one.unwrap().path())
+        .collect()
+}
+
+fn wait_for_usage(cluster: &TestCluster, mebibytes: u64) {
+    eventually("the disk usage", || {
+        let limits = cluster.get(1, "/me/limits").ok();
+        let disk = limits["usage"].as_array()?.iter().find(|one| one["resource"] == "disk")?;
+        (disk["used"].as_u64()? >> 20 == mebibytes).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn archives_count_and_stay_until_the_last_home_ends_the_retention() {
+    let (mut cluster, id) = start([0, 24]);
+    knot(&cluster, 1, "space stop dev");
+    cluster.post(1, "/spaces/dev/move", json!({"server": "beta"})).ok();
+    let all = archives(&cluster, &id, 3);
+    wait_for_usage(&cluster, 16);
+
+    let volumes = cluster.servers[0].data.join("volumes");
+    let (pruned, away) = (volumes.join(&all[0]), cluster.directory.path().join("away"));
+    fs::rename(&pruned, &away).unwrap();
+    assert_eq!(archives(&cluster, &id, 2), all[1..]);
+    wait_for_usage(&cluster, 14);
+    fs::rename(&away, &pruned).unwrap();
+
+    knot(&cluster, 1, "space delete dev");
+    knot(&cluster, 1, &format!("volume delete dev:c --archived {}", all[2]));
+    eventually("the archive to go", || (!volumes.join(&all[2]).exists()).then_some(()));
+
+    // The former home learns of the undelete only together with the end of the old documents.
+    cluster.kill(0);
+    knot(&cluster, 1, "undelete space dev");
+    let again = cluster.get(1, "/spaces").ok()["spaces"][0]["id"].as_str().unwrap().to_owned();
+    knot(&cluster, 1, &format!("space start {again}"));
+    cluster.run(0);
+    assert_eq!(archives(&cluster, &again, 2), all[..2]);
+    assert_eq!(held(&cluster, 0).len(), 3, "two volumes and the home directory");
+
+    cluster.kill(1);
+    let server = &mut cluster.servers[1];
+    server.settings = server.settings.replace("hours = 24", "hours = 0");
+    server.write_config();
+    cluster.run(1);
+    cluster.delete_space(1, &again).ok();
+    eventually("all files to go", || (0..2).all(|n| held(&cluster, n).is_empty()).then_some(()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_former_home_that_was_away_removes_the_files_of_a_deleted_space() {
+    let (mut cluster, id) = start([24, 0]);
+    knot(&cluster, 1, "space stop dev");
+    cluster.kill(0);
+    // The new home never creates the volumes.
+    eventually("the recovery", || {
+        let request = json!({"server": "beta", "volumes": "empty"});
+        cluster.post(1, "/spaces/dev/recover", request).status.is_success().then_some(())
+    });
+    cluster.delete_space(1, &id).ok();
+    eventually("the retention to end", || {
+        (cluster.get(1, "/volumes").ok()["volumes"] == json!([])).then_some(())
+    });
+    cluster.run(0);
+    eventually("all files to go", || held(&cluster, 0).is_empty().then_some(()));
+}
