@@ -8,7 +8,7 @@ use knot_protocol::{
 use quinn::{Connection, Endpoint};
 use tokio::time::sleep;
 
-use crate::{files::Trees, link, links::FIRST_BACKOFF, server_links::Connected};
+use crate::{files::Trees, link, links::FIRST_BACKOFF, server_links::Connected, sessions::rescue};
 
 /// How often a helper dials its server.
 const MAX_ATTEMPTS: usize = 10;
@@ -42,9 +42,12 @@ async fn serve(connection: &Connection, trees: &Trees) {
     while let Ok((send, mut receive)) =
         connection.accept_bi().await.map(knot_protocol::net::lanes::wrap)
     {
-        if let Ok(Some(Open::Files { request })) = read_frame(&mut receive, MAX_AGENT_FRAME).await
-            && let Err(error) = trees.serve(request, send, receive).await
-        {
+        let served = match read_frame(&mut receive, MAX_AGENT_FRAME).await {
+            Ok(Some(Open::Files { request })) => trees.serve(request, send, receive).await,
+            Ok(Some(Open::Sftp)) => rescue::serve(trees, send, receive).await,
+            _ => Ok(()),
+        };
+        if let Err(error) = served {
             tracing::warn!(%error, "stream of files failed");
         }
     }

@@ -35,6 +35,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
+pub(crate) use self::sftp::rescue;
 pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{
     connect::connect, datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources,

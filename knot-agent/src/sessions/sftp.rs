@@ -9,6 +9,7 @@ mod files;
 mod handles;
 mod longname;
 mod paths;
+pub(crate) mod rescue;
 mod server;
 mod status;
 

@@ -92,6 +92,8 @@ pub(crate) enum Command {
     Port(ports::Command),
     /// Copy files and directories to or from a space
     Cp(cp::Cp),
+    /// Delete a file or directory in a space, without starting it
+    Rm(cp::remove::Rm),
     /// Serve the Model Context Protocol on stdin and stdout, so that a coding agent can use spaces
     Mcp(super::mcp::Mcp),
     /// Forward ports of this machine to a space

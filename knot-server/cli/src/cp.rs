@@ -10,6 +10,7 @@ mod error;
 mod files;
 mod local;
 mod part;
+pub(crate) mod remove;
 mod session;
 pub(crate) mod single;
 mod stream;
@@ -18,14 +19,17 @@ mod upload;
 use std::ffi::OsString;
 
 use clap::Args;
+use knot_api::{Space, routes};
+use tokio::io::DuplexStream;
 
 use self::copied::Copied;
 use self::copy_path::CopyPath;
 use self::error::Error;
 use self::files::Files;
-use super::client::Liveness;
+use self::stream::Reach;
+use super::client::{Client, Liveness, Watchdog};
 use super::context::Context;
-use super::ensure_running::{Entry, open_when_running};
+use super::ensure_running::{Entry, ensure_running};
 use super::failure::Failure;
 use super::progress::Progress;
 
@@ -42,11 +46,15 @@ pub(crate) struct Cp {
     /// Copy a directory and its content
     #[arg(long, short)]
     recursive: bool,
+    /// Do not start a space that is stopped or has failed; use the files that survive a stop
+    #[arg(long)]
+    no_start: bool,
 }
 
 /// Copies files between this machine and a space.
 pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
-    let Cp { source, target, recursive } = options;
+    let Cp { source, target, recursive, no_start } = options;
+    let reach = if no_start { Reach::AlsoStopped } else { Reach::Running };
     let progress =
         Progress::new(&error::shown(source.as_encoded_bytes()), context.shows_progress());
     let mut copied = Copied::new(progress);
@@ -56,14 +64,14 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
             let copy = async |files: &mut Files, copied: &mut Copied| {
                 upload::copy(files, &from, (path.clone(), &mut into), recursive, copied).await
             };
-            with_failover(context, &space, &mut copied, copy).await?;
+            with_failover(context, &space, reach, &mut copied, copy).await?;
         }
         (CopyPath::Remote { space, path }, CopyPath::Local(to)) => {
             let into = to.is_dir();
             let copy = async |files: &mut Files, copied: &mut Copied| {
                 download::copy(files, path.clone(), (&to, into), recursive, copied).await
             };
-            with_failover(context, &space, &mut copied, copy).await?;
+            with_failover(context, &space, reach, &mut copied, copy).await?;
         }
         (CopyPath::Local(_), CopyPath::Local(_)) => {
             return Err(Failure::usage("both paths are local: write one of them as SPACE:PATH"));
@@ -79,12 +87,19 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
 async fn with_failover(
     context: &Context,
     space: &str,
+    mut reach: Reach,
     copied: &mut Copied,
     mut copy: impl AsyncFnMut(&mut Files, &mut Copied) -> Result<(), Error>,
 ) -> Result<(), Failure> {
     let client = context.client()?;
-    let open = async || stream::open(&client, space).await;
-    let mut opened = open_when_running(context, &client, space, Entry::Program, open).await?;
+    let mut opened = match stream::open(&client, space, reach).await {
+        Err(failure) if reach == Reach::Running && failure.has_code("not_running") => {
+            let opened;
+            (opened, reach) = start_and_open(context, &client, space, copied).await?;
+            opened
+        }
+        opened => opened?,
+    };
     let mut failovers = 0;
     loop {
         let (stream, watchdog) = opened;
@@ -95,6 +110,27 @@ async fn with_failover(
         }
         failovers += 1;
         copied.begin_again(watchdog.address());
-        opened = stream::open(&client, space).await?;
+        opened = stream::open(&client, space, reach).await?;
+    }
+}
+
+/// Starts a space, and connects to it. If it cannot start, connects to the files that survive a stop.
+async fn start_and_open(
+    context: &Context,
+    client: &Client,
+    space: &str,
+    copied: &Copied,
+) -> Result<((DuplexStream, Watchdog), Reach), Failure> {
+    let shown = client.get::<Space>(&routes::GET_SPACE.at([space])).await?.value;
+    let Err(cause) = ensure_running(context, client, shown, Entry::Program).await else {
+        return Ok((stream::open(client, space, Reach::Running).await?, Reach::Running));
+    };
+    match stream::open(client, space, Reach::AlsoStopped).await {
+        // The user is not the owner, or the server is older.
+        Err(failure) if failure.has_code("not_running") => Err(cause),
+        opened => {
+            copied.note_no_start(cause);
+            Ok((opened?, Reach::AlsoStopped))
+        }
     }
 }

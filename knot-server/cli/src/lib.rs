@@ -161,6 +161,7 @@ async fn run(arguments: Arguments) -> Result<u8, Failure> {
         Command::Backup(command) => backups::run(&context, command).await,
         Command::Volume(command) => volumes::run(&context, command).await,
         Command::Cp(options) => cp::run(&context, options).await,
+        Command::Rm(options) => cp::remove::run(&context, options).await,
         Command::Mcp(options) => mcp::run(&context, options).await,
         Command::Port(command) => ports::run(&context, command).await,
         Command::PortForward(options) => port_forward::run(&context, options).await,

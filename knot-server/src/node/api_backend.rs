@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use knot_core::{
     generation::Generation,
     id::{Author, Id, ServerId},
-    model::{EngineNode, ObservedState, Space, SpaceStatus},
+    model::{EngineNode, ObservedState, Space, SpaceStatus, User},
     net::{AgentRoute, AgentSession, OpenError, OpenStreamError},
     replica::CausalityToken,
 };
@@ -36,7 +36,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Node,
-    peer_queries::{ask_home, fetch_asset, fetch_space, wait_for_members},
+    peer_queries::{ask_for_files, ask_home, fetch_asset, fetch_space, wait_for_members},
 };
 
 /// Opens streams to agents and sends queries to homes.
@@ -100,6 +100,27 @@ impl AgentConnector for Agents {
 
     fn route(&self, space: Id<Space>) -> AgentRoute {
         self.node.net.agents().route(space)
+    }
+
+    fn open_stopped(
+        &self,
+        home: ServerId,
+        space: Id<Space>,
+        user: Id<User>,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
+        Box::pin(async move {
+            if home != self.node.replica.me() {
+                let opened = ask_for_files(&self.node.net, home, space, user).await;
+                return opened.map_err(|error| {
+                    ReachError::Failed(format!("only its home has the files: {error}"))
+                });
+            }
+            let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
+            // It ends with the stream.
+            tokio::spawn(async move { answers.rescue(space, user, theirs).await });
+            let (reader, writer) = tokio::io::split(ours);
+            Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
+        })
     }
 
     fn ask(

@@ -150,7 +150,7 @@ fn stat(stat: &Stat) -> Response {
     Response::Attributes { attributes: attributes::of(stat) }
 }
 
-fn one_name(name: Bytes) -> Response {
+pub(super) fn one_name(name: Bytes) -> Response {
     let name = Name { line: name.clone(), name, attributes: Attributes::default() };
     Response::Names { names: vec![name] }
 }

@@ -21,8 +21,20 @@ pub(super) fn resolve(home: &Path, path: &[u8]) -> Result<Bytes, Failed> {
     if path.len() > MAX_PATH {
         return Err(Errno::NAMETOOLONG.into());
     }
+    let read_link = |path: &Path| {
+        fs::read_link(path).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+    };
+    let resolved = resolve_with(&home.join(OsStr::from_bytes(path)), read_link)?;
+    Ok(resolved.into_os_string().into_vec().into())
+}
+
+/// Like [`resolve`], for an absolute path in the file system that `read_link` describes.
+pub(super) fn resolve_with(
+    path: &Path,
+    read_link: impl Fn(&Path) -> Result<PathBuf, Errno>,
+) -> Result<PathBuf, Errno> {
     let (mut resolved, mut links) = (PathBuf::from("/"), 0);
-    let mut remaining = reversed_names(&home.join(OsStr::from_bytes(path)));
+    let mut remaining = reversed_names(path);
     while let Some(name) = remaining.pop() {
         match &*name {
             b"" | b"." => continue,
@@ -32,18 +44,16 @@ pub(super) fn resolve(home: &Path, path: &[u8]) -> Result<Bytes, Failed> {
             }
             name => resolved.push(OsStr::from_bytes(name)),
         }
-        let target = match fs::read_link(&resolved) {
+        let target = match read_link(&resolved) {
             Ok(target) => target,
-            Err(error) => match Errno::from_io_error(&error) {
-                // The entry exists, and is not a link.
-                Some(Errno::INVAL) => continue,
-                Some(Errno::NOENT) if remaining.is_empty() => break,
-                _ => return Err(error.into()),
-            },
+            // The entry exists, and is not a link.
+            Err(Errno::INVAL) => continue,
+            Err(Errno::NOENT) if remaining.is_empty() => break,
+            Err(error) => return Err(error),
         };
         links += 1;
         if links > MAX_LINKS {
-            return Err(Errno::LOOP.into());
+            return Err(Errno::LOOP);
         }
         resolved.pop();
         if target.is_absolute() {
@@ -51,7 +61,7 @@ pub(super) fn resolve(home: &Path, path: &[u8]) -> Result<Bytes, Failed> {
         }
         remaining.extend(reversed_names(&target));
     }
-    Ok(resolved.into_os_string().into_vec().into())
+    Ok(resolved)
 }
 
 /// Like [`resolve`], but first replaces `~` or `~user` at the start by a home directory.

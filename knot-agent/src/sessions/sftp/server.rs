@@ -4,7 +4,7 @@
 
 use std::{io, path::PathBuf};
 
-use knot_protocol::sftp::{Code, MAX_PACKET, Request, VERSION, read_packet};
+use knot_protocol::sftp::{Code, MAX_PACKET, Request, Response, VERSION, read_packet};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     task::spawn_blocking,
@@ -33,7 +33,8 @@ async fn answer_all(
         let packet = read_packet(&mut stream).await?;
         let (id, request) = Request::decode(packet).map_err(io::Error::other)?;
         // A request may block on the disk.
-        let answered = spawn_blocking(move || (answer(&mut files, id, request), files));
+        let answered =
+            spawn_blocking(move || (answer(|one| files.answer(one), id, request), files));
         let response;
         (response, files) = answered.await?;
         stream.write_all(&response).await?;
@@ -41,10 +42,15 @@ async fn answer_all(
     }
 }
 
-fn answer(files: &mut Files, id: u32, request: Option<Request>) -> Vec<u8> {
+/// Returns the packet that answers a request.
+pub(super) fn answer(
+    carry_out: impl FnOnce(Request) -> Result<Response, Failed>,
+    id: u32,
+    request: Option<Request>,
+) -> Vec<u8> {
     let number = if request == Some(Request::Init) { VERSION } else { id };
     let response = match request {
-        Some(request) => files.answer(request),
+        Some(request) => carry_out(request),
         None => Err(Failed::new(Code::UNSUPPORTED, "Operation unsupported")),
     };
     let packet = response.unwrap_or_else(Failed::response).encode(number);

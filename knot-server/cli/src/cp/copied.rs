@@ -68,6 +68,11 @@ impl Copied {
             .note(&format!("knot: {silent} does not respond; resuming through another server"));
     }
 
+    /// Prints why the space has not started.
+    pub(super) fn note_no_start(&self, why: impl Display) {
+        self.progress.note(&format!("knot: continuing without a start: {why}"));
+    }
+
     /// Prints that an entry is skipped because of its type.
     pub(super) fn skip(&mut self, name: impl Display) {
         self.skipped += 1;

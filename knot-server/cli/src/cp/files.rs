@@ -125,6 +125,11 @@ impl Files {
         done(path, self.session.call(request).await?)
     }
 
+    pub(super) async fn remove_directory(&mut self, path: &RemotePath) -> Result<(), Error> {
+        let request = Request::Rmdir { path: self.checked(path)? };
+        done(path, self.session.call(request).await?)
+    }
+
     /// Renames a file, and replaces an existing one.
     pub(super) async fn rename(&mut self, old: &RemotePath, new: &RemotePath) -> Result<(), Error> {
         let (from, to) = (self.checked(old)?, self.checked(new)?);

@@ -30,7 +30,7 @@ fn not_a_file(path: &str) -> Failure {
 
 impl Remote {
     pub(crate) async fn open(client: &Client, space: &str) -> Result<Self, Failure> {
-        let (stream, _) = stream::open(client, space).await?;
+        let (stream, _) = stream::open(client, space, stream::Reach::Running).await?;
         Files::new(stream).await.map(Self).map_err(failure)
     }
 

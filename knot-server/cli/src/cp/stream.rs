@@ -13,14 +13,29 @@ use crate::websocket;
 /// Size of the buffer between SFTP and the WebSocket in each direction, in bytes.
 const BUFFER_LEN: usize = 256 * 1024;
 
+/// The states of a space in which a connection succeeds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Running,
+    /// If the space does not run, its owner gets the files that survive a stop.
+    AlsoStopped,
+}
+
 /// Connects to a space. Returns the stream, and the watchdog of its server. The stream ends if that
 /// server falls silent. Dropping it ends the connection.
 pub(super) async fn open(
     client: &Client,
     space: &str,
+    reach: Reach,
 ) -> Result<(DuplexStream, Watchdog), Failure> {
-    let socket =
-        websocket::open(client, &routes::OPEN_FILES.at([space]), &[], Liveness::Silent).await?;
+    let query = (reach == Reach::AlsoStopped).then_some(("stopped", "true"));
+    let socket = websocket::open(
+        client,
+        &routes::OPEN_FILES.at([space]),
+        query.as_slice(),
+        Liveness::Silent,
+    )
+    .await?;
     let watchdog = socket.get_ref().watchdog().clone();
     let (mut sink, mut stream) = socket.split();
     let (ours, theirs) = tokio::io::duplex(BUFFER_LEN);

@@ -404,7 +404,8 @@ fn a_failed_start_prints_the_cause_and_exits_with_1() {
     let last = errors.lines().last().unwrap();
     assert_eq!(
         last,
-        "knot: dev could not be started: the image x:1 is not there: correct the template"
+        "knot: dev could not be started: the image x:1 is not there: correct the template; its owner \
+         still reaches its files with `knot cp` and `knot rm`"
     );
 }
 

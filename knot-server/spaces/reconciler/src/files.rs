@@ -1,5 +1,7 @@
 //! Access to the files of a space: through its agent while it runs, and otherwise through a helper.
 
+mod last_run;
+pub(crate) mod rescue;
 mod storage;
 mod stream;
 
@@ -160,7 +162,7 @@ impl Files {
         for location in trees.values().filter(|tree| !mounted.contains(&tree.id())) {
             match storage.unpacked(location).await? {
                 Some(system) => helpers.push((
-                    storage.start_visitor(reservation.another(), system).await?,
+                    storage.start_helper(&reservation, Some(system), &[]).await?,
                     vec![system.id],
                 )),
                 None => volumes.push(location),
@@ -168,7 +170,7 @@ impl Files {
         }
         if !volumes.is_empty() {
             let ids = volumes.iter().map(|volume| volume.id()).collect();
-            helpers.push((storage.start_helper(reservation, &volumes).await?, ids));
+            helpers.push((storage.start_helper(&reservation, None, &volumes).await?, ids));
         }
         let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
         Ok(Self { space, agents, trees, helpers, services: None })

@@ -48,6 +48,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Helpers {
     active: Arc<Mutex<HashMap<Uuid, Active>>>,
+    /// Held while a reserve of disk is renewed.
+    renewing: Arc<tokio::sync::Mutex<()>>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -56,6 +58,8 @@ pub(crate) struct Helpers {
 struct Active {
     /// The space that must not start while the helper exists.
     blocks: Option<Id<Space>>,
+    /// Whether the owner of that space uses the helper.
+    is_rescue: bool,
     stop: CancellationToken,
     removed: CancellationToken,
 }
@@ -68,6 +72,11 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
+    /// Returns whether the right has ended.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.state.stop.is_cancelled()
+    }
+
     /// Returns the right to start a further helper, which is interrupted with this one.
     pub(crate) fn another(&self) -> Self {
         let (id, removed) = (Uuid::new_v4(), CancellationToken::new());
@@ -106,9 +115,45 @@ impl Helpers {
     pub(crate) fn reserve(&self, blocks: Option<Id<Space>>) -> Reservation {
         let (id, stop, removed) =
             (Uuid::new_v4(), self.stop.child_token(), CancellationToken::new());
-        let state = Active { blocks, stop, removed };
+        let state = Active { blocks, is_rescue: false, stop, removed };
         self.active.lock().insert(id, state.clone());
         Reservation { id, state, active: Arc::clone(&self.active) }
+    }
+
+    /// Announces the helper through which an owner reaches the files of a space. It waits for an earlier one, because
+    /// each relies on being the only writer.
+    pub(crate) async fn reserve_rescue(&self, space: Id<Space>) -> Reservation {
+        let mut reservation = self.reserve(Some(space));
+        reservation.state.is_rescue = true;
+        loop {
+            self.wait_for_rescue(space).await;
+            let mut active = self.active.lock();
+            if rescue(&active, space).is_none() {
+                active.insert(reservation.id, reservation.state.clone());
+                return reservation;
+            }
+        }
+    }
+
+    /// Waits until the owner of a space uses no helper.
+    pub(crate) async fn wait_for_rescue(&self, space: Id<Space>) {
+        let next = || rescue(&self.active.lock(), space);
+        while let Some(helper) = next() {
+            helper.removed.cancelled().await;
+        }
+    }
+
+    /// Renews an engine's reserve of disk for helpers, in the background.
+    pub(crate) fn keep_reserve(&self, driver: Arc<dyn Driver>) {
+        let Ok(renewing) = Arc::clone(&self.renewing).try_lock_owned() else { return };
+        self.tasks.spawn(async move {
+            if let Some(engine) = driver.rescue()
+                && let Err(error) = engine.keep_reserve().await
+            {
+                tracing::warn!(%error, "keeping a reserve of disk failed");
+            }
+            drop(renewing);
+        });
     }
 
     /// Starts a helper with the image and the volumes of `spec`, and waits until it has connected.
@@ -188,6 +233,10 @@ impl Helpers {
     fn is_unused(&self, Instance { labels, .. }: &Instance) -> bool {
         labels.config_hash == CONFIG_HASH && !self.active.lock().contains_key(&labels.space)
     }
+}
+
+fn rescue(active: &HashMap<Uuid, Active>, space: Id<Space>) -> Option<Active> {
+    active.values().find(|one| one.is_rescue && one.blocks == Some(space)).cloned()
 }
 
 /// Owns a helper from its start to its removal.

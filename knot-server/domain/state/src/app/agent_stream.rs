@@ -6,8 +6,9 @@ use futures_util::future::BoxFuture;
 use knot_core::{
     agent::{Answer, Open, Refusal, Target},
     id::{Id, ServerId},
-    model::Space,
+    model::{Space, User},
     net::AgentRoute,
+    replica::Doc,
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_reconciler::home_queries::HomeQuery;
@@ -19,6 +20,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How long it may take to open a stream to an agent, and then to receive the agent's first frame.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// How long a home may take to start a helper. Clients wait a minute for a response.
+const HELPER_TIMEOUT: Duration = Duration::from_secs(55);
 
 /// How long to keep reopening a stream that broke before the agent replied. The relay may have
 /// failed, and servers need a moment to notice that.
@@ -56,6 +60,18 @@ pub trait AgentConnector: Send + Sync {
             let (reader, writer) = self.open(space).await?;
             Ok((reader, writer, CancellationToken::new()))
         })
+    }
+
+    /// Opens a stream on which the home of a space that does not run serves its files to `user`. It continues as
+    /// after [`Open::Sftp`].
+    #[doc(hidden)]
+    fn open_stopped(
+        &self,
+        _home: ServerId,
+        _space: Id<Space>,
+        _user: Id<User>,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
+        Box::pin(async { Err(ReachError::NotRunning) })
     }
 
     /// Returns the route that a new stream to the agent of a space would take.
@@ -150,6 +166,33 @@ pub async fn open_ready(
             other => return other,
         }
     }
+}
+
+/// Opens an SFTP session with the files of a space that does not run. Only its owner gets one.
+pub async fn open_stopped(
+    reach: &dyn AgentConnector,
+    space: &Doc<Space>,
+    user: Id<User>,
+) -> Result<Session, Error> {
+    if space.owner() != user {
+        return Err(ReachError::NotRunning.into());
+    }
+    let failed = |why: &str| Error::Refused { refusal: Refusal::Failed, why: why.to_owned() };
+    let opened = timeout(HELPER_TIMEOUT, async {
+        let (mut reader, writer) =
+            reach.open_stopped(space.placement.server, space.id(), user).await?;
+        match wire::read_frame(&mut reader, MAX_AGENT_FRAME).await {
+            Ok(Some(Answer::Ready)) => {
+                Ok(Session { reader, writer, bound: None, lost: CancellationToken::new() })
+            }
+            Ok(Some(Answer::Refused { refusal, why })) => Err(Error::Refused { refusal, why }),
+            _ => Err(failed(
+                "the space's home has not opened its files: try again, or upgrade that server",
+            )),
+        }
+    });
+    let late = "the space's home has not opened its files in time: try again";
+    opened.await.unwrap_or_else(|_| Err(failed(late)))
 }
 
 async fn open_once(

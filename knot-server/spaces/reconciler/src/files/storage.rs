@@ -5,11 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use knot_core::{
     agent::files::HOME,
     id::Id,
-    model::{ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Tree, Volume},
+    model::{ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Template, Tree, Volume},
     replica::Doc,
 };
 use uuid::Uuid;
 
+use super::last_run;
 use crate::{
     context::Context,
     current::{current, last_valid},
@@ -84,7 +85,10 @@ impl<'a> Storage<'a> {
             replica.get(id).or_else(|| replica.deleted(id)).ok_or_else(|| missing("space"))?;
         let template = match replica.get(space.template) {
             Some(doc) => {
-                let now = current(replica, &doc).await?.template;
+                // The files do not depend on a valid template.
+                let now = current(replica, &doc)
+                    .await
+                    .map_or_else(|_| (*doc).clone(), |now| now.template);
                 match platform.clone().filter(|platform| *platform != now.platform) {
                     // A helper needs the image and the network of that platform.
                     Some(earlier) => {
@@ -95,7 +99,11 @@ impl<'a> Storage<'a> {
                     None => now,
                 }
             }
-            None => (*replica.deleted(space.template).ok_or_else(|| missing("template"))?).clone(),
+            None => match (replica.deleted(space.template), platform.clone()) {
+                (Some(deleted), _) => (*deleted).clone(),
+                (None, Some(platform)) => Template { platform, ..Template::default() },
+                (None, None) => return Err(missing("template")),
+            },
         };
         let platform = platform.as_ref().unwrap_or(&template.platform).parse()?;
         let driver = context.engines.driver(platform).cloned();
@@ -205,9 +213,8 @@ impl<'a> Storage<'a> {
             stays.then(|| self.locate(&tree, id))
         });
         let kept: Vec<_> = kept.collect();
-        let Ok(mut spec) = self.spec(&trees.values().chain(&kept).collect::<Vec<_>>()) else {
-            return;
-        };
+        let Ok(base) = self.base(&self.template) else { return };
+        let mut spec = self.spec(base, &trees.values().chain(&kept).collect::<Vec<_>>());
         spec.launch.space = self.space.id().uuid();
         spec.memory = self.template.memory;
         let cpus = self.template.millicpus;
@@ -218,14 +225,27 @@ impl<'a> Storage<'a> {
         }
     }
 
-    /// Starts a helper from the template's image, with nothing of the space except for these trees.
+    /// Starts a helper with nothing of the space except for these trees, and a system in its container.
     pub(super) async fn start_helper(
         &self,
-        reservation: Reservation,
+        reservation: &Reservation,
+        system: Option<&VolumeSpec>,
         trees: &[&Location],
     ) -> Result<Helper, Failure> {
-        let (context, spec) = (self.context, self.spec(trees)?);
-        context.helpers.start(reservation, &context.net, Arc::clone(&self.driver), spec).await
+        let Context { helpers, net, .. } = self.context;
+        let system = system.map(|one| SystemSpec { volume: one.clone(), ..SystemSpec::default() });
+        let start = |base| {
+            let spec = InstanceSpec { system: system.clone(), ..self.spec(base, trees) };
+            Box::pin(helpers.start(reservation.another(), net, Arc::clone(&self.driver), spec))
+        };
+        let (first, second) = self.bases().await?;
+        match (start(first).await, second) {
+            (Err(Failure(why)), Some(second)) if !reservation.is_interrupted() => {
+                tracing::warn!(space = %self.space.id(), why, "a helper failed, trying other settings");
+                start(second).await
+            }
+            (started, _) => started,
+        }
     }
 
     /// Returns the volume of a tree if that is a system in a container.
@@ -240,28 +260,58 @@ impl<'a> Storage<'a> {
         Ok((is_system && systems.is_unpacked(volume.id).await?).then_some(volume))
     }
 
-    /// Starts a helper that reads a system in its container.
-    pub(super) async fn start_visitor(
-        &self,
-        reservation: Reservation,
-        system: &VolumeSpec,
-    ) -> Result<Helper, Failure> {
-        let system = Some(SystemSpec { volume: system.clone(), ..SystemSpec::default() });
-        let (context, spec) = (self.context, InstanceSpec { system, ..self.spec(&[])? });
-        context.helpers.start(reservation, &context.net, Arc::clone(&self.driver), spec).await
+    /// Returns the revision with which the space last ran, if it is not the current one.
+    pub(super) async fn earlier(&self) -> Option<ResolvedTemplate> {
+        let found = last_run::revision(&self.context.replica, &self.space, &self.template).await;
+        Some(ResolvedTemplate::new(self.template.id, found?))
     }
 
-    /// Returns the specification of an instance that has the template's image and these trees.
-    fn spec(&self, trees: &[&Location]) -> Result<InstanceSpec, Failure> {
-        let Self { context, space, .. } = self;
-        let template = resolve_for_helper(context.net.keyring(), space, &self.template)?;
-        let policy = host_policy::current(&context.replica);
+    /// Fills in what a helper needs of a revision.
+    pub(super) fn resolve(&self, template: &ResolvedTemplate) -> Result<ResolvedTemplate, Failure> {
+        Ok(resolve_for_helper(self.context.net.keyring(), &self.space, template)?)
+    }
+
+    /// Returns the settings of a helper, and those to try if it fails.
+    async fn bases(&self) -> Result<(InstanceSpec, Option<InstanceSpec>), Failure> {
+        let current = self.base(&self.template);
+        if let Some(engine) = self.driver.rescue() {
+            let plain =
+                InstanceSpec { image: engine.empty_image().to_owned(), ..InstanceSpec::default() };
+            // The template may name a network because no other one reaches the servers.
+            return Ok(match current.ok().and_then(|base| base.network) {
+                None => (plain, None),
+                network => (InstanceSpec { network, ..plain.clone() }, Some(plain)),
+            });
+        }
+        if self.driver.platform() == Platform::Local {
+            return Ok((InstanceSpec::default(), None));
+        }
+        let earlier = self.earlier().await.and_then(|template| self.base(&template).ok());
+        let status: SpaceStatus = self
+            .context
+            .replica
+            .record(self.space.id(), self.space.placement.server)
+            .unwrap_or_default();
+        let has_failed = status.config_hash == self.template.config_hash && status.ready.is_none();
+        match (current, earlier) {
+            (Err(_), Some(earlier)) => Ok((earlier, None)),
+            (Ok(current), Some(earlier)) if current != earlier => {
+                Ok(if has_failed { (earlier, Some(current)) } else { (current, Some(earlier)) })
+            }
+            (current, _) => Ok((current?, None)),
+        }
+    }
+
+    /// Returns the image, the network and the job of a revision, if today's host policy allows them.
+    fn base(&self, template: &ResolvedTemplate) -> Result<InstanceSpec, Failure> {
+        let template = self.resolve(template)?;
+        let policy = host_policy::current(&self.context.replica);
         if host_policy::limits_helpers(&template)
             && let Some(denied) = host_policy::violations(&policy, &template).into_iter().next()
         {
             return Err(denied.into());
         }
-        let mut spec = InstanceSpec {
+        Ok(InstanceSpec {
             image: template.image.clone(),
             // A helper runs nothing of the image, so any version serves.
             pull: template
@@ -271,9 +321,13 @@ impl<'a> Storage<'a> {
             registry: template.registry.clone(),
             network: Some(template.network.clone()).filter(|network| !network.is_empty()),
             job: Some(template.job.clone()).filter(|job| !job.is_empty()),
-            user: Some(space.owner().uuid()),
             ..InstanceSpec::default()
-        };
+        })
+    }
+
+    /// Adds the space's owner and these trees to a specification.
+    fn spec(&self, base: InstanceSpec, trees: &[&Location]) -> InstanceSpec {
+        let mut spec = InstanceSpec { user: Some(self.space.owner().uuid()), ..base };
         for tree in trees {
             match tree {
                 Location::Home(home) => spec.home = Some(home.clone()),
@@ -283,6 +337,6 @@ impl<'a> Storage<'a> {
                     .push(Mount { volume: volume.clone(), path: format!("/{}", volume.id) }),
             }
         }
-        Ok(spec)
+        spec
     }
 }

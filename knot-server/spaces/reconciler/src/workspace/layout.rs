@@ -21,16 +21,12 @@ use super::{
 };
 use crate::{
     drivers::{InstanceSpec, Progress},
-    failure::Failure,
+    failure::{Failure, StartFailure},
     indexes::volumes_of,
     record::{self, notices},
-    volumes,
+    volumes::{self, HOME_VOLUME, OTHER_VOLUMES},
 };
 
-/// The name of the volume with the home directory of a development container's user.
-const HOME_VOLUME: &str = "user-home";
-/// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
-const OTHER_VOLUMES: &str = "/.volumes";
 /// Maximum number of named ports and of missing secrets in a record, and the length of each name.
 const MAX_NAMES: usize = 64;
 
@@ -59,7 +55,7 @@ impl Setup<'_> {
         &self,
         origin: &Origin,
         progress: &Progress,
-    ) -> Result<Layout, Failure> {
+    ) -> Result<Layout, StartFailure> {
         let mut draft = Draft {
             spec: self.plain.clone(),
             volumes: self.template.volumes.clone(),

@@ -1,0 +1,239 @@
+//! Gives the owner of a space that does not run its files over SFTP, through a helper.
+
+use std::{collections::BTreeMap, io, time::Duration};
+
+use knot_core::{
+    agent::{
+        Answer, Open, Refusal,
+        rescue::{Layout, Rights},
+    },
+    id::Id,
+    model::{ObservedState, Space, SpaceStatus, SystemVolume, Template, Tree, User},
+    schema::Entity as _,
+    wire::{MAX_AGENT_FRAME, write_frame},
+};
+use knot_templates::render;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy_bidirectional_with_sizes, join},
+    time::{sleep, timeout},
+};
+use uuid::Uuid;
+
+use super::{
+    BUFFER, last_run,
+    storage::{Location, Storage},
+};
+use crate::{
+    context::Context,
+    drivers::rescue::ImageUser,
+    failure::Failure,
+    helpers::{Helper, Reservation},
+    host_policy,
+    resolved_template::public_values,
+    volumes::{HOME_VOLUME, OTHER_VOLUMES, PREVIOUS_PATH},
+};
+
+/// How long to wait until another session has ended.
+const TURN_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long to wait until a start has failed, or a stop has ended.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often to check that.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Sends an [`Answer`], and serves the files until the client is done or the space needs them.
+pub(crate) async fn serve(
+    context: &Context,
+    id: Id<Space>,
+    user: Id<User>,
+    mut client: impl AsyncRead + AsyncWrite + Unpin,
+) -> io::Result<()> {
+    let opened = tokio::select! {
+        opened = Box::pin(open(context, id, user)) => opened,
+        // A client sends nothing before the answer, so it has left.
+        _ = client.read_u8() => return Ok(()),
+    };
+    let (helper, layout) = match opened {
+        Ok(opened) => opened,
+        Err(Failure(why)) => {
+            let why = format!("cannot open the files without a start: {why}");
+            let refused = Answer::Refused { refusal: Refusal::Failed, why };
+            return write_frame(&mut client, &refused, MAX_AGENT_FRAME)
+                .await
+                .map_err(io::Error::other);
+        }
+    };
+    let relay = async {
+        let (mut send, receive) = helper.connection.open_bi().await?;
+        write_frame(&mut send, &Open::Sftp, MAX_AGENT_FRAME).await.map_err(io::Error::other)?;
+        write_frame(&mut send, &layout, MAX_AGENT_FRAME).await.map_err(io::Error::other)?;
+        copy_bidirectional_with_sizes(&mut client, &mut join(receive, send), BUFFER, BUFFER).await
+    };
+    let mut changes = context.replica.watch(&[Space::KIND]);
+    let mut relay = std::pin::pin!(relay);
+    while check(context, id, user).is_ok() {
+        tokio::select! {
+            relayed = &mut relay => return relayed.map(drop),
+            () = context.stop.cancelled() => break,
+            _ = changes.next() => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a user may have the files, and that changes to them will last.
+fn check(context: &Context, id: Id<Space>, user: Id<User>) -> Result<(), Failure> {
+    let why = match context.replica.get(id) {
+        None => "the space no longer exists",
+        Some(space) if space.owner() != user => "only the owner of the space may do that",
+        Some(space) if space.placement.server != context.me || space.moving_to().is_some() => {
+            "the space is moving; try again when it has arrived"
+        }
+        Some(space) if space.pending_fill().is_some() => {
+            "they have not been restored or copied yet; `knot backup get` reads a backup"
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(Failure(why.to_owned()))
+}
+
+async fn open(
+    context: &Context,
+    id: Id<Space>,
+    user: Id<User>,
+) -> Result<(Helper, Layout), Failure> {
+    check(context, id, user)?;
+    let storage = Storage::holding(context, id).await?;
+    // A start records its state before it interrupts helpers, so one of the two sees the other.
+    let reservation =
+        timeout(TURN_TIMEOUT, context.helpers.reserve_rescue(id)).await.map_err(|_| {
+            Failure("another command is using them; try again when it has ended".to_owned())
+        })?;
+    wait_until_idle(&storage).await?;
+    let (mut trees, lost) = storage.current().await?;
+    // No path of the space leads to the system of a service.
+    trees.retain(
+        |tree, _| !matches!(as_system(tree), Some(SystemVolume::Current(of)) if !of.is_empty()),
+    );
+    if trees.is_empty() {
+        let nothing = "the space has no files that survive a stop".to_owned();
+        return Err(Failure(lost.into_iter().next().unwrap_or(nothing)));
+    }
+    match (start(&storage, &reservation, &trees).await, storage.driver.rescue()) {
+        // A full disk has many symptoms. The next start of any space renews the reserve.
+        (Err(_), Some(engine)) if !reservation.is_interrupted() => {
+            if let Err(error) = engine.release_reserve().await {
+                tracing::warn!(%error, "freeing the reserve of disk failed");
+            }
+            start(&storage, &reservation, &trees).await
+        }
+        (started, _) => started,
+    }
+}
+
+async fn wait_until_idle(storage: &Storage<'_>) -> Result<(), Failure> {
+    let (context, id) = (storage.context, storage.space.id());
+    let state = || context.replica.record::<SpaceStatus>(id, context.me).unwrap_or_default().state;
+    let instances = || context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
+    let idle = async {
+        use ObservedState::{Provisioning, Running, Starting};
+        while matches!(state(), Provisioning | Starting | Running)
+            || !instances().is_some_and(|all| all.is_empty())
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(SETTLE_TIMEOUT, idle).await.map_err(|_| match instances() {
+        Some(_) => Failure(format!("the space is {}; stop it, or try again", state())),
+        None => Failure("the engine does not respond; ask an admin to check it".to_owned()),
+    })
+}
+
+async fn start(
+    storage: &Storage<'_>,
+    reservation: &Reservation,
+    trees: &BTreeMap<Tree, Location>,
+) -> Result<(Helper, Layout), Failure> {
+    let layout = layout(storage, trees).await?;
+    let (mut system, mut volumes) = (None, Vec::new());
+    for location in trees.values() {
+        match storage.unpacked(location).await? {
+            Some(unpacked) => system = Some(unpacked),
+            None => volumes.push(location),
+        }
+    }
+    Ok((storage.start_helper(reservation, system, &volumes).await?, layout))
+}
+
+/// Returns the paths of the last run, and today's rights.
+async fn layout(
+    storage: &Storage<'_>,
+    trees: &BTreeMap<Tree, Location>,
+) -> Result<Layout, Failure> {
+    let (replica, space) = (&storage.context.replica, &storage.space);
+    let ran = storage.earlier().await.unwrap_or_else(|| storage.template.clone());
+    let names = public_values(replica, space, &ran);
+    let fill = |text: &String| render::text("volumes", text, &names).ok();
+    let workspace = last_run::record(replica, space).and_then(|status| status.workspace);
+    let mut declared = workspace.unwrap_or_default().volumes;
+    declared
+        .extend(ran.volumes.iter().filter_map(|(name, path)| Some((name.clone(), fill(path)?))));
+    let paths = paths(storage, trees, &declared);
+    let image = storage.resolve(&ran).map(|filled| filled.template.image).ok();
+    let image = image.or_else(|| fill(&ran.image)).filter(|image| !image.is_empty());
+    let user = match storage.driver.rescue() {
+        Some(engine) => engine.image_user(paths.get("/").copied(), image.as_deref()).await?,
+        None => None,
+    };
+    let sudo = Template { allow_sudo: true, platform: ran.platform.clone(), ..Template::default() };
+    let has_sudo = storage.template.allow_sudo
+        && host_policy::violations(&host_policy::current(replica), &sudo).is_empty();
+    let rights = match user {
+        _ if has_sudo => Rights::All,
+        Some(ImageUser { uid: 0, .. }) => Rights::All,
+        Some(ImageUser { uid, gid, .. }) => Rights::User(uid, gid),
+        None => Rights::Volumes,
+    };
+    // A repository chooses its own user.
+    let of_image = user.filter(|_| !ran.devcontainer || space.repository.is_none());
+    let home = match ran.environment.get("HOME") {
+        Some(home) => fill(home),
+        None => of_image.map_or_else(|| declared.remove(HOME_VOLUME), |user| user.home),
+    };
+    Ok(Layout { trees: paths, home, rights })
+}
+
+/// Returns the ids of the trees by their paths. `declared` has mount points by volume name.
+fn paths(
+    storage: &Storage<'_>,
+    trees: &BTreeMap<Tree, Location>,
+    declared: &BTreeMap<String, String>,
+) -> BTreeMap<String, Uuid> {
+    let number = |tree: &Tree| match as_system(tree) {
+        Some(SystemVolume::Previous(number, "")) => Some(number),
+        _ => None,
+    };
+    let (newest, mut paths) = (trees.keys().filter_map(number).max(), BTreeMap::new());
+    for (tree, location) in trees {
+        let Some(volume) = storage.context.replica.get(tree.volume(storage.space.id())) else {
+            continue;
+        };
+        let path = match as_system(tree) {
+            Some(SystemVolume::Current(_)) => Some("/"),
+            Some(_) if newest.is_some() && number(tree) == newest => Some(PREVIOUS_PATH),
+            _ if volume.is_attached(volume.id()) => Some(volume.path.as_str()),
+            _ if volume.dropped => None,
+            _ => Some(declared.get(&volume.name).unwrap_or(&volume.image_path).as_str()),
+        };
+        let path = path.filter(|path| !path.is_empty() && !paths.contains_key(*path));
+        let other = || format!("{OTHER_VOLUMES}/{}", volume.name);
+        paths.insert(path.map_or_else(other, str::to_owned), location.id());
+    }
+    paths
+}
+
+fn as_system(tree: &Tree) -> Option<SystemVolume<'_>> {
+    match tree {
+        Tree::Volume(name) => SystemVolume::parse(name),
+        Tree::Home | Tree::Attached(_) => None,
+    }
+}
