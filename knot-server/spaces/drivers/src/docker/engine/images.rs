@@ -54,6 +54,16 @@ impl Client {
         Download(self.api.create_image(Some(options), None, login.map(credentials)).boxed())
     }
 
+    /// Creates an image with the tag `latest` from a small tar archive.
+    pub(crate) async fn import_layer(&self, name: &str, layer: &'static [u8]) -> EngineResult<()> {
+        let options = CreateImageOptionsBuilder::new().from_src("-").repo(name).tag("latest");
+        let body = Some(bollard::body_full(layer.into()));
+        let mut steps = Download(self.api.create_image(Some(options.build()), body, None).boxed());
+        let deadline = Instant::now() + STALL_TIMEOUT;
+        while steps.next(deadline).await?.is_some() {}
+        Ok(())
+    }
+
     /// Asks the registry whether a login may read an image that is named by its digest. If Docker has such an
     /// image, it reports a successful pull without asking.
     pub(crate) async fn check_right(
