@@ -258,7 +258,7 @@ impl Workspace {
 
 /// Returns the container's user and that of terminals. `None` is root.
 fn users(container: &DevContainer, journal: &Journal) -> (Option<User>, Option<User>) {
-    let find = |name: &str, otherwise: Option<User>| match User::find(name) {
+    let find = |name: &str, otherwise: Option<User>| match crate::system::find_user(name) {
         Some(user) => Some(user).filter(|user| *user != User { uid: 0, gid: 0 }),
         None => {
             journal.problem(format!(

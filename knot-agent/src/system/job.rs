@@ -20,8 +20,8 @@ use knot_protocol::agent::{
 use rustix::fs::{fstatvfs, syncfs};
 
 use super::{
-    baseline::Baseline, below_root, changes::Changes, lay::lay, mounts, open_container, origin,
-    stream, write_file,
+    baseline::Baseline, below_root, changes::Changes, descend, lay::lay, mounts, open_container,
+    origin, stream, write_file,
 };
 use crate::tree::{directory, read::join};
 
@@ -162,6 +162,14 @@ impl<'a> System<'a> {
         });
         Baseline::write(to)?;
         note(&mut report, lay(changes, &Bytes::new(), to, self.is_whole)?);
+        for point in &self.layout.after {
+            if let Some(path) = mounts::resolve(&[to], point)
+                && (self.layout.volumes.contains_key(point)
+                    || (self.before.contains(&path) && descend(self.root, &path).is_ok()))
+            {
+                mounts::add_point(to, &path)?;
+            }
+        }
         let directory = mounts::free_name(to)?;
         for path in hidden {
             let other = join(directory.as_bytes(), &path);

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs::File, io};
 use bytes::Bytes;
 use knot_protocol::agent::files::Problem;
 use rustix::{
-    fs::{AtFlags, OFlags, readlinkat, statat, syncfs},
+    fs::{AtFlags, Mode, OFlags, mkdirat, readlinkat, statat, syncfs},
     io::Errno,
 };
 
@@ -129,4 +129,15 @@ pub(super) fn displace(
     let target =
         parts(directory).try_fold(to.try_clone()?, |at, name| make_directory(&at, name))?;
     lay(changes, path, &target, false)
+}
+
+/// Creates a missing mount point. An engine would change the time of the directory above.
+pub(super) fn add_point(root: &File, path: &[u8]) -> io::Result<()> {
+    let (parent, name) = split(path);
+    let Ok(parent) = descend(root, parent) else { return Ok(()) };
+    let modified = parent.metadata()?.modified()?;
+    match mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
+        Err(Errno::EXIST) => Ok(()),
+        made => parent.set_modified(made.map(|()| modified)?),
+    }
 }

@@ -18,6 +18,7 @@ mod causality;
 mod compat;
 mod data;
 mod e2e;
+mod files;
 mod install;
 mod life;
 mod machine;

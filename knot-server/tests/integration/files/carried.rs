@@ -29,7 +29,10 @@ fn no_file_stays_below_a_mount_also_with_a_storage_driver_that_names_no_path() {
     pair.knot(&format!("host-policy allow mount:{source}"));
     restart_with(&pair, &format!("{home}mounts: ['{source}:/srv']\n"));
     assert!(pair.knot("space show SPACE").contains("are now in /.covered/srv"));
-    assert_eq!(pair.shell("cat /root/.ssh/id /.covered/srv/notes; rm /root/.ssh/id"), "key\nmine\n");
+    assert_eq!(
+        pair.shell("cat /root/.ssh/id /.covered/srv/notes; rm /root/.ssh/id"),
+        "key\nmine\n"
+    );
 
     // The container can never start again.
     pair.knot("space stop SPACE");
@@ -43,16 +46,23 @@ fn no_file_stays_below_a_mount_also_with_a_storage_driver_that_names_no_path() {
 
 #[test]
 #[ignore = "slow"]
-fn new_limits_a_new_network_and_a_renamed_user_need_no_new_container() {
+fn new_limits_a_prune_and_a_renamed_user_need_no_new_container() {
     let Some(pair) = started(Engine::Docker, "dev", "") else { return };
     let before = system(&pair);
     pair.shell("echo other:x:1500:1600::/srv:/bin/sh >/etc/passwd");
     pair.knot("space stop SPACE");
     pair.back_up();
     pair.docker("network prune --force");
+    pair.docker("rmi localhost/files:1");
     pair.apply("memory: 300m\ncpus: 1\n");
     pair.knot("space start SPACE");
-    let limits = || pair.docker(&format!("inspect -f {} {}", "{{.HostConfig.Memory}},{{.HostConfig.NanoCpus}}", system(&pair)));
+    let limits = || {
+        pair.docker(&format!(
+            "inspect -f {} {}",
+            "{{.HostConfig.Memory}},{{.HostConfig.NanoCpus}}",
+            system(&pair)
+        ))
+    };
     assert_eq!((system(&pair), limits().trim()), (before, "314572800,1000000000"));
     restart_with(&pair, "");
     assert_eq!(limits().trim(), "0,0");
@@ -64,7 +74,8 @@ fn new_limits_a_new_network_and_a_renamed_user_need_no_new_container() {
 fn a_system_outlives_a_rebuilt_image_a_prune_and_the_loss_of_its_image() {
     let Some(pair) = started(Engine::Docker28, "root", "") else { return };
     pair.shell("echo mine >/srv/notes; rm /bin/yes");
-    let check = || assert_eq!(pair.shell("test ! -L /bin/yes; test ! -e /newer; cat /srv/notes"), "mine\n");
+    let check =
+        || assert_eq!(pair.shell("test ! -L /bin/yes; test ! -e /newer; cat /srv/notes"), "mine\n");
     let held = || pair.docker("images --format {{.Repository}}:{{.Tag}} localhost/knot/system");
     pair.docker("run --name build --network none localhost/files:1 touch /newer");
     pair.docker("commit build localhost/files:1");

@@ -120,7 +120,15 @@ impl Pair {
     /// Runs a script in the space, and returns its stdout.
     #[track_caller]
     pub(super) fn shell(&self, script: &str) -> String {
-        succeed(self.cluster.client(self.home).args(["space", "exec", &self.space, "--", "sh", "-ec", script]))
+        succeed(self.cluster.client(self.home).args([
+            "space",
+            "exec",
+            &self.space,
+            "--",
+            "sh",
+            "-ec",
+            script,
+        ]))
     }
 
     /// Runs `docker` on the engine of the space's home.
@@ -246,7 +254,10 @@ impl Machine {
             Engine::Docker => {
                 Service::Docker(have_programs(&["dockerd"]).then(|| Daemon::start(prefix))?)
             }
-            Engine::DockerVfs => Service::Docker(have_programs(&["dockerd"]).then(|| Daemon::start_with(prefix, json!({"storage-driver": "vfs"})))?),
+            Engine::DockerVfs => Service::Docker(
+                have_programs(&["dockerd"])
+                    .then(|| Daemon::start_with(prefix, json!({"storage-driver": "vfs"})))?,
+            ),
             Engine::Docker28 => {
                 let programs = tool("docker-28/usr")?;
                 client = programs.join("bin/docker");

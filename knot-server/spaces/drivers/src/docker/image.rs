@@ -91,6 +91,24 @@ pub(super) async fn ensure(
     spec: &InstanceSpec,
     progress: &Progress,
 ) -> Result<Image, StartError> {
+    let found = find_or_fetch(client, spec, progress).await;
+    let Err(StartError::Image { image: name, cause }) = &found else { return found };
+    let failed = |failure| client.flavour.engine("look for the image", failure);
+    let Some(image) = shipped::below_system(client, &spec.image).await.map_err(failed)? else {
+        return found;
+    };
+    progress.line(format!(
+        "the image {name} is not available: {cause}; using the version that a system holds"
+    ));
+    shipped::note(client, name, &image.id).await.map_err(failed)?;
+    Ok(image)
+}
+
+async fn find_or_fetch(
+    client: &Client,
+    spec: &InstanceSpec,
+    progress: &Progress,
+) -> Result<Image, StartError> {
     let (name, policy) = (full_name(&spec.image), spec.pull.unwrap_or_default());
     let login = spec.registry.as_ref();
     let unavailable = |cause| StartError::Image { image: name.clone(), cause };

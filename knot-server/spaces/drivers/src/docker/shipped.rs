@@ -1,10 +1,14 @@
-//! Images of templates that came from another server, because this engine could not fetch them.
+//! Images of templates that came from another server or from below a system, because this engine could not fetch them.
 //!
 //! Such an image has a tag of knot, not its own name. So it serves only until the name can be fetched, or is built here.
+
+use knot_core::agent::{system::Origin, workspace::digest};
 
 use super::{
     engine::{Client, EngineResult},
     image::Image,
+    labels::{SYSTEM_ORIGIN, label},
+    names::SystemName,
     pulled::tag,
 };
 
@@ -17,4 +21,21 @@ pub(super) async fn find(client: &Client, name: &str) -> EngineResult<Option<Ima
 
 pub(super) async fn note(client: &Client, name: &str, id: &str) -> EngineResult<()> {
     client.tag(id, REPOSITORY, &tag(name)).await
+}
+
+/// Returns the image of a system that began with this name, as its template spells it. A prune takes the name from
+/// an image that a system holds.
+pub(super) async fn below_system(client: &Client, name: &str) -> EngineResult<Option<Image>> {
+    let key = digest(name.as_bytes());
+    for container in client.list(&[SYSTEM_ORIGIN.to_owned()]).await? {
+        let origin =
+            SystemName::among(container.names.as_ref()).and(label(&container, SYSTEM_ORIGIN));
+        let origin = origin.and_then(|json| serde_json::from_str::<Origin>(json).ok());
+        if let Some(origin) = origin.filter(|origin| origin.key == key)
+            && let Some(image) = client.find_image(&origin.image).await?
+        {
+            return Ok(Some(Image::new(image)));
+        }
+    }
+    Ok(None)
 }

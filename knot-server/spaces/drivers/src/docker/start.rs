@@ -23,6 +23,7 @@ use super::{
     ownership::Ownership,
     settings::Settings,
     stop::dismiss,
+    system::Visit,
     volume,
 };
 use crate::fence::{check, check_rivals};
@@ -105,10 +106,9 @@ impl Docker {
             }
             None => {
                 if let Some(system) = &spec.system {
-                    visit = Some(self.wake(client, system.volume.id).await?);
+                    visit = Some(self.visit(client, system.volume.id).await?);
                 }
-                let visited = visit.as_ref().map(|visit| visit.container.as_str());
-                self.create(client, spec, visited, progress).await?
+                self.create(client, spec, visit.as_ref(), progress).await?
             }
         };
         let Unstarted { id: InstanceId(id), image, agent, ownership, settings } = &unstarted;
@@ -123,6 +123,9 @@ impl Docker {
         let mut started = self.start_after(client, spec, id, complete, progress).await;
         if let Some(mismatch) = &mismatch {
             started = self.try_emulation(client, mismatch, started, progress).await;
+        }
+        if let Some(visit) = visit {
+            visit.last_for(client, id);
         }
         // If this fails, the next stop removes the container.
         if needs_clean_up(&started)
@@ -139,7 +142,7 @@ impl Docker {
         &self,
         client: &Client,
         spec: &InstanceSpec,
-        visited: Option<&str>,
+        visit: Option<&Visit>,
         progress: &Progress,
     ) -> Result<Unstarted, StartError> {
         let image = image::ensure(client, spec, progress).await?;
@@ -166,9 +169,12 @@ impl Docker {
             &agent,
             &ownership,
             machine.memory,
-            visited,
+            visit.and_then(Visit::running),
         );
         container.program.env = Some(settings.variables());
+        if let Some(visit) = visit {
+            visit.equip(&mut container);
+        }
         let resolved = self.resolve_mount_points(client, &image, &mut container.mounts).await;
         resolved.map_err(self.failed("read the image"))?;
         let name = instance_name(spec, labels);

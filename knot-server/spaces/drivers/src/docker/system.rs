@@ -216,7 +216,10 @@ impl Systems for Docker {
     ) -> BoxFuture<'a, Result<(), StartError>> {
         Box::pin(async move {
             let client = self.client().await.map_err(self.failed("look for a system"))?;
-            self.renew(&client, system).await?;
+            // The copy replaces the content of a packed system, which so never counts as lost.
+            if self.is_unpacked(system.id).await? {
+                self.renew(&client, system).await?;
+            }
             self.write_aside(&client, previous, system).await.map(drop)
         })
     }

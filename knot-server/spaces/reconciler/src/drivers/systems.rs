@@ -28,7 +28,7 @@ pub trait Systems: Send + Sync {
     ) -> BoxFuture<'a, Result<Fit, StartError>>;
 
     /// Writes the changes of a system into a volume, which it creates if necessary. Returns `false` if the system
-    /// is new or missing. `image` is any image that the engine has.
+    /// is new or missing. `image` is not used.
     ///
     /// # Errors
     /// The engine fails, or a file cannot be copied.
@@ -44,6 +44,55 @@ pub trait Systems: Send + Sync {
     /// # Errors
     /// The engine fails.
     fn reset<'a>(&'a self, system: &'a VolumeSpec) -> BoxFuture<'a, Result<(), StartError>>;
+
+    /// Measures the room for a new container or a reset of a system, which may run.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn room(&self, _system: Uuid) -> BoxFuture<'_, Result<Room, Error>> {
+        Box::pin(async { Ok(Room::default()) })
+    }
+
+    /// Returns whether other limits of memory, CPU and processes need no new container.
+    fn changes_limits_in_place(&self) -> bool {
+        false
+    }
+
+    /// Like [`Self::examine`], for the changes that a reset has written into the volume `previous`.
+    ///
+    /// # Errors
+    /// The engine fails, or lacks the image of the specification.
+    fn examine_previous<'a>(
+        &'a self,
+        _spec: &'a InstanceSpec,
+        _previous: Uuid,
+        _progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Fit, StartError>> {
+        Box::pin(async { Ok(Fit::OtherImage) })
+    }
+
+    /// Replaces a system by a packed copy of previous changes. After an interruption, it must be repeated.
+    ///
+    /// # Errors
+    /// The engine fails, or a file cannot be copied.
+    fn bring_back<'a>(
+        &'a self,
+        _previous: Uuid,
+        _system: &'a VolumeSpec,
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        let cause = "this platform cannot bring previous changes back".to_owned();
+        Box::pin(async { Err(StartError::Mount { cause }) })
+    }
+}
+
+/// The disk for a second copy of a system's changes, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Room {
+    /// The size of the copy, with a margin.
+    pub needed: u64,
+    /// The free part of the engine's disk.
+    pub free: u64,
 }
 
 /// How a system relates to the image of a specification.

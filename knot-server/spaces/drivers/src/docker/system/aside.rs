@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::{
     base::{Comparison, Form},
-    earlier, hold,
+    hold,
     kept::halt,
 };
 use crate::docker::{Docker, engine::Client, image, volume};
@@ -35,7 +35,7 @@ impl Docker {
             }
             return Err(failed(failure).into());
         }
-        if let Some(image) = earlier::present(client, system, &origin).await.map_err(failed)? {
+        if let Some(image) = hold::find(client, system, &origin).await.map_err(failed)? {
             hold::hold(client, &image.id, into.id).await.map_err(failed)?;
         }
         Ok(true)
@@ -49,7 +49,9 @@ impl Docker {
     ) -> Result<(), StartError> {
         let (failed, _guard) =
             (self.failed("reset the system"), self.systems.lock(system.id).await);
-        volume::remove(client, self.owner, system.id).await?;
+        if !matches!(self.form_of(client, system.id).await.map_err(failed)?.0, Form::New) {
+            volume::remove(client, self.owner, system.id).await?;
+        }
         // First, so that the system never counts as lost.
         volume::ensure(client, self.owner, system).await?;
         Ok(self.remove_system(client, system.id).await.map_err(failed)?)

@@ -1,13 +1,14 @@
 //! Finds the image that a system is based on.
 
-use knot_core::agent::{
-    system::{ORIGIN_PATH, Origin},
-    workspace::digest,
-};
+use knot_core::agent::system::{ORIGIN_PATH, Origin};
 use knot_reconciler::drivers::{Error, Fit, InstanceSpec, Progress, SystemSpec};
 use uuid::Uuid;
 
-use super::{earlier, job::Source, kept::Kept};
+use super::{
+    hold::{self, layers},
+    job::Source,
+    kept::Kept,
+};
 use crate::docker::{
     Docker, empty,
     engine::{Client, EngineResult},
@@ -58,10 +59,6 @@ pub(super) fn origin(system: &SystemSpec, image: &Image) -> Origin {
     origin.digests.dedup();
     origin.digests.truncate(MAX_DIGESTS);
     origin
-}
-
-pub(super) fn layers(image: &Image) -> String {
-    digest(image.layers.join(" ").as_bytes())
 }
 
 impl Docker {
@@ -132,7 +129,7 @@ impl Docker {
             (Fit::Current, None)
         } else if matches!(form, Form::Container(_)) {
             // A container has all files, also without its image.
-            (earlier, earlier::present(client, id, &origin).await.map_err(failed)?)
+            (earlier, hold::find(client, id, &origin).await.map_err(failed)?)
         } else {
             match self.earlier_image(client, spec, system, &origin, progress).await? {
                 Ok(base) => (earlier, Some(base)),

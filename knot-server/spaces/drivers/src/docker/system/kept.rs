@@ -8,7 +8,7 @@ use knot_core::agent::system::{ENTER, Layout, Origin};
 use knot_reconciler::drivers::instance::CLUSTER;
 use uuid::Uuid;
 
-use super::{earlier, hold, job::Source};
+use super::{hold, job::Source};
 use crate::docker::{
     Docker,
     agent::AGENT_PATH,
@@ -168,7 +168,7 @@ impl Docker {
     async fn detach(&self, client: &Client, kept: &Kept) -> EngineResult<Kept> {
         halt(client, kept).await?;
         let (id, origin, mut layout) = (kept.name.id, kept.origin(), Layout::default());
-        let image = match earlier::present(client, id, &origin).await? {
+        let image = match hold::find(client, id, &origin).await? {
             Some(image) => hold::hold(client, &image.id, id).await?,
             None => {
                 layout.is_whole = true;

@@ -1,17 +1,24 @@
 //! Gives jobs and helpers the files of a container that need not be able to start.
 
+use std::time::Duration;
+
 use bollard::models::{ContainerInspectResponse, Mount, MountType};
 
 use crate::docker::{
     Docker,
     agent::Source,
     empty,
-    engine::{Client, EngineResult, RootHold, failure::refusal},
+    engine::{
+        Client, EngineResult, RootHold,
+        failure::{is_internal, refusal},
+    },
     scratch::bare,
 };
 
 /// The size from which an export does not fit into the buffers between the engine and the server, in bytes.
 const MIN_EXPORT: usize = 2 << 20;
+/// The time before an export that has failed begins once more.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The root of a container, which is mounted on the engine's machine while this exists. It has none of the
 /// container's own mounts.
@@ -53,8 +60,16 @@ impl Docker {
     }
 
     async fn hold_on_docker(&self, client: &Client, id: &str) -> EngineResult<RootHold> {
-        let (sample, mut hold) =
-            tokio::try_join!(client.stall_export(id, MIN_EXPORT), client.stall_export(id, 1))?;
+        // One after the other: with the containerd store, a second export does not wait for the first one's mount.
+        let mut hold = match client.stall_export(id, 1).await {
+            // A dropped request may have been that first one.
+            Err(failure) if is_internal(&failure) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+                client.stall_export(id, 1).await?
+            }
+            hold => hold?,
+        };
+        let sample = client.stall_export(id, MIN_EXPORT).await?;
         // Its programs have deleted almost everything. The agent makes it large enough.
         if sample.is_none() {
             self.install_agent(client, id, "", &Source::Own).await?;

@@ -33,10 +33,13 @@ impl Docker {
 }
 
 async fn named(client: &Client, name: &str) -> EngineResult<Option<Image>> {
-    let name = image::full_name(name);
-    match client.find_image(&name).await? {
-        Some(image) => Ok(Some(Image::new(image))),
-        None => shipped::find(client, &name).await,
+    let full = image::full_name(name);
+    if let Some(image) = client.find_image(&full).await? {
+        return Ok(Some(Image::new(image)));
+    }
+    match shipped::find(client, &full).await? {
+        None => shipped::below_system(client, name).await,
+        found => Ok(found),
     }
 }
 
