@@ -16,6 +16,7 @@ use knot_test_support::{
     tools::tool,
     wait::{bounded_by, eventually},
 };
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::three::fixture::{TestCluster, path};
@@ -226,6 +227,9 @@ impl Drop for Pair {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("--- {}", self.cluster.space(self.home, &self.space));
+            let route = format!("/spaces/{}/backups", self.space);
+            let backups = self.cluster.try_request(self.home, Method::GET, &route, None);
+            println!("--- {}", backups.map(|response| response.body).unwrap_or_default());
         }
         // Otherwise the cluster would look for its networks on this machine's own engines.
         self.cluster.servers.clear();
