@@ -367,7 +367,7 @@ impl Waiting<'_> {
                 "{name} could not be {}: {cause}",
                 self.expectation.goal.past_participle()
             ))),
-            WaitStatus::Refused(message) => Err(Failure::operation(format!("{name}: {message}"))),
+            WaitStatus::Refused(message) => Err(Failure::operation(message)),
             WaitStatus::Overruled => Err(Failure::operation(format!(
                 "a later request replaced this one: {name} should now be {}",
                 space.value.desired

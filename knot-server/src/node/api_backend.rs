@@ -36,7 +36,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Node,
-    peer_queries::{ask_for_files, ask_home, fetch_asset, fetch_space, wait_for_members},
+    peer_queries::{ask_for_files, ask_for_obstacle, holds, ask_home, fetch_asset, fetch_space, wait_for_members},
 };
 
 /// Opens streams to agents and sends queries to homes.
@@ -100,6 +100,16 @@ impl AgentConnector for Agents {
 
     fn route(&self, space: Id<Space>) -> AgentRoute {
         self.node.net.agents().route(space)
+    }
+
+    fn obstacle(&self, home: ServerId, space: Id<Space>, seen: CausalityToken) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            if home == self.node.replica.me() {
+                return self.answers.obstacle(space).await;
+            }
+            holds(&self.node.net, home, &seen).await.then_some(())?;
+            ask_for_obstacle(&self.node.net, home, space).await
+        })
     }
 
     fn open_stopped(

@@ -69,6 +69,8 @@ enum PeerQuery {
     Editor { checksum: String },
     /// Answered with an image of a space, if the engine has it. `knot_reconciler` sends this variant itself.
     Image { request: knot_reconciler::ImageRequest },
+    /// Answered with the reason why a space could not start again, if there is one.
+    Obstacle { space: Id<Space> },
     /// Asks for the files of a space that does not run. Continues like an SFTP session with an agent.
     Rescue { space: Id<Space>, user: Id<User> },
 }
@@ -136,6 +138,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
                 let token = CausalityToken::from_text(&token).map_err(io::Error::other)?;
                 frame_of(node.replica.wait_for(&token, SPREAD_TIMEOUT).await.is_ok())
             }
+            PeerQuery::Obstacle { space } => frame_of(spaces.obstacle(space).await),
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
             PeerQuery::Asset { name } => frame_of(assets::asset(&name)),
             PeerQuery::SpaceHeads { space } => {
@@ -183,6 +186,12 @@ pub(super) async fn ask_for_files(
         .await
         .map_err(io::Error::other)?;
     Ok((Box::new(receive), Box::new(send)))
+}
+
+/// Asks a home why a space could not start again. Releases up to 0.2 do not answer.
+pub(super) async fn ask_for_obstacle(net: &Net, home: ServerId, space: Id<Space>) -> Option<String> {
+    let mut reply = ask(net, home, &PeerQuery::Obstacle { space }).await.ok()?;
+    wire::read_frame(&mut reply, MAX_PEER_FRAME).await.ok()??
 }
 
 /// Sends a query, and waits until its reply begins. Repeats it once if its route falls silent first.

@@ -25,6 +25,7 @@ use super::{
     masks,
     transfer::{self, CopyRequest, ImageRequest},
     usage::{Sample, usage_now},
+    worker::Worker,
 };
 
 /// How often to fetch the output of a container that a client follows.
@@ -163,6 +164,12 @@ impl HomeQueryServer {
         if let Err(error) = rescue::serve(&self.0, space, user, client).await {
             tracing::debug!(%space, %error, "a session with the files of a stopped space broke");
         }
+    }
+
+    /// Returns why a space could not start on this engine after a restore or a move.
+    #[doc(hidden)]
+    pub async fn obstacle(&self, space: Id<Space>) -> Option<String> {
+        Worker::obstacle(Arc::clone(&self.0), space).await
     }
 
     /// Sends an image to the new home of a space.

@@ -39,6 +39,7 @@ use tokio::time::timeout;
 
 use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
+    check::check_image,
     images::{remove_images, save, sweep},
     layout::Layout,
     services::registry_of,

@@ -46,6 +46,11 @@ fn a_broken_image_stops_nothing_and_no_rebuild_stays_pending() {
     for verb in ["restart", "restart", "rebuild"] {
         assert_refused(&scene, verb, &space, &[&typo]);
     }
+    scene.knot(&format!("backup now {space}"));
+    let other = &scene.site.cluster.servers[1].name;
+    for request in [format!("space move {space} --to {other}"), format!("backup restore {space}")] {
+        assert_has(scene.try_knot(&request).unwrap_err(), &["keeps running", &typo]);
+    }
     apply(&mut scene, &good, "");
     scene.knot(&format!("space restart {space}"));
     assert_eq!(scene.space(&space)["cause"], json!(null));

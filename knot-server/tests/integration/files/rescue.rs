@@ -123,6 +123,7 @@ fn an_owner_frees_room_on_a_full_engine() {
     });
     leave_free(&scene.site, 0);
     scene.try_knot(&format!("space start {space}")).unwrap_err();
+    scene.knot(&format!("backup now {space}"));
     scene.knot(&format!("rm {space}:/large"));
     scene.knot(&format!("space start {space}"));
     assert_eq!(scene.shell(&space, "test ! -e /large; cat /notes"), "mine\n");

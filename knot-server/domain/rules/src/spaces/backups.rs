@@ -18,7 +18,7 @@ use knot_server_state::{
 use super::{
     change, duplicate,
     lifecycle::{self, Created},
-    start::check_can_restart,
+    start::{check_can_restart, check_with_home},
     to_change,
 };
 
@@ -71,6 +71,7 @@ pub async fn restore(
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
     check_can_restart(app, &space, space.placement.server).await?;
+    check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.
     open(app, caller, &snapshot).await?;
     change(app, caller, &space, |edit| Space::restore(edit, edit.placement.server, snapshot)).await

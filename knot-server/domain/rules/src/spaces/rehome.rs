@@ -18,7 +18,7 @@ use knot_server_state::{
 use super::{
     change, place,
     recover::{already_there, stored_data},
-    start::{check_can_restart, check_has_volumes, template_deleted},
+    start::{check_can_restart, check_has_volumes, check_with_home, template_deleted},
     to_change,
 };
 
@@ -73,6 +73,10 @@ pub async fn move_to(
                 space.name
             ),
         ));
+    }
+    // A target that copies the files checks for itself.
+    if to != home && volumes == MovedVolumes::Shared {
+        check_with_home(app, &space).await?;
     }
     let committed = change(app, caller, &space, move |edit| {
         // A repeated request must not make the target start over.

@@ -1,6 +1,8 @@
 //! Requests that spaces start or stop: checks whether they can, and writes their desired state. The space's
 //! home acts on it.
 
+use std::time::Duration;
+
 use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, ChangeHash, Id, ServerId},
@@ -12,6 +14,7 @@ use knot_core::{
 };
 use knot_reconciler::{
     current::{NoValidRevision, current},
+    drivers::Platform,
     indexes::volumes_of,
     resolved_template,
 };
@@ -28,6 +31,9 @@ use super::{
     quota::{self, Change},
     repository, to_change,
 };
+
+/// How long a request waits for the home's check of images and room.
+const ENGINE_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 use crate::templates::effects::volume_names;
 
 /// Requests that a space starts, if the caller may start it.
@@ -135,6 +141,19 @@ pub(super) async fn check_can_restart(
         code,
         format!("{name} keeps running, because it could not start again: {why}"),
     ))
+}
+
+/// Returns an error if a space works now, and its home finds that a new container would lack an image, a user or room.
+/// The home cannot refuse a new term as it refuses a restart. Without an answer in time, the request continues.
+pub(super) async fn check_with_home(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
+    let home = space.placement.server;
+    let status: SpaceStatus = app.replica.record(space.id(), home).unwrap_or_default();
+    let is_due = status.is_usable() && matches!(status.driver.parse(), Ok(Platform::Docker | Platform::Podman));
+    let Some(template) = app.replica.get(space.template).filter(|_| is_due) else { return Ok(()) };
+    let answer = app.reach.obstacle(home, space.id(), document_token(&template));
+    let Ok(Some(why)) = tokio::time::timeout(ENGINE_CHECK_TIMEOUT, answer).await else { return Ok(()) };
+    let name = Lookup::new(app).space_name(space);
+    Err(Problem::new(Code::InvalidTemplate, format!("{name} keeps running, because it could not start again: {why}")))
 }
 
 /// Returns an error if a space works now, and its next start needs a volume that has disappeared without a backup.

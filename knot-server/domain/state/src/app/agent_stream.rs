@@ -8,7 +8,7 @@ use knot_core::{
     id::{Id, ServerId},
     model::{Space, User},
     net::AgentRoute,
-    replica::Doc,
+    replica::{CausalityToken, Doc},
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_reconciler::home_queries::HomeQuery;
@@ -72,6 +72,12 @@ pub trait AgentConnector: Send + Sync {
         _user: Id<User>,
     ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
         Box::pin(async { Err(ReachError::NotRunning) })
+    }
+
+    /// Returns why a space could not start again on its home's engine, once the home has the changes that were `seen`.
+    #[doc(hidden)]
+    fn obstacle(&self, _home: ServerId, _space: Id<Space>, _seen: CausalityToken) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
     }
 
     /// Returns the route that a new stream to the agent of a space would take.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use knot_core::{
     agent::files::HOME,
     id::Id,
-    model::{ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Template, Tree, Volume},
+    model::{CauseKind, ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Template, Tree, Volume},
     replica::Doc,
 };
 use uuid::Uuid;
@@ -19,7 +19,7 @@ use crate::{
     },
     failure::Failure,
     helpers::{Helper, Reservation},
-    host_policy,
+    host_policy, record,
     resolved_template::{ResolvedTemplate, resolve_for_helper},
     volumes,
 };
@@ -239,12 +239,26 @@ impl<'a> Storage<'a> {
             Box::pin(helpers.start(reservation.another(), net, Arc::clone(&self.driver), spec))
         };
         let (first, second) = self.bases().await?;
-        match (start(first).await, second) {
+        let mut started = start(first.clone()).await;
+        if started.is_err() && !reservation.is_interrupted() && self.frees_reserve().await {
+            started = start(first).await;
+        }
+        match (started, second) {
             (Err(Failure(why)), Some(second)) if !reservation.is_interrupted() => {
                 tracing::warn!(space = %self.space.id(), why, "a helper failed, trying other settings");
                 start(second).await
             }
             (started, _) => started,
+        }
+    }
+
+    /// Gives up the engine's reserve if the engine has failed the space, as a full one does.
+    async fn frees_reserve(&self) -> bool {
+        let status = record::read(self.context, self.space.id());
+        let is_stuck = status.state == ObservedState::Failed && status.cause_kind == Some(CauseKind::Engine);
+        match self.driver.rescue().filter(|_| is_stuck) {
+            Some(engine) => engine.release_reserve().await.is_ok(),
+            None => false,
         }
     }
 

@@ -106,7 +106,7 @@ impl<'a> Supply<'a> {
             (Err(failure), _) => failure,
         };
         Err(Failure(format!(
-            "{why}. Try again later, or go on with `knot space rebuild {}`, which resets the system",
+            "{why}. Try again later, or continue with `knot space rebuild {}`, which resets the system",
             self.space.name
         )))
     }

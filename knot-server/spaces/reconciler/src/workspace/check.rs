@@ -21,7 +21,7 @@ use crate::{
 const MIB: u64 = 1 << 20;
 
 impl Setup<'_> {
-    /// Returns why this start could not replace the `running` generation.
+    /// Returns why this start could not replace the `running` generation. In a new term, each system gets a new container.
     pub(crate) async fn check(
         &self,
         running: &SpaceStatus,
@@ -97,7 +97,8 @@ impl Setup<'_> {
             }
             None => running.config_hash != self.plain.config_hash,
         };
-        self.space.rebuild > self.space.rebuilt || loses_mount || has_changed
+        let has_new_term = self.plain.launch.generation.term > running.generation.term;
+        self.space.rebuild > self.space.rebuilt || loses_mount || has_changed || has_new_term
     }
 
     /// Checks each system on its own, because its old container goes before the next system is copied.
@@ -166,7 +167,7 @@ impl Setup<'_> {
 }
 
 /// Provides the image of a container, and looks a `user` up in it. An empty one stands for the image's own.
-async fn check_image(
+pub(crate) async fn check_image(
     images: &dyn Images,
     container: &InstanceSpec,
     user: Option<&str>,

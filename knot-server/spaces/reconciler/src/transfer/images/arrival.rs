@@ -16,6 +16,7 @@ use crate::{
     resolved_template::{ResolvedTemplate, resolve, secret_values},
     systems::{key_of, resets},
     volumes,
+    workspace::check_image,
 };
 
 /// A move, as its target sees the images.
@@ -33,7 +34,7 @@ pub(in crate::transfer) struct Arrival<'a> {
 }
 
 impl<'a> Arrival<'a> {
-    /// Returns `None` if there are no images to get.
+    /// Returns `None` if the move needs no image.
     pub(in crate::transfer) fn new(
         context: &'a Context,
         storage: &'a Storage<'_>,
@@ -69,6 +70,11 @@ impl<'a> Arrival<'a> {
             // A space starts without a service that has no image.
             if let Some(error) = missing.filter(|_| self.is_running && service.is_empty()) {
                 return Err(refusal(&self.mask, error.into()));
+            }
+            // A mount may supply the users, and a development container starts as root.
+            if self.is_running && service.is_empty() && self.template.mounts.is_empty() && !self.template.devcontainer {
+                let checked = check_image(self.supply.images, &spec, Some(""), &Progress::ignored()).await;
+                checked.map_err(|failure| refusal(&self.mask, failure))?;
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, line},
     clock::Timestamp,
     generation::Generation,
-    id::Author,
+    id::{Author, Id},
     model::{PullPolicy, Space},
     net::KeyPair,
     replica::{Doc, EditError},
@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::check_limits;
 use crate::{
+    context::Context,
     drivers::{Driver, InstanceSpec, Progress},
     failure::Failure,
     logs::Kind,
@@ -52,7 +53,7 @@ impl Worker {
         let checker = Self::new(Arc::clone(&self.context), self.space, Arc::clone(&self.wake));
         let shared = Arc::clone(&state);
         let task = tokio::spawn(async move {
-            let verdict = match checker.judge(&space, Arc::clone(&shared)).await {
+            let verdict = match checker.judge(&space, space.placement.term, Arc::clone(&shared)).await {
                 Ok(()) => Verdict::Passed,
                 Err(Failure(why)) => Verdict::Failed(line(&why, MAX_PROBLEM_LEN)),
             };
@@ -60,6 +61,15 @@ impl Worker {
             checker.wake.notify_one();
         });
         self.check = Some(RestartCheck { request, state, _task: AbortOnDropHandle::new(task) });
+    }
+
+    /// Returns why a space of this home could not start on the same engine in its next term.
+    pub(crate) async fn obstacle(context: Arc<Context>, id: Id<Space>) -> Option<String> {
+        let space = context.replica.get(id).filter(|space| space.placement.server == context.me)?;
+        let state = Arc::new(Mutex::new(State { verdict: Verdict::Pending, lines: Vec::new() }));
+        let (checker, term) = (Self::new(context, id, Arc::default()), space.placement.term.saturating_add(1));
+        let Failure(why) = Box::pin(checker.judge(&space, term, state)).await.err()?;
+        Some(line(&why, MAX_PROBLEM_LEN))
     }
 
     /// Returns the verdict on the pending request, and ends the check of any other.
@@ -106,7 +116,7 @@ impl Worker {
         edit.await.map(drop)
     }
 
-    /// Lets a start use the images that its check has fetched, so that no registry is asked twice.
+    /// Lets a start use the images that its check has fetched, so that it asks no registry again.
     pub(super) fn use_checked_images(&self, driver: &dyn Driver, spec: &mut InstanceSpec) {
         let Some(check) = self.check.as_ref().filter(|_| driver.images().is_some()) else { return };
         let state = check.state.lock();
@@ -119,7 +129,7 @@ impl Worker {
     }
 
     /// Checks the next start. No secret reaches the log or the failure.
-    async fn judge(&self, space: &Doc<Space>, state: Arc<Mutex<State>>) -> Result<(), Failure> {
+    async fn judge(&self, space: &Doc<Space>, term: u64, state: Arc<Mutex<State>>) -> Result<(), Failure> {
         let template = self.template(space).await?;
         let (id, generation) = (self.space, self.status().generation);
         let mut mask = masks::of(&self.context, id, generation);
@@ -137,7 +147,7 @@ impl Worker {
                 state.lines.push(text);
             }
         });
-        let result = self.rehearse(space, &template, &progress).await;
+        let result = self.rehearse(space, term, &template, &progress).await;
         result.map_err(|Failure(why)| Failure(mask.text(&why)))
     }
 
@@ -146,11 +156,12 @@ impl Worker {
     async fn rehearse(
         &self,
         space: &Doc<Space>,
+        term: u64,
         template: &ResolvedTemplate,
         progress: &Progress,
     ) -> Result<(), Failure> {
         let running = self.status();
-        let next = running.generation.next(space.placement.term);
+        let next = running.generation.next(term);
         let template = resolve(self.context.net.keyring(), space, template, next)?;
         let driver = self.driver(&template.platform)?;
         check_limits(space, &template, &**driver)?;
