@@ -44,6 +44,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let request = ForUser { user };
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
+            eprintln!(
+                "Note: its backups and archived volumes go with it, and keep files that you delete; a space from \
+                 `knot space copy` has neither"
+            );
             if space.value.enterable {
                 eprintln!(
                     "Note: {} is running, and keeps any secret variables and parameters until you stop it",

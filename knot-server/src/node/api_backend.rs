@@ -36,7 +36,10 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Node,
-    peer_queries::{ask_for_files, ask_for_obstacle, holds, ask_home, fetch_asset, fetch_space, wait_for_members},
+    peer_queries::{
+        ask_for_files, ask_for_obstacle, ask_home, fetch_asset, fetch_space, holds,
+        wait_for_members,
+    },
 };
 
 /// Opens streams to agents and sends queries to homes.
@@ -102,7 +105,12 @@ impl AgentConnector for Agents {
         self.node.net.agents().route(space)
     }
 
-    fn obstacle(&self, home: ServerId, space: Id<Space>, seen: CausalityToken) -> BoxFuture<'_, Option<String>> {
+    fn obstacle(
+        &self,
+        home: ServerId,
+        space: Id<Space>,
+        seen: CausalityToken,
+    ) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move {
             if home == self.node.replica.me() {
                 return self.answers.obstacle(space).await;

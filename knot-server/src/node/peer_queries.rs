@@ -189,7 +189,11 @@ pub(super) async fn ask_for_files(
 }
 
 /// Asks a home why a space could not start again. Releases up to 0.2 do not answer.
-pub(super) async fn ask_for_obstacle(net: &Net, home: ServerId, space: Id<Space>) -> Option<String> {
+pub(super) async fn ask_for_obstacle(
+    net: &Net,
+    home: ServerId,
+    space: Id<Space>,
+) -> Option<String> {
     let mut reply = ask(net, home, &PeerQuery::Obstacle { space }).await.ok()?;
     wire::read_frame(&mut reply, MAX_PEER_FRAME).await.ok()??
 }

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use knot_core::{
     agent::files::{Request, Stamp},
     id::Id,
-    model::{ObservedState, Placement, Repository, Space, SpaceStatus, Tree},
+    model::{ObservedState, Placement, Repository, Space, SpaceStatus, SystemVolume, Tree},
     net::Agents,
 };
 use quinn::{RecvStream, SendStream};
@@ -108,7 +108,14 @@ async fn open_through(
     let mounted = match status.state {
         _ if status.is_usable() && !uses_agent => Vec::new(),
         _ if status.is_usable() => {
-            stream::trees(context.net.agents().open(id.uuid()).await?).await?
+            let served = stream::trees(context.net.agents().open(id.uuid()).await?).await?;
+            // An agent that leaves its system to a helper is not root, so it cannot read all of a volume either.
+            let system = trees.get(&Tree::Volume(SystemVolume::Current("").to_string()));
+            if system.is_some_and(|system| !served.contains(&system.id())) {
+                Vec::new()
+            } else {
+                served
+            }
         }
         state if is_idle && state != ObservedState::Provisioning => Vec::new(),
         state => return Err(Failure(format!("the files are not available: the space is {state}"))),
@@ -157,20 +164,22 @@ impl Files {
         trees: BTreeMap<Tree, Location>,
         mounted: Vec<Uuid>,
     ) -> Result<Self, Failure> {
-        let (mut volumes, mut helpers) = (Vec::new(), Vec::new());
-        // In their order, the space's own system runs before those of services, which need its network.
+        let (mut volumes, mut systems, mut helpers) = (Vec::new(), Vec::new(), Vec::new());
         for location in trees.values().filter(|tree| !mounted.contains(&tree.id())) {
             match storage.unpacked(location).await? {
-                Some(system) => helpers.push((
-                    storage.start_helper(&reservation, Some(system), &[]).await?,
-                    vec![system.id],
-                )),
+                Some(system) => systems.push(Some(system)),
                 None => volumes.push(location),
             }
         }
-        if !volumes.is_empty() {
-            let ids = volumes.iter().map(|volume| volume.id()).collect();
-            helpers.push((storage.start_helper(&reservation, None, &volumes).await?, ids));
+        if systems.is_empty() && !volumes.is_empty() {
+            systems.push(None);
+        }
+        // Each system needs a helper of its own. The first one has the volumes too.
+        for system in systems {
+            let volumes = std::mem::take(&mut volumes);
+            let ids =
+                volumes.iter().map(|volume| volume.id()).chain(system.map(|one| one.id)).collect();
+            helpers.push((storage.start_helper(&reservation, system, &volumes).await?, ids));
         }
         let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
         Ok(Self { space, agents, trees, helpers, services: None })

@@ -10,7 +10,7 @@ use knot_core::{
         DesiredState, ObservedState, Persist, Repository, Space, SpaceStatus, Template, Volume,
         VolumeStatus,
     },
-    replica::{Committed, Doc},
+    replica::{CausalityToken, Committed, Doc},
 };
 use knot_reconciler::{
     current::{NoValidRevision, current},
@@ -148,12 +148,20 @@ pub(super) async fn check_can_restart(
 pub(super) async fn check_with_home(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
     let home = space.placement.server;
     let status: SpaceStatus = app.replica.record(space.id(), home).unwrap_or_default();
-    let is_due = status.is_usable() && matches!(status.driver.parse(), Ok(Platform::Docker | Platform::Podman));
+    let is_due = status.is_usable()
+        && matches!(status.driver.parse(), Ok(Platform::Docker | Platform::Podman));
     let Some(template) = app.replica.get(space.template).filter(|_| is_due) else { return Ok(()) };
-    let answer = app.reach.obstacle(home, space.id(), document_token(&template));
-    let Ok(Some(why)) = tokio::time::timeout(ENGINE_CHECK_TIMEOUT, answer).await else { return Ok(()) };
+    let mut seen = CausalityToken::new();
+    seen.add(template.id().into(), template.heads());
+    let answer = app.reach.obstacle(home, space.id(), seen);
+    let Ok(Some(why)) = tokio::time::timeout(ENGINE_CHECK_TIMEOUT, answer).await else {
+        return Ok(());
+    };
     let name = Lookup::new(app).space_name(space);
-    Err(Problem::new(Code::InvalidTemplate, format!("{name} keeps running, because it could not start again: {why}")))
+    Err(Problem::new(
+        Code::InvalidTemplate,
+        format!("{name} keeps running, because it could not start again: {why}"),
+    ))
 }
 
 /// Returns an error if a space works now, and its next start needs a volume that has disappeared without a backup.

@@ -76,7 +76,12 @@ pub trait AgentConnector: Send + Sync {
 
     /// Returns why a space could not start again on its home's engine, once the home has the changes that were `seen`.
     #[doc(hidden)]
-    fn obstacle(&self, _home: ServerId, _space: Id<Space>, _seen: CausalityToken) -> BoxFuture<'_, Option<String>> {
+    fn obstacle(
+        &self,
+        _home: ServerId,
+        _space: Id<Space>,
+        _seen: CausalityToken,
+    ) -> BoxFuture<'_, Option<String>> {
         Box::pin(async { None })
     }
 

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use knot_core::{
     agent::files::HOME,
     id::Id,
-    model::{CauseKind, ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Template, Tree, Volume},
+    model::{
+        CauseKind, ObservedState, PullPolicy, Space, SpaceStatus, SystemVolume, Template, Tree,
+        Volume,
+    },
     replica::Doc,
 };
 use uuid::Uuid;
@@ -255,7 +258,8 @@ impl<'a> Storage<'a> {
     /// Gives up the engine's reserve if the engine has failed the space, as a full one does.
     async fn frees_reserve(&self) -> bool {
         let status = record::read(self.context, self.space.id());
-        let is_stuck = status.state == ObservedState::Failed && status.cause_kind == Some(CauseKind::Engine);
+        let is_stuck =
+            status.state == ObservedState::Failed && status.cause_kind == Some(CauseKind::Engine);
         match self.driver.rescue().filter(|_| is_stuck) {
             Some(engine) => engine.release_reserve().await.is_ok(),
             None => false,

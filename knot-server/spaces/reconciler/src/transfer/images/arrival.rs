@@ -72,8 +72,13 @@ impl<'a> Arrival<'a> {
                 return Err(refusal(&self.mask, error.into()));
             }
             // A mount may supply the users, and a development container starts as root.
-            if self.is_running && service.is_empty() && self.template.mounts.is_empty() && !self.template.devcontainer {
-                let checked = check_image(self.supply.images, &spec, Some(""), &Progress::ignored()).await;
+            if self.is_running
+                && service.is_empty()
+                && self.template.mounts.is_empty()
+                && !self.template.devcontainer
+            {
+                let checked =
+                    check_image(self.supply.images, &spec, Some(""), &Progress::ignored()).await;
                 checked.map_err(|failure| refusal(&self.mask, failure))?;
             }
         }

@@ -53,10 +53,11 @@ impl Worker {
         let checker = Self::new(Arc::clone(&self.context), self.space, Arc::clone(&self.wake));
         let shared = Arc::clone(&state);
         let task = tokio::spawn(async move {
-            let verdict = match checker.judge(&space, space.placement.term, Arc::clone(&shared)).await {
-                Ok(()) => Verdict::Passed,
-                Err(Failure(why)) => Verdict::Failed(line(&why, MAX_PROBLEM_LEN)),
-            };
+            let verdict =
+                match checker.judge(&space, space.placement.term, Arc::clone(&shared)).await {
+                    Ok(()) => Verdict::Passed,
+                    Err(Failure(why)) => Verdict::Failed(line(&why, MAX_PROBLEM_LEN)),
+                };
             shared.lock().verdict = verdict;
             checker.wake.notify_one();
         });
@@ -67,7 +68,8 @@ impl Worker {
     pub(crate) async fn obstacle(context: Arc<Context>, id: Id<Space>) -> Option<String> {
         let space = context.replica.get(id).filter(|space| space.placement.server == context.me)?;
         let state = Arc::new(Mutex::new(State { verdict: Verdict::Pending, lines: Vec::new() }));
-        let (checker, term) = (Self::new(context, id, Arc::default()), space.placement.term.saturating_add(1));
+        let (checker, term) =
+            (Self::new(context, id, Arc::default()), space.placement.term.saturating_add(1));
         let Failure(why) = Box::pin(checker.judge(&space, term, state)).await.err()?;
         Some(line(&why, MAX_PROBLEM_LEN))
     }
@@ -129,7 +131,12 @@ impl Worker {
     }
 
     /// Checks the next start. No secret reaches the log or the failure.
-    async fn judge(&self, space: &Doc<Space>, term: u64, state: Arc<Mutex<State>>) -> Result<(), Failure> {
+    async fn judge(
+        &self,
+        space: &Doc<Space>,
+        term: u64,
+        state: Arc<Mutex<State>>,
+    ) -> Result<(), Failure> {
         let template = self.template(space).await?;
         let (id, generation) = (self.space, self.status().generation);
         let mut mask = masks::of(&self.context, id, generation);
