@@ -92,12 +92,12 @@ pub struct Snapshot {
     pub protected: bool,
     /// When retention marked the snapshot for removal.
     pub marked: Option<Timestamp>,
-    /// What an incomplete snapshot lacks. Older versions do not record it.
+    /// The missing parts of an incomplete snapshot. Older versions do not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<Box<SnapshotGaps>>,
 }
 
-/// What a [`Snapshot`] lacks. Paths begin with that of a tree, and need not be UTF-8.
+/// The missing parts of a [`Snapshot`]. Paths begin with that of a tree, and need not be UTF-8.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

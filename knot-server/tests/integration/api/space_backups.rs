@@ -114,7 +114,7 @@ async fn incomplete_overdue_and_failed_backups_are_troubles() {
     let trouble = || knot_spaces::backups::troubles(&server.replica, Timestamp::now()).pop();
     assert_eq!(trouble(), None);
     stored.give_to(&server, &space).await;
-    let id = trouble().filter(|one| one.why.ends_with("is incomplete")).unwrap().space;
+    let id = trouble().filter(|one| one.why.contains("is incomplete, because")).unwrap().space;
 
     let generation = Generation { term: 1, n: 1 };
     let stopped =

@@ -212,7 +212,7 @@ impl Extent {
             .filter(|path| self.may_lack(path) && earlier.may_lack(path))
             .cloned()
             .partition(|path| self.lacks(path) && earlier.lacks(path));
-        // A gap within another one is no news.
+        // A gap within another one adds nothing.
         let outermost = |all: &BTreeSet<Bytes>, own: &BTreeSet<Bytes>| {
             let is_inner = |path: &Bytes| all.iter().any(|one| one != path && is_within(path, one));
             all.iter().filter(|path| own.contains(*path) || !is_inner(path)).cloned().collect()

@@ -20,7 +20,7 @@ const FETCH: &str = "fetch the system's image";
 
 impl Docker {
     /// Returns the image of an origin, or why the engine certainly cannot get it. A cause that may pass is an error.
-    /// Only the repository of the specification is asked, with its login.
+    /// It asks only the repository of the specification, with its login.
     pub(super) async fn earlier_image(
         &self,
         client: &Client,
