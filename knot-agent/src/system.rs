@@ -44,7 +44,7 @@ pub(crate) fn is_root(path: &Path) -> bool {
     path == Path::new("/") || path == Path::new(VISITED_ROOT)
 }
 
-/// Returns the path at which a helper finds the system that it visits.
+/// Returns where a helper finds the visited system.
 pub(crate) fn visited_root() -> &'static Path {
     Path::new(if Path::new(MOUNTED_ROOT).exists() { MOUNTED_ROOT } else { VISITED_ROOT })
 }

@@ -25,7 +25,7 @@ const TAKEN: &str = ".knot-taken-";
 /// Maximum number of links in a path, as in Linux.
 const MAX_LINKS: usize = 40;
 
-/// Returns the path at which an engine mounts: without links, and below the root. Of the `layers`, the first one
+/// Returns the real path of a mount point: without links, and below the root. Of the `layers`, the first one
 /// that has an entry counts. Returns `None` if no change can be there.
 pub(super) fn resolve(layers: &[&File], point: &str) -> Option<Bytes> {
     let mut rest: Vec<_> = parts(point.as_bytes()).rev().map(<[u8]>::to_vec).collect();

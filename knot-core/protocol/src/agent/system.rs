@@ -128,7 +128,7 @@ pub struct Origin {
     pub key: String,
     /// Whether no other engine can get the image. The tree then has all files of the system.
     pub is_whole: bool,
-    /// Whether the tree has only the changes all the same, because a reset has set them aside.
+    /// Whether the tree still has only the changes, because a reset has set them aside.
     pub is_partial: bool,
     /// The engine's id of the image.
     pub image: String,

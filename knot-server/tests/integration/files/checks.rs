@@ -40,6 +40,8 @@ fn a_broken_image_stops_nothing_and_no_rebuild_stays_pending() {
 
     apply(&mut scene, &good, &format!("services: {{db: {{image: '{typo}'}}}}\n"));
     assert_refused(&scene, "restart", &space, &["service db", &typo]);
+    apply(&mut scene, &good, "volumes: {data: /etc/passwd/data}\n");
+    assert_refused(&scene, "restart", &space, &["volume data", "has the file /etc/passwd;"]);
     apply(&mut scene, &ghost, "");
     assert_refused(&scene, "restart", &space, &["casper"]);
     apply(&mut scene, &typo, "");

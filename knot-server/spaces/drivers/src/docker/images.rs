@@ -22,6 +22,7 @@ use super::{
     image,
     labels::DESCRIPTION,
     network,
+    ownership::blocking_file,
     survey::Survey,
     user::UserSpec,
 };
@@ -137,6 +138,20 @@ impl Images for Docker {
             let found = survey.user().await;
             survey.end().await;
             Ok(found?.is_some())
+        }))
+    }
+
+    fn blocking_file<'a>(
+        &'a self,
+        image: &'a str,
+        path: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(self.ask("read the files of an image", move |client| async move {
+            let image = image::inspect(&client, image).await?;
+            let mut survey = Survey::new(self, &client, &image, Vec::new());
+            let found = blocking_file(&mut survey, path).await;
+            survey.end().await;
+            found
         }))
     }
 

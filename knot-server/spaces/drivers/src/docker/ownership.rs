@@ -314,6 +314,21 @@ async fn resolve(
     Ok(Some(resolved).filter(|path| !path.is_empty()))
 }
 
+/// Returns the image's file at or above a path.
+pub(super) async fn blocking_file(
+    survey: &mut Survey<'_>,
+    path: &str,
+) -> EngineResult<Option<String>> {
+    for step in way_to(path) {
+        match survey.kind(Place::Image(&step)).await? {
+            Kind::Directory => {}
+            Kind::Missing | Kind::Link(_) => break,
+            Kind::Other => return Ok(Some(step)),
+        }
+    }
+    Ok(None)
+}
+
 /// Returns an absolute path and the directories above it, except for `/`.
 fn way_to(path: &str) -> Vec<String> {
     let above = path.match_indices('/').skip(1).filter_map(|(end, _)| path.get(..end));

@@ -66,6 +66,18 @@ pub trait Images: Send + Sync {
         Box::pin(async { Ok(true) })
     }
 
+    /// Returns the file of an image, at or above a path, that keeps a volume from being mounted there.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn blocking_file<'a>(
+        &'a self,
+        _image: &'a str,
+        _path: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Builds an image from a tar archive, without layers of earlier builds. A dropped call ends the
     /// build, and removes its layers.
     ///

@@ -61,7 +61,10 @@ impl Setup<'_> {
         if !self.has_saved_image().await {
             // The agent of a development container starts as root.
             let needs_user = is_new("", &self.plain.image) && self.images().is_none();
-            check_image(images, &self.plain, needs_user.then_some(""), progress).await?;
+            let id = check_image(images, &self.plain, needs_user.then_some(""), progress).await?;
+            if self.images().is_none() && running.config_hash != self.plain.config_hash {
+                self.check_mount_points(images, &id).await?;
+            }
         }
         for service in self.template_services() {
             let (name, container) = (&service.spec.name, &service.spec.container);
@@ -71,6 +74,19 @@ impl Setup<'_> {
                 && !has_failed(running, name)
             {
                 return Err(Failure(format!("service {name}: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_mount_points(&self, images: &dyn Images, id: &str) -> Result<(), Failure> {
+        let image = &self.plain.image;
+        for (name, path) in &self.template.volumes {
+            if let Some(file) = images.blocking_file(id, path).await? {
+                return Err(Failure(format!(
+                    "the volume {name} needs a directory at {path}, but the image {image} has the \
+                     file {file}; give the volume another path in the template"
+                )));
             }
         }
         Ok(())
@@ -167,20 +183,21 @@ impl Setup<'_> {
 }
 
 /// Provides the image of a container, and looks a `user` up in it. An empty one stands for the image's own.
+/// Returns the image's id.
 pub(crate) async fn check_image(
     images: &dyn Images,
     container: &InstanceSpec,
     user: Option<&str>,
     progress: &Progress,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let image = images.provide(container, progress).await?;
     let mounts_users = container.bind_mounts.iter().any(|mount| {
         ["/etc/passwd", "/etc/group"].iter().any(|file| Path::new(file).starts_with(&mount.path))
     });
-    let Some(user) = user.filter(|_| !mounts_users) else { return Ok(()) };
+    let Some(user) = user.filter(|_| !mounts_users) else { return Ok(image.id) };
     let user = if user.is_empty() { image.user.as_str() } else { user };
     match images.has_user(&image.id, user).await? {
-        true => Ok(()),
+        true => Ok(image.id),
         false => Err(Failure(format!(
             "the image {} has no user `{user}`; correct the image or the template",
             container.image
