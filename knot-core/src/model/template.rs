@@ -24,7 +24,7 @@ pub const BACKUP_RULES: [&str; 4] = ["last", "days", "weeks", "months"];
 entity_with_overwrite! {
     /// The configuration from which spaces are created. Each setting is a field of its own, so that
     /// concurrent edits merge.
-    pub struct Template("template", 13) {
+    pub struct Template("template", 14) {
         /// The name.
         name: Field<String>,
         /// A description for users.
@@ -124,6 +124,8 @@ entity_with_overwrite! {
         needs: Set<String>,
         /// Whether the files of the spaces are never backed up.
         backup_disabled: Field<bool>,
+        /// Whether no other server keeps a copy of the files. Backups in a store continue.
+        keepers_disabled: Field<bool>,
         /// Seconds between two backups of a running space; by default, changes lead to backups.
         backup_interval: Field<Option<u64>>,
         /// How many snapshots to keep, by rule: `last`, `days`, `weeks` or `months`.
@@ -226,6 +228,7 @@ impl Template {
             start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
             backup_before: _, backup_after: _, icon: _, readme: _, comments: _, startup_timeout: _,
             shm_size: _, known_hosts: _, max_postponement: _, max_ttl: _, delete_after: _,
+            keepers_disabled: _,
         } = self;
         let all = [
             ("allow_docker", *allow_docker),
@@ -283,7 +286,7 @@ impl Template {
             schedule_starts: _, max_uptime: _, agent_links: _, start_on_connect: _,
             start_on_visit: _, needs: _, backup_disabled: _, backup_interval: _, backup_keep: _,
             backup_before: _, backup_after: _, icon: _, readme: _, comments: _, max_postponement: _,
-            max_ttl: _, delete_after: _,
+            max_ttl: _, delete_after: _, keepers_disabled: _,
         } = self;
         let mut hash = ConfigHasher(Sha256::new());
         let texts = [

@@ -130,6 +130,7 @@ pub(super) fn template(form: Form) -> Result<(Template, Option<Password>), Inval
     }
     if let Some(backup) = form.backup {
         template.backup_disabled = backup.enabled == Some(false);
+        template.keepers_disabled = backup.keepers == Some(false);
         template.backup_interval = backup.interval.map(|time| time.0);
         let keep = backup.keep.into_iter().map(|(rule, count)| (keyword::normal(&rule), count));
         template.backup_keep = map(keep, "backup_keep")?;
@@ -243,6 +244,7 @@ pub(super) fn form(template: &Template, groups: Option<Vec<String>>) -> Form {
         outgoing: template.limits_outgoing().then(|| list(&template.outgoing)),
         backup: Some(Backup {
             enabled: template.backup_disabled.then_some(false),
+            keepers: template.keepers_disabled.then_some(false),
             interval: time(template.backup_interval),
             keep: template.backup_keep.clone(),
             before: non_empty(&template.backup_before),

@@ -354,6 +354,9 @@ pub(crate) struct Backup {
     /// Whether spaces are backed up; true by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) enabled: Option<bool>,
+    /// Whether another server keeps a copy of the files while the cluster has no store; true by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keepers: Option<bool>,
     /// The time between two backups of a running space. By default 20s while files change, or 1d with `before` or `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]

@@ -329,6 +329,7 @@ prop_compose! {
             max_uptime,
             health_interval,
             backup_disabled: starts,
+            keepers_disabled: !starts,
             backup_interval: idle_timeout,
             backup_keep: [("days".to_owned(), u64::from(from % 100))].into(),
             backup_before: "pg_dump > dump".to_owned(),
