@@ -20,6 +20,7 @@ mod data;
 mod e2e;
 mod files;
 mod install;
+mod keepers;
 mod life;
 mod machine;
 mod nomad;

@@ -1,0 +1,3 @@
+//! Servers keep each other's files. These tests use real servers, which lose their disks, hang and are partitioned.
+
+pub(crate) mod fixture;
