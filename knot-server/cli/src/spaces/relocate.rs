@@ -81,6 +81,7 @@ pub(super) async fn recover(context: &Context, options: Recover) -> Result<(), F
         snapshot: options.snapshot.clone(),
         volumes: options.with_empty_volumes.then_some(NewVolumes::Empty),
         force: options.force,
+        term: None,
     };
     let recovered = match &options.from {
         Some(server) => recover_all(context, &client, server, &request, &options).await,

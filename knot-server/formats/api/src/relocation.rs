@@ -39,6 +39,10 @@ pub struct RecoverSpace {
     /// Whether to recover even though the home responds.
     #[serde(default)]
     pub force: bool,
+    /// The term from an offer to continue one space. The request then changes nothing if the space has a
+    /// later term, and is refused if the space can be reached. `snapshot` names the oldest acceptable backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
 }
 
 /// The recovery of one space.
