@@ -7,6 +7,7 @@ mod watchdog;
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -77,6 +78,9 @@ pub(crate) struct ApiResponse<T> {
     pub(crate) now: Option<i64>,
 }
 
+/// The name or id in the last request about a space. Clones share it.
+pub(crate) type LastSpace = Rc<Cell<Option<String>>>;
+
 /// API client that fails over between the servers of a cluster.
 pub(crate) struct Client {
     http: reqwest::Client,
@@ -86,6 +90,7 @@ pub(crate) struct Client {
     /// Whether another server has responded since the last [`Self::take_failover`].
     failed_over: Cell<bool>,
     copies: Copies,
+    last_space: LastSpace,
     token: Option<String>,
     causality: RefCell<CausalityStore>,
 }
@@ -136,6 +141,7 @@ impl Client {
             watchdogs,
             failed_over: Cell::new(false),
             copies: Copies::default(),
+            last_space: LastSpace::default(),
             token,
             causality,
         })
@@ -144,6 +150,11 @@ impl Client {
     /// Returns a client that asks for these copies of its writes.
     pub(crate) fn with_copies(self, copies: Copies) -> Self {
         Self { copies, ..self }
+    }
+
+    /// Returns a client that notes which space its requests are about.
+    pub(crate) fn noting(self, last_space: LastSpace) -> Self {
+        Self { last_space, ..self }
     }
 
     /// Returns the address of the server that responded last, or will be tried first.
@@ -372,6 +383,9 @@ impl Client {
     }
 
     fn request(&self, target: &Target) -> Result<RequestBuilder, Failure> {
+        if let Some(space) = target.value("space") {
+            self.last_space.set(Some(space.to_owned()));
+        }
         let method = match target.route.method {
             routes::Method::Get => Method::GET,
             routes::Method::Post => Method::POST,

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::address::Address;
-use super::client::Client;
+use super::client::{Client, LastSpace};
 use super::config::{Config, ConfigDir};
 use super::copies::{self, Copies};
 use super::endpoints::Endpoints;
@@ -53,6 +53,8 @@ pub(crate) struct Context {
     copies: Option<u64>,
     /// Value of `--token`.
     pub(crate) given_token: Option<String>,
+    /// The space that the command has last sent a request about.
+    pub(crate) last_space: LastSpace,
 }
 
 impl Context {
@@ -64,6 +66,7 @@ impl Context {
             config_dir,
             output: OutputFormat::detect(options.json),
             given_url: options.url,
+            last_space: LastSpace::default(),
             no_failover: options.no_failover
                 || NO_FAILOVER_VARIABLES
                     .into_iter()
@@ -119,7 +122,7 @@ impl Context {
         let endpoints =
             Endpoints::new(addresses, token.as_deref(), self.config_dir.clone(), self.no_failover);
         let client = Client::new(endpoints, token, self.config_dir.clone())?;
-        Ok(client.with_copies(Copies::new(self.copies)))
+        Ok(client.with_copies(Copies::new(self.copies)).noting(self.last_space.clone()))
     }
 
     /// Whether to print progress: not with `--json`.

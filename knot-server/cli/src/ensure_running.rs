@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use crate::client::{ApiResponse, Client};
 use crate::context::Context;
+use crate::continuation;
 use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::wait::{Expectation, Goal, outcome};
@@ -49,7 +50,13 @@ pub(crate) async fn ensure_running(
     };
     let started = match (space.desired, space.observed) {
         // If its home cannot be reached, the space may still be running: try to connect.
-        (Desired::Running, Observed::Running | Observed::Unreachable) => return Ok(()),
+        (Desired::Running, Observed::Unreachable) => {
+            if let Some(offer) = continuation::message(client, &space.id).await {
+                Progress::new(&space.name, false).note(&format!("knot: {offer}"));
+            }
+            return Ok(());
+        }
+        (Desired::Running, Observed::Running) => return Ok(()),
         (Desired::Running, Observed::Failed) if space.enterable => return Ok(()),
         (Desired::Running, Observed::Failed) => Some(start().await.map_err(|_| failed(&space))?),
         (Desired::Running, _) => None,

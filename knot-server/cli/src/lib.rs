@@ -33,6 +33,7 @@ mod colours_only;
 pub mod compat;
 mod config;
 mod context;
+mod continuation;
 mod copies;
 mod cp;
 mod create;
@@ -127,48 +128,53 @@ pub fn main() -> ExitCode {
 /// Runs one command. Returns its exit status for `exec` and `terminal`, and 0 for all others.
 async fn run(arguments: Arguments) -> Result<u8, Failure> {
     let context = Context::new(arguments.global)?;
-    let result = match arguments.command {
-        Command::Login(login) => login::sign_in(&context, login).await,
-        Command::Logout => login::sign_out(&context),
-        Command::Whoami => listings::whoami(&context).await,
-        Command::Password => password::change(&context).await,
-        Command::Session(sessions) => sessions::run(&context, sessions).await,
-        Command::Token(command) => tokens::run(&context, command).await,
-        Command::TimeZone { zone } => listings::time_zone(&context, zone).await,
-        Command::Git(git) => secrets::git(&context, git).await,
-        Command::Secret(command) => secrets::run(&context, command).await,
-        Command::Template(command) => templates::run(&context, command).await,
-        Command::Space(Space::Manage(command)) => return spaces::run(&context, command).await,
-        Command::Space(Space::Offer(command)) => offers::run(&context, command).await,
-        Command::Space(Space::Consent(command)) => secrets::consent(&context, command).await,
-        Command::Space(Space::Old(command)) => compat::run(&context, command).await,
-        Command::Variable(command) => variables::run(&context, command).await,
-        Command::User(command) => users::run(&context, command).await,
-        Command::Group(command) => groups::run(&context, command).await,
-        Command::Role(command) => roles::run(&context, command).await,
-        Command::Limits(own) => limits::run(&context, own).await,
-        Command::HostPolicy(command) => host_policy::run(&context, command).await,
-        Command::Editor(command) => editor::run(&context, command).await,
-        Command::Activity(options) => activity::run(&context, options).await,
-        Command::Undelete(options) => undelete::run(&context, options).await,
-        Command::Channel(command) => notifications::run(&context, command).await,
-        Command::Notify(notify) => notifications::notify(&context, notify).await,
-        Command::Key(command) => keys::run(&context, command).await,
-        Command::Authority(command) => authorities::run(&context, command).await,
-        Command::Provider(command) => providers::run(&context, command).await,
-        Command::SshConfig(options) => ssh_config::run(&context, options).await,
-        Command::SshDial(options) => ssh_dial::run(&context, options).await,
-        Command::Backup(command) => backups::run(&context, command).await,
-        Command::Volume(command) => volumes::run(&context, command).await,
-        Command::Cp(options) => cp::run(&context, options).await,
-        Command::Rm(options) => cp::remove::run(&context, options).await,
-        Command::Mcp(options) => mcp::run(&context, options).await,
-        Command::Port(command) => ports::run(&context, command).await,
-        Command::PortForward(options) => port_forward::run(&context, options).await,
-        Command::Server(Server::Ls) => listings::servers(&context).await,
-        Command::Server(Server::WritePolicy { number }) => {
-            write_policy::run(&context, number).await
-        }
+    match dispatch(&context, arguments.command).await {
+        Err(failure) => Err(continuation::add_to(&context, failure).await),
+        status => status,
+    }
+}
+
+async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
+    let result = match command {
+        Command::Login(login) => login::sign_in(context, login).await,
+        Command::Logout => login::sign_out(context),
+        Command::Whoami => listings::whoami(context).await,
+        Command::Password => password::change(context).await,
+        Command::Session(sessions) => sessions::run(context, sessions).await,
+        Command::Token(command) => tokens::run(context, command).await,
+        Command::TimeZone { zone } => listings::time_zone(context, zone).await,
+        Command::Git(git) => secrets::git(context, git).await,
+        Command::Secret(command) => secrets::run(context, command).await,
+        Command::Template(command) => templates::run(context, command).await,
+        Command::Space(Space::Manage(command)) => return spaces::run(context, command).await,
+        Command::Space(Space::Offer(command)) => offers::run(context, command).await,
+        Command::Space(Space::Consent(command)) => secrets::consent(context, command).await,
+        Command::Space(Space::Old(command)) => compat::run(context, command).await,
+        Command::Variable(command) => variables::run(context, command).await,
+        Command::User(command) => users::run(context, command).await,
+        Command::Group(command) => groups::run(context, command).await,
+        Command::Role(command) => roles::run(context, command).await,
+        Command::Limits(own) => limits::run(context, own).await,
+        Command::HostPolicy(command) => host_policy::run(context, command).await,
+        Command::Editor(command) => editor::run(context, command).await,
+        Command::Activity(options) => activity::run(context, options).await,
+        Command::Undelete(options) => undelete::run(context, options).await,
+        Command::Channel(command) => notifications::run(context, command).await,
+        Command::Notify(notify) => notifications::notify(context, notify).await,
+        Command::Key(command) => keys::run(context, command).await,
+        Command::Authority(command) => authorities::run(context, command).await,
+        Command::Provider(command) => providers::run(context, command).await,
+        Command::SshConfig(options) => ssh_config::run(context, options).await,
+        Command::SshDial(options) => ssh_dial::run(context, options).await,
+        Command::Backup(command) => backups::run(context, command).await,
+        Command::Volume(command) => volumes::run(context, command).await,
+        Command::Cp(options) => cp::run(context, options).await,
+        Command::Rm(options) => cp::remove::run(context, options).await,
+        Command::Mcp(options) => mcp::run(context, options).await,
+        Command::Port(command) => ports::run(context, command).await,
+        Command::PortForward(options) => port_forward::run(context, options).await,
+        Command::Server(Server::Ls) => listings::servers(context).await,
+        Command::Server(Server::WritePolicy { number }) => write_policy::run(context, number).await,
         Command::Describe(command) => command
             .run(Arguments::command())
             .map_err(Failure::local)

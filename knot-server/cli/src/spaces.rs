@@ -3,6 +3,7 @@
 mod arguments;
 mod change;
 mod command;
+mod continuation;
 mod lifetime;
 mod other_copy;
 mod relocate;
@@ -226,8 +227,9 @@ async fn list(context: &Context) -> Result<(), Failure> {
 
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
-    let mut response: ApiResponse<Space> =
-        client.query(&routes::GET_SPACE.at([name]), &[("paths", "true")]).await?;
+    let mut response: ApiResponse<Space> = client
+        .query(&routes::GET_SPACE.at([name]), &[("paths", "true"), ("files", "true")])
+        .await?;
     let ports = match client.get::<Ports>(&routes::LIST_PORTS.at([&response.value.id])).await {
         Ok(ports) => ports.value,
         // A space that is being deleted can still be shown, but has no ports.
@@ -303,6 +305,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         pairs.extend(
             stops::lines(&space, response.now).into_iter().map(|line| ("Stops", line.into())),
         );
+        pairs.extend(continuation::lines(&space));
         pairs.extend(lifetime::lines(&space, response.now));
         pairs.extend(repository::lines(&space));
         pairs.push((

@@ -29,6 +29,7 @@ use self::stall::{StallCheck, Step};
 use self::view::View;
 use super::client::{ApiResponse, Client, Liveness};
 use super::context::{Context, variable};
+use super::continuation;
 use super::ensure_running::{Entry, ensure_running};
 use super::exit_status::shell_status;
 use super::failure::Failure;
@@ -203,6 +204,8 @@ enum Disconnect {
     End(End),
     /// The connection was lost, or the server is stopping: reconnect.
     Lost,
+    /// The server has waited for the space without success: reconnect.
+    NoAgent,
 }
 
 impl TerminalClient {
@@ -214,14 +217,23 @@ impl TerminalClient {
         target: &Target,
     ) -> Result<End, Failure> {
         let mut socket = Some(first);
+        let mut has_offered = false;
         let (mut lost_at, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(socket) = socket.take() {
                 match self.handle_connection(socket).await? {
                     Disconnect::End(end) => return Ok(end),
-                    Disconnect::Lost => {
+                    lost @ (Disconnect::Lost | Disconnect::NoAgent) => {
                         if self.view.was_attached() {
-                            (lost_at, backoff) = (Instant::now(), BACKOFF);
+                            (lost_at, backoff, has_offered) = (Instant::now(), BACKOFF, false);
+                        }
+                        if matches!(lost, Disconnect::NoAgent)
+                            && !has_offered
+                            && let Some(space) = target.value("space")
+                            && let Some(offer) = continuation::message(client, space).await
+                        {
+                            has_offered = true;
+                            eprint!("\r\nknot: {}\r\n", clean(&offer));
                         }
                     }
                 }
@@ -331,7 +343,8 @@ impl TerminalClient {
                         return Ok(match closed.reason {
                             // This is the only connection, so an abandoned one has replaced it.
                             Reason::Replaced => Disconnect::Lost,
-                            Reason::ServerDraining | Reason::Unreachable => Disconnect::Lost,
+                            Reason::ServerDraining => Disconnect::Lost,
+                            Reason::Unreachable => Disconnect::NoAgent,
                             _ => Disconnect::End(End::Closed(closed)),
                         });
                     }

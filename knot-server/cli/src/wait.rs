@@ -8,6 +8,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::client::{ApiResponse, Client};
+use super::continuation;
 use super::events::Decoder;
 use super::failure::{Exit, Failure};
 use super::progress::Progress;
@@ -16,6 +17,9 @@ use knot_api::{Desired, Observed, RestartRefusal, Setup, Space, SpaceDeleted, ro
 
 /// Time without events after which the space is read again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often to ask for an offer to continue the space, while its home is unreachable.
+const OFFER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The longest patient wait. The home has shorter deadlines for the build and the creation commands.
 const MAX_SETUP: Duration = Duration::from_secs(4 * 60 * 60);
@@ -209,7 +213,8 @@ pub(crate) async fn outcome(
     progress: &Progress,
 ) -> Result<Option<ApiResponse<Space>>, Failure> {
     let (id, name, set_up_at) = (first.id.as_str(), first.name.as_str(), Cell::new(None));
-    let waiting = Waiting { client, expectation, id, name, progress, set_up_at };
+    let has_home = Cell::new(first.home_reachable);
+    let waiting = Waiting { client, expectation, id, name, progress, set_up_at, has_home };
     let began = Instant::now();
     let follow = async {
         let (mut follow, mut deadline) = (pin!(waiting.follow()), began + limit);
@@ -223,9 +228,10 @@ pub(crate) async fn outcome(
         }
     };
     progress.report(&expectation.message(first));
+    let display = async { tokio::join!(progress.run(), waiting.print_offer()) };
     let result = tokio::select! {
         result = follow => result,
-        () = progress.run() => return Err(Failure::local("the progress display ended unexpectedly")),
+        _ = display => return Err(Failure::local("the progress display ended unexpectedly")),
     };
     result.unwrap_or_else(|_| {
         let (name, state, limit) = (&first.name, progress.state(), format_duration(limit));
@@ -245,12 +251,26 @@ struct Waiting<'a> {
     progress: &'a Progress,
     /// When the space was last seen being set up. It is read at least once in each [`IDLE_TIMEOUT`].
     set_up_at: Cell<Option<Instant>>,
+    /// Whether the home was reachable when the space was last read.
+    has_home: Cell<bool>,
 }
 
 /// Outcome of a wait: the space in the expected state, or `None` if it was deleted.
 type Outcome = Option<ApiResponse<Space>>;
 
 impl Waiting<'_> {
+    /// Prints the offer to continue the space, as soon as there is one. Events do not carry it.
+    async fn print_offer(&self) {
+        loop {
+            if !self.has_home.get()
+                && let Some(offer) = continuation::message(self.client, self.id).await
+            {
+                return self.progress.note(&format!("knot: {offer}"));
+            }
+            sleep(OFFER_INTERVAL).await;
+        }
+    }
+
     /// Follows the space, and reconnects when the connection is lost.
     async fn follow(&self) -> Result<Outcome, Failure> {
         let mut backoff = BACKOFF;
@@ -340,6 +360,7 @@ impl Waiting<'_> {
 
     fn evaluate(&self, space: ApiResponse<Space>) -> Result<Option<Outcome>, Failure> {
         let name = self.name;
+        self.has_home.set(space.value.home_reachable);
         match self.expectation.evaluate(&space.value) {
             WaitStatus::Reached if self.expectation.goal == Goal::Gone => Ok(Some(None)),
             WaitStatus::Reached => Ok(Some(Some(space))),
@@ -426,6 +447,8 @@ mod tests {
             empty_volumes: false,
             other_copies: Vec::new(),
             persistent_paths: None,
+            files: None,
+            continuation: None,
             system: None,
             copying: None,
             repository: None,

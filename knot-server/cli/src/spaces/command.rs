@@ -9,8 +9,8 @@ use super::arguments::{
     transfer_timeout,
 };
 use super::{
-    change, change_state, copy, create, delete, lifetime, list, other_copy, parameters, relocate,
-    repository, show, stops,
+    change, change_state, continuation, copy, create, delete, lifetime, list, other_copy,
+    parameters, relocate, repository, show, stops,
 };
 use crate::context::Context;
 use crate::failure::Failure;
@@ -156,6 +156,12 @@ pub(crate) enum Command {
     Unshare(Share),
     /// Move a space to another server with its files; its current home must be up
     Move(Move),
+    /// Continue a space whose home does not answer on another server, with the newest copy of its files
+    #[command(mut_arg("timeout", transfer_timeout))]
+    Continue {
+        #[command(flatten)]
+        change: Change,
+    },
     /// Recover spaces from their backups after their home was lost; the old copy may still be running
     Recover(Recover),
     /// Continue a space that was created twice with the files of its other copy
@@ -287,6 +293,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Share { share, yes } => change::share(context, share, yes).await,
         Command::Unshare(share) => change::unshare(context, share).await,
         Command::Move(to) => relocate::move_to(context, to).await,
+        Command::Continue { change } => continuation::run(context, &change).await,
         Command::Recover(options) => relocate::recover(context, options).await,
         Command::RestoreCopy { name, from, wait } => {
             other_copy::restore(context, &name, from, &wait).await

@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod confined;
+pub mod continuation;
 pub mod copies;
 pub mod duplicate;
 pub mod edit;

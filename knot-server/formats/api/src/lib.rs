@@ -11,6 +11,7 @@ pub use self::activity::*;
 pub use self::behind::*;
 pub use self::cluster_backups::*;
 pub use self::command_sign_in::*;
+pub use self::continuation::*;
 pub use self::counted::counted;
 pub use self::editor::*;
 pub use self::edits::*;
@@ -43,6 +44,7 @@ mod cluster_backups;
 mod command_sign_in;
 #[doc(hidden)]
 pub mod compat;
+mod continuation;
 mod counted;
 mod editor;
 mod edits;

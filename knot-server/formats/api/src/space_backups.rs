@@ -23,8 +23,11 @@ pub struct SpaceBackups {
 pub struct SpaceBackup {
     /// The id, which is also that of restic's snapshot.
     pub id: String,
-    /// The name of the restic repository in the backup store.
+    /// The name of the restic repository.
     pub repository: String,
+    /// The name of the server that keeps the backup; null if it is in the backup store.
+    #[serde(default)]
+    pub keeper: Option<String>,
     /// When the backup began.
     pub time: String,
     /// What led to it: `changed`, `scheduled`, `requested`, `stopped`, `deleted` or `archived`.

@@ -178,6 +178,12 @@ pub struct Space {
     /// Present only if the request has `paths=true`, and not on platform `manual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_paths: Option<Vec<String>>,
+    /// The place of its files. Present only if the request has `files=true`, and any files survive a stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<crate::SpaceFiles>,
+    /// The offer to continue on another server. Present only if the request has `files=true`, and there is an offer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuation: Option<crate::Continuation>,
     /// Its files outside volumes. Left out unless they outlast a stop, or did so at its last start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<crate::SpaceSystem>,

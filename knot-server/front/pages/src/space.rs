@@ -29,6 +29,7 @@ use knot_server_http::{
     },
     ports::editor,
 };
+use knot_server_rules::spaces::continuation;
 use knot_server_state::{
     access::{
         Lookup, may_enter,
@@ -272,7 +273,10 @@ impl FromRequestParts<App> for SpaceVisit {
         let (lookup, caller) = (Lookup::new(app), &visitor.caller);
         match path.and_then(|PathParam(path)| lookup.find(caller, &path.space, Purpose::Reading)) {
             Ok(space) => {
-                let view = Arc::new(SpaceViews::new(app, &lookup).show(&space));
+                let view = Arc::new(knot_api::Space {
+                    continuation: continuation::show(app, caller, &space),
+                    ..SpaceViews::new(app, &lookup).show(&space)
+                });
                 let row = ListedSpace::new(caller, SpaceItem::new(app, space.clone(), view))
                     .row(app, caller);
                 Ok(Self { visitor, space, row, setup: SetupView::default() })

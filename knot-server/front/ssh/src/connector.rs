@@ -10,7 +10,7 @@ use knot_core::{
     net::{AgentRoute, liveness::MAX_PAUSE},
     replica::Watch,
 };
-use knot_server_rules::spaces::start;
+use knot_server_rules::spaces::{continuation, start};
 use knot_server_state::{
     access::{self, Caller, Feature},
     app::{
@@ -55,6 +55,8 @@ struct History {
     has_started: bool,
     /// The generation that one has entered.
     entered: Option<Generation>,
+    /// Whether one has printed the offer to continue the space on another server.
+    has_offered: bool,
 }
 
 impl SpaceConnector {
@@ -200,7 +202,7 @@ impl SpaceConnector {
             let status: SpaceStatus =
                 self.app.replica.record(self.space, space.placement.server).unwrap_or_default();
             let (needs_script, has_started, entered) = {
-                let History { awaits_own_start, has_started, entered } = *self.history.lock();
+                let History { awaits_own_start, has_started, entered, .. } = *self.history.lock();
                 (awaits_own_start && entry == Entry::Program, has_started, entered)
             };
             let has_agent = self.app.reach.route(self.space) != AgentRoute::None;
@@ -247,6 +249,12 @@ impl SpaceConnector {
                     continue;
                 }
             };
+            // The home may only pause, so the connection still waits for it.
+            if let Some(offer) = self.offer()
+                && !std::mem::replace(&mut self.history.lock().has_offered, true)
+            {
+                progress(offer);
+            }
             let Some(step) = step else {
                 let mut history = self.history.lock();
                 (history.entered, history.awaits_own_start) = (Some(status.generation), false);
@@ -264,6 +272,17 @@ impl SpaceConnector {
             let _ = timeout(POLL_INTERVAL, changes.next()).await;
             while changes.try_next().is_some() {}
         }
+    }
+
+    fn offer(&self) -> Option<String> {
+        let space = self.app.replica.get(self.space)?;
+        Some(continuation::show(&self.app, &self.caller, &space)?.message)
+    }
+
+    /// Adds the offer to continue the space, if there is one, to the cause of a failure.
+    pub(super) fn with_offer(&self, mut why: String) -> String {
+        why.extend(self.offer().map(|offer| format!("; {offer}")));
+        why
     }
 
     async fn request_start(&self) -> Result<(), String> {

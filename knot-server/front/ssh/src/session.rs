@@ -199,7 +199,11 @@ async fn execute(
         }
     };
     tokio::select! {
-        end = running => end,
+        end = running => match end {
+            End::Lost(why) => End::Lost(connector.with_offer(why)),
+            End::Broken(why) => End::Broken(connector.with_offer(why)),
+            end => end,
+        },
         never = print_progress => never,
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod backups;
 pub mod diagnostics;
+pub mod second_copy;
 mod setup;
 mod show;
 

@@ -1,6 +1,7 @@
 // The pages of a space.
 
 import { call, send } from "./api.js";
+import { acceptOnClick } from "./continuation.js";
 import { actions } from "./forms.js";
 import { refresh } from "./renew.js";
 import "./space-controls.js";
@@ -19,7 +20,15 @@ address.pathname = address.pathname.replace(/^\/spaces\/[^/]+/, path);
 address.searchParams.delete("then");
 history.replaceState(null, "", address);
 
+let isLeaving = false;
+
 function update() {
+  // The server has checked that this is a port of the space, and that the space runs.
+  const destination = document.querySelector("#destination");
+  if (destination && !isLeaving) {
+    isLeaving = true;
+    location.replace(destination.href);
+  }
   const box = document.querySelector("#then-terminal");
   if (box) box.checked = wantsTerminal;
   if (!wantsTerminal || !header.querySelector('a[href$="/terminal"]')) return;
@@ -29,6 +38,7 @@ function update() {
 
 document.addEventListener("renewed", update);
 update();
+acceptOnClick(header.dataset.space, () => refresh().catch(() => {}));
 
 document.addEventListener("change", ({ target }) => {
   if (target.id === "then-terminal") wantsTerminal = target.checked;

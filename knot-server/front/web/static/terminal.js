@@ -4,6 +4,7 @@
 // is stored for this window, and for windows that the browser opens later.
 
 import { delay } from "./api.js";
+import { acceptOnClick, watchOffer } from "./continuation.js";
 import { moveOn, prepareMove } from "./failover.js";
 import { closeFindBar, openFindBar } from "./find.js";
 import { randomId } from "./random.js";
@@ -237,6 +238,9 @@ async function terminalToOpen() {
 }
 
 prepareMove();
+// The space's page shows the restore, and then returns to a new shell.
+acceptOnClick(space, () => location.replace(`/spaces/${space}?then=terminal`));
+watchOffer(space, document.querySelector("header"));
 const [opening] = await Promise.all([terminalToOpen(), fontLoaded]);
 // None of the user's earlier terminals is left.
 if (opening.isNew && !query.has("new")) layout.all.forEach(forget);

@@ -79,6 +79,12 @@ impl Target {
         Self { route, segments: segments.collect() }
     }
 
+    /// Returns the value of a parameter, if the route has it.
+    pub fn value(&self, name: &str) -> Option<&str> {
+        let index = self.route.segments().position(|segment| parameter(segment) == Some(name))?;
+        self.segments.get(index).map(String::as_str)
+    }
+
     /// Returns the path. Use it only with values that need no escaping, such as ids.
     pub fn unescaped_path(&self) -> String {
         format!("/{}", self.segments.join("/"))

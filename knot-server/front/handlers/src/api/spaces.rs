@@ -35,7 +35,7 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::spaces::{
-    duplicate,
+    continuation, duplicate,
     lifecycle::{self, Created},
     start,
 };
@@ -44,7 +44,7 @@ use knot_server_state::{
     app::App,
     problem::Problem,
 };
-use knot_server_views::spaces::SpaceViews;
+use knot_server_views::spaces::{SpaceViews, second_copy};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -166,13 +166,16 @@ pub(super) struct GetQuery {
     /// Whether to include `persistent_paths`.
     #[serde(default)]
     paths: bool,
+    /// Whether to include `files` and `continuation`.
+    #[serde(default)]
+    files: bool,
 }
 
 async fn get(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    QueryParams(GetQuery { paths }): QueryParams<GetQuery>,
+    QueryParams(GetQuery { paths, files }): QueryParams<GetQuery>,
 ) -> SpaceResult {
     let lookup = Lookup::new(&app);
     let views = SpaceViews::new(&app, &lookup);
@@ -181,7 +184,12 @@ async fn get(
     }
     let space = lookup.find(&caller, &key, Purpose::Reading)?;
     let persistent_paths = paths.then(|| knot_reconciler::persistent_paths(&app.replica, &space));
-    let shown = Space { persistent_paths: persistent_paths.flatten(), ..views.show(&space) };
+    let shown = Space {
+        persistent_paths: persistent_paths.flatten(),
+        files: files.then(|| second_copy::show(&app, &space)).flatten(),
+        continuation: files.then(|| continuation::show(&app, &caller, &space)).flatten(),
+        ..views.show(&space)
+    };
     Ok(caller.answer((StatusCode::OK, Json(shown)), &document_token(&space)))
 }
 

@@ -38,6 +38,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "busy.js",
     "clash.js",
     "clipboard.js",
+    "continuation.js",
     "copies.js",
     "dialogs.js",
     "drafts.js",

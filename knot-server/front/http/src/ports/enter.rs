@@ -10,7 +10,7 @@ use axum::{
     http::{Uri, request::Parts},
     response::Response,
 };
-use knot_core::clock::Timestamp;
+use knot_core::{clock::Timestamp, id::Id, model::Space};
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
     access::{Caller, Lookup, may_enter},
@@ -132,14 +132,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
         Query::try_from_uri(&parts.uri).map_err(|_| ErrorReply::not_found())?;
     let ties = read_hex(&ties).ok_or_else(ErrorReply::not_found)?;
     let to: Uri = to.parse().map_err(|_| ErrorReply::not_found())?;
-    let authority = to.authority().ok_or_else(ErrorReply::not_found)?.as_str();
-    let label = settings.domain.as_ref().and_then(|domain| address::below(authority, domain));
-    let target = label.map_or_else(|| PortRequest::by_path(to.path()), PortRequest::by_host);
-    let scheme = if settings.https(target.prefix.is_some()) { "https" } else { "http" };
-    let ours = settings.is_ours(authority, target.prefix.is_some());
-    if to.scheme_str() != Some(scheme) || !ours {
-        return Err(ErrorReply::not_found());
-    }
+    let (origin, target) = port_at(settings, &to).ok_or_else(ErrorReply::not_found)?;
     let session = Caller::by_session(app, &parts.headers);
     let Some(caller) = session else {
         let here = parts.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -168,7 +161,25 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     tracing::info!(user = %caller.user, space = %resolved.space.id(), port = resolved.port.number, "port opened");
     let prefix = target.prefix.as_deref().unwrap_or_default();
     let path = in_query(to.path_and_query().map_or("/", |path| path.as_str()));
-    Ok(redirect(&format!("{scheme}://{authority}{prefix}{PATH}?ticket={ticket}&to={path}")))
+    Ok(redirect(&format!("{origin}{prefix}{PATH}?ticket={ticket}&to={path}")))
+}
+
+/// Returns the origin of a URL and the port that it names, if this server serves ports there.
+fn port_at(settings: &PortSettings, url: &Uri) -> Option<(String, PortRequest)> {
+    let authority = url.authority()?.as_str();
+    let label = settings.domain.as_ref().and_then(|domain| address::below(authority, domain));
+    let target = label.map_or_else(|| PortRequest::by_path(url.path()), PortRequest::by_host);
+    let scheme = if settings.https(target.prefix.is_some()) { "https" } else { "http" };
+    let ours = settings.is_ours(authority, target.prefix.is_some());
+    (ours && url.scheme_str() == Some(scheme)).then(|| (format!("{scheme}://{authority}"), target))
+}
+
+/// Returns a URL only if it is that of a port of this space, or of its editor.
+pub async fn url_of_space(app: &App, space: Id<Space>, url: &str) -> Option<String> {
+    let url: Uri = url.parse().ok()?;
+    let (_, target) = port_at(app.ports()?, &url)?;
+    let resolved = request::resolve_port(app, &target).await.ok()?;
+    (resolved.space.id() == space).then(|| url.to_string())
 }
 
 fn is_state(text: &str) -> bool {

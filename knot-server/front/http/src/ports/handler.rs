@@ -11,6 +11,7 @@ use axum::{
     },
     response::Response,
 };
+use knot_server_rules::spaces::continuation;
 use knot_server_state::{
     access::{Caller, may_enter},
     app::{App, DrainReason},
@@ -30,6 +31,7 @@ use super::{
     resolve::may_open,
     start, upload,
 };
+use crate::html::in_query;
 
 /// Handles requests for ports. Clones share their state.
 #[derive(Clone)]
@@ -169,11 +171,21 @@ impl Ports {
             auth => auth,
         };
         let caller = auth.caller();
-        if target.inner(parts.uri.path()) == start::WAIT_PATH {
-            return start::wait(app, &url, &resolved, caller, &parts.uri).await;
+        let has_pass = matches!(auth, RequestAuth::Pass(_));
+        let may_start = start::may_start_space(&parts.headers, has_pass);
+        let offer = caller.and_then(|caller| continuation::show(app, caller, &resolved.space));
+        // The space's scripts could press any button on this origin, so only knot's own page has one.
+        if offer.is_some() && has_pass && may_start && parts.method.is_safe() {
+            let (space, to) = (resolved.space.id(), in_query(&(url.origin() + &url.path)));
+            return Ok(redirect(&settings.page(&format!("/spaces/{space}?to={to}"))));
         }
-        let may_start =
-            start::may_start_space(&parts.headers, matches!(auth, RequestAuth::Pass(_)));
+        let with_offer = |reply: ErrorReply| match &offer {
+            Some(offer) => reply.with_detail(format!("{}.", offer.message)),
+            None => reply,
+        };
+        if target.inner(parts.uri.path()) == start::WAIT_PATH {
+            return start::wait(app, &url, &resolved, caller, &parts.uri).await.map_err(with_offer);
+        }
         let client = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| {
             client_address(peer.ip(), &parts.headers, &app.trusted_proxies)
         });
@@ -200,7 +212,7 @@ impl Ports {
             may_start,
             sandboxed,
         };
-        proxy::proxy(proxy_request, &from, path, (parts, body), seat).await
+        proxy::proxy(proxy_request, &from, path, (parts, body), seat).await.map_err(with_offer)
     }
 }
 

@@ -57,6 +57,10 @@ impl ErrorReply {
         Self { retry: true, ..self }
     }
 
+    pub(super) fn with_detail(self, detail: String) -> Self {
+        Self { detail, ..self }
+    }
+
     pub(super) fn with_action(self, label: &'static str, url: String) -> Self {
         Self { action: Some((label, url)), ..self }
     }

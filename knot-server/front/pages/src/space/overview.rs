@@ -6,6 +6,7 @@ use axum::{extract::State, response::Response};
 use knot_api::{Desired, Observed};
 use knot_core::{clock::Timestamp, id::Id, model::Space};
 use knot_reconciler::drivers::Platform;
+use knot_server_http::{http::extract::QueryParams, ports::enter};
 use knot_server_state::{
     access::{Lookup, may_see, permissions::SpaceAction},
     app::App,
@@ -13,8 +14,12 @@ use knot_server_state::{
 use knot_server_views::{
     activity::Query,
     live, ports,
-    spaces::diagnostics::{self, LogKind, LogQuery},
+    spaces::{
+        diagnostics::{self, LogKind, LogQuery},
+        second_copy,
+    },
 };
+use serde::Deserialize;
 
 use super::{
     SpaceVisit, promptly,
@@ -32,9 +37,24 @@ const OUTPUT_LINES: usize = 100;
 /// The number of entries from the activity log.
 const RECENT_ENTRIES: usize = 4;
 
-pub(crate) async fn page(State(app): State<App>, mut visit: SpaceVisit) -> Response {
-    Arc::make_mut(&mut visit.row.view).persistent_paths =
-        knot_reconciler::persistent_paths(&app.replica, &visit.space);
+#[derive(Deserialize)]
+pub(crate) struct OverviewQuery {
+    /// The URL of a port of the space, which the page opens once the space runs.
+    to: Option<String>,
+}
+
+pub(crate) async fn page(
+    State(app): State<App>,
+    mut visit: SpaceVisit,
+    QueryParams(OverviewQuery { to }): QueryParams<OverviewQuery>,
+) -> Response {
+    let destination = match to.filter(|_| visit.row.is_running()) {
+        Some(to) => enter::url_of_space(&app, visit.space.id(), &to).await,
+        None => None,
+    };
+    let view = Arc::make_mut(&mut visit.row.view);
+    view.files = second_copy::show(&app, &visit.space);
+    view.persistent_paths = knot_reconciler::persistent_paths(&app.replica, &visit.space);
     let (caller, space) = (&visit.visitor.caller, &visit.space);
     let recent = Query { limit: Some(RECENT_ENTRIES), ..Query::default() };
     let (logs, (cpu, memory), ports, work, activity) = tokio::join!(
@@ -67,7 +87,7 @@ pub(crate) async fn page(State(app): State<App>, mut visit: SpaceVisit) -> Respo
         volumes: volumes.into_iter().map(|volume| volume.name).collect(),
         depends_on: space.depends_on.iter().filter_map(name).collect(),
     };
-    visit.setup = SetupView { work, memory, ..setup(&app, &visit, &logs) };
+    visit.setup = SetupView { work, memory, destination, ..setup(&app, &visit, &logs) };
     visit.show(&app, Ok(Tab::Overview(tab))).await
 }
 

@@ -26,6 +26,8 @@ pub(super) struct SetupView {
     pub(super) work: Work,
     /// The memory usage in each of the last minutes, in bytes.
     pub(super) memory: Vec<u64>,
+    /// The URL of the port that the user was opening, once the space runs.
+    pub(super) destination: Option<String>,
 }
 
 impl SetupView {

@@ -3,7 +3,7 @@
 pub mod files;
 
 use knot_api::{SpaceBackup, SpaceBackups, counted, size};
-use knot_backups::volumes::catalogue;
+use knot_backups::{keepers::keeper_of, volumes::catalogue};
 use knot_core::{
     model::{self, BackupProgress, Snapshot},
     replica::Doc,
@@ -14,7 +14,7 @@ use knot_server_state::{
         Caller,
         permissions::{self, SpaceAction},
     },
-    app::App,
+    app::{App, cluster::server_name},
 };
 
 /// Returns the backups of a space as a caller may see them.
@@ -24,6 +24,7 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     let backup = |snapshot: Snapshot| SpaceBackup {
         size: snapshot.bytes(),
         complete: snapshot.is_complete(),
+        keeper: keeper_of(&snapshot.reference).map(|keeper| server_name(app, keeper)),
         id: snapshot.reference.id,
         repository: snapshot.reference.repository,
         time: snapshot.time.to_string(),

@@ -148,6 +148,8 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         },
         other_copies: context.other_copies,
         persistent_paths: None,
+        files: None,
+        continuation: None,
         system: setup::system(template.map(|(template, _)| template), status, context.resets),
         copying: setup::copying(space, status),
         repository: setup::repository(space, status),

@@ -1,0 +1,66 @@
+//! `knot space continue`, and the lines of `knot space show` about the copies of a space's files.
+
+use knot_api::{Desired, Space, routes};
+
+use super::{arguments::Change, wait_and_print};
+use crate::{
+    client::{ApiResponse, Body, EMPTY},
+    context::Context,
+    failure::Failure,
+    progress::Progress,
+    text::{Cell, Colour},
+    wait::{Expectation, Goal},
+};
+
+/// Accepts the offer to continue a space, and starts the space.
+pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failure> {
+    let client = context.client()?;
+    let mut space: ApiResponse<Space> =
+        client.query(&routes::GET_SPACE.at([&change.name]), &[("files", "true")]).await?;
+    let (id, progress) =
+        (space.value.id.clone(), Progress::new(&space.value.name, context.shows_progress()));
+    if let Some(offer) = space.value.continuation.take() {
+        let (target, request) = (routes::RECOVER_SPACE.at([&id]), offer.request());
+        let sent = client.send::<Space, _>(&target, Body::Json(&request)).await;
+        space = sent.map_err(|failure| failure.with_hint("forbidden", &offer.message))?;
+        if let Some(age) = offer.age.filter(|_| context.shows_progress()) {
+            let Space { name, home, .. } = &space.value;
+            progress.note(&format!("{name} continues on {home} with files that are {age} old"));
+        }
+        if space.value.desired == Desired::Stopped {
+            space = client.send(&routes::START_SPACE.at([&id]), EMPTY).await?;
+        }
+    } else if let Some(why) = refusal(&space.value, &change.name) {
+        return Err(Failure::operation(format!("cannot continue {}: {why}", space.value.name)));
+    }
+    let expectation = Expectation::new(Goal::Recovered, None);
+    wait_and_print(context, &client, expectation, space, &change.wait, progress).await
+}
+
+/// Returns why the command fails for a space without an offer. Repeating the command is not a failure.
+fn refusal(space: &Space, key: &str) -> Option<String> {
+    let home = &space.home;
+    Some(match (space.home_reachable, space.desired) {
+        (true, Desired::Running) => return None,
+        (true, Desired::Stopped) => {
+            format!("its home {home} answers; run `knot space start {key}`")
+        }
+        _ if space.route.is_some() => {
+            format!("it still runs on {home} and can be reached; use it as it is")
+        }
+        _ => format!(
+            "no other server offers to run it with its files; wait for {home}, or see \
+             `knot space recover {key} --dry-run`"
+        ),
+    })
+}
+
+/// Returns the lines about the place of the files, and about the offer.
+pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
+    let files = space.files.iter().map(|files| {
+        ("Files", Cell::coloured(&files.message, files.is_problem.then_some(Colour::Busy)))
+    });
+    let offer = space.continuation.iter();
+    let offer = offer.map(|offer| ("Continue", Cell::coloured(&offer.message, Some(Colour::Busy))));
+    files.chain(offer).collect()
+}
