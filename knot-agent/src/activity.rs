@@ -43,10 +43,14 @@ impl Activity {
         }
     }
 
+    /// Returns when the space was last used.
+    pub(crate) fn last(&self) -> Instant {
+        *self.0.lock()
+    }
+
     /// Returns how long the space has not been used.
     pub fn idle(&self, now: Instant) -> Duration {
-        let last = *self.0.lock();
-        now.saturating_duration_since(last)
+        now.saturating_duration_since(self.last())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Serves the volumes, the system and the home directory of a space as streams of files.
 
-use std::{collections::BTreeMap, fs::File, io, path::PathBuf};
+use std::{collections::BTreeMap, fs::File, io, mem, path::PathBuf, thread};
 
 use bytes::Bytes;
 use knot_protocol::net::lanes::{Receiver, Sender};
@@ -12,7 +12,7 @@ use knot_protocol::{
     clock::Timestamp,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
 };
-use rustix::process::geteuid;
+use rustix::process::{geteuid, nice};
 use tokio::{
     io::{AsyncWriteExt as _, BufReader, BufWriter},
     runtime::Handle,
@@ -27,6 +27,8 @@ use crate::{
 
 /// Size of the buffer of a stream, in bytes. Many small files share one write.
 const BUFFER: usize = 128 << 10;
+/// How much lower the priority of reading is. Next to a busy program, it gets about a tenth of a core.
+const NICENESS: i32 = 10;
 
 /// The trees that this agent serves.
 #[derive(Debug, Default)]
@@ -55,6 +57,15 @@ impl Trees {
         self.paths.iter().map(|(tree, path)| Ok((*tree, directory(path)?))).collect()
     }
 
+    /// Answers [`Request::Trees`].
+    pub(crate) async fn list(&self, send: &mut Sender) -> Result<(), wire::Error> {
+        write_frame(send, &Answer::Ready, MAX_AGENT_FRAME).await?;
+        // Only root can read all of a system. Otherwise a helper does.
+        let is_readable = |tree: &&Uuid| !self.is_system(**tree) || geteuid().is_root();
+        let trees: Vec<_> = self.paths.keys().filter(is_readable).collect();
+        write_frame(send, &trees, MAX_AGENT_FRAME).await
+    }
+
     /// Answers one request.
     pub(crate) async fn serve(
         &self,
@@ -63,13 +74,7 @@ impl Trees {
         receive: Receiver,
     ) -> Result<(), wire::Error> {
         let root = match request {
-            Request::Trees => {
-                write_frame(&mut send, &Answer::Ready, MAX_AGENT_FRAME).await?;
-                // Only root can read all of a system. Otherwise a helper does.
-                let is_readable = |tree: &&Uuid| !self.is_system(**tree) || geteuid().is_root();
-                let trees: Vec<_> = self.paths.keys().filter(is_readable).collect();
-                return write_frame(&mut send, &trees, MAX_AGENT_FRAME).await;
-            }
+            Request::Trees => return self.list(&mut send).await,
             Request::Write { tree } if !self.writable || self.is_system(tree) => {
                 Err(io::ErrorKind::ResourceBusy.into())
             }
@@ -82,7 +87,9 @@ impl Trees {
         write_frame(&mut send, &answer, MAX_AGENT_FRAME).await?;
         let receive = BufReader::with_capacity(BUFFER, receive);
         if let Request::Read { tree } = request {
-            return Ok(send_tree(root?, self.is_system(tree), send, receive).await?);
+            // A user or a paused space may be waiting for a helper.
+            let yields = !self.writable;
+            return Ok(send_tree(root?, self.is_system(tree), yields, send, receive).await?);
         }
         write_frame(&mut send, &receive_tree(root?, receive).await?, MAX_AGENT_FRAME).await
     }
@@ -100,13 +107,14 @@ impl Trees {
 async fn send_tree(
     root: File,
     is_system: bool,
+    yields: bool,
     send: Sender,
     mut receive: BufReader<Receiver>,
 ) -> io::Result<()> {
-    let known = read_stamps(&mut receive).await?;
+    let mut known = read_stamps(&mut receive).await?;
     let (runtime, mut send) = (Handle::current(), BufWriter::with_capacity(BUFFER, send));
-    let sent = spawn_blocking(move || {
-        let empty = Item::Data(Bytes::new());
+    let mut work = move || -> io::Result<()> {
+        let (known, empty) = (mem::take(&mut known), Item::Data(Bytes::new()));
         let mut emit = |item: Item| {
             let sent = match &item {
                 Item::Data(data) => {
@@ -121,12 +129,48 @@ async fn send_tree(
             false => read::read(&root, known, Timestamp::now, &mut emit)?,
         }
         runtime.block_on(send.flush())
+    };
+    spawn_blocking(move || if yields { at_low_priority(work) } else { work() }).await?
+}
+
+/// Calls `work` once, on a new thread: an unprivileged thread cannot raise its priority again.
+fn at_low_priority(mut work: impl FnMut() -> io::Result<()> + Send) -> io::Result<()> {
+    let lowered = || {
+        // On Linux, this affects only the calling thread.
+        nice(NICENESS).ok();
+        work()
+    };
+    let ended = thread::scope(|scope| {
+        thread::Builder::new().spawn_scoped(scope, lowered).map(thread::ScopedJoinHandle::join)
     });
-    sent.await?
+    match ended {
+        Ok(result) => result.map_err(|_| io::Error::other("the reader has crashed"))?,
+        // The space has reached its limit of processes.
+        Err(_) => work(),
+    }
 }
 
 async fn receive_tree(root: File, mut receive: BufReader<Receiver>) -> io::Result<Written> {
     let runtime = Handle::current();
     let next = move || runtime.block_on(read_frame(&mut receive, MAX_AGENT_FRAME)).ok().flatten();
     Ok(spawn_blocking(move || write::write(root, std::iter::from_fn(next))).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::getpriority_process;
+
+    use super::*;
+
+    #[test]
+    fn only_the_reading_has_a_low_priority() {
+        let (before, mut during) = (getpriority_process(None).unwrap(), Vec::new());
+        let work = || -> io::Result<()> {
+            during.push(getpriority_process(None)?);
+            Ok(())
+        };
+        at_low_priority(work).unwrap();
+        assert_eq!(during, [(before + NICENESS).min(19)]);
+        assert_eq!(getpriority_process(None).unwrap(), before);
+    }
 }

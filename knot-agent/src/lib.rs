@@ -79,6 +79,7 @@ pub mod processes;
 pub mod profile;
 pub mod program;
 pub mod pty;
+mod pulse;
 mod reception;
 pub mod script;
 mod server_links;

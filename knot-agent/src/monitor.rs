@@ -170,7 +170,9 @@ impl Monitor {
         let millicpus = state.sample.map_or(0, |earlier| sample.millicpus_since(&earlier));
         // The scans of a large system would keep an idle space running.
         let has_scanned = state.sample.is_some_and(|last| state.disk_scan.has_run_since(last.at));
-        if millicpus > BUSY_MILLICPUS && !has_scanned {
+        // So would the checks for changed files.
+        let busy = state.sample.map_or(0, |earlier| sample.millicpus_of_programs_since(&earlier));
+        if busy > BUSY_MILLICPUS && !has_scanned {
             self.activity.touch_at(now);
         }
         state.report.usage.millicpus = millicpus;
@@ -284,6 +286,17 @@ mod tests {
             changed = reports.changed() => changed.unwrap(),
         }
         assert!(reports.borrow().usage.memory > 0);
+    }
+
+    #[test]
+    fn reading_for_a_backup_is_not_a_use() {
+        let ((monitor, _reports), first) = (fixture(), Sample::take().unwrap());
+        let (mut state, passed) = (State::new(first.at), SAMPLE_INTERVAL);
+        let (at, cpu, own) = (first.at + passed, first.cpu + passed, first.own + passed);
+        monitor.record_sample(&mut state, Ok(first), first.at);
+        monitor.record_sample(&mut state, Ok(Sample { at, cpu, own, ..first }), at);
+        assert!(monitor.activity.last() <= first.at);
+        assert_eq!(state.report.usage.millicpus, 1_000);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use std::{
 };
 
 use knot_protocol::{
-    agent::{Answer, CommandSpec, FromAgent, Open, Refusal, query::Query},
+    agent::{Answer, CommandSpec, FromAgent, Open, Refusal, files::Request, query::Query},
     clock::Timestamp,
     net::{
         lanes::{self, Opening, Sender, Streams, Widenable},
@@ -29,7 +29,7 @@ use knot_protocol::{
 };
 use quinn::{RecvStream, SendStream};
 use serde::Serialize;
-use tokio::{io::AsyncRead, sync::Semaphore, time::timeout};
+use tokio::{io::AsyncRead, sync::Semaphore, task::spawn_blocking, time::timeout};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -42,7 +42,7 @@ use self::{
     sockets::Sockets, terminals::Terminals,
 };
 use crate::{
-    activity::Activity, advice, children::Children, files::Trees, program::CommandContext,
+    activity::Activity, advice, children::Children, files::Trees, program::CommandContext, pulse,
     reception::Reception, startup::Notice, stop_warning,
 };
 
@@ -208,6 +208,14 @@ impl Shared {
             .filter(|all| !all.is_empty())
     }
 
+    /// Lists the trees, and adds the pulse. It is not a query, because older agents count an unknown query as use.
+    async fn list_trees(&self, mut send: Sender) -> Result<(), Disconnected> {
+        self.trees.list(&mut send).await?;
+        let activity = self.activity.clone();
+        let pulse = spawn_blocking(move || pulse::take(&activity)).await.unwrap_or_default();
+        Ok(write_frame(&mut send, &pulse, MAX_AGENT_FRAME).await?)
+    }
+
     async fn serve(
         &self,
         (send, mut receive): Streams,
@@ -285,6 +293,7 @@ impl Shared {
             }
             Open::Rename { terminal, name } => self.rename_terminal(terminal, &name, send).await,
             Open::End(terminal) => self.end_terminal(terminal, send).await,
+            Open::Files { request: Request::Trees } => self.list_trees(send).await,
             Open::Files { request } => {
                 let served = self.trees.serve(request, send, receive);
                 Ok(self.shutdown.run_until_cancelled(served).await.ok_or(Disconnected)??)

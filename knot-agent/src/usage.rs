@@ -19,6 +19,8 @@ const CGROUP: &str = "/sys/fs/cgroup";
 pub struct Sample {
     pub(crate) at: Instant,
     pub(crate) cpu: Duration,
+    /// The part of `cpu` that the agent itself has used.
+    pub(crate) own: Duration,
     /// Memory in bytes.
     pub memory: u64,
 }
@@ -34,7 +36,13 @@ impl Sample {
         let is_container_init = std::process::id() == 1;
         let group = is_container_init.then(|| cgroup_usage(Path::new(CGROUP))).flatten();
         let (cpu, memory) = group.map_or_else(process_tree_usage, Ok)?;
-        Ok(Self { at, cpu, memory })
+        Ok(Self { at, cpu, own: own_cpu().unwrap_or_default(), memory })
+    }
+
+    /// Like [`Sample::millicpus_since`], without the agent's own work.
+    pub(crate) fn millicpus_of_programs_since(&self, earlier: &Self) -> u64 {
+        let cpu = self.cpu.saturating_sub(self.own.saturating_sub(earlier.own));
+        Self { cpu, ..*self }.millicpus_since(earlier)
     }
 
     /// Returns the average CPU usage since an earlier sample, in thousandths of a CPU.
@@ -63,9 +71,21 @@ fn process_tree_usage() -> io::Result<(Duration, u64)> {
     let members = processes::of_space()?;
     let ticks: u64 = members.iter().map(|process| process.ticks).sum();
     let pages: u64 = members.iter().map(|process| process.pages).sum();
-    let millis = ticks.saturating_mul(1_000) / rustix::param::clock_ticks_per_second().max(1);
     let page = u64::try_from(rustix::param::page_size()).unwrap_or(4_096);
-    Ok((Duration::from_millis(millis), pages.saturating_mul(page)))
+    Ok((cpu_time(ticks), pages.saturating_mul(page)))
+}
+
+/// Returns the CPU time of the agent without its children: `utime` and `stime`.
+fn own_cpu() -> Option<Duration> {
+    let line = fs::read_to_string("/proc/self/stat").ok()?;
+    let fields = line.rsplit_once(')')?.1.split_ascii_whitespace().skip(11).take(2);
+    fields.map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>().map(cpu_time)
+}
+
+fn cpu_time(ticks: u64) -> Duration {
+    Duration::from_millis(
+        ticks.saturating_mul(1_000) / rustix::param::clock_ticks_per_second().max(1),
+    )
 }
 
 /// Returns the disk usage of a directory in bytes, with the directories that links directly below it lead to.

@@ -14,6 +14,7 @@ mod fixture;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod pulse;
 mod sftp;
 mod terminals;
 mod viewers;

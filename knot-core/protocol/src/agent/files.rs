@@ -30,7 +30,7 @@ pub const MAX_ENTRIES: usize = 10_000_000;
 /// A request about the trees of a space. An [`Answer`](super::Answer) follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// List the trees. The agent sends one frame with their ids.
+    /// List the trees. The agent sends one frame with their ids. Since 0.3, the agent of a space adds a [`Pulse`].
     Trees,
     /// Read a tree. The server sends the stamps of the files that it has ([`write_stamps`]), and the
     /// agent replies with the stream.
@@ -44,6 +44,18 @@ pub enum Request {
         /// Id of the tree.
         tree: Uuid,
     },
+}
+
+/// Signs of life in a space. They tell its home whether files can have changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Pulse {
+    /// Two marks are equal only if no program of the space has run between them, and no client has used it. Services do
+    /// not count. `None` if a program is at work, or if the agent cannot tell.
+    pub mark: Option<u64>,
+    /// Seconds since the space was last in use, as in [`Report::idle`](super::Report::idle).
+    pub idle: u64,
 }
 
 /// The reply to a stream that was sent for [`Request::Write`].

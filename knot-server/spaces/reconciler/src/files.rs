@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::join_all;
 use knot_core::{
-    agent::files::{Request, Stamp},
+    agent::files::{Pulse, Request, Stamp},
     id::Id,
     model::{ObservedState, Placement, Repository, Space, SpaceStatus, SystemVolume, Tree},
     net::Agents,
@@ -125,6 +125,14 @@ async fn open_through(
     Ok((Files { services, ..Files::new(&storage, reservation, trees, mounted).await? }, lost))
 }
 
+/// Asks the agent of a running space for its pulse. Fails if the agent is too old.
+pub(crate) async fn pulse(context: &Context, id: Id<Space>) -> Result<Pulse, Failure> {
+    let streams = context.net.agents().open(id.uuid()).await?;
+    let (_send, mut reply) = stream::request(streams, Request::Trees).await?;
+    let _trees: Vec<Uuid> = receive(&mut reply).await?;
+    receive(&mut reply).await
+}
+
 /// Returns the volumes and home directories of a space that this server has archived.
 pub(crate) async fn archives(context: &Context, id: Id<Space>) -> Result<Vec<Archived>, Failure> {
     Storage::of(context, id).await?.archived().await
@@ -196,15 +204,20 @@ impl Files {
         Reader::start(&mut send, buffered(receive), known).await
     }
 
+    /// Returns whether [`Self::freeze`] can pause a service for a tree.
+    pub(crate) fn is_open_to_services(&self, tree: &Tree) -> bool {
+        // A service may have the checkout too, but the space itself is never paused.
+        let own = [Repository::VOLUME.to_owned(), SystemVolume::Current("").to_string()];
+        self.services.is_some() && !own.map(Tree::Volume).contains(tree)
+    }
+
     /// Pauses the services that write to a tree, until the result is dropped.
     pub(crate) async fn freeze(&self, tree: &Tree) -> Result<DropGuard, Failure> {
         let thaw = CancellationToken::new();
         let guard = thaw.clone().drop_guard();
         let services = self.services.as_ref().and_then(|driver| driver.services());
-        // A service may have the checkout too, but the space itself is never paused.
-        let is_checkout = *tree == Tree::Volume(Repository::VOLUME.to_owned());
-        if let (Some(services), Some(location), false) =
-            (services, self.trees.get(tree), is_checkout)
+        if let (Some(services), Some(location), true) =
+            (services, self.trees.get(tree), self.is_open_to_services(tree))
         {
             services.freeze_services(self.space.uuid(), location.id(), thaw).await?;
         }

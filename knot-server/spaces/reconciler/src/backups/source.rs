@@ -1,5 +1,7 @@
 //! The open files of a space as the source of a snapshot.
 
+mod pause;
+
 use futures_util::{
     StreamExt as _, TryFutureExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
@@ -12,6 +14,7 @@ use knot_core::{
 use parking_lot::Mutex;
 use tokio_util::sync::DropGuard;
 
+use self::pause::Paused;
 use super::listing::{Listing, Listings};
 use crate::{
     failure::Failure,
@@ -23,6 +26,30 @@ pub(super) struct Counted<'a> {
     pub(super) files: &'a Files,
     pub(super) progress: &'a Mutex<BackupProgress>,
     pub(super) listings: &'a Mutex<Listings>,
+    /// Whether services resume early if the repository is slow.
+    pub(super) spares_services: bool,
+}
+
+type Items = BoxStream<'static, Result<Item, Failure>>;
+
+impl Counted<'_> {
+    /// Reads a tree while the services that write to it are paused.
+    async fn items(&self, tree: Tree, known: Vec<Stamp>) -> Result<Items, Failure> {
+        let pause = self.files.freeze(&tree).await?;
+        let reader = self.files.read(&tree, &known).await?;
+        if self.spares_services && self.files.is_open_to_services(&tree) {
+            let next = |mut paused: Paused| async move {
+                let item = paused.next().await?;
+                Ok::<_, Failure>(item.map(|item| (item, paused)))
+            };
+            return Ok(stream::try_unfold(Paused::new(reader, pause), next).boxed());
+        }
+        let next = |(mut reader, pause): (Reader, DropGuard)| async move {
+            let item = reader.next().await?;
+            Ok::<_, Failure>(item.map(|item| (item, (reader, pause))))
+        };
+        Ok(stream::try_unfold((reader, pause), next).boxed())
+    }
 }
 
 impl Source for Counted<'_> {
@@ -38,15 +65,6 @@ impl Source for Counted<'_> {
                 listing.add(item);
             }
         };
-        let next = |(mut reader, frozen): (Reader, Option<DropGuard>)| async {
-            let item = reader.next().await?;
-            let frozen = frozen.filter(|_| item != Some(Item::End));
-            Ok(item.map(|item| (item, (reader, frozen))))
-        };
-        let items = async move {
-            let frozen = Some(self.files.freeze(&tree).await?);
-            Ok(stream::try_unfold((self.files.read(&tree, &known).await?, frozen), next))
-        };
         let count = |item: &Item| match item {
             Item::Entry(entry) | Item::Unchanged(entry) if entry.kind != Kind::Directory => {
                 self.progress.lock().files += 1;
@@ -54,7 +72,7 @@ impl Source for Counted<'_> {
             Item::Data(data) => self.progress.lock().bytes += data.len() as u64,
             _ => {}
         };
-        let items = items.try_flatten_stream().inspect_ok(count).inspect_ok(list);
+        let items = self.items(tree, known).try_flatten_stream().inspect_ok(count).inspect_ok(list);
         items.map_err(|Failure(why)| why).boxed()
     }
 }
