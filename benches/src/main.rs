@@ -17,6 +17,7 @@ mod frozen;
 mod gossip;
 mod history;
 mod indexes;
+mod keepers;
 mod keys;
 mod lists;
 mod local;
@@ -109,6 +110,7 @@ async fn main() -> BenchResult<()> {
     let named: Vec<String> = env::args().skip(1).collect();
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
+        [part, arguments @ ..] if part == "keepers" => return keepers::measure(arguments).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
         [part, quick] if quick == "quick" => {
             return match part.as_str() {

@@ -1,0 +1,45 @@
+//! What keepers save and what they cost, on three servers with local spaces. `README.md` has the method.
+
+mod build;
+mod continuing;
+mod idle;
+mod loss;
+mod site;
+
+use crate::BenchResult;
+
+const ROWS: [&str; 4] = ["loss", "continue", "build", "idle"];
+
+/// Measures the row that the first argument names, with the sizes that follow. Without arguments, measures all rows.
+pub(crate) async fn measure(arguments: &[String]) -> BenchResult<()> {
+    let Some((row, sizes)) = arguments.split_first() else {
+        for row in ROWS {
+            measure_row(row, &[]).await?;
+        }
+        return Ok(());
+    };
+    measure_row(row, sizes).await
+}
+
+async fn measure_row(row: &str, given: &[String]) -> BenchResult<()> {
+    match row {
+        "loss" => loss::measure(sizes([20, 5_000, 300], given)?).await,
+        "continue" => continuing::measure(sizes([1_000, 50_000], given)?).await,
+        "build" => build::measure(sizes([300, 5_000, 3], given)?).await,
+        "idle" => idle::measure(sizes([200, 1_000, 120], given)?).await,
+        _ => Err(format!("unknown row `{row}`: expected one of {}", ROWS.join(", ")).into()),
+    }
+}
+
+/// Replaces the first defaults with the given numbers.
+fn sizes<const N: usize>(mut sizes: [usize; N], given: &[String]) -> BenchResult<[usize; N]> {
+    if given.len() > N {
+        return Err(format!("too many arguments: this row takes at most {N} numbers").into());
+    }
+    for (size, text) in sizes.iter_mut().zip(given) {
+        let number = text.parse::<usize>().ok().filter(|number| *number > 0);
+        *size =
+            number.ok_or_else(|| format!("invalid size `{text}`: expected a number above 0"))?;
+    }
+    Ok(sizes)
+}
