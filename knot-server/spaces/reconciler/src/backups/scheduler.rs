@@ -298,9 +298,9 @@ impl Queue {
         let Waiting { job, lane, owner, .. } = next;
         let listings = self.watched.get_mut(&space).and_then(|one| {
             one.pace.begin(now);
-            one.listings.take().filter(|_| lane != Lane::Planned)
+            one.listings.take().filter(|_| lane != Lane::Planned && !facts.lacks_copy())
         });
-        let snapshot = facts.record.snapshots.last().map(|one| one.reference.clone());
+        let snapshot = facts.newest().map(|one| one.reference.clone());
         let task = self.jobs.spawn(async move {
             let result = check::run(&context, &facts, job, listings).await;
             result
