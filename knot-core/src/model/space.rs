@@ -5,6 +5,7 @@ mod consent;
 mod copies;
 mod files;
 mod notices;
+mod recoveries;
 mod status;
 mod systems;
 mod takeover;
@@ -261,7 +262,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 13) {
+    pub struct Space("space", 14) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -345,6 +346,11 @@ crate::entity! {
         confined_to: Field<Option<Id<Token>>> [RemovalWins],
         /// The time to live in seconds. Read it with [`Space::time_to_live`].
         ttl: Field<u64> [LargestWins],
+        /// The files that each recovery has chosen, by the placements of the volumes that it has replaced and
+        /// created. [`Source::Copy`] stands for all files that no backup has. See [`Space::recovery_after`].
+        recoveries: Map<String, Fill> [LargestWins],
+        /// The placements of the copies whose newer work users have fetched or dismissed.
+        settled_copies: Set<String>,
     }
 }
 

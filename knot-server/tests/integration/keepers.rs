@@ -1,3 +1,4 @@
 //! Servers keep each other's files. These tests use real servers, which lose their disks, hang and are partitioned.
 
 pub(crate) mod fixture;
+mod returning;

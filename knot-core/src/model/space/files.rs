@@ -146,7 +146,7 @@ impl Space {
 
     /// Gives a space the volumes that are named after `placement`, with files from `source`.
     pub fn replace_volumes(edit: &mut Edit<'_, Self>, placement: Placement, source: Source) {
-        edit.set(Self::volumes_reset_at, placement);
+        Self::reset_volumes(edit, placement);
         edit.set(Self::fill, Fill { placement, source });
     }
 }

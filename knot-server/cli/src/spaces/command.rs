@@ -175,6 +175,17 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Start a new space with the newer work that the old home of a recovered space had
+    #[command(mut_arg("timeout", transfer_timeout))]
+    FetchCopy {
+        /// Name or id of the recovered space, which does not change
+        name: String,
+        /// Name of the new space [default: NAME-old- and four digits of the backup's id]
+        #[arg(long, value_name = "NAME")]
+        new: Option<String>,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Stop showing the other copies of a space; their files stay archived
     DismissCopy {
         /// Name or id of the space
@@ -297,6 +308,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Recover(options) => relocate::recover(context, options).await,
         Command::RestoreCopy { name, from, wait } => {
             other_copy::restore(context, &name, from, &wait).await
+        }
+        Command::FetchCopy { name, new, wait } => {
+            other_copy::fetch(context, &name, new, &wait).await
         }
         Command::DismissCopy { name } => other_copy::dismiss(context, &name).await,
         Command::Ls => list(context).await,

@@ -1,12 +1,13 @@
-//! `knot space restore-copy` and `dismiss-copy`, for a space that was created on both sides of a
-//! partition.
+//! `knot space restore-copy`, `fetch-copy` and `dismiss-copy`, for a space that was created on both sides
+//! of a partition, or whose old home has newer work.
 
-use knot_api::{Desired, RestoreCopy, Space, routes};
+use knot_api::{Desired, RestoreBackup, RestoreCopy, Space, routes};
 
 use super::{Wait, wait_and_print};
 use crate::{
     client::{ApiResponse, Body, EMPTY},
     context::Context,
+    create,
     failure::Failure,
     progress::Progress,
     text::{Cell, Colour, clean},
@@ -33,6 +34,32 @@ pub(super) async fn restore(
     wait_and_print(context, &client, expectation, space, wait, progress).await
 }
 
+/// Restores the first copy with newer work into a new space.
+pub(super) async fn fetch(
+    context: &Context,
+    name: &str,
+    new: Option<String>,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    let client = context.client()?;
+    let space: Space = client.get(&routes::GET_SPACE.at([name])).await?.value;
+    let found = space.other_copies.iter().find_map(|copy| Some((copy, copy.backup.as_deref()?)));
+    let Some((copy, backup)) = found else {
+        let name = clean(name);
+        return Err(Failure::operation(format!(
+            "{name} has no newer work to fetch: wait until its old home is back, or look for `archived` \
+             in `knot backup ls {name}`"
+        )));
+    };
+    let request = RestoreBackup { name: Some(new.unwrap_or_else(|| copy.new_name(&space.name))) };
+    let target = routes::RESTORE_BACKUP.at([name, backup]);
+    let created: ApiResponse<Space> = create::space(&client, &target, &request, None).await?;
+    let name = clean(&created.value.name);
+    let progress = Progress::new(&name, context.shows_progress());
+    let expectation = Expectation::new(Goal::Running, None);
+    wait_and_print(context, &client, expectation, created, wait, progress).await
+}
+
 pub(super) async fn dismiss(context: &Context, name: &str) -> Result<(), Failure> {
     let space: ApiResponse<Space> =
         context.client()?.send(&routes::DISMISS_COPY.at([name]), EMPTY).await?;
@@ -48,7 +75,9 @@ pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
     let mut lines = Vec::new();
     for copy in &space.other_copies {
         lines.push(("Other copy", Cell::coloured(copy.text(), Some(Colour::Busy))));
-        if !copy.files.is_empty() {
+        if copy.backup.is_some() {
+            lines.push(("To fetch it", format!("knot space fetch-copy {name}").into()));
+        } else if !copy.files.is_empty() {
             let command = format!("knot space restore-copy {name} --from {}", copy.server);
             lines.push(("To use its files", command.into()));
         }

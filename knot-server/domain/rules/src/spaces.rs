@@ -8,6 +8,7 @@ pub mod duplicate;
 pub mod edit;
 pub mod lifecycle;
 pub mod lifetime;
+mod newer_work;
 pub mod nodes;
 pub mod order;
 pub mod owners;

@@ -1,4 +1,4 @@
-//! The other copies of a space that was created on both sides of a partition.
+//! The other copies of a space that was created on both sides of a partition, or recovered.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,17 +12,32 @@ pub struct OtherCopy {
     pub server_id: String,
     /// The files that the server keeps, such as `home directory` and `volume data`.
     pub files: Vec<String>,
+    /// The id of the backup with these files, if they are newer work that a recovery has left behind. To fetch
+    /// them, restore it into a new space.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
 }
 
 impl OtherCopy {
     /// Returns a sentence for users that says what happened, and names the files.
     pub fn text(&self) -> String {
         let server = &self.server;
+        if self.backup.is_some() {
+            return format!(
+                "The copy on {server} has work that the recovery of this space did not bring along. A backup has that copy: {}",
+                self.files.join(", ")
+            );
+        }
         let files = match self.files.as_slice() {
             [] => format!("the other copy ran on {server}, and has left no files"),
             files => format!("{server} keeps the files of the other copy: {}", files.join(", ")),
         };
         format!("The space was created twice while servers could not reach each other; {files}")
+    }
+
+    /// Returns a name for the new space that gets the files of the `backup`.
+    pub fn new_name(&self, space: &str) -> String {
+        format!("{space:.40}-old-{:.4}", self.backup.as_deref().unwrap_or("copy"))
     }
 }
 

@@ -9,6 +9,7 @@ mod commands;
 mod coverage;
 mod due;
 mod job;
+mod left_behind;
 mod listing;
 mod pace;
 mod record;

@@ -18,6 +18,7 @@ use knot_server_state::{
 use super::{
     change, duplicate,
     lifecycle::{self, Created},
+    newer_work,
     start::{check_can_restart, check_with_home},
     to_change,
 };
@@ -67,14 +68,18 @@ pub async fn restore(
     backup: &str,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let snapshot = find(app, &space, backup)?.reference;
+    let snapshot = find(app, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
     check_can_restart(app, &space, space.placement.server).await?;
     check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.
-    open(app, caller, &snapshot).await?;
-    change(app, caller, &space, |edit| Space::restore(edit, edit.placement.server, snapshot)).await
+    open(app, caller, &snapshot.reference).await?;
+    change(app, caller, &space, move |edit| {
+        newer_work::settle(edit, &snapshot);
+        Space::restore(edit, edit.placement.server, snapshot.reference);
+    })
+    .await
 }
 
 /// Restores a backup into a new space with the same template, parameters and repository.
@@ -87,9 +92,20 @@ pub async fn restore_as(
     idempotency_key: Option<&[u8]>,
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let snapshot = find(app, &space, backup)?.reference;
-    let new = duplicate::request_like(app, caller, &space, name).await?;
-    lifecycle::create(app, caller, idempotency_key, new, Some(snapshot)).await
+    let snapshot = find(app, &space, backup)?;
+    let mut new = duplicate::request_like(app, caller, &space, name).await?;
+    new.server = newer_work::home_for(app, caller, &space, &snapshot);
+    let ends_notice = newer_work::is_fetched_by(caller, &space, &snapshot);
+    if ends_notice {
+        open(app, caller, &snapshot.reference).await?;
+    }
+    let files = Some(snapshot.reference.clone());
+    let created = lifecycle::create(app, caller, idempotency_key, new, files).await?;
+    if ends_notice {
+        // Last, because a crash then only leaves the notice. Retention now keeps the backup for the new space.
+        change(app, caller, &space, move |edit| newer_work::settle(edit, &snapshot)).await?;
+    }
+    Ok(created)
 }
 
 /// Finds a backup in which to read a path, if the caller could also copy files out of the running space.

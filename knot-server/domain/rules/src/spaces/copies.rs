@@ -4,6 +4,7 @@
 //! see the others, and can continue with their files instead.
 
 use knot_api::{OtherCopy, RestoreCopy};
+use knot_backups::volumes::newer_work::pending;
 use knot_core::{
     id::ServerId,
     model::{Placement, Server, ServerStatus, Space, SpaceStatus, Template, Volume, VolumeStatus},
@@ -19,7 +20,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, place, start::template_deleted, to_change};
+use super::{change, newer_work, place, start::template_deleted, to_change};
 
 /// A term above those in which servers without [`ServerStatus::knows_copies`] create spaces.
 const TERM_ABOVE_OLDER_SERVERS: u64 = 3;
@@ -79,14 +80,15 @@ fn lost_copies(app: &App, space: &Doc<Space>) -> Vec<LostCopy> {
     space.other_copies().filter_map(lost).collect()
 }
 
-/// Returns the other copies of a space in the API's form.
+/// Returns the other copies of a space in the API's form, including those that recoveries have left behind.
 pub fn show(app: &App, space: &Doc<Space>) -> Vec<OtherCopy> {
     let show = |LostCopy { server, files, .. }| OtherCopy {
         server: server_name(app, server),
         server_id: server.to_string(),
         files,
+        backup: None,
     };
-    lost_copies(app, space).into_iter().map(show).collect()
+    lost_copies(app, space).into_iter().map(show).chain(newer_work::show(app, space)).collect()
 }
 
 /// Continues a space on the server of another copy, with that copy's files.
@@ -136,6 +138,11 @@ fn choose(app: &App, space: &Doc<Space>, server: Option<&str>) -> Result<LostCop
         let detail = format!("{name} has other copies on {}: name one server", servers.join(", "));
         return Err(Problem::new(Code::AmbiguousName, detail));
     }
+    if copies.is_empty() && !pending(&app.replica, space).is_empty() {
+        let detail =
+            format!("the other copy of {name} is in a backup: run `knot space fetch-copy {name}`");
+        return Err(Problem::new(Code::NotFound, detail));
+    }
     copies.pop().ok_or_else(|| {
         let place = named.map(|server| format!(" on {}", server.name)).unwrap_or_default();
         let detail =
@@ -147,8 +154,11 @@ fn choose(app: &App, space: &Doc<Space>, server: Option<&str>) -> Result<LostCop
 /// Ends the notice about the other copies of a space. Their files stay archived.
 pub async fn dismiss(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
-    let copies = lost_copies(app, &space);
+    let (copies, newer) = (lost_copies(app, &space), pending(&app.replica, &space));
     change(app, caller, &space, move |edit| {
+        for snapshot in &newer {
+            newer_work::settle(edit, snapshot);
+        }
         for copy in copies {
             edit.remove_entry(Space::copies, &server_id(copy.server));
         }

@@ -319,7 +319,9 @@ fn is_internal(key: &str) -> bool {
             | "ended_sessions"
             | "rebuild"
             | "rebuilt"
+            | "recoveries"
             | "restart"
+            | "settled_copies"
             | "template_heads"
             | "variables_seen"
     )

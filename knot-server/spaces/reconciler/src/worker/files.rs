@@ -97,7 +97,7 @@ impl Worker {
             edit.set(Space::move_ended, placement);
             match volumes {
                 MovedVolumes::Shared => {}
-                MovedVolumes::Empty => edit.set(Space::volumes_reset_at, placement),
+                MovedVolumes::Empty => Space::reset_volumes(edit, placement),
                 MovedVolumes::Copied => {
                     let source = edit.pending_fill().cloned().unwrap_or(Source::Copy);
                     Space::replace_volumes(edit, placement, source);

@@ -1,0 +1,128 @@
+//! The old home of a recovered space returns, with or without newer work.
+
+use knot_test_support::wait::eventually;
+use serde_json::Value;
+
+use super::fixture::Keepers;
+
+/// With this line of the template, only requests copy the changes of a running space.
+const ON_REQUEST: &str = "backup: {interval: 1d}";
+const READ: &str = "cat notes data/notes";
+
+/// Returns a script that appends a line to a file in the home directory, and to one in the volume.
+fn append(line: &str) -> String {
+    format!("echo {line} | tee -a notes >>data/notes")
+}
+
+/// Recovers `dev` on a server, through that server. Agents may still reach it, so this needs force.
+fn recover_on(site: &mut Keepers, n: usize, options: &str) {
+    site.through = n;
+    site.knot(&format!("space recover dev --force --to {}{options}", site.name(n)));
+}
+
+/// Waits until `dev` names the newer work on a server, and no other.
+fn wait_for_notice(site: &Keepers, server: usize) {
+    let copies = eventually("the notice", || {
+        site.cluster.space(site.through, "dev")["other_copies"].as_array().cloned()
+    });
+    assert!(copies.len() == 1 && copies[0]["server"] == site.name(server), "{copies:?}");
+    let shown = site.knot("space show dev");
+    assert!(shown.contains("knot space fetch-copy dev"), "{shown}");
+}
+
+fn assert_no_notice(site: &Keepers) {
+    let refusal = site.refused("space fetch-copy dev");
+    assert!(refusal.contains("no newer work"), "{refusal}");
+    assert_eq!(site.cluster.space(site.through, "dev")["other_copies"], Value::Null);
+}
+
+/// Fetches the newer work, and checks the lines of both copies.
+fn fetch(site: &Keepers, current: &str, other: &str) {
+    let generation = || site.cluster.space(site.through, "dev")["generation"].take();
+    let before = generation();
+    site.knot("space fetch-copy dev --new other");
+    assert_eq!(site.shell("other", READ), other.repeat(2));
+    assert_eq!(site.shell("dev", READ), current.repeat(2));
+    assert_eq!(generation(), before);
+    assert_no_notice(site);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_user_continues_during_a_partition_and_the_old_copy_writes_on() {
+    let mut site = Keepers::start(3);
+    let keeper = site.save(&append("before"));
+    site.cluster.isolate(0);
+    recover_on(&mut site, keeper, "");
+    site.shell("dev", &append("new"));
+    // A server that knows the new term may end the old agent, so write as a program of the old copy would.
+    let id = site.cluster.space(keeper, "dev")["id"].as_str().unwrap().to_owned();
+    let home = site.cluster.servers[0].data.join(format!("spaces/{id}/home"));
+    for file in ["notes", "data/notes"] {
+        std::fs::write(home.join(file), "before\nold\n").unwrap();
+    }
+
+    site.cluster.heal();
+    site.cluster.wait_until_connected();
+    site.through = 3 - keeper;
+    wait_for_notice(&site, 0);
+    fetch(&site, "before\nnew\n", "before\nold\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn both_sides_recover() {
+    let mut site = Keepers::start(3);
+    let keeper = site.save(&append("before"));
+    site.cluster.set_blocked(1, 2, true);
+    site.lose(0);
+    site.cluster.isolate(1);
+    site.cluster.isolate(2);
+    for n in [1, 2] {
+        // Each side has a client of its own, which waits for no write of the other side.
+        let mut request = serde_json::json!({"server": site.name(n), "force": true});
+        if n != keeper {
+            request["volumes"] = "empty".into();
+        }
+        site.cluster.post(n, "/spaces/dev/recover", request).ok();
+        site.cluster.wait_for(n, "dev", "generation", "2.1");
+        site.cluster.wait_for(n, "dev", "observed", "running");
+        let mut knot = site.cluster.client(n);
+        knot.args(["space", "exec", "dev", "--", "sh", "-ec"]).arg(append(&site.name(n)));
+        assert!(knot.status().unwrap().success());
+    }
+    let id_of = |n| site.cluster.space(n, "dev")["home_id"].as_str().unwrap().to_owned();
+    let (winner, loser) = if id_of(1) > id_of(2) { (1, 2) } else { (2, 1) };
+
+    site.cluster.heal();
+    site.through = loser;
+    wait_for_notice(&site, loser);
+    for n in [1, 2] {
+        site.cluster.wait_for(n, "dev", "home", &site.name(winner));
+    }
+    let lines = |n| format!("{}{}\n", if n == keeper { "before\n" } else { "" }, site.name(n));
+    fetch(&site, &lines(winner), &lines(loser));
+}
+
+#[test]
+#[ignore = "slow"]
+fn of_two_servers_the_old_home_reports_only_files_that_the_space_lacks() {
+    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
+    site.save(&append("before"));
+    site.cluster.kill(0);
+    recover_on(&mut site, 1, "");
+    site.cluster.run(0);
+    site.wait_for_backup("archived");
+    assert_no_notice(&site);
+
+    site.save(&append("saved"));
+    site.cluster.kill(1);
+    recover_on(&mut site, 0, " --with-empty-volumes");
+    site.cluster.run(1);
+    wait_for_notice(&site, 1);
+    site.knot("space dismiss-copy dev");
+    assert_no_notice(&site);
+    let backup = site.wait_for_backup("archived")["id"].as_str().unwrap().to_owned();
+    let notes = site.knot(&format!("backup get dev home/notes - --backup {backup}"));
+    assert_eq!(notes, "before\nsaved\n");
+}
