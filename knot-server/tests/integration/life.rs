@@ -2,13 +2,15 @@
 //! admins and machines take random steps. After each step, a model says who may read each marked file and secret,
 //! and which files the owners must still have.
 //!
-//! The spaces are local ones, or in the slow tier containers that keep their systems.
+//! The spaces are local ones, or in the slow tier containers that keep their systems. The cluster has a backup
+//! store, unless the story begins with `UseKeepers`. Only such stories lose whole disks.
 //!
 //! `KNOT_LIFE_SEED` sets the seed of the first story, and `KNOT_LIFE_SECONDS` how long further ones begin.
 //! `KNOT_LIFE_STORY` replays the story that a failure has printed. `KNOT_LOG=info` shows the servers' logs.
 
 mod checks;
 pub(crate) mod cluster;
+mod disks;
 mod engine;
 mod files;
 mod play;
@@ -56,6 +58,12 @@ const TOUR_WITH_SYSTEMS: &str = "
     ChangeTemplate:other=5 CreateConfined Write:space=1 AllowHost DenyHost Delete:space=1 Undelete:space=1 TakeOver:space=1
 ";
 
+/// Each server loses its disk: as the home or the keeper of a running space, and of a stopped one.
+const TOUR_WITH_KEEPERS: &str = "
+    UseKeepers Create Write Share:user=1 BackUp Write LoseDisk Write:by=1 Offer:user=1 Accept:user=1
+    BackUp Stop LoseDisk:other=1 LoseDisk:other=2 Start Write Delete Undelete
+";
+
 /// The ports of the servers, and the engine if their spaces are containers.
 type Ground<'a> = (Ports, Option<&'a Engine>);
 
@@ -75,7 +83,7 @@ struct Failure {
 fn play(story: &Story, (ports, engine): Ground<'_>, has_end: bool) -> Result<Story, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut stage = Box::pin(Stage::new(ports, engine)).await;
+        let mut stage = Box::pin(Stage::new(ports, engine, story.has_store())).await;
         let (mut played, mut effective, mut is_at_the_end) = <(Story, Story, bool)>::default();
         let result = async {
             for step in &story.0 {
@@ -146,7 +154,9 @@ fn play_stories(engine: Option<&Engine>) {
     let first = number("KNOT_LIFE_SEED").unwrap_or(0);
     let end = Instant::now() + Duration::from_secs(number("KNOT_LIFE_SECONDS").unwrap_or(0));
     for seed in (first..).take_while(|seed| *seed == first || Instant::now() < end) {
-        let story = Story::random(seed);
+        // The servers share the engine, so it would survive their disks.
+        let loses_disks = engine.is_none() && seed % 4 == 3;
+        let story = if loses_disks { Story::with_keepers(seed) } else { Story::random(seed) };
         match play(&story, ground, true) {
             Ok(effective) => println!("seed {seed}: {} steps had an effect", effective.0.len()),
             Err(failure) => {
@@ -159,7 +169,7 @@ fn play_stories(engine: Option<&Engine>) {
 
 #[test]
 fn a_tour_takes_every_step() {
-    let tours: Story = format!("{TOUR} {TOUR_WITH_SYSTEMS}").parse().unwrap();
+    let tours: Story = format!("{TOUR} {TOUR_WITH_SYSTEMS} {TOUR_WITH_KEEPERS}").parse().unwrap();
     for action in Action::all() {
         assert!(tours.0.iter().any(|step| step.action == action), "the tours lack {action:?}");
     }
@@ -171,6 +181,12 @@ fn a_tour_takes_every_step() {
 fn a_tour_with_systems() {
     let Some(engine) = Engine::find() else { return };
     take_tour(TOUR_WITH_SYSTEMS, Some(&engine));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_tour_with_lost_disks() {
+    take_tour(TOUR_WITH_KEEPERS, None);
 }
 
 #[test]

@@ -222,10 +222,14 @@ impl Stage {
         if saved.is_empty() {
             return Ok(());
         }
-        let found = self.files_in(server, n, "latest").await;
-        ensure(saved.is_subset(&found), || {
-            format!("the latest backup of #{n} lacks {:?}", saved - &found)
-        })
+        let check = async || {
+            let found = self.files_in(server, n, "latest").await;
+            ensure(saved.is_subset(&found), || {
+                format!("the latest backup of #{n} lacks {:?}", saved - &found)
+            })
+        };
+        // The home must copy the files again by itself, if the keeper is lost or the space has a new owner.
+        if self.has_store { check().await } else { until(check).await }
     }
 
     /// Checks that no secret is where all who see a space can read it.

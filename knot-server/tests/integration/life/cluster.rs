@@ -18,7 +18,7 @@ use knot_server::{
     node::{self, End, Stop},
 };
 use knot_test_support::{
-    leftovers::Leftovers,
+    leftovers::{Leftovers, kill_all_below},
     ports::port,
     wait::{TIMEOUT, pause},
 };
@@ -120,6 +120,17 @@ impl Server {
         }
     }
 
+    /// Ends the server and its spaces, and deletes everything except its settings.
+    pub(super) fn lose_disk(&mut self) {
+        self.stop();
+        let data = &self.config.data;
+        kill_all_below(data);
+        let settings = fs::read(data.join("knot.toml")).unwrap();
+        fs::remove_dir_all(data).unwrap();
+        fs::create_dir(data).unwrap();
+        fs::write(data.join("knot.toml"), settings).unwrap();
+    }
+
     pub(crate) async fn control(&self, request: Request) -> Result<Reply, String> {
         control::request(&self.config.data, &request).await.map_err(|error| error.to_string())
     }
@@ -136,6 +147,22 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts three linked servers with a backup store.
     pub(crate) async fn start(ports: Ports, has_docker: bool) -> Self {
+        let cluster = Self::without_store(ports, has_docker).await;
+        let (store, first) = (cluster.path("store"), &cluster.servers[0]);
+        let identity = load_identity(&first.config.data).unwrap();
+        fs::create_dir(&store).unwrap();
+        let store = Location { url: store.to_str().unwrap().to_owned(), options: BTreeMap::new() };
+        let kit = Kit::generate(&identity, store.clone()).unwrap();
+        let keys = [(kit.recipient().unwrap(), "kit".to_owned())].into();
+        first
+            .control(Request::Data(DataRequest::Backups(BackupRequest::SetUp(store, keys))))
+            .await
+            .unwrap();
+        cluster
+    }
+
+    /// Starts three linked servers.
+    pub(super) async fn without_store(ports: Ports, has_docker: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let new = |n: usize| {
             Server::new(directory.path().join(SERVERS[n]), SERVERS[n], ports.0[n], has_docker)
@@ -147,30 +174,26 @@ impl Cluster {
             _leftovers: Leftovers::below(directory.path()),
             directory,
         };
-        let store = cluster.path("store");
-        let [first, others @ ..] = &mut cluster.servers;
+        let first = &mut cluster.servers[0];
         node::init(&first.config).await.unwrap();
         let identity = load_identity(&first.config.data).unwrap();
         cluster.belongings = has_docker.then(|| Belongings::of(identity.cluster));
         first.start().await;
-        for server in others {
-            let Ok(Reply::JoinToken(token)) = first.control(Request::JoinToken).await else {
-                panic!("no join token")
-            };
-            let token = token.parse().unwrap();
-            node::join_cluster(&server.config, first.config.quic_listen, &token).await.unwrap();
-            server.start().await;
-        }
-        fs::create_dir(&store).unwrap();
-        let store = Location { url: store.to_str().unwrap().to_owned(), options: BTreeMap::new() };
-        let kit = Kit::generate(&identity, store.clone()).unwrap();
-        let keys = [(kit.recipient().unwrap(), "kit".to_owned())].into();
-        first
-            .control(Request::Data(DataRequest::Backups(BackupRequest::SetUp(store, keys))))
-            .await
-            .unwrap();
+        cluster.join(1, 0).await;
+        cluster.join(2, 0).await;
         cluster.wait_for_links().await.unwrap();
         cluster
+    }
+
+    /// Joins a server without data through a member, and starts it.
+    pub(super) async fn join(&mut self, n: usize, through: usize) {
+        let member = &self.servers[through];
+        let Ok(Reply::JoinToken(token)) = member.control(Request::JoinToken).await else {
+            panic!("no join token")
+        };
+        let (address, token) = (member.config.quic_listen, token.parse().unwrap());
+        node::join_cluster(&self.servers[n].config, address, &token).await.unwrap();
+        self.servers[n].start().await;
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -60,6 +60,14 @@ impl Files {
         self.lacks.insert(tree);
     }
 
+    /// Any lost disk may have had archives. If it was the home's, the space continues with its keeper's files.
+    pub(super) fn lose_disk(&mut self, is_home: bool) {
+        if is_home {
+            self.restore();
+        }
+        self.archived.clear();
+    }
+
     /// The owner gives up the files of the lost trees.
     pub(super) fn start_empty(&mut self) {
         for paths in [&mut self.present, &mut self.saved, &mut self.lost] {

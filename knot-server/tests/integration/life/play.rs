@@ -122,6 +122,7 @@ impl Stage {
             Action::LoseVolume => {
                 self.lose(deed.space, [Tree::Volume, Tree::Home][deed.other % 2]).await?
             }
+            Action::LoseDisk => Box::pin(self.lose_disk(deed.other)).await?,
             Action::StopServer => self.leave(deed.other, false),
             Action::Partition => self.leave(deed.other, true),
             Action::Heal => self.heal().await?,
@@ -173,6 +174,7 @@ impl Stage {
             Write | BackUp | LoseVolume => !self.is_away(self.spaces[deed.space].home()),
             // The other side would continue to change the deleted account.
             DeleteUser => self.away.is_none(),
+            Action::LoseDisk => !self.has_store && self.away.is_none() && self.images.is_empty(),
             Action::Rebuild | Action::ChangeImage => !self.images.is_empty(),
             _ => true,
         };
@@ -224,6 +226,7 @@ impl Stage {
                 let ttl = deed.other.is_multiple_of(2).then_some(86_400);
                 json!({"name": name, "template": "box", "server": server, "start": true, "ttl": ttl})
             }
+            Action::UseKeepers => json!({"enabled": true}),
             Action::Extend => json!({"seconds": 60}),
             Action::Rename | Action::RestoreAsNew => json!({"name": name}),
             Action::Copy => json!({"name": name, "start": deed.other.is_multiple_of(2)}),

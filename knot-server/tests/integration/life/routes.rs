@@ -7,7 +7,13 @@ use crate::accounts::routes::Route;
 const WITHOUT_STEP: [(&str, &[&str]); 10] = [
     (
         "the stage sends it, at the start or within another step",
-        &["POST /groups", "POST /users", "POST /users/{user}/undelete", "PUT /roles/{role}"],
+        &[
+            "POST /groups",
+            "POST /users",
+            "POST /users/{user}/undelete",
+            "PUT /roles/{role}",
+            "DELETE /servers/{server}",
+        ],
     ),
     (
         "it concerns a deleted user, who has no right and no space left: `accounts::erasure` tests it",
@@ -98,12 +104,12 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
         ],
     ),
     (
-        "it changes the members or the backups of the cluster: `recovery` tests it",
+        "it changes the members or the backups of the cluster: `recovery` and `keepers` test it",
         &[
             "POST /servers/tokens",
-            "DELETE /servers/{server}",
             "POST /backups",
             "POST /backups/drills",
+            "POST /keepers/drills",
             "PATCH /backups/schedule",
         ],
     ),

@@ -111,6 +111,8 @@ pub(super) struct Away {
 
 pub(super) struct Stage {
     pub(super) cluster: Cluster,
+    /// Whether backups go to a store, and not to keepers.
+    pub(super) has_store: bool,
     /// The rights as the servers know them that are not away.
     pub(super) rights: Rights,
     pub(super) away: Option<Away>,
@@ -134,12 +136,16 @@ pub(super) struct Stage {
 
 impl Stage {
     /// Starts a cluster with the template and three developers, who have secrets. cleo is not in the group.
-    pub(super) async fn new(ports: Ports, engine: Option<&Engine>) -> Self {
+    pub(super) async fn new(ports: Ports, engine: Option<&Engine>, has_store: bool) -> Self {
         let (rights, away, spaces, count, told, admin, tokens, news) = Default::default();
-        let cluster = Cluster::start(ports, engine.is_some()).await;
+        let cluster = match has_store {
+            true => Cluster::start(ports, engine.is_some()).await,
+            false => Cluster::without_store(ports, engine.is_some()).await,
+        };
         let (template, http) = (Template::Plain, http());
         let mut stage = Self {
             cluster,
+            has_store,
             rights,
             away,
             spaces,
@@ -162,9 +168,11 @@ impl Stage {
             (Method::PUT, "/roles/developer", developer),
             (Method::PUT, "/roles/helper", helper),
             (Method::POST, "/groups", json!({"name": "team"})),
-            // A drill needs the server's own program.
-            (Method::PATCH, "/backups/schedule", json!({"drill_interval": 0})),
         ];
+        if has_store {
+            // A drill needs the server's own program.
+            requests.push((Method::PATCH, "/backups/schedule", json!({"drill_interval": 0})));
+        }
         for (user, name) in USERS.into_iter().enumerate() {
             requests.push((Method::POST, "/users", json!({"name": name, "roles": ["developer"]})));
             stage.rights.set_role(user, Role::Developer);

@@ -71,6 +71,8 @@ actions! {
     Partition 2 "",
     Heal 3 "",
     SetClock 2 "",
+    UseKeepers 0 "PUT /keepers",
+    LoseDisk 0 "",
 }
 
 impl Action {
@@ -145,6 +147,7 @@ impl Story {
         };
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut actions = ACTIONS.to_vec();
+        actions.retain(|(_, weight, _)| *weight > 0);
         actions.retain(|(action, ..)| [Write, Start, Heal].contains(action) || random.random());
         let mut steps = vec![Step::of(Create), Step::of(Write)];
         // Backups make up for many a loss.
@@ -174,6 +177,29 @@ impl Story {
             steps.push(step);
         }
         Self(steps)
+    }
+
+    /// Returns a random story in which lost disks are the only trouble. One keeper does not cover two at once.
+    pub(super) fn with_keepers(seed: u64) -> Self {
+        use Action::{
+            BackUp, ChangeTemplate, Heal, LoseDisk, LoseVolume, Partition, SetClock, StopServer,
+            Undelete, UseKeepers,
+        };
+        let mut steps = vec![Step::of(UseKeepers)];
+        for step in Self::random(seed).0 {
+            let actions = match step.action {
+                Heal => vec![Undelete, BackUp, LoseDisk],
+                LoseVolume => vec![LoseDisk],
+                ChangeTemplate | Partition | SetClock | StopServer => Vec::new(),
+                action => vec![action],
+            };
+            steps.extend(actions.into_iter().map(|action| Step { action, ..step }));
+        }
+        Self(steps)
+    }
+
+    pub(super) fn has_store(&self) -> bool {
+        self.0.first().is_none_or(|step| step.action != Action::UseKeepers)
     }
 }
 
