@@ -82,3 +82,13 @@ groups:
         for: 2h
         labels: {severity: ticket}
         annotations: {summary: 'A drill or a backup of a space has failed, or is overdue.'}
+      - alert: KnotSpacesWithOneCopy
+        expr: 'knot_spaces_with_one_copy{kind="problem"} > 0'
+        for: 15m
+        labels: {severity: page}
+        annotations: {summary: 'Only {{ $labels.instance }} has the files of some spaces. Run knot-server doctor.'}
+      - alert: KnotKeptCopiesUnusable
+        expr: 'knot_keeper_drill_ok == 0 or knot_spaces_with_flawed_copy > 0'
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: 'Copies of spaces on {{ $labels.instance }} are outdated, or have failed a drill.'}

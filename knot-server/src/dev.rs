@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use self::servers::Running;
-use crate::node::{self, InitError, JoinError};
+use crate::node::{self, ClusterOptions, InitError, JoinError};
 
 /// Name of the file that marks a directory of `knot-server dev` and holds its [`State`].
 const FILE: &str = "dev.json";
@@ -176,6 +176,15 @@ pub struct UpAdmin {
 
 /// Starts a cluster and waits until `stop` is cancelled. Then stops the servers that it started.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error> {
+    run_with(options, ClusterOptions::default(), stop).await
+}
+
+/// Like [`run`], with options that apply if the directory has no cluster yet.
+pub async fn run_with(
+    options: Options,
+    cluster: ClusterOptions,
+    stop: CancellationToken,
+) -> Result<(), Error> {
     let dir = std::path::absolute(&options.data)
         .map_err(|source| Error::File { path: options.data.clone(), source })?;
     let _lock = lock(&dir)?;
@@ -187,7 +196,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error>
     }
     let mut running = Running::default();
     let up = tokio::select! {
-        up = bring_up(&dir, state.unwrap_or_default(), wanted, options.http, &mut running) => up,
+        up = bring_up(&dir, state.unwrap_or_default(), wanted, options.http, cluster, &mut running) => up,
         () = stop.cancelled() => {
             running.stop().await;
             return Ok(());
@@ -218,6 +227,7 @@ async fn bring_up(
     mut state: State,
     wanted: usize,
     http: Option<SocketAddr>,
+    cluster: ClusterOptions,
     running: &mut Running,
 ) -> Result<(Up, String), Error> {
     let mut ports = ports::Ports::new(http);
@@ -226,7 +236,7 @@ async fn bring_up(
         let config = servers::configure(dir, &name, n - 1, &mut ports)?;
         if state.servers.len() < n {
             if n == 1 {
-                state.password = node::init(&config).await?.password;
+                state.password = node::init_all(&config, cluster).await?.password;
             } else {
                 running.join(&config).await?;
             }

@@ -9,6 +9,8 @@ mod drain;
 mod drill;
 mod exporter;
 mod http;
+mod keeper_control;
+mod keeper_drills;
 mod kit;
 mod leftovers;
 mod mirror;
@@ -60,8 +62,10 @@ pub use kit::check_passwords;
 pub(crate) use leftovers::stop_leftovers;
 pub use operator::{reset_admin, rotate_key};
 pub use recover::{RecoverError, Recovered, recover_alone};
+pub(crate) use setup::init_all;
 pub use setup::{
-    FirstServer, InitError, JoinError, NewCluster, init, init_as_told, join_as_told, join_cluster,
+    ClusterOptions, FirstServer, InitError, JoinError, NewCluster, init, init_as_told,
+    init_cluster, join_as_told, join_cluster,
 };
 
 /// The server could not be started, or cannot continue.

@@ -9,8 +9,8 @@ use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
 use super::{
-    activity, authorities, backups, compat, copies, cp, describe, groups, keys, limits, login,
-    notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
+    activity, authorities, backups, compat, copies, cp, describe, groups, keepers, keys, limits,
+    login, notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
     ssh_config, ssh_dial, templates, tokens, undelete, users, variables, volumes,
 };
 
@@ -104,6 +104,11 @@ pub(crate) enum Command {
     /// Back up and restore the files of spaces
     #[command(subcommand, visible_alias = "backups")]
     Backup(backups::Command),
+    /// Show whether servers keep each other's spaces, and turn that on or off
+    Keepers {
+        #[command(subcommand)]
+        command: Option<keepers::Command>,
+    },
     /// Manage variables, which hold values for all templates
     #[command(subcommand, visible_alias = "variables")]
     Variable(variables::Command),

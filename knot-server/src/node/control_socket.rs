@@ -6,7 +6,7 @@ use knot_server_operations::{
     config::join_line::Newcomer,
     control::{
         ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, SetUpQuestion,
-        inventory::Question, read_line,
+        inventory::Question, keepers::KeeperRequest, read_line,
     },
 };
 use serde::Serialize;
@@ -86,6 +86,11 @@ async fn answer(
     }
     if let Ok(question) = serde_json::from_str::<Question>(&line) {
         return send(stream, &question.answer(&node.replica).await?).await;
+    }
+    if let Ok(request) = serde_json::from_str::<KeeperRequest>(&line) {
+        let reply = timeout(EXCHANGE_TIMEOUT, node.control_keepers(request)).await;
+        let late = |_| Err("the server's database is busy: run the command again".to_owned());
+        return send(stream, &reply.unwrap_or_else(late)).await;
     }
     match serde_json::from_str(&line) {
         Ok(SetUpQuestion::Checklist) => return send(stream, &node.checklist()).await,

@@ -49,8 +49,9 @@ impl Default for Stop {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Serving,
-    /// The last run was killed while it drained. The server is not ready until an operator decides.
-    Interrupted,
+    /// The drain waits for other keepers, or the last run was killed while it drained. The server is not
+    /// ready until an operator decides.
+    Held,
     /// An operator's drain, which waits this long for SSH connections. It can be cancelled.
     Draining(Duration),
     /// A signal has arrived, or the notice is over.
@@ -68,17 +69,26 @@ pub(super) struct Drain {
 impl Drain {
     pub(super) fn new(dir: &Path) -> Self {
         let marker = dir.join(MARKER);
-        let phase = if marker.exists() { Phase::Interrupted } else { Phase::Serving };
+        let phase = if marker.exists() { Phase::Held } else { Phase::Serving };
         Self { phase: watch::Sender::new(phase), marker }
     }
 
-    /// Drains the server for an operator, and waits for the result.
-    pub(super) async fn run(&self, ssh_wait: Duration) -> Result<Handover, String> {
+    /// Makes the server not ready, while everything keeps working.
+    pub(super) fn hold(&self) {
+        self.begin(Phase::Held);
+    }
+
+    fn begin(&self, phase: Phase) {
         // A full disk must not keep a server from draining.
         if let Err(error) = file::replace(&self.marker, &[]) {
             tracing::warn!(%error, "cannot write the drain marker: after a crash, the server is ready");
         }
-        self.change(Phase::Draining(ssh_wait));
+        self.change(phase);
+    }
+
+    /// Drains the server for an operator, and waits for the result.
+    pub(super) async fn run(&self, ssh_wait: Duration) -> Result<Handover, String> {
+        self.begin(Phase::Draining(ssh_wait));
         let mut phase = self.phase.subscribe();
         let over = phase.wait_for(|phase| matches!(phase, Phase::Serving | Phase::Ended(_))).await;
         match over.as_deref() {

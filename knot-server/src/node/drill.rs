@@ -20,13 +20,14 @@ use knot_backups::{
         server_files::ServerFiles,
         status::{Drill, Proof},
     },
+    keepers::keeper_of,
     settings::{self, Destination},
     volumes::{self, catalogue},
 };
 use knot_core::{
     clock::Timestamp,
     id::{Author, ServerId},
-    model::{BackupSettings, Server, Snapshot, Space, Template, User},
+    model::{BackupSettings, KeeperSettings, Server, Snapshot, Space, Template, User},
     net::{
         self,
         identity::{self, Identity},
@@ -186,12 +187,17 @@ fn random_snapshot(replica: &Replica, dir: &Path) -> Option<Snapshot> {
     let room = Disk::of(dir)?.free / 2;
     let spaces = replica.list::<Space>();
     let recent = spaces.iter().filter_map(|space| catalogue::lasting(replica, space.id()));
-    recent.filter(|snapshot| snapshot.bytes() <= room).choose(&mut rand::rng())
+    // Keepers may still hold backups from before the store, and the copy must not ask them.
+    let stored = recent.filter(|snapshot| keeper_of(&snapshot.reference).is_none());
+    stored.filter(|snapshot| snapshot.bytes() <= room).choose(&mut rand::rng())
 }
 
-/// Makes the copy a server of its own, which is the home of no space and has no backup store.
+/// Makes the copy a server of its own, which is the home of no space and has neither a store nor keepers.
 async fn detach(replica: &Replica, identity: &Identity, before: ServerId) -> Result<(), Error> {
     replica.delete(BackupSettings::id(), Author::Server(identity.server)).await?;
+    if replica.get(KeeperSettings::id()).is_some() {
+        replica.delete(KeeperSettings::id(), Author::Server(identity.server)).await?;
+    }
     let [name, zone, quic, http] = ["drill", "", "", ""].map(str::to_owned);
     let info = ServerInfo { name, zone, quic, http };
     sole_survivor::take_over(replica, identity, before, info).await.map_err(Error::step)

@@ -11,6 +11,7 @@ use knot_core::{
     replica::{Doc, Replica},
     secrets::{Removal, remove_server},
 };
+use knot_reconciler::backups::set_draining;
 use knot_server_monitoring::{
     activity::notes::object,
     health::{SetUp, Step},
@@ -79,7 +80,11 @@ impl Node {
                 Err("the server is rebuilding its database: see `knot-server doctor`".to_owned())
             }
             Request::Drain { ssh_wait } => self.drain.run(ssh_wait).await.map(Reply::Drained),
-            Request::CancelDrain => self.drain.cancel().map(|()| Reply::DrainCancelled),
+            Request::CancelDrain => {
+                self.drain.cancel()?;
+                set_draining(&self.replica, false).await.map_err(|error| error.to_string())?;
+                Ok(Reply::DrainCancelled)
+            }
             Request::JoinToken => self.join_token("", self.author()).await.map(Reply::JoinToken),
             Request::Remove { server, compromised, abandon } => {
                 self.remove(&server, compromised, abandon || compromised).await

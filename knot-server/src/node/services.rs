@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
-    outside, peer_queries, storage,
+    keeper_drills, outside, peer_queries, storage,
 };
 use crate::{compat, routes};
 
@@ -66,6 +66,7 @@ impl Services {
         tasks.spawn(knot_reconciler::secrets::remove_ended_consents(replica.clone()));
         tasks.spawn(storage::keep_reserve(node.clone()));
         tasks.spawn(alarms::run(node.clone()));
+        tasks.spawn(keeper_drills::run(node.clone(), app.backups.clone()));
         tasks.spawn(outside::check_providers(app.clone()));
         tasks.spawn(outside::check_traces(replica.clone()));
         if let Some(streams) = net.take_app_streams() {

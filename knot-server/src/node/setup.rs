@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use knot_backups::keepers;
 use knot_core::{
     id::{Author, Id, ServerId},
     model::Server,
@@ -79,6 +80,9 @@ pub enum InitError {
     /// The admin account could not be created.
     #[error(transparent)]
     Admin(#[from] users::Error),
+    /// The settings of keepers could not be written.
+    #[error("cannot set up keepers")]
+    Keepers(#[source] Box<knot_backups::settings::Error>),
 }
 
 /// The server could not join the cluster.
@@ -102,6 +106,15 @@ pub enum JoinError {
         /// Address of the server that admitted this one.
         host: SocketAddr,
     },
+}
+
+/// The choices for a new cluster as a whole.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+#[non_exhaustive]
+pub struct ClusterOptions {
+    /// Create the cluster without second copies of spaces; `knot keepers on` adds them later
+    #[arg(long, env = "KNOT_NO_KEEPERS", value_parser = knot_input::keyword::boolean)]
+    pub no_keepers: bool,
 }
 
 /// A newly created cluster.
@@ -154,21 +167,41 @@ impl<'a> Settings<'a> {
 /// Sets up a data directory as the first server of a new cluster, with an account `admin` and
 /// sample templates for the platforms that respond.
 pub async fn init(config: &Config) -> Result<NewCluster, InitError> {
-    init_with(Settings::All(config)).await.map(|first| NewCluster { password: first.password })
+    init_all(config, ClusterOptions::default()).await
+}
+
+/// Like [`init`], with options for the cluster.
+pub(crate) async fn init_all(
+    config: &Config,
+    options: ClusterOptions,
+) -> Result<NewCluster, InitError> {
+    let first = init_with(Settings::All(config), options).await?;
+    Ok(NewCluster { password: first.password })
 }
 
 /// Like [`init`], but stores only the settings that the operator has given.
 pub async fn init_as_told(config: &NewConfig) -> Result<FirstServer, InitError> {
-    init_with(Settings::Told(config)).await
+    init_cluster(config, ClusterOptions::default()).await
 }
 
-async fn init_with(settings: Settings<'_>) -> Result<FirstServer, InitError> {
+/// Like [`init_as_told`], with options for the cluster.
+pub async fn init_cluster(
+    config: &NewConfig,
+    options: ClusterOptions,
+) -> Result<FirstServer, InitError> {
+    init_with(Settings::Told(config), options).await
+}
+
+async fn init_with(
+    settings: Settings<'_>,
+    options: ClusterOptions,
+) -> Result<FirstServer, InitError> {
     let config = settings.config();
     prepare(config).await?;
     let identity = Identity::generate()?;
     let created = async {
         let (service, replica) = data::create(config, &identity)?;
-        let first = create_cluster(config, &identity, &replica).await;
+        let first = create_cluster(config, &identity, &replica, options).await;
         service.stop().await;
         let first = first?;
         settings.save()?;
@@ -195,12 +228,16 @@ async fn create_cluster(
     config: &Config,
     identity: &Identity,
     replica: &Replica,
+    options: ClusterOptions,
 ) -> Result<FirstServer, InitError> {
     let author = Author::Server(identity.server);
     put_own_document(config, identity, replica).await?;
     let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
     keyring.add_key(author).await?;
     host_key::create(&keyring, author).await?;
+    keepers::set_enabled(&keyring, author, !options.no_keepers)
+        .await
+        .map_err(|error| InitError::Keepers(Box::new(error)))?;
     let keys = auth::Keys::new(SessionKeys::new(keyring));
     keys.sessions().add(author).await?;
     samples::create_shell(replica, author).await?;

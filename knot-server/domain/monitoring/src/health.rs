@@ -10,6 +10,7 @@ mod cpu;
 mod engines;
 mod finding;
 mod findings;
+mod keepers;
 mod outages;
 mod overview;
 mod readiness;
@@ -23,9 +24,11 @@ use knot_core::clock::Timestamp;
 
 pub use addresses::AddressState;
 pub use backups::BackupHealth;
-pub use checklist::{ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step};
+pub use checklist::{
+    ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step, TURN_ON_KEEPERS,
+};
 pub use cpu::CpuHistory;
-pub use finding::{Finding, Severity};
+pub use finding::{Finding, Severity, some_of};
 pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};

@@ -147,6 +147,14 @@ metrics! {
     drill_ok: Gauge[];
     /// The `rto` and `rpo` that the last drill has measured.
     drill_seconds: Gauge[figure];
+    /// Spaces of this home whose files have no second copy: as a `problem`, or as `expected`.
+    spaces_with_one_copy: Gauge[kind];
+    /// Spaces of this home whose copy on a keeper is outdated or incomplete.
+    spaces_with_flawed_copy: Gauge[];
+    /// Approximate size of the copies that this server keeps.
+    kept_bytes: Gauge[];
+    /// 0 if this home's last drill of keepers has failed, or is too old.
+    keeper_drill_ok: Gauge[];
 }
 
 impl Metrics {

@@ -8,6 +8,7 @@ mod backups;
 mod connect;
 mod data;
 pub mod inventory;
+pub mod keepers;
 mod set_up;
 
 use std::{

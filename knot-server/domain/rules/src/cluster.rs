@@ -3,5 +3,6 @@
 
 pub mod channels;
 pub mod editor;
+pub mod keepers;
 pub mod servers;
 pub mod write_policy;

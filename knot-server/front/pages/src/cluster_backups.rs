@@ -9,12 +9,17 @@ use axum::{
     extract::{RawQuery, State},
     response::Response,
 };
-use knot_api::{ClusterBackups, size};
+use knot_api::{
+    ClusterBackups,
+    routes::{KeeperMode, Keepers},
+    size,
+};
 use knot_core::clock::Timestamp;
-use knot_server_http::html::html;
+use knot_server_http::html::html_with_value;
 use knot_server_monitoring::{
     backups,
     health::{BackupHealth, span},
+    keepers,
 };
 use knot_server_state::{
     access::permissions::{self, Action},
@@ -86,6 +91,10 @@ impl ClusterBackupsPage {
         (format!("M0 {}h240", CHART.0 - height(goal)), bars)
     }
 
+    fn bytes(count: &u64) -> String {
+        size(*count)
+    }
+
     fn span(duration: &Duration) -> String {
         span(*duration)
     }
@@ -122,7 +131,8 @@ pub(super) async fn show(
     rows.sort_by(|a, b| b.time.cmp(&a.time));
     rows.truncate(MAX_ROWS);
     let health = BackupHealth::collect(&app.replica, Timestamp::now()).unwrap_or_default();
-    html(&ClusterBackupsPage { chrome: visitor.chrome, state, health, only, rows })
+    let page = ClusterBackupsPage { chrome: visitor.chrome, state, health, only, rows };
+    html_with_value(&page, "keepers", &keepers::show(&app.replica))
 }
 
 fn cluster_rows(state: &ClusterBackups) -> Vec<PointRow> {

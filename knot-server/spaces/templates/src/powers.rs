@@ -79,8 +79,8 @@ pub fn requests(template: &Template) -> Vec<Request<'_>> {
         agent_links: _, start_on_connect: _, start_on_visit: _, needs: _, backup_disabled: _,
         backup_interval: _, backup_keep: _, backup_before: _, backup_after: _, icon: _, readme: _,
         comments: _, startup_timeout: _, pull: _, shm_size: _, entrypoint: _, known_hosts: _,
-        keepers_disabled: _, persist: _, max_postponement: _, max_ttl: _, delete_after: _, outgoing_limited: _,
-        outgoing: _,
+        persist: _, max_postponement: _, max_ttl: _, delete_after: _, outgoing_limited: _,
+        outgoing: _, keepers_disabled: _,
     } = template;
     // No part of a service is a power of its own. A new part must be decided here.
     #[rustfmt::skip]

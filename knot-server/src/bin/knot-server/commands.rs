@@ -10,6 +10,8 @@ use knot_server::{
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted},
     data, dev, node, systemd,
 };
+use knot_server_monitoring::keepers::leaving::{Loss, Losses};
+use knot_server_operations::control::keepers;
 
 const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";
 
@@ -36,10 +38,19 @@ pub(crate) async fn remove(
     };
     let (mut last_failure, mut has_answer) = (unexpected(), false);
     for directory in directories {
+        // After the removal, the server's copies no longer count.
+        let losses = keepers::losses(&directory).await;
         let request = Request::Remove { server: server.clone(), compromised, abandon };
         match control::request(&directory, &request).await {
             Ok(Reply::Removed { server: id, exposed, session_keys_deleted }) => {
                 println!("Removed {server} from the cluster");
+                match losses {
+                    Ok(all) => all
+                        .iter()
+                        .filter(|(of, _)| *of == id)
+                        .for_each(|(_, lost)| print_losses(lost)),
+                    Err(error) => eprintln!("Warning: cannot list the copies that it had: {error}"),
+                }
                 if compromised {
                     println!(
                         "Deleted {}: all users must sign in again",
@@ -81,6 +92,25 @@ pub(crate) async fn remove(
         }
     }
     Err(last_failure)
+}
+
+fn print_losses(losses: &Losses) {
+    for (loss, spaces) in losses {
+        let (what, advice) = match loss {
+            Loss::Last => {
+                ("It had the last copy of", "Keep its disk: no server that answers has these files")
+            }
+            Loss::Home => (
+                "Only their keepers now have the files of",
+                "Continue each with `knot space continue NAME`",
+            ),
+            Loss::Second => {
+                ("It kept the second copy of", "`knot keepers` shows when other servers keep them")
+            }
+        };
+        let spaces = Vec::from_iter(spaces.iter().map(String::as_str)).join(", ");
+        println!("{what}: {spaces}\n  {advice}");
+    }
 }
 
 pub(crate) async fn changes(config: &Config, server: String) -> Result<(), Failure> {

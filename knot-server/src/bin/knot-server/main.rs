@@ -8,6 +8,7 @@ mod authorities;
 mod backup;
 mod commands;
 mod compat;
+mod keepers;
 mod operations;
 mod owner;
 mod progress;
@@ -67,9 +68,19 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Run a complete cluster on this machine, to try or develop knot
-    Dev(dev::Options),
+    Dev {
+        #[command(flatten)]
+        options: dev::Options,
+        #[command(flatten)]
+        cluster: node::ClusterOptions,
+    },
     /// Create a cluster with this machine as its first server
-    Init(set_up::NewServer),
+    Init {
+        #[command(flatten)]
+        cluster: node::ClusterOptions,
+        #[command(flatten)]
+        server: set_up::NewServer,
+    },
     /// Create a join token, which admits one more server, and show the line to paste there
     Token {
         /// Host name or IP address of the new machine; print only the line for it
@@ -165,8 +176,10 @@ enum Command {
         #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration::parse)]
         wait: Duration,
         /// Put a draining server back into service
-        #[arg(long, conflicts_with = "wait")]
+        #[arg(long, conflicts_with_all = ["wait", "copies_wait", "leave_copies"])]
         cancel: bool,
+        #[command(flatten)]
+        copies: keepers::Copies,
         #[command(flatten)]
         flags: Flags,
     },
@@ -270,8 +283,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // These print their own summary. The servers of `dev` log to files in their data directories.
     let level = match arguments.command {
-        Command::Dev(_) | Command::Drill(_) => "error",
-        Command::Init(_) | Command::Join { .. } => "warn",
+        Command::Dev { .. } | Command::Drill(_) => "error",
+        Command::Init { .. } | Command::Join { .. } => "warn",
         _ => "info",
     };
     // The command reports an invalid configuration.
@@ -316,8 +329,10 @@ fn fail(message: &str) -> ExitCode {
 
 async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Dev(options) => Ok(dev::run(options, serve::stop_on_signal()?.requested).await?),
-        Command::Init(server) => set_up::init(&server).await,
+        Command::Dev { options, cluster } => {
+            Ok(dev::run_with(options, cluster, serve::stop_on_signal()?.requested).await?)
+        }
+        Command::Init { server, cluster } => set_up::init(&server, cluster).await,
         Command::Token { host, flags } => set_up::token(&Config::load(&flags)?, host).await,
         Command::Join { address, token, server } => set_up::join(&server, &address, &token).await,
         Command::Describe(command) => {
@@ -366,7 +381,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Drain { cancel: true, flags, .. } => {
             operations::cancel_drain(&Config::load(&flags)?).await
         }
-        Command::Drain { wait, flags, .. } => operations::drain(&Config::load(&flags)?, wait).await,
+        Command::Drain { wait, copies, flags, .. } => {
+            operations::drain(&Config::load(&flags)?, wait, &copies).await
+        }
         Command::Backup { command, local } => backup::run(&local.config()?, command).await,
         Command::Restore(arguments) => return restore::restore(&arguments).await,
         Command::Drill(arguments) => return restore::drill(&arguments).await,

@@ -13,7 +13,10 @@ use knot_server::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::commands::{Failure, unexpected};
+use crate::{
+    commands::{Failure, unexpected},
+    keepers,
+};
 
 /// How long a drained server may take to close its links and its database.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
@@ -116,9 +119,14 @@ pub(crate) async fn connect(config: &Config, addresses: Vec<String>) -> Result<E
     Ok(code)
 }
 
-pub(crate) async fn drain(config: &Config, ssh_wait: Duration) -> Result<(), Failure> {
+pub(crate) async fn drain(
+    config: &Config,
+    ssh_wait: Duration,
+    copies: &keepers::Copies,
+) -> Result<(), Failure> {
     control::request(&config.data, &Request::Status).await?;
     eprintln!("Draining {}; `knot-server drain --cancel` puts it back into service", config.name);
+    keepers::hand_off(config, copies).await?;
     let Reply::Drained(handover) =
         control::request(&config.data, &Request::Drain { ssh_wait }).await?
     else {

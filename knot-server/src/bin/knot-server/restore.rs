@@ -22,7 +22,7 @@ use knot_server::{
 use crate::{
     backup::{Local, WithKit, naming_typos, read_kit, request},
     commands::Failure,
-    progress, serve,
+    keepers, progress, serve,
 };
 
 #[derive(Args)]
@@ -130,6 +130,11 @@ fn print_result(Restored { report, merged, rewound, changed_accounts }: &Restore
 
 pub(crate) async fn drill(Drill { with, json, local }: &Drill) -> Result<ExitCode, Failure> {
     let config = &local.config()?;
+    if with.kit.is_none()
+        && let Some(status) = keepers::drill(config, *json).await?
+    {
+        return Ok(status);
+    }
     let kit = &with.open(config).await?;
     let member = Identity::load(&config.data).ok().filter(|own| own.cluster == kit.cluster);
     let (is_member, own) = (member.is_some(), member.filter(|_| with.kit.is_none()));

@@ -73,10 +73,10 @@ fn first_address() -> Option<IpAddr> {
     text.split_whitespace().find_map(|word| word.parse::<Ipv4Addr>().ok()).map(IpAddr::V4)
 }
 
-pub(crate) async fn init(server: &NewServer) -> Result<(), Failure> {
+pub(crate) async fn init(server: &NewServer, cluster: node::ClusterOptions) -> Result<(), Failure> {
     let new = server.config().await?;
     let config = new.config();
-    let create = async { Ok(node::init_as_told(&new).await?) };
+    let create = async { Ok(node::init_cluster(&new, cluster).await?) };
     let first = owner::for_unit(&config.data, create).await?;
     println!("Created a cluster with {} as its first server", config.name);
     print_start(config);

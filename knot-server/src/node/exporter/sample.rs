@@ -1,9 +1,18 @@
 //! Sets the metrics that describe a current state, right before a scrape.
 
-use knot_core::{id::ServerId, replica::Statistics};
-use knot_reconciler::tally::Tally;
+use knot_backups::keepers;
+use knot_core::{
+    id::ServerId,
+    replica::{Replica, Statistics},
+};
+use knot_reconciler::{
+    backups::{SecondCopy, second_copy},
+    indexes::Among,
+    tally::Tally,
+};
 use knot_server_monitoring::{
     health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview},
+    keepers::drills,
     metrics::METRICS,
 };
 use knot_server_operations::data::rebuild::FILES;
@@ -17,6 +26,7 @@ pub(super) fn all(node: &Node, unconfirmed: &Unconfirmed) {
     data(node, &statistics);
     peers(node, &overview, &statistics, unconfirmed);
     spare_memory(&overview);
+    copies(&node.replica);
     if let Some(health) = &overview.backups {
         backups(health);
     }
@@ -95,6 +105,24 @@ fn spaces(node: &Node, this: &ServerOverview) {
     METRICS.orphan_volumes.set([], this.status.orphan_volumes.len() as f64);
     METRICS.memory_capacity_bytes.set([], this.status.memory as f64);
     METRICS.memory_reserved_bytes.set([], this.reserved as f64);
+}
+
+fn copies(replica: &Replica) {
+    let (mut problem, mut expected, mut flawed) = (0_u32, 0_u32, 0_u32);
+    for space in Among::Home(replica.me()).list(replica) {
+        match second_copy(replica, &space) {
+            SecondCopy::Only(why) if why.is_problem() => problem += 1,
+            SecondCopy::Only(_) => expected += 1,
+            SecondCopy::Kept { flaw: Some(_), .. } => flawed += 1,
+            _ => {}
+        }
+    }
+    METRICS.spaces_with_one_copy.set(["problem"], problem);
+    METRICS.spaces_with_one_copy.set(["expected"], expected);
+    METRICS.spaces_with_flawed_copy.set([], flawed);
+    let status = keepers::status(replica, replica.me()).unwrap_or_default();
+    METRICS.kept_bytes.set([], status.bytes as f64);
+    METRICS.keeper_drill_ok.set([], drills::is_healthy(replica));
 }
 
 fn spare_memory(overview: &Overview) {

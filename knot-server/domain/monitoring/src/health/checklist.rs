@@ -1,7 +1,8 @@
 //! The steps that make a new cluster fit for a team. `init`, `doctor` and the first page of admins
 //! show those that are left. Unlike findings, they are not faults: a cluster works without them.
 
-use knot_api::counted;
+use knot_api::{counted, size};
+use knot_backups::keepers::{self, Mode};
 use knot_core::{
     clock::Timestamp,
     id::ServerId,
@@ -12,6 +13,7 @@ use knot_reconciler::drivers::Platform;
 use serde::{Deserialize, Serialize};
 
 use super::BackupHealth;
+use crate::keepers::needed_bytes;
 
 /// Number of servers with which a cluster still has two after one has failed.
 const ENOUGH_SERVERS: usize = 3;
@@ -22,6 +24,8 @@ pub const REPOSITORY_POLICY: [&str; 5] =
 pub const ALLOW_REPOSITORIES: &str = "Allow repositories";
 /// The title of the step that gives spaces an editor.
 pub const ADD_EDITOR: &str = "Add the editor";
+/// The title of the step that offers keepers to an upgraded cluster.
+pub const TURN_ON_KEEPERS: &str = "Turn on keepers";
 
 /// A step of the set-up that is left to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +48,9 @@ pub struct SetUp {
     /// Whether this server gives ports of spaces a URL.
     has_ports: bool,
     has_backups: bool,
+    has_keepers: bool,
+    /// The bytes that keepers would copy, if no admin has decided on them yet.
+    keepers_offer: Option<u64>,
     has_alarms: bool,
     has_open_template: bool,
     allows_repositories: bool,
@@ -64,8 +71,11 @@ impl SetUp {
         });
         let plain = servers.iter().filter(|server| !server.http.starts_with("https://"));
         let templates = replica.list::<Template>();
+        let mode = keepers::mode(replica);
         Self {
             servers: servers.len(),
+            has_keepers: mode == Mode::On,
+            keepers_offer: (mode == Mode::Undecided).then(|| needed_bytes(replica)),
             without_tls: plain.map(|server| server.name.clone()).collect(),
             has_engine,
             has_ports,
@@ -98,6 +108,21 @@ impl SetUp {
              then `knot template starter repository | knot template apply -`.",
             REPOSITORY_POLICY.join(" ")
         );
+        let needed = self.keepers_offer.unwrap_or(0);
+        let offer = format!(
+            "A second server then has the files of each space, so a lost disk does not lose them. That \
+             takes about {} of disk space, or {} on each server. Run `knot keepers on`, or decline \
+             with `knot keepers off`.",
+            size(needed),
+            size(needed / self.servers.max(1) as u64)
+        );
+        let backups = format!(
+            "{} Run `knot-server backup setup STORE --kit FILE` on any server.",
+            match self.has_keepers && self.servers > 1 {
+                true => "Keepers cover a lost disk, but fire or ransomware can reach all servers.",
+                false => "A lost disk loses the files of its spaces.",
+            }
+        );
         let steps = [
             (!self.without_tls.is_empty(), "Turn on TLS", tls.as_str()),
             (
@@ -122,12 +147,8 @@ impl SetUp {
                 "Web apps in spaces have no URL. Point `*.DOMAIN` to the servers, set `ports.domain` \
                  in knot.toml on each, and restart them.",
             ),
-            (
-                !self.has_backups,
-                "Set up backups",
-                "A lost disk loses the files of its spaces. Run `knot-server backup setup STORE --kit \
-                 FILE` on any server.",
-            ),
+            (self.keepers_offer.is_some() && self.servers > 1, TURN_ON_KEEPERS, offer.as_str()),
+            (!self.has_backups, "Set up backups", backups.as_str()),
             (
                 !self.has_alarms,
                 "Set up alarms",
@@ -167,6 +188,8 @@ mod tests {
             has_ports: true,
             has_editor: true,
             has_backups: true,
+            has_keepers: false,
+            keepers_offer: None,
             has_alarms: true,
             has_open_template: true,
             allows_repositories: true,
@@ -179,6 +202,7 @@ mod tests {
             (SetUp { has_engine: false, ..complete.clone() }, "engine"),
             (SetUp { has_ports: false, ..complete.clone() }, "domain"),
             (SetUp { has_editor: false, ..complete.clone() }, "editor"),
+            (SetUp { keepers_offer: Some(0), ..complete.clone() }, "keepers"),
             (SetUp { has_backups: false, ..complete.clone() }, "backups"),
             (SetUp { has_open_template: false, ..complete.clone() }, "template"),
             (SetUp { has_alarms: false, ..complete.clone() }, "alarms"),

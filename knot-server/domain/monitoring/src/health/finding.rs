@@ -81,7 +81,8 @@ pub(super) fn warning(
     Finding { severity: Severity::Warning, ..problem(key, what, effect, remedy) }
 }
 
-pub(super) fn some_of(names: &BTreeSet<String>) -> String {
+/// Lists the first few names, and counts the others.
+pub fn some_of(names: &BTreeSet<String>) -> String {
     let listed = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(MAX_NAMES) {
         0 => listed,

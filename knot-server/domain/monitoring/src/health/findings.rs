@@ -227,7 +227,8 @@ impl ServerOverview {
                     some_of(&status.missing_volumes)
                 ),
                 "The next start restores them from a backup, or fails.",
-                "Bring them back, or start these spaces. Never prune volumes on an engine of knot.",
+                "Bring them back, or start these spaces. Never prune volumes on an engine of knot; \
+                 `docker system prune` also deletes the systems of stopped spaces.",
             ));
         }
         if !status.orphan_volumes.is_empty() {
@@ -272,8 +273,10 @@ fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &Networ
     }
     format!(
         "Check its network: UDP must reach {address}. Start it with `knot-server run`, or name a new \
-         address with `knot-server connect HOST:PORT`. If it will not return, use \
-         `knot space recover --from {name}` for its spaces, and `knot-server remove {name}`."
+         address with `knot-server connect HOST:PORT`. If it will not return, \
+         `knot space recover --from {name}` continues the spaces whose files a keeper or the backup \
+         store has, and names the others. Their files are only on its disk: rescue the disk, or give \
+         them up with `--with-empty-volumes`. Then run `knot-server remove {name}`."
     )
 }
 

@@ -22,7 +22,7 @@ use knot_reconciler::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddressState, BackupHealth, Disk, Fault, Service, Vitals, outages, second_runs,
+    AddressState, BackupHealth, Disk, Fault, Service, Vitals, keepers, outages, second_runs,
     unknown_callers, was_drained,
 };
 
@@ -183,7 +183,12 @@ impl Overview {
         }
         servers.entry(replica.me()).and_modify(|server| {
             server.status.outages.extend(outages::of_unknown_groups(replica));
+            server.status.outages.extend(keepers::of_spaces(replica));
         });
+        for (id, server) in &mut servers {
+            let found = keepers::of_server(replica, *id, &server.name, &server.key_prefix());
+            server.status.outages.extend(found);
+        }
         let mut servers: Vec<_> = servers.into_values().collect();
         servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));
         Self { servers, backups: BackupHealth::collect(replica, Timestamp::now()).map(Box::new) }

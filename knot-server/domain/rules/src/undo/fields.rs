@@ -57,7 +57,8 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
         | ("role", "second_factor")
         | ("provider", "former_users")
         | ("server" | "session-key", "retired" | "compromised")
-        | ("backups", "volume_keys") => Rule::OnlyAdd,
+        | ("backups", "volume_keys")
+        | ("keepers", "keys") => Rule::OnlyAdd,
         _ => match SCHEMA.rule(kind, field) {
             MergeRule::Register => Rule::Restore,
             MergeRule::RemovalWins => Rule::OnlyRemove,
@@ -125,6 +126,7 @@ mod tests {
             ("template", "repositories/a=1", "repositories/b=1", "repositories/b"),
             ("host-policy", "granted/build=1", "granted/registry:a=1", "granted/registry:a"),
             ("provider", "", "former_users/x=1", ""),
+            ("keepers", "enabled=a keys/1=x", "enabled=b keys/2=y", "enabled=a keys/1=x"),
             ("role", "", "second_factor/x=1", ""),
             ("server", "", "retired/key=1 compromised=1", ""),
         ] {

@@ -1,6 +1,6 @@
 //! Returns the documents that users edit to their state at a time.
 //!
-//! Servers, the cluster's keys, volumes, and the settings of backups and alarms stay as they are.
+//! Servers, the cluster's keys, volumes, and the settings of backups, keepers and alarms stay as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,10 @@
 //! The routes for servers, and for the cluster as a whole.
 
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
 use super::{entry::routes, route::Need};
-use crate::{Channel, Channels, Server, Servers};
+use crate::{Channel, Channels, DrillResult, Server, Servers};
 
 routes! {
     "servers" {
@@ -29,6 +32,9 @@ routes! {
         BACK_UP_CLUSTER = Post "/backups",
             action("back-up-cluster", "request a backup of the cluster");
         REQUEST_DRILL = Post "/backups/drills", action("request-drill", "request a drill");
+        GET_KEEPERS = Get "/keepers";
+        SET_KEEPERS = Put "/keepers", action("set-keepers", "turn keepers on or off");
+        DRILL_KEEPERS = Post "/keepers/drills", logged_as(REQUEST_DRILL.route);
     }
 
     "editor" {
@@ -56,5 +62,82 @@ routes! {
 
     "events" {
         FOLLOW_EVENTS = Get "/events", for_confined();
+    }
+}
+
+/// Turns keepers on or off.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetKeepers {
+    /// Whether a second server keeps the files of each space.
+    pub enabled: bool,
+}
+
+/// The state of the copies that servers keep of each other's spaces.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Keepers {
+    /// Whether keepers are in use. Spaces and drills are listed only while they are on.
+    pub mode: KeeperMode,
+    /// While keepers are off: the size of the files that they would copy, in bytes.
+    pub needed_bytes: Option<u64>,
+    /// The number of spaces with a usable copy on a keeper.
+    pub kept: u64,
+    /// The number of other spaces with files.
+    pub unkept_count: u64,
+    /// The first 100 of these, problems first.
+    pub unkept: Vec<UnkeptSpace>,
+    /// The servers whose version can keep copies.
+    pub servers: Vec<KeeperServer>,
+    /// The last drill of each home.
+    pub drills: Vec<DrillResult>,
+    /// Whether a requested drill has not ended yet.
+    pub drill_pending: bool,
+}
+
+/// Whether keepers are in use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeeperMode {
+    /// The cluster was upgraded, and keepers are off until an admin decides.
+    #[default]
+    Undecided,
+    /// An admin has turned keepers off.
+    Off,
+    /// Keepers get the backups of spaces.
+    On,
+    /// The backup store gets them instead.
+    Store,
+}
+
+/// A space whose second copy is missing, outdated or incomplete.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct UnkeptSpace {
+    /// The space, as `OWNER/NAME`.
+    pub space: String,
+    /// The cause.
+    pub why: String,
+    /// False if that is intended, or if the first copy is under way.
+    pub is_problem: bool,
+}
+
+/// A server as a keeper, according to its last report.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct KeeperServer {
+    /// The server's name.
+    pub name: String,
+    /// The approximate size of its copies, in bytes.
+    pub bytes: u64,
+    /// The approximate room for further copies, in bytes.
+    pub room: u64,
+    /// Whether it refuses further copies.
+    pub is_full: bool,
+    /// Why it cannot store copies.
+    pub failure: Option<String>,
+}
+
+impl KeeperServer {
+    /// Returns the server's state in words.
+    pub fn state(&self) -> &str {
+        self.failure.as_deref().unwrap_or(if self.is_full { "full" } else { "has room" })
     }
 }

@@ -1,0 +1,77 @@
+//! Keepers as admins see them: their state, their drills, and what depends on a server that leaves.
+
+pub mod drill;
+pub mod drills;
+pub mod leaving;
+mod names;
+
+use knot_api::routes::{KeeperMode, KeeperServer, Keepers, UnkeptSpace};
+use knot_backups::keepers::{self, Mode};
+use knot_core::{
+    model::{Space, SpaceStatus},
+    replica::{Doc, Replica},
+};
+use knot_reconciler::{
+    backups::{SecondCopy, second_copy},
+    stored,
+};
+
+pub(crate) use self::names::full_name;
+use self::names::members;
+
+/// Maximum number of spaces with one copy that [`show`] lists.
+const MAX_LISTED: usize = 100;
+
+/// Returns the state of the keepers. It visits every space while they are on.
+pub fn show(replica: &Replica) -> Keepers {
+    let mode = match keepers::mode(replica) {
+        Mode::On => KeeperMode::On,
+        Mode::Store => KeeperMode::Store,
+        Mode::Undecided => KeeperMode::Undecided,
+        _ => KeeperMode::Off,
+    };
+    let servers = members(replica).into_iter().filter_map(|(server, name)| {
+        let status = keepers::status(replica, server)?;
+        let (bytes, room, is_full) = (status.bytes, status.room, status.is_full);
+        Some(KeeperServer { name, bytes, room, is_full, failure: status.failure })
+    });
+    let mut state = Keepers { mode, servers: servers.collect(), ..Keepers::default() };
+    match mode {
+        KeeperMode::On => {
+            add_spaces(replica, &mut state);
+            state.drills = drills::results(replica);
+            state.drill_pending = !drills::Round::read(replica).running.is_empty();
+        }
+        KeeperMode::Off | KeeperMode::Undecided => state.needed_bytes = Some(needed_bytes(replica)),
+        KeeperMode::Store => {}
+    }
+    state
+}
+
+fn add_spaces(replica: &Replica, state: &mut Keepers) {
+    for space in replica.list::<Space>() {
+        let (why, is_problem) = match second_copy(replica, &space) {
+            SecondCopy::Only(unkept) => (unkept.to_string(), unkept.is_problem()),
+            SecondCopy::Kept { flaw: Some(flaw), .. } => (flaw, true),
+            SecondCopy::Kept { .. } => {
+                state.kept += 1;
+                continue;
+            }
+            SecondCopy::NoFiles | SecondCopy::InStore(_) => continue,
+        };
+        state.unkept.push(UnkeptSpace { space: full_name(replica, &space), why, is_problem });
+    }
+    state.unkept.sort_by(|a, b| (!a.is_problem, &a.space).cmp(&(!b.is_problem, &b.space)));
+    state.unkept_count = state.unkept.len() as u64;
+    state.unkept.truncate(MAX_LISTED);
+}
+
+/// Returns the size of the files that keepers would copy, as last measured and before compression.
+pub(crate) fn needed_bytes(replica: &Replica) -> u64 {
+    let bytes = |space: Doc<Space>| {
+        replica.get(space.template).filter(|one| !one.backup_disabled && !one.keepers_disabled)?;
+        let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;
+        Some(stored::current(replica, &space, &status))
+    };
+    replica.list::<Space>().into_iter().filter_map(bytes).fold(0, u64::saturating_add)
+}

@@ -1,0 +1,186 @@
+//! A home's drill: restores its spaces from their keepers into a scratch directory, and has damaged
+//! copies replaced.
+
+use std::{io, path::Path, time::Duration};
+
+use knot_backups::{
+    cuts::status::Published as _,
+    keepers::{self, Mode},
+    volumes::{self, Repositories},
+};
+use knot_core::{
+    clock::Timestamp,
+    id::{Id, ServerId},
+    model::{Server, Snapshot, SnapshotRef, Space},
+    replica::{EditError, Replica},
+    with_causes,
+};
+use knot_reconciler::{
+    backups::{SecondCopy, request_audit, second_copy},
+    indexes::Among,
+};
+use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
+
+use super::drills::{Report, Scope, latest_request};
+use crate::health::Disk;
+
+/// A scheduled drill begins no further space once it has read this many bytes.
+const TURN_BYTES: u64 = 20 << 30;
+/// Time limit for reading one copy.
+const READ_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+/// Maximum number of failures in a record.
+const MAX_FAILURES: usize = 50;
+/// The scratch directory within the data directory.
+const SCRATCH: &str = "keeper-drill";
+
+/// The parts of a server that a drill uses.
+pub struct Home<'a> {
+    /// The server's data.
+    pub replica: &'a Replica,
+    /// The server's access to keepers.
+    pub backups: &'a Repositories,
+    /// The server's data directory.
+    pub data: &'a Path,
+}
+
+impl Home<'_> {
+    /// Runs a drill if one is due, and publishes its result.
+    pub async fn drill_if_due(&self, now: Timestamp) -> Result<(), EditError> {
+        let replica = self.replica;
+        let (mut report, is_on) = (Report::own(replica), keepers::mode(replica) == Mode::On);
+        if report.since.is_some() != is_on {
+            let (since, request) = (is_on.then_some(now), report.request);
+            report = Report { since, request, ..Report::default() };
+            report.publish(replica).await?;
+        }
+        let request = latest_request(replica);
+        let Some(scope) = report.due(request, now).filter(|_| is_on) else { return Ok(()) };
+        let own = Among::Home(replica.me()).list(replica).iter().map(|one| one.id()).collect();
+        let spaces = order(own, &report, scope);
+        let mut failed_before = std::mem::take(&mut report.failures);
+        if scope != Scope::Failed {
+            (report.since, report.passed) = (Some(now), 0);
+        }
+        let mut bytes = 0_u64;
+        for space in spaces {
+            let Some((keeper, snapshot)) = self.copy_of(space) else { continue };
+            if failed_before.remove(&space).is_none() {
+                if scope == Scope::Turn && bytes >= TURN_BYTES {
+                    break;
+                }
+                (bytes, report.last) = (bytes.saturating_add(snapshot.bytes()), Some(space));
+            }
+            match self.test(space, keeper, &snapshot).await {
+                Ok(()) => report.passed += 1,
+                Err(why) if report.failures.len() < MAX_FAILURES => {
+                    report.failures.insert(space, why);
+                }
+                Err(_) => {}
+            }
+        }
+        (report.time, report.request) = (Some(Timestamp::now()), request);
+        report.publish(replica).await
+    }
+
+    /// Deletes the files of a drill, including those that a killed server has left.
+    pub async fn clear_scratch(&self) {
+        let scratch = self.data.join(SCRATCH);
+        if let Ok(Err(error)) = spawn_blocking(move || std::fs::remove_dir_all(scratch)).await
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "cannot delete `{SCRATCH}` in the data directory");
+        }
+    }
+
+    fn copy_of(&self, space: Id<Space>) -> Option<(ServerId, Snapshot)> {
+        match second_copy(self.replica, &self.replica.get(space)?) {
+            SecondCopy::Kept { keeper, snapshot, .. } => Some((keeper, snapshot)),
+            _ => None,
+        }
+    }
+
+    /// Tests the copy of a space. The error is for admins, so only the log gets details, which can name files.
+    async fn test(
+        &self,
+        space: Id<Space>,
+        keeper: ServerId,
+        snapshot: &Snapshot,
+    ) -> Result<(), String> {
+        if let Ok(Ok(())) = self.read(snapshot).await {
+            return Ok(());
+        }
+        // A link may have broken, or a newer snapshot may have replaced this one.
+        let (keeper, snapshot) = self.copy_of(space).unwrap_or_else(|| (keeper, snapshot.clone()));
+        let keeper = self.replica.name_of(Id::<Server>::from_uuid(keeper.0).into());
+        let keeper = keeper.unwrap_or_else(|| "its keeper".to_owned());
+        let error = match self.read(&snapshot).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error,
+            Err(TooSlow) => return Err(format!("{keeper} is too slow")),
+        };
+        tracing::warn!(%space, keeper, error = with_causes(&error), "a drill cannot restore a space");
+        if matches!(error, volumes::Error::Scratch(_)) {
+            return Err("the home cannot write the files to its disk".to_owned());
+        }
+        let reported = self.backups.report_damage(&snapshot.reference).await;
+        request_audit(self.replica);
+        Err(match reported {
+            Err(error) if error.is_unreachable() => format!("{keeper} does not answer"),
+            _ => format!("the copy on {keeper} is damaged"),
+        })
+    }
+
+    /// Restores a snapshot. One that would fill half of the free disk space is only read.
+    async fn read(&self, snapshot: &Snapshot) -> Result<Result<(), volumes::Error>, TooSlow> {
+        let scratch = self.data.join(SCRATCH);
+        let read = async {
+            if Disk::of(self.data).is_none_or(|disk| snapshot.bytes() > disk.free / 2) {
+                return self.discard(&snapshot.reference).await;
+            }
+            std::fs::create_dir_all(&scratch).map_err(volumes::Error::Scratch)?;
+            self.backups.verify(&snapshot.reference, &scratch).await.map(drop)
+        };
+        let read = timeout(READ_TIMEOUT, read).await;
+        self.clear_scratch().await;
+        read.map_err(|_| TooSlow)
+    }
+
+    /// Reads all data of a snapshot without storing it. Decrypting it reveals any damage.
+    async fn discard(&self, snapshot: &SnapshotRef) -> Result<(), volumes::Error> {
+        let reader = self.backups.open(snapshot).await?;
+        for tree in reader.trees() {
+            let (sender, mut items) = mpsc::channel(1);
+            let receive = async move { while items.recv().await.is_some() {} };
+            let (sent, ()) = tokio::join!(reader.send(&tree, sender), receive);
+            sent?;
+        }
+        Ok(())
+    }
+}
+
+/// Reading a copy took longer than [`READ_TIMEOUT`].
+struct TooSlow;
+
+/// Returns the spaces of a drill: first those that have failed, then those that have waited longest.
+fn order(mut spaces: Vec<Id<Space>>, report: &Report, scope: Scope) -> Vec<Id<Space>> {
+    let has_failed = |space: &Id<Space>| report.failures.contains_key(space);
+    spaces.retain(|space| scope != Scope::Failed || has_failed(space));
+    spaces.sort_by_key(|space| (!has_failed(space), Some(*space) <= report.last, *space));
+    spaces
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn failed_copies_come_first_and_the_others_take_turns() {
+        let [a, b, c, d] = [1, 2, 3, 4].map(|n| Id::<Space>::from_uuid(Uuid::from_u128(n)));
+        let failures = [(d, String::new())].into();
+        let report = Report { last: Some(b), failures, ..Report::default() };
+        assert_eq!(order(vec![a, b, c, d], &report, Scope::Turn), [d, c, a, b]);
+        assert_eq!(order(vec![a, b, c, d], &report, Scope::Failed), [d]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The copies that depend on a server which is drained or removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_backups::keepers::{self, Mode};
+use knot_core::{
+    id::ServerId,
+    model::{Space, SpaceBackups},
+    replica::Replica,
+};
+use knot_reconciler::backups::{SecondCopy, Unkept, has_other_keeper, kept_on, second_copy};
+use serde::{Deserialize, Serialize};
+
+use super::names::{full_name, members};
+use crate::health::Vitals;
+
+/// The spaces that would have one copy if a server stopped now, by their full names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outstanding {
+    /// Those whose home can copy them to another keeper.
+    pub waiting: BTreeSet<String>,
+    /// Those whose home is offline, or that no other server can keep.
+    pub stuck: BTreeSet<String>,
+}
+
+impl Outstanding {
+    /// Finds the copies on a server, and the missing copies of spaces that it runs, ran or should keep.
+    pub fn of(replica: &Replica, server: ServerId) -> Self {
+        let (mut found, mode) = (Self::default(), keepers::mode(replica));
+        if !matches!(mode, Mode::On | Mode::Store) {
+            return found;
+        }
+        let mut spaces = kept_on(replica, server);
+        spaces.retain(|space| space.placement.server != server);
+        if mode == Mode::On {
+            spaces.extend(replica.list::<Space>().into_iter().filter(|space| {
+                let SecondCopy::Only(why) = second_copy(replica, space) else { return false };
+                let (home, subject) = (space.placement.server, SpaceBackups::subject(space.id()));
+                let is_involved = home == server
+                    || replica
+                        .all_records::<SpaceBackups>(subject)
+                        .iter()
+                        .any(|(by, record)| *by == server || record.keeper == Some(server));
+                match why {
+                    // A space that has just moved may have left no record on its old home.
+                    Unkept::UnderWay => is_involved || is_online(replica, home),
+                    why => is_involved && why.is_problem(),
+                }
+            }));
+        }
+        for space in spaces {
+            let can_copy = is_online(replica, space.placement.server)
+                && (mode == Mode::Store || has_other_keeper(replica, &space, server));
+            let names = if can_copy { &mut found.waiting } else { &mut found.stuck };
+            names.insert(full_name(replica, &space));
+        }
+        found
+    }
+
+    /// Returns whether the server can stop.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.stuck.is_empty()
+    }
+}
+
+/// The meaning of a server's removal for the files of a space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Loss {
+    /// No server that answers has the files.
+    Last,
+    /// The home is removed, and the keeper has the files.
+    Home,
+    /// The keeper is removed, and the home has the files.
+    Second,
+}
+
+/// The full names of the spaces that lose a copy with a server.
+pub type Losses = BTreeMap<Loss, BTreeSet<String>>;
+
+/// Returns what the removal of each server would give up. It visits every space.
+pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
+    let members = members(replica).into_iter().map(|(server, _)| server);
+    let online: BTreeSet<_> = members.filter(|server| is_online(replica, *server)).collect();
+    let if_online = |other, loss| if online.contains(&other) { loss } else { Loss::Last };
+    let mut all = BTreeMap::<ServerId, Losses>::new();
+    for space in replica.list::<Space>() {
+        let home = space.placement.server;
+        let mut add = |server, loss| {
+            all.entry(server)
+                .or_default()
+                .entry(loss)
+                .or_default()
+                .insert(full_name(replica, &space));
+        };
+        match second_copy(replica, &space) {
+            SecondCopy::Kept { keeper, .. } => {
+                add(home, if_online(keeper, Loss::Home));
+                add(keeper, if_online(home, Loss::Second));
+            }
+            SecondCopy::Only(_) => add(home, Loss::Last),
+            SecondCopy::NoFiles | SecondCopy::InStore(_) => {}
+        }
+    }
+    all
+}
+
+fn is_online(replica: &Replica, server: ServerId) -> bool {
+    server == replica.me() || Vitals::of(replica, server).is_some()
+}

@@ -1,0 +1,75 @@
+//! Requests about keepers. Older servers do not know them, and close the connection.
+
+use std::{io, path::Path};
+
+use knot_core::id::ServerId;
+use knot_server_monitoring::keepers::{
+    drills::Round,
+    leaving::{Losses, Outstanding},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{EXCHANGE_TIMEOUT, Error, call};
+
+/// A line that a client can send in the place of a [`Request`](super::Request). The reply is a `Result`
+/// whose error is a message for users.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeeperRequest {
+    /// See [`outstanding`].
+    OutstandingCopies(Handoff),
+    /// See [`losses`].
+    LostCopies,
+    /// See [`request_drill`].
+    DrillKeepers,
+    /// See [`drill_round`].
+    KeeperDrillRound,
+}
+
+/// A step in handing a server's copies to other keepers.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Handoff {
+    /// Change nothing.
+    Preview,
+    /// Begin to drain, so that homes choose other keepers, but keep running.
+    Begin,
+    /// Fail if the drain was cancelled.
+    Continue,
+}
+
+/// Returns the spaces that would have one copy if the server stopped now.
+pub async fn outstanding(dir: &Path, step: Handoff) -> Result<Outstanding, Error> {
+    let reply = ask(dir, KeeperRequest::OutstandingCopies(step)).await;
+    if matches!(step, Handoff::Preview) { reply.or_else(if_older) } else { reply }
+}
+
+/// Returns what the removal of each server would give up.
+pub async fn losses(dir: &Path) -> Result<Vec<(ServerId, Losses)>, Error> {
+    ask(dir, KeeperRequest::LostCopies).await.or_else(if_older)
+}
+
+/// Requests a drill of keepers. Returns `false` if they are not in use.
+pub async fn request_drill(dir: &Path) -> Result<bool, Error> {
+    ask(dir, KeeperRequest::DrillKeepers).await.or_else(if_older)
+}
+
+/// Returns the progress of the last requested drill.
+pub async fn drill_round(dir: &Path) -> Result<Round, Error> {
+    ask(dir, KeeperRequest::KeeperDrillRound).await
+}
+
+async fn ask<T: DeserializeOwned>(dir: &Path, request: KeeperRequest) -> Result<T, Error> {
+    let reply: Result<T, String> = call(dir, &request, EXCHANGE_TIMEOUT).await?;
+    reply.map_err(Error::Refused)
+}
+
+/// Returns the empty reply for a server that has no keepers yet.
+fn if_older<T: Default>(error: Error) -> Result<T, Error> {
+    match error {
+        Error::Failed { source, .. } if source.kind() == io::ErrorKind::UnexpectedEof => {
+            Ok(T::default())
+        }
+        error => Err(error),
+    }
+}

@@ -1,0 +1,47 @@
+//! Answers an operator's requests about keepers.
+
+use knot_reconciler::backups::set_draining;
+use knot_server_monitoring::keepers::{
+    drills::{self, RequestError, Round},
+    leaving::{Outstanding, losses},
+};
+use knot_server_operations::control::keepers::{Handoff, KeeperRequest};
+use serde_json::{Value, to_value};
+
+use super::{Node, drain::Phase};
+
+impl Node {
+    /// Handles a request from the control socket. The error is a message for users.
+    pub(super) async fn control_keepers(&self, request: KeeperRequest) -> Result<Value, String> {
+        let reply = match request {
+            KeeperRequest::OutstandingCopies(step) => to_value(self.hand_off_copies(step).await?),
+            KeeperRequest::LostCopies => to_value(Vec::from_iter(losses(&self.replica))),
+            KeeperRequest::DrillKeepers => to_value(self.request_keeper_drill().await?),
+            KeeperRequest::KeeperDrillRound => to_value(Round::read(&self.replica)),
+        };
+        reply.map_err(|error| error.to_string())
+    }
+
+    async fn hand_off_copies(&self, step: Handoff) -> Result<Outstanding, String> {
+        let is_serving = *self.drain.phase.borrow() == Phase::Serving;
+        match step {
+            Handoff::Begin => {
+                set_draining(&self.replica, true).await.map_err(|error| error.to_string())?;
+                self.drain.hold();
+            }
+            Handoff::Continue if is_serving => return Err("the drain was cancelled".to_owned()),
+            Handoff::Continue | Handoff::Preview => {}
+        }
+        Ok(Outstanding::of(&self.replica, self.replica.me()))
+    }
+
+    async fn request_keeper_drill(&self) -> Result<bool, String> {
+        match drills::request(&self.replica).await {
+            Ok(()) => {}
+            Err(RequestError::NotInUse) => return Ok(false),
+            Err(error) => return Err(error.to_string()),
+        }
+        self.record("request-drill", "").await;
+        Ok(true)
+    }
+}
