@@ -78,7 +78,7 @@ pub(crate) fn start(switch: &Switch, count: usize) -> BenchResult<Cluster> {
         let (http, ssh) = (format!("http://{host}:3000"), format!("{host}:2222"));
         machines.fields.push(json!({"name": name, "data": data, "http": http, "ssh": ssh}));
         match n {
-            1 => run(&mut machines.server(n, &["init"]))?,
+            1 => run(machines.server(n, &["init"]).env("KNOT_NO_KEEPERS", "true"))?,
             _ => {
                 run(&mut machines
                     .server(n, &["join", "10.0.0.1:7300", &machines.printed(&["token"])]))?

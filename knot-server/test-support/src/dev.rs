@@ -22,6 +22,9 @@ use crate::{
     wait::{bounded, eventually},
 };
 
+/// The variable that turns keepers off. It is set unless a command sets or removes it.
+const NO_KEEPERS: &str = "KNOT_NO_KEEPERS";
+
 /// A running `knot-server dev`. It is stopped on drop.
 pub struct DevCluster {
     pub directory: TempDir,
@@ -37,6 +40,13 @@ pub struct DevCluster {
 impl DevCluster {
     pub fn start(servers: usize) -> Self {
         Self::run_by(Command::new(server_program()), servers)
+    }
+
+    /// Like [`DevCluster::start`], but with keepers, as users get it.
+    pub fn start_with_keepers(servers: usize) -> Self {
+        let mut command = Command::new(server_program());
+        command.env_remove(NO_KEEPERS);
+        Self::run_by(command, servers)
     }
 
     /// Like [`DevCluster::start`], with a command that takes the arguments of `knot-server`.
@@ -61,6 +71,9 @@ impl DevCluster {
         isolation: Option<&'static str>,
     ) -> Self {
         budget::take_servers(servers);
+        if command.get_envs().all(|(name, _)| name != NO_KEEPERS) {
+            command.env(NO_KEEPERS, "true");
+        }
         let mut dev = command
             .args(["dev", "--json", "--servers", &servers.to_string(), "--data"])
             .arg(directory.path())

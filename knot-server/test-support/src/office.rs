@@ -156,7 +156,7 @@ impl Office {
         fs::create_dir(self.data(n)).unwrap();
         fs::write(self.data(n).join("knot.toml"), settings).unwrap();
         if n == 0 {
-            output(self.command(program, n).arg("init")).unwrap();
+            output(self.command(program, n).arg("init").env("KNOT_NO_KEEPERS", "true")).unwrap();
         } else {
             let token =
                 eventually("a token", || output(self.command(program, 0).arg("token")).ok());

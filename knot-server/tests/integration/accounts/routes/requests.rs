@@ -286,6 +286,7 @@ impl Requests {
             "PUT /roles/{role}" => json!({"permissions": ["own-spaces"]}),
             "PUT /roles/{role}/second-factor" => json!({"required": false}),
             "PUT /variables/{variable}" => json!({"value": "x"}),
+            "PUT /keepers" => json!({"enabled": false}),
             "PUT /write-policy" => json!({"copies": 1}),
 
             "PUT /templates" | "POST /templates" => {
