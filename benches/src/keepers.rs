@@ -23,7 +23,7 @@ pub(crate) async fn measure(arguments: &[String]) -> BenchResult<()> {
 
 async fn measure_row(row: &str, given: &[String]) -> BenchResult<()> {
     match row {
-        "loss" => loss::measure(sizes([20, 5_000, 300], given)?).await,
+        "loss" => loss::measure(sizes([20, 5_000, 600], given)?).await,
         "continue" => continuing::measure(sizes([1_000, 50_000], given)?).await,
         "build" => build::measure(sizes([300, 5_000, 3], given)?).await,
         "idle" => idle::measure(sizes([200, 1_000, 120], given)?).await,
