@@ -19,6 +19,7 @@ mod host_policy;
 mod keys;
 mod last_valid;
 mod lists;
+mod newer_work;
 mod pages;
 mod parameters;
 mod partitions;

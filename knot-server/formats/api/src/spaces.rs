@@ -170,8 +170,8 @@ pub struct Space {
     /// follow. False if it has no volumes.
     #[serde(default)]
     pub empty_volumes: bool,
-    /// The copies that lost after the space was created on both sides of a partition, until a user
-    /// dismisses them. Left out if there are none.
+    /// The copies that lost after the space was created on both sides of a partition, and those with
+    /// newer work that a recovery has left behind, until a user dismisses them. Left out if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_copies: Vec<OtherCopy>,
     /// The paths whose files survive a stop, by its current template; `~` is the home directory, and `/` all.

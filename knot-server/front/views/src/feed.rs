@@ -18,7 +18,7 @@ use std::{
 
 use knot_core::{
     id::{Id, ServerId},
-    model::{Group, Server, ServerStatus, Space, Template, User},
+    model::{Group, Server, ServerStatus, Space, SpaceBackups, Template, User},
     replica::{Changed, Doc, Watch},
     schema::Entity as _,
 };
@@ -160,7 +160,14 @@ fn json(view: &impl Serialize) -> String {
 
 impl Board {
     fn new(app: &App) -> Self {
-        let kinds = [Group::KIND, Server::KIND, Space::KIND, Template::KIND, User::KIND];
+        let kinds = [
+            Group::KIND,
+            Server::KIND,
+            Space::KIND,
+            SpaceBackups::KIND,
+            Template::KIND,
+            User::KIND,
+        ];
         let mut board = Self {
             watch: app.replica.watch(&kinds),
             reachability: app.cluster.changes(),
@@ -291,6 +298,11 @@ impl Board {
                         causes.spaces.insert(Id::from_uuid(doc.uuid));
                     }
                     names.extend(renamed);
+                }
+                // Only a recovered space shows a backup: that of its old home's newer work.
+                kind if kind == SpaceBackups::KIND => {
+                    let shown = self.space(doc.uuid).filter(|one| !one.doc.recoveries.is_empty());
+                    stale.extend(shown.map(|_| Subject::Space(doc.uuid)));
                 }
                 kind if kind == Server::KIND => {
                     stale.insert(Subject::Server(doc.uuid));

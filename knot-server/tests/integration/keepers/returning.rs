@@ -79,7 +79,7 @@ fn both_sides_recover() {
     site.cluster.isolate(1);
     site.cluster.isolate(2);
     for n in [1, 2] {
-        // Each side has a client of its own, which waits for no write of the other side.
+        // The client of `site` would wait for its writes on the other side.
         let mut request = serde_json::json!({"server": site.name(n), "force": true});
         if n != keeper {
             request["volumes"] = "empty".into();

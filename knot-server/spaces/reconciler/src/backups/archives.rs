@@ -5,7 +5,7 @@ use knot_core::{clock::Timestamp, id::Id, model::Space};
 use super::{
     coverage::Coverage,
     due::{Facts, last_use},
-    record,
+    left_behind, record,
 };
 use crate::{
     context::Context,
@@ -27,15 +27,23 @@ async fn queue(context: &Context, facts: &Facts) -> Result<(), Failure> {
     let mut archives = files::archives(context, facts.id).await?;
     archives.sort_by(|a, b| a.tree.cmp(&b.tree));
     let names = archives.iter().map(|one| one.name.clone()).collect();
+    let last = last_use(&facts.status);
+    let left = left_behind::names(context, facts, last, &archives);
     record::change(context, facts.id, |record| {
         let known = std::mem::replace(&mut record.archives, names);
-        archives.retain(|one| !known.contains(&one.name));
+        archives.retain(|one| !known.contains(&one.name) && !left.contains(&one.name));
         // A snapshot has only one archive of each tree.
         let by_tree: Vec<_> = archives.chunk_by(|a, b| a.tree == b.tree).collect();
         for n in 0..by_tree.iter().map(|all| all.len()).max().unwrap_or_default() {
             let set = by_tree.iter().filter_map(|all| Some(all.get(n)?.name.clone()));
-            record.queued.push((last_use(&facts.status), set.collect()));
+            record.queued.push((last, set.collect()));
             // The files that take their place have no backup yet.
+            record.checked = Timestamp::default();
+        }
+        // What a recovery has left behind needs one snapshot, even if it is archived in several steps.
+        if left.iter().any(|name| !known.contains(name)) {
+            record.queued.retain(|(_, set)| !set.iter().all(|name| left.contains(name)));
+            record.queued.push((last, left));
             record.checked = Timestamp::default();
         }
     })
