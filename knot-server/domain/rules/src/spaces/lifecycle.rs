@@ -1,6 +1,7 @@
 //! Creates and deletes spaces.
 
 use knot_api::{CreateSpace, NewRepository};
+use knot_backups::keepers::keeper_of;
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -116,10 +117,13 @@ pub(super) async fn create_with(
     confined::admit(app, caller, &template)?;
     let ttl = lifetime::of_new_space(caller, &template, wanted.ttl)
         .map_err(|problem| problem.of_field("ttl"))?;
-    let needed = place::needs_of(
+    let mut needed = place::needs_of(
         &Space { confined_to, ttl: ttl.unwrap_or(0), ..Space::default() },
         &template,
     );
+    if matches!(&files, Some(FirstFiles::Snapshot(snapshot)) if keeper_of(snapshot).is_some()) {
+        needed.needs.insert(place::KEEPERS.to_owned());
+    }
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
     let values = parameters::validate(app, id, &template, wanted.parameters, files.is_some())?;
     let variables = resolved_template::variables_token(&app.replica, &template);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use knot_backups::keepers;
 use knot_core::{
     id::{Id, ServerId},
     model::{self, Placement, Server, ServerStatus, Template},
@@ -14,6 +15,9 @@ use knot_server_state::{
     app::{App, Reachability},
     problem::{Code, Problem},
 };
+
+/// The need of a space whose files come from a keeper. Servers show this feature by their record as a keeper.
+pub(super) const KEEPERS: &str = "keepers";
 
 /// A space that needs a home.
 pub(crate) struct NewSpace<'a> {
@@ -112,7 +116,10 @@ pub fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
         let id = ServerId(server.id().uuid());
         let status = app.replica.shared_record::<ServerStatus>(server.id(), id)?;
         let has_engine = status.platforms.contains(&template.platform);
-        let is_new_enough = template.needs.is_subset(&status.features);
+        let is_new_enough = template
+            .needs
+            .difference(&status.features)
+            .all(|need| need == KEEPERS && keepers::status(&app.replica, id).is_some());
         (has_engine && is_new_enough && template.allows_zone(&server.zone)).then_some(id)
     });
     candidates.collect()
@@ -122,7 +129,12 @@ pub fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
 /// allowing repositories since the space was created.
 pub(super) fn needs_of(space: &model::Space, template: &Template) -> Template {
     let mut needed = template.clone();
+    let awaits_keeper = match space.pending_fill() {
+        Some(model::Source::Snapshot(snapshot)) => keepers::keeper_of(snapshot).is_some(),
+        _ => false,
+    };
     let features = [
+        (KEEPERS, awaits_keeper),
         ("confined", space.confined_to.is_some()),
         ("repositories", space.repository.is_some()),
         ("ttl", space.time_to_live().is_some()),

@@ -3,7 +3,9 @@
 //! A recovery raises the term immediately, since no home can do it. The old copy may run until the
 //! old home learns of the new term.
 
+mod offers;
 mod plan;
+mod probe;
 
 use knot_api::{RecoverSpace, Recoveries, Recovery};
 use knot_core::{
@@ -25,7 +27,11 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use self::plan::{Plan, Planner, Scope};
+pub use self::offers::{Offer, offer, offer_to_owner};
+use self::{
+    plan::{Plan, Planner, Scope},
+    probe::Probe,
+};
 use super::{change, repository::implied_volumes, to_change};
 
 pub(super) fn already_there(app: &App, space: &Doc<Space>, home: ServerId) -> Problem {
@@ -66,7 +72,14 @@ pub async fn recover(
     request: &RecoverSpace,
 ) -> Result<Committed<Space>, Problem> {
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
+    // An earlier request has accepted the offer.
+    if request.term.is_some_and(|term| term < space.placement.term) {
+        return change(app, caller, &space, |_| ()).await;
+    }
     let plan = plan_one(app, caller, &space, request)?;
+    Probe::new(app, caller, request.term.is_some()).check(&space, &plan).await?;
+    // The home may have returned while the backup was opened.
+    check_due(app, &space, request)?;
     let (from, to) = (space.placement.server, plan.to);
     let committed = change(app, caller, &space, move |edit| plan.apply(edit)).await?;
     tracing::warn!(space = %space.id(), %from, %to, request.force, by = %caller.user,
@@ -81,7 +94,9 @@ pub async fn recover_all(
     key: &str,
     request: &RecoverSpace,
 ) -> Result<(Recoveries, CausalityToken), Problem> {
-    let (shown, plans) = plan_all(app, caller, find_lost(app, key, request)?, request).await;
+    let (lost, probe) = (find_lost(app, key, request)?, Probe::new(app, caller, false));
+    let (shown, plans) = plan_all(app, caller, lost, request, Some(probe)).await;
+    check_lost(app, lost, request)?;
     tracing::warn!(from = key, spaces = plans.len(), by = %caller.user, "recovering spaces");
     let mut batch = Batch::new(caller.author());
     for plan in plans {
@@ -100,7 +115,7 @@ pub async fn preview_all(
     lost: ServerId,
     request: &RecoverSpace,
 ) -> Recoveries {
-    plan_all(app, caller, lost, request).await.0
+    plan_all(app, caller, lost, request, None).await.0
 }
 
 fn plan_one(
@@ -109,11 +124,22 @@ fn plan_one(
     space: &Doc<Space>,
     request: &RecoverSpace,
 ) -> Result<Plan, Problem> {
-    // A space that still waits for its files does not run, so users may choose again.
-    if space.pending_fill().is_none() {
-        check_lost(app, space.placement.server, request)?;
+    check_due(app, space, request)?;
+    let plan = Planner::new(app, Some(caller), request, Scope::Space).plan(space)?;
+    if request.term.is_some() {
+        offers::check_files(app, space, &plan, request.snapshot.as_deref())?;
     }
-    Planner::new(app, caller, request, Scope::Space).plan(space)
+    Ok(plan)
+}
+
+/// Returns an error if a space needs no recovery.
+fn check_due(app: &App, space: &Doc<Space>, request: &RecoverSpace) -> Result<(), Problem> {
+    match request.term {
+        Some(term) => offers::check_due(app, space, term),
+        // A space that still waits for its files does not run, so users may choose again.
+        None if space.pending_fill().is_some() => Ok(()),
+        None => check_lost(app, space.placement.server, request),
+    }
 }
 
 /// Plans the recovery of those spaces of a server that the caller may move, running ones first.
@@ -122,14 +148,21 @@ async fn plan_all(
     caller: &Caller,
     lost: ServerId,
     request: &RecoverSpace,
+    mut probe: Option<Probe<'_>>,
 ) -> (Recoveries, Vec<Plan>) {
     let mut spaces = Vec::from_iter(Lookup::new(app).visible(caller, Among::Home(lost)));
     spaces.retain(|space| permissions::may(caller, space, SpaceAction::Relocate));
     spaces.sort_by_cached_key(|space| (space.desired != DesiredState::Running, space.name.clone()));
-    let mut planner = Planner::new(app, caller, request, Scope::Server);
+    let mut planner = Planner::new(app, Some(caller), request, Scope::Server);
     let (mut shown, mut plans) = (Recoveries::default(), Vec::new());
     for space in spaces {
-        let plan = planner.plan(&space);
+        let plan = match (planner.plan(&space), &mut probe) {
+            (Ok(plan), Some(probe)) => {
+                let checked = probe.check(&space, &plan).await;
+                checked.map(|()| plan)
+            }
+            (plan, _) => plan,
+        };
         shown.spaces.push(plan::describe(app, &space, plan.as_ref()));
         plans.extend(plan);
         tokio::task::consume_budget().await;
@@ -139,6 +172,10 @@ async fn plan_all(
 
 /// Finds an unreachable member, or a server that was removed.
 pub fn find_lost(app: &App, key: &str, request: &RecoverSpace) -> Result<ServerId, Problem> {
+    if request.term.is_some() {
+        let detail = "`term` applies to one space: leave it out";
+        return Err(Problem::new(Code::InvalidValue, detail));
+    }
     let server = find_server(app, key).or_else(|problem| {
         let mut removed = app.replica.all_deleted::<Server>().into_iter();
         removed.rfind(|one| one.name == key || one.id().to_string() == key).ok_or(problem)

@@ -91,6 +91,14 @@ pub(super) fn earlier<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a S
     before(snapshot).take_while(is_since).chain([origin]).chain(before(origin)).collect()
 }
 
+/// Returns those of `all` snapshots of a space that a recovery can use if one cannot be read, both newest first.
+pub fn alternatives<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a Snapshot> {
+    // The snapshots after one that a user has restored have the files that the user gave up.
+    let is_best = best(all).is_some_and(|best| best.reference == snapshot.reference);
+    let passed_over = useful(all).take_while(|one| is_best && one.reference != snapshot.reference);
+    passed_over.chain(earlier(snapshot, all).into_iter().filter(|one| is_useful(one))).collect()
+}
+
 /// Returns those of `all` snapshots of a space that have what one of them lacks, both newest first.
 pub fn sources<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a Snapshot> {
     let (mut together, mut sources) = (Extent::of(snapshot), Vec::new());

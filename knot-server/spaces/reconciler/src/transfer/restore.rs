@@ -1,6 +1,9 @@
 //! Restores the files of a snapshot before a space starts.
 
-use knot_backups::volumes::{Layers, Repositories, catalogue, gaps};
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{Layers, Repositories, catalogue, gaps},
+};
 use knot_core::{
     agent::files::Item,
     id::Id,
@@ -101,7 +104,7 @@ async fn open(
     let (backups, replica) = (context.backups.patient(), &context.replica);
     if !backups.has(snapshot).await? {
         for earlier in catalogue::substitutes(replica, snapshot) {
-            if backups.has(&earlier.reference).await? {
+            if is_within_reach(context, &earlier) && backups.has(&earlier.reference).await? {
                 record::warn(context, space, notices::other_backup(earlier.time)).await?;
                 return open_filled(context, space, &earlier).await;
             }
@@ -128,6 +131,8 @@ pub(super) async fn open_filled(
     if snapshot.is_complete() {
         return Ok(backups.open(&snapshot.reference).await?.into());
     }
+    // An earlier keeper may be the lost home. The notice names the sources that remain.
+    all.retain(|one| one.reference == snapshot.reference || is_within_reach(context, one));
     // Retention may have removed some since this server got the list.
     while let Some(gone) = first_gone(&backups, gaps::sources(snapshot, &all)).await? {
         all.retain(|one| one.reference != gone);
@@ -137,6 +142,12 @@ pub(super) async fn open_filled(
     let notice = notices::incomplete_backup(snapshot.time, &gaps::describe(snapshot, &all));
     record::warn(context, space, notice).await?;
     Ok(layers)
+}
+
+/// Returns `false` for a snapshot on a keeper that does not answer.
+fn is_within_reach(context: &Context, snapshot: &Snapshot) -> bool {
+    keeper_of(&snapshot.reference)
+        .is_none_or(|keeper| keeper == context.me || context.net.links().is_reachable(keeper))
 }
 
 async fn first_gone(

@@ -3,7 +3,10 @@
 use std::collections::HashMap;
 
 use knot_api::{RecoverSpace, Recovery, size};
-use knot_backups::volumes::{catalogue, gaps};
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{catalogue, gaps},
+};
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
@@ -30,7 +33,7 @@ use knot_server_state::{
 };
 
 use super::{already_there, stored_data};
-use crate::spaces::{place, start::template_deleted};
+use crate::spaces::{kept, place, start::template_deleted};
 
 /// The recovery of one space.
 pub(crate) struct Plan {
@@ -52,6 +55,22 @@ enum Files {
 }
 
 impl Plan {
+    /// Returns the backup that the space gets, if any.
+    pub(super) fn backup(&self) -> Option<&Snapshot> {
+        match &self.files {
+            Files::Backup(snapshot) => Some(snapshot),
+            _ => None,
+        }
+    }
+
+    /// Returns the time of the files, if they are from a backup or an unfinished move.
+    pub(super) fn files_time(&self) -> Option<Timestamp> {
+        match &self.files {
+            Files::Copy(_, time) => Some(*time),
+            _ => self.backup().map(|snapshot| snapshot.time),
+        }
+    }
+
     /// Writes the recovery, unless the space has got another placement since it was planned.
     pub(crate) fn apply(self, edit: &mut Edit<'_, Space>) {
         if edit.placement != self.from {
@@ -61,11 +80,11 @@ impl Plan {
         edit.set(Space::placement, placement);
         match self.files {
             Files::Kept => {}
-            Files::Copy(moved, _) => Space::replace_volumes(edit, moved, Source::Copy),
+            Files::Copy(moved, _) => Space::recover_volumes(edit, moved, Some(Source::Copy)),
             Files::Backup(snapshot) => {
-                Space::replace_volumes(edit, placement, Source::Snapshot(snapshot.reference))
+                Space::recover_volumes(edit, placement, Some(Source::Snapshot(snapshot.reference)))
             }
-            Files::Empty(_) => edit.set(Space::volumes_reset_at, placement),
+            Files::Empty(_) => Space::recover_volumes(edit, placement, None),
         }
     }
 }
@@ -80,7 +99,8 @@ pub(crate) enum Scope {
 /// Plans recoveries one after the other, and counts the memory that they reserve.
 pub(crate) struct Planner<'a> {
     app: &'a App,
-    caller: &'a Caller,
+    /// `None` if the plan is only shown to users who cannot request it.
+    caller: Option<&'a Caller>,
     request: &'a RecoverSpace,
     scope: Scope,
     /// The reachable servers.
@@ -90,7 +110,7 @@ pub(crate) struct Planner<'a> {
 impl<'a> Planner<'a> {
     pub(crate) fn new(
         app: &'a App,
-        caller: &'a Caller,
+        caller: Option<&'a Caller>,
         request: &'a RecoverSpace,
         scope: Scope,
     ) -> Self {
@@ -118,23 +138,34 @@ impl<'a> Planner<'a> {
         let template =
             self.app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
         let memory = memory(self.app, space.template, space.desired);
-        let to = self.home(space, &place::needs_of(space, &template), memory)?;
-        let files = self.files(space, &template, to)?;
+        let backup = match self.named() {
+            Some(id) => Some(self.named_backup(space, id)?),
+            None => self.newest_backup(space),
+        };
+        let to = self.home(space, &place::needs_of(space, &template), memory, backup.as_ref())?;
+        let files = self.files(space, &template, to, backup)?;
+        if let Files::Backup(snapshot) = &files {
+            kept::check(self.app, to, &snapshot.reference)?;
+        }
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
             home.reserved = home.reserved.saturating_add(memory);
         }
         Ok(Plan { space: space.id(), from: space.placement, to, files })
     }
 
-    /// Chooses the new home. Servers that have the newest files come first.
+    /// Chooses the new home. Servers that have the newest files come first, and then the keeper of the backup.
     fn home(
         &self,
         space: &Doc<Space>,
         template: &Template,
         memory: u64,
+        backup: Option<&Snapshot>,
     ) -> Result<ServerId, Problem> {
         let Self { app, caller, request, scope, .. } = *self;
         let from = space.placement.server;
+        let isolates = |to: ServerId| {
+            caller.map_or(Ok(()), |caller| check_isolation(app, caller, space.template, to))
+        };
         let may_stay = scope == Scope::Space
             && (space.pending_fill().is_some() || space.moving_to().is_some());
         let allowed = match request
@@ -145,7 +176,7 @@ impl<'a> Planner<'a> {
         {
             Some(to) if to == from && !may_stay => return Err(already_there(app, space, to)),
             Some(to) if scope == Scope::Space => {
-                return check_isolation(app, caller, space.template, to).map(|()| to);
+                return isolates(to).map(|()| to);
             }
             Some(to) => vec![to],
             None => place::candidates(app, template),
@@ -155,13 +186,19 @@ impl<'a> Planner<'a> {
             let fits = one.capacity.saturating_sub(one.reserved) >= memory;
             allowed.contains(&one.server)
                 && if one.server == from { may_stay } else { fits }
-                && check_isolation(app, caller, space.template, one.server).is_ok()
+                && isolates(one.server).is_ok()
         });
         rank(space.id().uuid(), &mut fitting);
-        let lacks_files = |to: &ServerId| {
-            !self.shares_engine(space, template, *to) && self.copy(space, *to).is_none()
+        let backup = backup.map(|snapshot| &snapshot.reference);
+        let needs_backup = space.pending_fill().is_some() || self.named().is_some();
+        let drawbacks = |to: &ServerId| {
+            let lacks_files =
+                !self.shares_engine(space, template, *to) && self.copy(space, *to).is_none();
+            let is_too_old = (lacks_files || needs_backup)
+                && backup.is_some_and(|backup| !kept::can_read(&app.replica, *to, backup));
+            (is_too_old, lacks_files, backup.and_then(keeper_of) != Some(*to))
         };
-        fitting.iter().map(|one| one.server).min_by_key(lacks_files).ok_or_else(|| {
+        fitting.iter().map(|one| one.server).min_by_key(drawbacks).ok_or_else(|| {
             let detail = format!(
                 "no server for platform {} has {} of free memory: stop this space or others, or add a server",
                 template.platform, size(memory)
@@ -175,18 +212,19 @@ impl<'a> Planner<'a> {
         space: &Doc<Space>,
         template: &Template,
         to: ServerId,
+        backup: Option<Snapshot>,
     ) -> Result<Files, Problem> {
-        if let Some(id) = &self.request.snapshot {
-            return self.named_backup(space, id);
-        }
+        let backup = match backup.map(Box::new).map(Files::Backup) {
+            Some(files) if self.named().is_some() => return Ok(files),
+            backup => backup,
+        };
         let data = stored_data(self.app, space, template).join(", ");
         if space.pending_fill().is_none()
             && (data.is_empty() || self.shares_engine(space, template, to))
         {
             return Ok(Files::Kept);
         }
-        let backup = || last_backup(&self.app.replica, space).map(Box::new).map(Files::Backup);
-        match (self.copy(space, to).or_else(backup), self.request.volumes, self.scope) {
+        match (self.copy(space, to).or(backup), self.request.volumes, self.scope) {
             (Some(files), None, _) | (Some(files), _, Scope::Server) => Ok(files),
             (_, Some(_), _) => Ok(Files::Empty(data)),
             (None, None, _) => Err(Problem::new(
@@ -199,11 +237,28 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn named_backup(&self, space: &Doc<Space>, id: &str) -> Result<Files, Problem> {
+    /// Returns the id of the backup that the request insists on. That of an offer is only a minimum.
+    fn named(&self) -> Option<&str> {
+        self.request.snapshot.as_deref().filter(|_| self.request.term.is_none())
+    }
+
+    /// Returns the newest backup that can be had now, or else the newest of all.
+    fn newest_backup(&self, space: &Doc<Space>) -> Option<Snapshot> {
+        let is_present = |one: &Snapshot| kept::absent_keeper(self.app, &one.reference).is_none();
+        let last = last_backup(&self.app.replica, space)?;
+        if is_present(&last) {
+            return Some(last);
+        }
+        let all = catalogue::of_space(&self.app.replica, last.space);
+        let other = gaps::alternatives(&last, &all).into_iter().find(|one| is_present(one));
+        Some(other.cloned().unwrap_or(last))
+    }
+
+    fn named_backup(&self, space: &Doc<Space>, id: &str) -> Result<Snapshot, Problem> {
         let own = catalogue::of_space(&self.app.replica, space.id()).into_iter();
         let mut found = own.filter(|snapshot| snapshot.reference.id.starts_with(id));
         match (found.next(), found.next()) {
-            (Some(snapshot), None) => Ok(Files::Backup(Box::new(snapshot))),
+            (Some(snapshot), None) => Ok(snapshot),
             (Some(_), Some(_)) => Err(Problem::new(
                 Code::AmbiguousName,
                 format!("several backups begin with `{id}`: give more digits"),
@@ -258,6 +313,11 @@ pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Probl
                 message.push_str(&format!(", and the backup is incomplete: {problem}; {effect}"));
             }
             message.extend(gaps::passed_over(snapshot, &all).map(|why| format!("; {why}")));
+            let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
+            if let Some(keeper) = newer.find_map(|one| kept::absent_keeper(app, &one.reference)) {
+                let keeper = server_name(app, keeper);
+                message.push_str(&format!("; {keeper} has a newer backup, but does not answer"));
+            }
             (Some(snapshot.reference.id.clone()), Some(snapshot.time), message)
         }
     };
