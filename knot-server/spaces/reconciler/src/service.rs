@@ -39,6 +39,7 @@ use super::{
     logs::Logs,
     record::Event,
     stored, survey,
+    transfer::images,
     usage::Usages,
     volumes,
     worker::{Worker, has_files},
@@ -102,6 +103,8 @@ impl Service {
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
         tasks.spawn(stored::measure(Arc::clone(&context)));
         tasks.spawn(workspace::sweep(Arc::clone(&context)));
+        tasks.spawn(images::publish_needs(Arc::clone(&context)));
+        tasks.spawn(images::keep_images(Arc::clone(&context)));
         tasks.spawn(editor_copies::spread(Arc::clone(&context)));
         tasks.spawn(backups::schedule(Arc::clone(&context)));
         tasks.spawn(backups::maintain(Arc::clone(&context)));

@@ -10,6 +10,7 @@ mod dockerfile;
 mod image_files;
 mod image_volumes;
 mod images;
+mod inherited;
 mod initialize;
 mod install;
 mod journal;
@@ -40,7 +41,7 @@ use tokio::time::timeout;
 use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
     check::check_image,
-    images::{remove_images, save, sweep},
+    images::{is_built_for, remove_images, save, sweep},
     layout::Layout,
     services::registry_of,
     starter::{ServiceNews, report_services},
@@ -151,15 +152,8 @@ impl<'a> Setup<'a> {
         if let Some(cause) = crash {
             return self.retreat(&format!("the last start failed: {cause}"));
         }
-        let policy = host_policy::current(&self.context.replica);
-        let previous = Saved::find(images, self.space).await.filter(|(saved, _)| {
-            saved.access.iter().all(|access| {
-                access.parse().is_ok_and(|access| {
-                    policy.grants(&access)
-                        && (access != EngineAccess::Build || self.allows_builds())
-                })
-            })
-        });
+        let previous =
+            Saved::find(images, self.space).await.filter(|(saved, _)| self.is_granted(saved));
         let previous = match previous {
             Some((saved, image)) if saved.is_current(self.space, self.template) => {
                 self.initialize_again(images, &saved).boxed().await;
@@ -174,7 +168,20 @@ impl<'a> Setup<'a> {
         {
             return Origin::unread(true);
         }
+        if let Some(origin) = self.resume(images).boxed().await {
+            return origin;
+        }
         self.build_or_fall_back(images, repository, previous).await
+    }
+
+    /// Returns whether the host policy and the template still grant all that the build of an image has used.
+    fn is_granted(&self, saved: &Saved) -> bool {
+        let policy = host_policy::current(&self.context.replica);
+        saved.access.iter().all(|access| {
+            access.parse().is_ok_and(|access| {
+                policy.grants(&access) && (access != EngineAccess::Build || self.allows_builds())
+            })
+        })
     }
 
     async fn build_or_fall_back(
@@ -192,6 +199,10 @@ impl<'a> Setup<'a> {
         let why = match built.await.unwrap_or_else(late) {
             Ok(origin) => return origin,
             Err(Failure(why)) => why,
+        };
+        let previous = match previous {
+            None => self.inherited(images).boxed().await,
+            previous => previous,
         };
         let instead =
             if previous.is_some() { "its previous image" } else { "the template's image" };

@@ -37,6 +37,22 @@ impl Docker {
         (self.own_name(repository), tag.to_owned())
     }
 
+    /// Gives an image a short name. Removes the image that had the name, unless it has another one.
+    pub(super) async fn name_own(
+        &self,
+        client: &Client,
+        image: &str,
+        short: &str,
+    ) -> EngineResult<()> {
+        let before = client.find_image(&self.own_name(short)).await?;
+        let (repository, tag) = self.repository_and_tag(short);
+        client.tag(image, &repository, &tag).await?;
+        if let Some(replaced) = before.and_then(|image| image.id) {
+            client.remove_unnamed(&replaced).await;
+        }
+        Ok(())
+    }
+
     async fn commit(&self, client: &Client, space: Uuid, short: &str) -> EngineResult<u64> {
         let found = find(client, Labels::filters_by_space(self.owner.cluster, space)).await?;
         let mut found = found.into_iter();
@@ -181,13 +197,7 @@ impl Images for Docker {
 
     fn keep<'a>(&'a self, image: &'a str, short: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("name an image", move |client| async move {
-            let before = client.find_image(&self.own_name(short)).await?;
-            let (repository, tag) = self.repository_and_tag(short);
-            client.tag(image, &repository, &tag).await?;
-            if let Some(replaced) = before.and_then(|image| image.id) {
-                client.remove_unnamed(&replaced).await;
-            }
-            Ok(())
+            self.name_own(&client, image, short).await
         }))
     }
 

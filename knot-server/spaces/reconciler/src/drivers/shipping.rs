@@ -35,6 +35,22 @@ pub trait Shipping: Send + Sync {
     /// The engine fails.
     fn has<'a>(&'a self, image: &'a Cargo) -> BoxFuture<'a, Result<bool, Error>>;
 
+    /// Returns the engine's id of an image, and its size in bytes; `None` if the engine lacks it.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn id_and_size<'a>(
+        &'a self,
+        image: &'a Cargo,
+    ) -> BoxFuture<'a, Result<Option<(String, u64)>, Error>>;
+
+    /// Like [`Self::import`], for an image of this engine. Returns `false` if the engine lacks it.
+    ///
+    /// # Errors
+    /// The engine fails, or the image has other layers.
+    fn alias<'a>(&'a self, image: &'a Cargo, into: &'a Cargo)
+    -> BoxFuture<'a, Result<bool, Error>>;
+
     /// Lets `holder` hold an image of this engine too. Returns `false` if the engine lacks it.
     ///
     /// # Errors
@@ -72,7 +88,7 @@ pub trait Shipping: Send + Sync {
     ) -> BoxFuture<'a, Result<(), Error>>;
 }
 
-/// An image, in terms that all engines share. Ids differ between image stores, and a space can forge one.
+/// An image on an engine. Ids differ between image stores, and a space can forge one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cargo {
     /// The image that a template names.
@@ -83,5 +99,15 @@ pub enum Cargo {
         holder: Uuid,
         /// As in [`Origin::layers`].
         layers: String,
+    },
+    /// The image with a [short name](super::Images) of the server that is asked.
+    Own {
+        /// The short name.
+        short: String,
+    },
+    /// The image with an id that a server has read from its engine, never from the files of a space.
+    Exact {
+        /// The id.
+        id: String,
     },
 }

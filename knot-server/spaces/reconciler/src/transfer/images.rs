@@ -1,7 +1,14 @@
-//! Brings the images of a space to this server: from its engine, from a registry, or else from a former home.
+//! Brings the images of a space to this server: from its engine, from a registry, or else from a keeper or a former home.
 
 mod arrival;
+mod duty;
 mod holders;
+mod keep;
+mod kept;
+mod needs;
+mod prefetch;
+mod rounds;
+mod stock;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +21,20 @@ use knot_core::{
 };
 
 pub(super) use self::arrival::Arrival;
-use self::holders::Holder;
 pub use self::stream::ImageRequest;
-pub(crate) use self::stream::serve;
+use self::{holders::Holder, stock::Role};
+pub(crate) use self::{
+    keep::keep_images,
+    needs::publish_needs,
+    stock::{awaits_images, missing_image},
+    stream::serve,
+};
 use crate::{
     context::Context,
     drivers::{Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec},
     failure::Failure,
     resolved_template::ResolvedTemplate,
+    systems::key_of,
     workspace::registry_of,
 };
 
@@ -60,7 +73,8 @@ impl<'a> Supply<'a> {
         for spec in named_in(template).values() {
             let is_here = self.shipping.has(&Cargo::Named(spec.image.clone())).await;
             if is_here.is_ok_and(|is_here| !is_here)
-                && !self.former_homes().is_empty()
+                && !(self.former_homes().is_empty()
+                    && self.kept(Role::Named, &key_of(&spec.image)).is_empty())
                 && let Ok(_permit) = self.context.starts.acquire().await
                 && let Err(Failure(why)) = self.provide_named(spec, progress).await
             {
@@ -91,14 +105,18 @@ impl<'a> Supply<'a> {
         if self.share(&system.volume, &origin.layers).await? {
             return Ok(Found::Here);
         }
+        let held_by = |holder| Cargo::Held { holder, layers: origin.layers.clone() };
+        let mut sources = self.kept(Role::Base, &origin.layers);
+        if self.take_own(&sources, &held_by(holder)).await? {
+            return Ok(Found::Here);
+        }
         let fetched = self.shipping.fetch_base(spec, system, &origin, progress).await;
         if matches!(fetched, Ok(true)) {
             return Ok(Found::Elsewhere);
         }
-        let held_by = |holder| Cargo::Held { holder, layers: origin.layers.clone() };
         let mut holders = self.holders(&system.volume);
         holders.retain(|one| self.can_ask(one.server));
-        let sources = Vec::from_iter(holders.iter().map(|one| (one.server, held_by(one.id))));
+        sources.extend(holders.iter().map(|one| (one.server, held_by(one.id))));
         let Failure(why) = match (self.ship(sources, &held_by(holder), progress).await, fetched) {
             (Ok(true), _) => return Ok(Found::Elsewhere),
             (Ok(false), Ok(_)) => return Ok(Found::Nowhere),
@@ -122,7 +140,7 @@ impl<'a> Supply<'a> {
         Ok(())
     }
 
-    /// Provides the image that a specification names. Returns why it cannot be fetched, if no former home has it either.
+    /// Provides the image that a specification names. Returns why it cannot be fetched, if no other server has it either.
     async fn provide_named(
         &self,
         spec: &InstanceSpec,
@@ -132,9 +150,12 @@ impl<'a> Supply<'a> {
         if self.shipping.has(&image).await? {
             return Ok(None);
         }
+        let mut sources = self.kept(Role::Named, &key_of(&spec.image));
+        if self.take_own(&sources, &image).await? {
+            return Ok(None);
+        }
         let Err(error) = self.images.provide(spec, progress).await else { return Ok(None) };
-        let sources =
-            Vec::from_iter(self.former_homes().into_iter().map(|server| (server, image.clone())));
+        sources.extend(self.former_homes().into_iter().map(|server| (server, image.clone())));
         Ok((!self.ship(sources, &image, progress).await?).then_some(error))
     }
 
@@ -187,13 +208,16 @@ impl<'a> Supply<'a> {
         into: &Cargo,
         progress: &Progress,
     ) -> Result<bool, Failure> {
+        if server == self.context.me {
+            return Ok(self.shipping.alias(&image, into).await?);
+        }
         let (platform, architecture) =
             (self.driver.platform().to_string(), self.shipping.architecture().await?);
         let request = ImageRequest { platform, architecture, image };
         let Some(archive) = stream::request(&self.context.net, server, request).await? else {
             return Ok(false);
         };
-        progress.line("copying the image from a former home");
+        progress.line("copying the image from another server");
         self.shipping.import(into, archive).await?;
         Ok(true)
     }

@@ -37,6 +37,11 @@ pub(super) fn of_service(space: Id<Space>, service: &str) -> String {
     format!("{SPACE}{}:service-{service}", space.uuid().simple())
 }
 
+/// Returns whether an image is the saved one of a space, or that of a service of its repository.
+pub(crate) fn is_built_for(image: &OwnImage, space: Id<Space>) -> bool {
+    space_of(image) == Some(space)
+}
+
 /// Returns the short name of the result of a build. Users share none: each controls its own network.
 pub(super) fn of_inputs(owner: Id<User>, inputs: &[u8]) -> String {
     let hash = Sha256::new().chain_update(owner.uuid().as_bytes()).chain_update(inputs).finalize();
@@ -74,7 +79,7 @@ pub(crate) async fn save(
 pub(crate) async fn remove_images(driver: &dyn Driver, space: Id<Space>) {
     if let Some(images) = driver.images() {
         remove(images, |own| {
-            Vec::from_iter(own.into_iter().filter(|one| space_of(one) == Some(space)))
+            Vec::from_iter(own.into_iter().filter(|one| is_built_for(one, space)))
         })
         .await;
     }

@@ -49,10 +49,19 @@ impl Saved {
         images: &dyn Images,
         space: &Doc<Space>,
     ) -> Option<(Box<Self>, String)> {
+        let found = Self::find_any(images, space).await;
+        found.filter(|(saved, _)| saved.volumes_reset_at == space.volumes_reset_at)
+    }
+
+    /// Like [`Self::find`], also for an image that was saved with earlier volumes.
+    pub(super) async fn find_any(
+        images: &dyn Images,
+        space: &Doc<Space>,
+    ) -> Option<(Box<Self>, String)> {
         let image =
             images.inspect(&images.own_name(&images::of_space(space.id()))).await.ok()??;
         let saved: Box<Self> = serde_json::from_str(&image.description?).ok()?;
-        (saved.volumes_reset_at == space.volumes_reset_at).then_some((saved, image.id))
+        Some((saved, image.id))
     }
 
     /// Returns `false` after a request to rebuild, and after a change of the template's image below it.

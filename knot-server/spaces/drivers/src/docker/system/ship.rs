@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use knot_core::agent::system::Origin;
 use knot_reconciler::drivers::{
-    Cargo, Error, ImageArchive, InstanceSpec, Progress, Shipping, SystemSpec,
+    Cargo, Error, ImageArchive, Images as _, InstanceSpec, Progress, Shipping, SystemSpec,
 };
 use uuid::Uuid;
 
@@ -19,6 +19,10 @@ impl Docker {
     async fn find_cargo(&self, client: &Client, image: &Cargo) -> EngineResult<Option<Image>> {
         let (holder, layers) = match image {
             Cargo::Named(name) => return named(client, name).await,
+            Cargo::Own { short } => {
+                return Ok(client.find_image(&self.own_name(short)).await?.map(Image::new));
+            }
+            Cargo::Exact { id } => return Ok(client.find_image(id).await?.map(Image::new)),
             Cargo::Held { holder, layers } => (*holder, layers),
         };
         if let Some(held) = with_layers(client, &hold::name(holder), layers).await? {
@@ -28,6 +32,22 @@ impl Docker {
         match self.kept(client, holder).await? {
             Some(kept) => with_layers(client, &kept.origin().image, layers).await,
             None => Ok(None),
+        }
+    }
+
+    /// Names the image with an id, so that [`Self::find_cargo`] finds it.
+    async fn store_as(&self, client: &Client, id: &str, image: &Cargo) -> EngineResult<()> {
+        match image {
+            Cargo::Named(name) => shipped::note(client, &image::full_name(name), id).await,
+            Cargo::Own { short } => self.name_own(client, id, short).await,
+            Cargo::Exact { .. } => Ok(()),
+            Cargo::Held { holder, layers } => match with_layers(client, id, layers).await? {
+                Some(image) => hold::hold(client, &image.id, *holder).await.map(drop),
+                None => {
+                    client.remove_unnamed(id).await;
+                    Err(refusal("it has other layers than the system's image"))
+                }
+            },
         }
     }
 }
@@ -59,6 +79,28 @@ impl Shipping for Docker {
     fn has<'a>(&'a self, image: &'a Cargo) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(self.ask("look for an image", move |client| async move {
             Ok(self.find_cargo(&client, image).await?.is_some())
+        }))
+    }
+
+    fn id_and_size<'a>(
+        &'a self,
+        image: &'a Cargo,
+    ) -> BoxFuture<'a, Result<Option<(String, u64)>, Error>> {
+        Box::pin(self.ask("look for an image", move |client| async move {
+            let Some(image) = self.find_cargo(&client, image).await? else { return Ok(None) };
+            let size = client.image(&image.id).await?.size.unwrap_or(0);
+            Ok(Some((image.id, u64::try_from(size).unwrap_or(0))))
+        }))
+    }
+
+    fn alias<'a>(
+        &'a self,
+        image: &'a Cargo,
+        into: &'a Cargo,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.ask("name an image", move |client| async move {
+            let Some(image) = self.find_cargo(&client, image).await? else { return Ok(false) };
+            self.store_as(&client, &image.id, into).await.map(|()| true)
         }))
     }
 
@@ -104,16 +146,7 @@ impl Shipping for Docker {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("load an image", move |client| async move {
             let id = client.load_image(archive).await?;
-            match image {
-                Cargo::Named(name) => shipped::note(&client, &image::full_name(name), &id).await,
-                Cargo::Held { holder, layers } => match with_layers(&client, &id, layers).await? {
-                    Some(image) => hold::hold(&client, &image.id, *holder).await.map(drop),
-                    None => {
-                        client.remove_unnamed(&id).await;
-                        Err(refusal("it has other layers than the system's image"))
-                    }
-                },
-            }
+            self.store_as(&client, &id, image).await
         }))
     }
 }

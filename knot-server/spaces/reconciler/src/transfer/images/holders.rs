@@ -57,7 +57,7 @@ pub(super) fn homes(replica: &Replica, space: &Doc<Space>) -> Vec<ServerId> {
 }
 
 /// Returns a space, and those that it was undeleted, copied or restored from.
-fn ancestors(replica: &Replica, space: &Doc<Space>) -> Vec<Id<Space>> {
+pub(super) fn ancestors(replica: &Replica, space: &Doc<Space>) -> Vec<Id<Space>> {
     let parent = |id: &Id<Space>| {
         let space = replica.get(*id).or_else(|| replica.deleted(*id))?;
         space.predecessor().or(space.original)

@@ -84,6 +84,8 @@ pub(crate) async fn serve(
     };
     write_frame(send, &reply, MAX_UNAUTHENTICATED_FRAME).await.map_err(io::Error::other)?;
     let Some(archive) = archive else { return Ok(()) };
+    // Terminals and documents on the same connection go first.
+    send.set_priority(-1).ok();
     pass_on(archive, send)
         .await
         .inspect_err(|error| tracing::warn!(%error, "sending an image failed"))

@@ -1,0 +1,59 @@
+//! Gives a start the images that keepers hold, this server among them.
+
+use std::collections::BTreeSet;
+
+use knot_core::id::ServerId;
+
+use super::{
+    Supply, holders,
+    stock::{self, Role},
+};
+use crate::{
+    drivers::{Cargo, Progress},
+    failure::Failure,
+};
+
+impl Supply<'_> {
+    /// Gives this server the images that a former home has built for the space's repository, under the same short
+    /// names. Returns `false` if keepers hold none, or if one of them cannot be had.
+    pub(crate) async fn provide_built(&self, progress: &Progress) -> Result<bool, Failure> {
+        let mut built = stock::all_held(&self.context.replica, self.space.id());
+        built.retain(|(_, item)| item.role == Role::Built);
+        let names = BTreeSet::from_iter(built.into_iter().map(|(_, item)| item.key));
+        for short in &names {
+            let (kept, into) = (self.kept(Role::Built, short), Cargo::Own { short: short.clone() });
+            if !self.ship(kept, &into, progress).await? {
+                return Ok(false);
+            }
+        }
+        Ok(!names.is_empty())
+    }
+
+    /// Returns the copies of an image on this server and on reachable keepers, the best first.
+    pub(super) fn kept(&self, role: Role, key: &str) -> Vec<(ServerId, Cargo)> {
+        let (replica, mut copies) = (&self.context.replica, Vec::new());
+        for space in holders::ancestors(replica, self.space) {
+            for (server, item) in stock::all_held(replica, space) {
+                let answers = server == self.context.me || self.can_ask(server);
+                if item.role == role && item.key == key && answers {
+                    copies.push((server, item.on_keeper(space)));
+                }
+            }
+        }
+        copies
+    }
+
+    /// Uses the best of these copies if it is on this server. Returns whether it has done that.
+    pub(super) async fn take_own(
+        &self,
+        kept: &[(ServerId, Cargo)],
+        into: &Cargo,
+    ) -> Result<bool, Failure> {
+        match kept.first() {
+            Some((server, image)) if *server == self.context.me => {
+                Ok(self.shipping.alias(image, into).await?)
+            }
+            _ => Ok(false),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Gets the images of a space on its keeper: from the engine, from a registry, or else from another server.
+
+use knot_backups::keepers;
+use knot_core::{id::Id, model::Space};
+use tokio::time::timeout;
+
+use super::{
+    Supply, named_in,
+    stock::{self, Item, KEPT, Needed, Role},
+};
+use crate::{
+    context::Context,
+    drivers::{Capacity, Cargo, Progress},
+    failure::Failure,
+    files::Storage,
+    host_policy,
+    mask::Mask,
+    resolved_template::{ResolvedTemplate, resolve, secret_values},
+    systems::key_of,
+};
+
+/// One of this many parts of an engine's disk stays free for its own spaces.
+const RESERVED_PART: u64 = 10;
+/// The minimum and the maximum of that reserve, in bytes.
+const RESERVE: (u64, u64) = (1 << 30, 10 << 30);
+
+/// Gets each needed image that the engine lacks, and corrects `held`. Returns the first failure.
+pub(super) async fn all(
+    context: &Context,
+    id: Id<Space>,
+    needed: &Needed,
+    held: &mut Vec<Item>,
+) -> Result<(), Failure> {
+    let Storage { space, template, driver, .. } = Storage::of(context, id).await?;
+    let Some(supply) = Supply::new(context, &space, &*driver) else {
+        return Err(Failure("the template has changed its platform; restart the space".to_owned()));
+    };
+    let mut outcome = Ok(());
+    for item in &needed.images {
+        let is_here = supply.shipping.has(&item.on_keeper(id)).await?;
+        let fetched = if is_here { Ok(()) } else { supply.prefetch(item, &template, needed).await };
+        held.retain(|one| one != item);
+        held.extend(fetched.is_ok().then(|| item.clone()));
+        outcome = outcome.and(fetched);
+    }
+    outcome.map_err(|Failure(why)| {
+        // The name of an image may contain a secret.
+        let mut mask = Mask::default();
+        let secrets = secret_values(context.net.keyring(), &space, &template);
+        secrets.iter().for_each(|value| mask.add_pieces(value));
+        Failure(mask.text(&why))
+    })
+}
+
+impl Supply<'_> {
+    async fn prefetch(
+        &self,
+        item: &Item,
+        template: &ResolvedTemplate,
+        needed: &Needed,
+    ) -> Result<(), Failure> {
+        let Self { context, space, .. } = *self;
+        let (into, progress) = (item.on_keeper(space.id()), Progress::ignored());
+        if self.reuse(item, &into).await? {
+            return Ok(());
+        }
+        let template = resolve(context.net.keyring(), space, template, needed.generation)?;
+        let policy = host_policy::current(&context.replica);
+        if let Some(violation) = host_policy::violations(&policy, &template).into_iter().next() {
+            return Err(violation.into());
+        }
+        self.check_room(item.size).await?;
+        let named = named_in(&template).remove(&item.slot);
+        if let Some(spec) =
+            named.filter(|spec| item.role == Role::Named && key_of(&spec.image) == item.key)
+        {
+            let provided = self.images.provide(&spec, &progress);
+            if let Ok(Ok(image)) = timeout(context.options.start_deadline, provided).await {
+                return Ok(self.images.keep(&image.id, &item.short(space.id())).await?);
+            }
+        }
+        // The keepers come second: they may hold another version under a template's name.
+        let mut sources =
+            Vec::from_iter(self.former_homes().into_iter().map(|home| (home, item.on_home())));
+        for (server, held) in stock::all_held(&context.replica, space.id()) {
+            if held == *item && self.can_ask(server) {
+                sources.push((server, into.clone()));
+            }
+        }
+        if self.ship(sources, &into, &progress).await? {
+            return Ok(());
+        }
+        Err(Failure(
+            "no reachable server of its architecture has the image; restart the space, or ask an admin to add such a server"
+                .to_owned(),
+        ))
+    }
+
+    /// Holds an image that the engine has, perhaps under another id for another space. Returns `false` if it has none.
+    async fn reuse(&self, item: &Item, into: &Cargo) -> Result<bool, Failure> {
+        if self.shipping.alias(&item.on_home(), into).await? {
+            return Ok(true);
+        }
+        let (own, tag) = (self.images.list_own().await?, item.tag());
+        let same =
+            own.into_iter().find(|one| one.short.starts_with(KEPT) && one.short.ends_with(&tag));
+        let Some(same) = same else { return Ok(false) };
+        Ok(self.shipping.alias(&Cargo::Own { short: same.short }, into).await?)
+    }
+
+    async fn check_room(&self, size: u64) -> Result<(), Failure> {
+        let capacity = match self.driver.disk() {
+            Some(disk) => disk.capacity().await?,
+            None => None,
+        };
+        let of_data =
+            || keepers::status(&self.context.replica, self.context.me).map(|status| status.room);
+        // An engine stores the archive before it unpacks the layers.
+        let wanted = size.saturating_mul(2);
+        if capacity.map(room).or_else(of_data).is_some_and(|room| room < wanted) {
+            return Err(Failure(format!(
+                "its engine has no room for {} MiB; an admin can free disk space there",
+                wanted.div_ceil(1 << 20)
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Returns how many bytes of an engine's disk the images of other servers' spaces may still take.
+fn room(Capacity { used, free }: Capacity) -> u64 {
+    free.saturating_sub((used.saturating_add(free) / RESERVED_PART).clamp(RESERVE.0, RESERVE.1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kept_images_leave_a_reserve_on_the_engine() {
+        for (used, free, expected) in [(2, 3, 2), (30, 20, 15), (46, 4, 0), (900, 100, 90)] {
+            assert_eq!(room(Capacity::new(used << 30, free << 30)) >> 30, expected);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The records about the images of a space: those that its home has run it on, and those that its keeper holds.
+//!
+//! They contain no name of an image, since a name may contain a secret.
+
+use knot_core::{
+    agent::workspace::digest,
+    generation::Generation,
+    id::{DocId, Id, Kind, ServerId},
+    model::Space,
+    replica::Replica,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::drivers::Cargo;
+
+/// The beginning of the short names under which a keeper holds images.
+pub(super) const KEPT: &str = "kept-";
+
+/// The reason why a space needs an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Role {
+    /// The template names the image. The key is [that of the name](crate::systems::key_of).
+    Named,
+    /// A system is based on the image. The key is the hash of its layers.
+    Base,
+    /// The home has built or fetched the image for the space's repository. The key is its short name.
+    Built,
+}
+
+/// An image that a space needs in order to continue on another engine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Item {
+    pub(super) role: Role,
+    /// Tells the images of one role apart, in all their versions: the name of the service, or the short name.
+    pub(super) slot: String,
+    /// The value by which a start looks for the image; see [`Role`].
+    pub(super) key: String,
+    /// The id on the home's engine.
+    pub(super) id: String,
+    /// The size in bytes.
+    pub(super) size: u64,
+}
+
+impl Item {
+    /// Returns the end of [`Self::short`], which is the same for all spaces that need this image.
+    pub(super) fn tag(&self) -> String {
+        format!(":{}", digest(format!("{} {}", self.key, self.id).as_bytes()))
+    }
+
+    /// Returns the short name under which a keeper holds the image for a space.
+    pub(super) fn short(&self, space: Id<Space>) -> String {
+        format!("{KEPT}{}{}", space.uuid().simple(), self.tag())
+    }
+
+    pub(super) fn on_keeper(&self, space: Id<Space>) -> Cargo {
+        Cargo::Own { short: self.short(space) }
+    }
+
+    pub(super) fn on_home(&self) -> Cargo {
+        Cargo::Exact { id: self.id.clone() }
+    }
+}
+
+/// A home's record of the images that a space needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Needed {
+    /// The start that has used the images.
+    pub(super) generation: Generation,
+    /// Whether that start had yet to save the image of the repository.
+    pub(super) unsaved: bool,
+    pub(super) images: Vec<Item>,
+}
+
+impl Needed {
+    pub(super) const KIND: Kind = Kind::new("needed-images");
+
+    pub(super) fn subject(space: Id<Space>) -> DocId {
+        DocId { kind: Self::KIND, uuid: space.uuid() }
+    }
+
+    /// Returns the record of the last home that has started a space. It is empty if there is none.
+    pub(super) fn of(replica: &Replica, space: Id<Space>) -> Self {
+        let all = replica.all_records::<Self>(Self::subject(space)).into_iter();
+        all.map(|(_, one)| one).max_by_key(|one| one.generation).unwrap_or_default()
+    }
+}
+
+/// A keeper's record of the images that it holds for a space.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Held {
+    pub(super) images: Vec<Item>,
+    /// Why the keeper lacks an image that the space needs.
+    pub(super) failure: Option<String>,
+}
+
+impl Held {
+    pub(super) const KIND: Kind = Kind::new("kept-images");
+
+    pub(super) fn subject(space: Id<Space>) -> DocId {
+        DocId { kind: Self::KIND, uuid: space.uuid() }
+    }
+
+    pub(super) fn of(replica: &Replica, space: Id<Space>, keeper: ServerId) -> Self {
+        replica.record(Self::subject(space), keeper).unwrap_or_default()
+    }
+
+    pub(super) fn covers(&self, needed: &Needed) -> bool {
+        needed.images.iter().all(|item| self.images.contains(item))
+    }
+}
+
+/// Returns the images that servers hold for a space: current versions first, and among them those of this server.
+pub(super) fn all_held(replica: &Replica, space: Id<Space>) -> Vec<(ServerId, Item)> {
+    let (needed, mut all) = (Needed::of(replica, space), Vec::new());
+    for (server, held) in replica.all_records::<Held>(Held::subject(space)) {
+        all.extend(held.images.into_iter().map(|item| (server, item)));
+    }
+    all.sort_by_key(|(server, item)| (!needed.images.contains(item), *server != replica.me()));
+    all
+}
+
+/// Returns why a keeper lacks an image that a space needs, if it has tried to get it.
+pub(crate) fn missing_image(
+    replica: &Replica,
+    space: Id<Space>,
+    keeper: ServerId,
+) -> Option<String> {
+    let why = Held::of(replica, space, keeper).failure?;
+    Some(format!("the keeper lacks an image of the space: {why}"))
+}
+
+/// Returns whether a keeper has yet to finish its first attempt to get the images of a space.
+pub(crate) fn awaits_images(replica: &Replica, space: Id<Space>, keeper: ServerId) -> bool {
+    Held::of(replica, space, keeper) == Held::default()
+        && !Needed::of(replica, space).images.is_empty()
+}
