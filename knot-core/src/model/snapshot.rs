@@ -9,11 +9,11 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Placement, Space, string_enum};
+use super::{Placement, Space, User, string_enum};
 use crate::{
     clock::Timestamp,
     generation::Generation,
-    id::{DocId, Id, Kind},
+    id::{DocId, Id, Kind, ServerId},
     schema::by_text,
 };
 
@@ -95,6 +95,12 @@ pub struct Snapshot {
     /// The missing parts of an incomplete snapshot. Older versions do not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<Box<SnapshotGaps>>,
+    /// The owner of the space at that time, if a keeper has the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Id<User>>,
+    /// Whether these archived files differ from those with which a recovery has continued the space.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub newer_work: bool,
 }
 
 /// The missing parts of a [`Snapshot`]. Paths begin with that of a tree, and need not be UTF-8.
@@ -146,6 +152,31 @@ pub struct SpaceBackups {
     pub failure: Option<BackupFailure>,
     /// Whether the template's command after a backup still has to run.
     pub after_due: bool,
+    /// The server that gets new snapshots while the cluster has no backup store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keeper: Option<ServerId>,
+    /// When the keeper was chosen, returned, or lost the newest snapshot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keeper_since: Timestamp,
+    /// The present and earlier keepers that have not answered this server for a while.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub away_keepers: BTreeSet<ServerId>,
+    /// The keepers that have failed since the last backup, in the order of their last failures.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_keepers: Vec<ServerId>,
+    /// The number of attempts in a row that have failed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub failures: u32,
+    /// Whether the last backup found no volume, and so wrote no snapshot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub found_no_files: bool,
+    /// The last entry of `queued` that had [newer work](Snapshot::newer_work), in case its keeper loses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newer_archives: Option<(Generation, Vec<String>)>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl SpaceBackups {
@@ -155,6 +186,11 @@ impl SpaceBackups {
     /// Returns the subject of the records about a space, and of its [`BackupProgress`].
     pub fn subject(space: Id<Space>) -> DocId {
         DocId { kind: Self::KIND, uuid: space.uuid() }
+    }
+
+    /// Returns the keeper, unless it is away.
+    pub fn present_keeper(&self) -> Option<ServerId> {
+        self.keeper.filter(|keeper| !self.away_keepers.contains(keeper))
     }
 }
 

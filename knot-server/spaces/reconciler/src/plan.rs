@@ -16,7 +16,10 @@ use knot_core::{
 };
 
 pub use self::files::{FilesStep, MOVE_DEADLINE, Target};
-pub(crate) use self::{files::copying_move, interruption::Interruption};
+pub(crate) use self::{
+    files::{awaits_kept_files, copying_move},
+    interruption::Interruption,
+};
 use super::{
     drivers::{Instance, Platform, State},
     freshness::Freshness,
@@ -190,7 +193,10 @@ pub fn next_step(inputs: &Inputs<'_>) -> Step {
             step => step,
         };
     }
-    reach_desired_state(inputs, space)
+    match reach_desired_state(inputs, space) {
+        Step::Idle => files::restore_stopped(inputs, space).unwrap_or(Step::Idle),
+        step => step,
+    }
 }
 
 fn reach_desired_state(inputs: &Inputs<'_>, space: &Space) -> Step {

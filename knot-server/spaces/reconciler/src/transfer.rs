@@ -13,6 +13,7 @@ mod other_copy;
 mod progress;
 mod reply;
 mod restore;
+mod stopped;
 
 use knot_core::{
     id::{Author, Id},
@@ -26,6 +27,7 @@ pub(crate) use self::{
     missing::restore_missing,
     original::copy_original,
     restore::restore,
+    stopped::restore_stopped,
 };
 use crate::{
     context::Context,

@@ -118,7 +118,9 @@ pub async fn find_readable(
 ) -> Result<(Doc<Space>, SnapshotRef), Problem> {
     let space = find_with_feature(app, caller, key, Feature::Exec).await?;
     let latest = (backup == LATEST).then(|| catalogue::latest_at(&app.replica, space.id(), path));
-    let snapshot = latest.flatten().map_or_else(|| find(app, &space, backup), Ok)?;
+    let snapshot = latest
+        .flatten()
+        .map_or_else(|| find(app, &space, backup), |one| check_owner(&space, one))?;
     Ok((space, snapshot.reference))
 }
 
@@ -150,8 +152,7 @@ pub fn problem(error: volumes::Error) -> Problem {
         return Problem::new(Code::NotFound, detail);
     }
     tracing::error!(%error, "reading a backup failed");
-    let detail =
-        "cannot read the backup from the backup store: ask an admin to check the server's log";
+    let detail = "cannot read the backup from the backup store or its keeper: try again, or ask an admin to check the server's log";
     Problem::new(Code::UpstreamFailed, detail)
 }
 
@@ -166,11 +167,24 @@ fn find(app: &App, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
         let detail = format!("several backups begin with `{key}`: use more digits");
         return Err(Problem::new(Code::AmbiguousName, detail));
     }
-    found.pop().ok_or_else(|| {
+    let found = found.pop().ok_or_else(|| {
         let name = &space.name;
         let detail = format!("{name} has no backup `{key}`: see `knot backup ls {name}`");
         Problem::new(Code::NotFound, detail)
-    })
+    });
+    check_owner(space, found?)
+}
+
+/// Refuses a keeper's last copy from a former owner. It is there for a recovery, and can have deleted files.
+fn check_owner(space: &Space, snapshot: Snapshot) -> Result<Snapshot, Problem> {
+    if snapshot.owner.is_none_or(|owner| owner == space.owner()) {
+        return Ok(snapshot);
+    }
+    let name = &space.name;
+    let detail = format!(
+        "cannot open the backup: {name} had another owner then; write a new one with `knot backup now {name}`"
+    );
+    Err(Problem::new(Code::NotFound, detail))
 }
 
 fn check_home(app: &App, space: &Space) -> Result<(), Problem> {

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use knot_backups::volumes::{catalogue, gaps};
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{catalogue, gaps},
+};
 use knot_core::{
     id::ServerId,
     model::{
@@ -17,7 +20,7 @@ use knot_reconciler::{
     indexes::{released_volumes, volumes_of},
     last_backup,
 };
-use knot_server_monitoring::health::minute;
+use knot_server_monitoring::health::{Vitals, minute};
 
 use super::{fields::set, undelete::Plan};
 
@@ -37,9 +40,16 @@ impl Files {
     pub(crate) fn of(replica: &Replica, space: &Doc<Space>) -> Self {
         let status: SpaceStatus =
             replica.record(space.id(), space.placement.server).unwrap_or_default();
+        let is_online = |server| Vitals::of(replica, server).is_some();
+        // The space must not wait for a keeper while its home has the files.
+        let is_at_hand = |snapshot: &Snapshot| {
+            keeper_of(&snapshot.reference).is_none_or(is_online)
+                || !is_online(space.placement.server)
+        };
         let is_final = |snapshot: &Snapshot| {
             snapshot.space == space.id()
                 && snapshot.is_complete()
+                && is_at_hand(snapshot)
                 && snapshot.generation >= status.generation
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };

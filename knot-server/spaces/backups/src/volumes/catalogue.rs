@@ -14,6 +14,7 @@ use super::{
     lineage,
     retention::share_hour,
 };
+use crate::keepers;
 
 /// Returns the records of all servers about the backups of a space.
 fn records(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = SpaceBackups> + use<> {
@@ -31,12 +32,34 @@ pub fn of_space(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     lineage::ids(replica, space).flat_map(|id| of_id(replica, id)).collect()
 }
 
-/// Returns the snapshots that were written under one id of a space, newest first.
+/// Returns the snapshots that were written under one id of a space, newest first. It leaves out those that
+/// are gone from keepers, and the history that keepers have from former owners.
 pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
-    let mut snapshots: Vec<_> = written.collect();
+    let mut snapshots: Vec<_> = written.filter(|one| !keepers::is_gone(replica, one)).collect();
     snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
+    if snapshots.iter().any(|one| one.owner.is_some()) {
+        let last = lineage::last_id(replica, space);
+        if let Some(current) = replica.get(last).or_else(|| replica.deleted(last)) {
+            hide_former_owners(&mut snapshots, &current, last == space);
+        }
+    }
     snapshots
+}
+
+/// Removes the snapshots of former owners, which can have files that they have deleted since. The last state of the
+/// current files remains until it has a successor, because it may be the only copy.
+fn hide_former_owners(snapshots: &mut Vec<Snapshot>, space: &Space, is_current_id: bool) {
+    let mut lacks_copy = is_current_id;
+    snapshots.retain(|one| {
+        let is_state = one.reason != BackupReason::Archived && one.files_of == space.volumes_reset_at;
+        if one.owner.is_none_or(|owner| owner == space.owner()) {
+            lacks_copy &= !(is_state && gaps::has_all_trees(one));
+            return true;
+        }
+        let is_awaited = matches!(space.pending_fill(), Some(Source::Snapshot(source)) if *source == one.reference);
+        is_awaited || (is_state && std::mem::take(&mut lacks_copy))
+    });
 }
 
 /// Returns the snapshot that is closest to a space's current files: as a rule the newest, or the one that
@@ -96,4 +119,26 @@ pub fn spaces(replica: &Replica) -> Vec<Id<Space>> {
 /// Returns the snapshots of all spaces. Those of one space are adjacent, newest first.
 pub fn all(replica: &Replica) -> Vec<Snapshot> {
     spaces(replica).into_iter().flat_map(|space| of_id(replica, space)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_new_owner_gets_no_history_from_keepers() {
+        let space = Space::default();
+        let (new, former) = (Some(space.owner()), Some(Id::from_uuid(Uuid::max())));
+        let listed = |owners: [_; 3], is_current_id| {
+            let snapshot = |(files, owner)| Snapshot { files, owner, ..Snapshot::default() };
+            let mut snapshots: Vec<_> = (0..).zip(owners).map(snapshot).collect();
+            hide_former_owners(&mut snapshots, &space, is_current_id);
+            Vec::from_iter(snapshots.iter().map(|one| one.files))
+        };
+        assert_eq!(listed([former, former, None], true), [0, 2]);
+        assert_eq!(listed([former, former, None], false), [2]);
+        assert_eq!(listed([new, new, former], true), [0, 1]);
+    }
 }

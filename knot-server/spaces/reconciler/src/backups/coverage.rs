@@ -1,7 +1,8 @@
 //! Decides which spaces are backed up.
 
+use knot_backups::keepers::{self, Mode};
 use knot_core::{
-    model::{BackupSettings, Persist, Space, Template},
+    model::{Persist, Server, Space, Template},
     replica::{Doc, Replica},
 };
 
@@ -10,10 +11,10 @@ use crate::{drivers::Platform, indexes::volumes_of};
 /// A space gets no backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotCovered {
-    /// The cluster has no backup store.
+    /// The cluster has neither a backup store nor keepers.
     #[error("{}", knot_backups::settings::Error::Off)]
     Off,
-    /// The template turns backups off, or no longer exists.
+    /// The template turns backups or keepers off, or no longer exists.
     #[error("the space's template does not enable backups: ask an admin to change it")]
     Disabled,
     /// The space has neither a home directory nor a volume.
@@ -26,13 +27,17 @@ pub enum NotCovered {
 pub struct Coverage<'a> {
     pub(super) replica: &'a Replica,
     pub(super) is_on: bool,
+    /// Whether new backups go to keepers instead of a store.
+    pub(super) uses_keepers: bool,
 }
 
 impl<'a> Coverage<'a> {
     /// Reads the cluster's settings.
     pub fn read(replica: &'a Replica) -> Self {
-        let is_on = replica.get(BackupSettings::id()).is_some_and(|all| !all.store.is_empty());
-        Self { replica, is_on }
+        let mode = keepers::mode(replica);
+        let members = || replica.list::<Server>().iter().filter(|one| one.key.is_some()).count();
+        let uses_keepers = mode == Mode::On && members() > 1;
+        Self { replica, is_on: uses_keepers || mode == Mode::Store, uses_keepers }
     }
 
     /// Returns the template of a space that is backed up. No merge makes its backup settings invalid.
@@ -43,18 +48,33 @@ impl<'a> Coverage<'a> {
         if !self.is_on {
             return Err(NotCovered::Off);
         }
-        let replica = self.replica;
-        let template = replica.get(space.template).or_else(|| replica.deleted(space.template));
-        let template = template.filter(|one| !one.backup_disabled).ok_or(NotCovered::Disabled)?;
-        let has_files = match template.platform.parse() {
-            Ok(Platform::Local) => true,
-            Ok(Platform::Manual) | Err(_) => false,
-            Ok(_) => {
-                template.persist == Persist::All
-                    || !template.volumes.is_empty()
-                    || !volumes_of(replica, space.id()).is_empty()
-            }
+        let is_enabled = |one: &Doc<Template>| {
+            !(one.backup_disabled || (self.uses_keepers && one.keepers_disabled))
         };
-        if has_files { Ok(template) } else { Err(NotCovered::NoFiles) }
+        let template = template_of(self.replica, space).filter(is_enabled);
+        let template = template.ok_or(NotCovered::Disabled)?;
+        if has_files(self.replica, space, &template) {
+            Ok(template)
+        } else {
+            Err(NotCovered::NoFiles)
+        }
+    }
+}
+
+/// Returns the template of a space, even if it is deleted.
+pub(super) fn template_of(replica: &Replica, space: &Space) -> Option<Doc<Template>> {
+    replica.get(space.template).or_else(|| replica.deleted(space.template))
+}
+
+/// Returns whether a space has files that survive a stop. A checkout and the data of services are volumes too.
+pub(super) fn has_files(replica: &Replica, space: &Doc<Space>, template: &Template) -> bool {
+    match template.platform.parse() {
+        Ok(Platform::Local) => true,
+        Ok(Platform::Manual) | Err(_) => false,
+        Ok(_) => {
+            template.persist == Persist::All
+                || !template.volumes.is_empty()
+                || !volumes_of(replica, space.id()).is_empty()
+        }
     }
 }

@@ -1,24 +1,40 @@
 //! Decides what a server has to do next for the backups of a space, and when.
 
+#[cfg(test)]
+mod keeper_tests;
+
 use std::time::Duration;
 
-use knot_backups::volumes::catalogue;
+use knot_backups::{keepers::keeper_of, volumes::catalogue};
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::{Id, ServerId},
     model::{
-        BackupReason, DesiredState, ObservedState, Space, SpaceBackups, SpaceStatus, Template,
+        BackupFailure, BackupReason, DesiredState, ObservedState, Snapshot, Space, SpaceBackups,
+        SpaceStatus, Template,
     },
 };
 
-use super::coverage::Coverage;
+use super::{choice::Need, coverage::Coverage};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The time that a space has after its start, so that the template's commands find it ready.
 const WARM_UP: Duration = Duration::from_secs(5 * 60);
 /// The delay before a failed backup is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
+/// The default interval with keepers, if the template has commands.
+const COMMANDS_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// The time from a start to a keeper's first copy.
+const FIRST_COPY: Duration = Duration::from_secs(5);
+/// The same if the template has commands, which need the space's programs.
+const FIRST_COPY_WITH_COMMANDS: Duration = Duration::from_secs(60);
+/// The delay after the first failure with keepers. It doubles up to [`RETRY_DELAY`].
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+/// The number of failures in a row from which a keeper's failure counts. Its restart can cause one.
+pub(super) const LASTING_FAILURES: u32 = 2;
+/// How long the files of a deleted space wait for a keeper.
+const MAX_DELETION_WAIT: Duration = Duration::from_secs(60);
 /// The time of jobs that precede all others.
 const AT_ONCE: Timestamp = Timestamp(0);
 
@@ -41,6 +57,8 @@ pub(super) struct Facts {
     is_home: bool,
     pub(super) is_deleted: bool,
     is_requested: bool,
+    /// Whether new backups go to a keeper instead of a store.
+    pub(super) uses_keepers: bool,
 }
 
 impl Facts {
@@ -56,7 +74,18 @@ impl Facts {
         let request = space.backup_request;
         let is_requested = request > record.served && request > catalogue::served(replica, id);
         let (space, is_deleted) = ((*space).clone(), replica.tombstone(id).is_some());
-        Some(Self { id, space, template, status, record, is_home, is_deleted, is_requested })
+        let uses_keepers = coverage.uses_keepers;
+        Some(Self {
+            id,
+            space,
+            template,
+            status,
+            record,
+            is_home,
+            is_deleted,
+            is_requested,
+            uses_keepers,
+        })
     }
 
     /// Returns the next job and its time.
@@ -75,11 +104,17 @@ impl Facts {
     pub(super) fn automatic(&self, now: Timestamp) -> Option<(Timestamp, BackupReason)> {
         let Self { status, record, .. } = self;
         let after = |time, delay| after(time, delay, now);
-        let interval = self.template.backup_interval.map_or(DEFAULT_INTERVAL, Duration::from_secs);
-        let since = status.since.min(now);
+        if self.uses_keepers && !self.can_use_keeper(now) {
+            return None;
+        }
+        let (interval, since) = (self.interval(), status.since.max(record.keeper_since).min(now));
         let current = match status.state {
             ObservedState::Gone => return None,
             _ if !self.is_settled() || !self.has_current_files() => None,
+            _ if status.is_usable() && self.lacks_copy() => {
+                let delay = if self.has_commands() { FIRST_COPY_WITH_COMMANDS } else { FIRST_COPY };
+                Some((after(status.since, delay.min(interval)).max(since), BackupReason::Scheduled))
+            }
             _ if status.is_usable() => {
                 let next = after(record.checked, interval);
                 Some((
@@ -87,7 +122,7 @@ impl Facts {
                     BackupReason::Scheduled,
                 ))
             }
-            _ if record.ended >= last_use(status) => None,
+            _ if self.is_at_rest() && (self.is_deleted || !self.lacks_copy()) => None,
             ObservedState::Deleting => Some((since, BackupReason::Deleted)),
             _ => Some((since, BackupReason::Stopped)),
         };
@@ -96,17 +131,93 @@ impl Facts {
         let is_new_deletion = |last| self.is_deleted && last < status.since && status.since <= now;
         let failed = record.failure.as_ref().map(|last| last.time);
         let retry = failed.filter(|last| !is_new_deletion(*last));
-        let retry = retry.map(|last| after(last, RETRY_DELAY.min(interval)));
+        let retry = retry.map(|last| after(last, self.retry_delay().min(interval)));
         let all = current.into_iter().chain(archived);
         all.map(|(time, reason)| (retry.unwrap_or(time), reason)).min()
+    }
+
+    /// Returns whether the space has a keeper that answers. A deletion gives it one short attempt.
+    pub(super) fn can_use_keeper(&self, now: Timestamp) -> bool {
+        let Self { status, record, .. } = self;
+        let is_over = after(status.since, MAX_DELETION_WAIT, now) <= now
+            || record.failure.as_ref().is_some_and(|last| last.time >= status.since);
+        record.present_keeper().is_some() && !(self.is_deleted && is_over)
+    }
+
+    fn interval(&self) -> Duration {
+        match self.template.backup_interval {
+            Some(seconds) => Duration::from_secs(seconds),
+            None if self.uses_keepers && self.has_commands() => COMMANDS_INTERVAL,
+            None => DEFAULT_INTERVAL,
+        }
+    }
+
+    fn retry_delay(&self) -> Duration {
+        let factor = 2_u32.saturating_pow(self.record.failures.saturating_sub(1));
+        if self.uses_keepers {
+            FIRST_RETRY.saturating_mul(factor).min(RETRY_DELAY)
+        } else {
+            RETRY_DELAY
+        }
+    }
+
+    /// Returns the last failure, if users should know about it.
+    pub(super) fn lasting_failure(&self) -> Option<&BackupFailure> {
+        let is_lasting = !self.uses_keepers || self.record.failures >= LASTING_FAILURES;
+        self.record.failure.as_ref().filter(|_| is_lasting)
+    }
+
+    /// Returns the server's last snapshot that is not one of archives.
+    pub(super) fn newest(&self) -> Option<&Snapshot> {
+        self.record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived)
+    }
+
+    /// Returns whether the files were backed up after their last use.
+    pub(super) fn is_at_rest(&self) -> bool {
+        !self.status.is_usable() && self.record.ended >= last_use(&self.status)
+    }
+
+    /// Returns whether the files need a backup even if they have not changed: their keeper has no snapshot
+    /// of them from this term and this owner, or a store has yet to take over from the keeper.
+    pub(super) fn lacks_copy(&self) -> bool {
+        let Self { space, record, .. } = self;
+        if record.found_no_files {
+            return false;
+        }
+        if !self.uses_keepers {
+            return self.newest().is_some_and(|one| keeper_of(&one.reference).is_some());
+        }
+        let is_current = |one: &Snapshot| {
+            keeper_of(&one.reference) == record.keeper
+                && (one.files_of, one.owner) == (space.volumes_reset_at, Some(space.owner()))
+                && one.generation.term >= last_use(&self.status).term
+        };
+        record.checked == Timestamp::default() || !self.newest().is_some_and(is_current)
+    }
+
+    /// Returns what the space needs from this server's keeper; `None` if it needs no keeper.
+    pub(super) fn need(&self) -> Option<Need> {
+        let has_archives = !self.record.queued.is_empty();
+        match self.status.state {
+            ObservedState::Gone => None,
+            _ if self.is_home && self.is_requested => Some(Need::Copy),
+            _ if !self.is_home || !self.has_current_files() => {
+                has_archives.then_some(Need::Updates)
+            }
+            _ if self.lacks_copy() => Some(Need::Copy),
+            _ if self.is_at_rest() && !has_archives => Some(Need::Storage),
+            _ => Some(Need::Updates),
+        }
+    }
+
+    fn has_commands(&self) -> bool {
+        !self.template.backup_before.is_empty() || !self.template.backup_after.is_empty()
     }
 
     /// Returns whether changed files lead to a backup. A template's commands are too disruptive
     /// for that, and a backup without them could be useless.
     pub(super) fn is_watched(&self) -> bool {
-        let Template { backup_interval, backup_before, backup_after, .. } = &self.template;
-        let has_own_plan =
-            backup_interval.is_some() || !backup_before.is_empty() || !backup_after.is_empty();
+        let has_own_plan = self.template.backup_interval.is_some() || self.has_commands();
         !has_own_plan && self.is_settled() && self.status.is_usable()
     }
 
@@ -125,7 +236,7 @@ impl Facts {
             }
     }
 
-    fn has_current_files(&self) -> bool {
+    pub(super) fn has_current_files(&self) -> bool {
         let is_current = |term| term >= self.space.volumes_reset_at.term;
         self.space.pending_fill().is_none() && self.status.files_term().is_some_and(is_current)
     }
@@ -143,8 +254,6 @@ pub(super) fn last_use(status: &SpaceStatus) -> Generation {
 
 #[cfg(test)]
 mod tests {
-    use knot_core::model::BackupFailure;
-
     use super::*;
 
     const NOW: Timestamp = Timestamp(1 << 40);

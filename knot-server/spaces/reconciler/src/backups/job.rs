@@ -1,14 +1,17 @@
 //! Carries out one backup, and records its result.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use knot_backups::volumes::{Draft, Writer, gaps::has_all_trees, retention::add};
 use knot_core::{
     clock::Timestamp,
     model::{
-        BackupFailure, BackupProgress, BackupReason, Placement, Snapshot, SnapshotGaps, Source,
-        SpaceBackups,
+        BackupFailure, BackupProgress, BackupReason, Ownership, Placement, Snapshot, SnapshotGaps,
+        Source, SpaceBackups,
     },
 };
 use parking_lot::Mutex;
@@ -18,8 +21,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     archives, commands,
     coverage::Coverage,
-    due::{Facts, Job, last_use},
-    listing::{self, Listings},
+    due::{Facts, Job, LASTING_FAILURES, last_use},
+    healing, left_behind,
+    listing::Listings,
     record, retention,
     source::Counted,
 };
@@ -47,29 +51,23 @@ pub(super) struct Outcome {
     pub(super) added: u64,
 }
 
-/// Carries out a job, with the `listings` of the previous one. Fails only if the job is still due
-/// afterwards.
-pub(super) async fn run(
-    context: &Context,
-    facts: &Facts,
-    job: Job,
-    listings: Option<Listings>,
-) -> Result<Outcome, Failure> {
+/// Carries out a job. Fails only if the job is still due afterwards.
+pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<Outcome, Failure> {
     let Job::BackUp(reason) = job else {
         if let Some(cause) = commands::after(context, facts).await? {
             tracing::warn!(space = %facts.id, cause, "finishing an interrupted backup failed");
         }
         return Ok(Outcome::default());
     };
-    if let Some(listings) = listings
-        && reason == BackupReason::Changed
-        && is_unchanged(context, facts, &listings).await
-    {
-        return Ok(Outcome { listings: Some(listings), added: 0 });
-    }
-    let (progress, listings) = Default::default();
+    // A user who waits gets a keeper that answers now.
+    let refreshed = match facts.uses_keepers && reason == BackupReason::Requested {
+        true => Some(healing::refresh(context, facts).await?),
+        false => None,
+    };
+    let facts = refreshed.as_ref().unwrap_or(facts);
+    let (progress, listings, has_write_failed) = Default::default();
     let began = context.replica.now();
-    let backup = Backup { context, facts, reason, began, progress, listings };
+    let backup = Backup { context, facts, reason, began, progress, listings, has_write_failed };
     let result = tokio::select! {
         result = backup.run() => result,
         result = backup.publish_progress() => result,
@@ -79,16 +77,10 @@ pub(super) async fn run(
         .publish_presence(SpaceBackups::subject(facts.id), None::<&BackupProgress>)
         .await?;
     let outcome = result?;
-    retention::apply(context, facts.id, &retention::named(&context.replica)).await?;
+    if !facts.uses_keepers {
+        retention::apply(context, facts.id, &retention::named(&context.replica)).await?;
+    }
     Ok(outcome)
-}
-
-/// After an error, this returns `false`, so that a backup reports the cause.
-async fn is_unchanged(context: &Context, facts: &Facts, listings: &Listings) -> bool {
-    let Ok(files) = files::open(context, facts.id).await else { return false };
-    let are_current = timeout(DEADLINE, listing::are_current(listings, &files)).await;
-    files.close().await;
-    are_current == Ok(true)
 }
 
 /// What is wrong with a backup, apart from what its streams say.
@@ -105,6 +97,8 @@ struct Backup<'a> {
     began: Timestamp,
     progress: Mutex<BackupProgress>,
     listings: Mutex<Listings>,
+    /// Whether the repository has failed, and not the space.
+    has_write_failed: AtomicBool,
 }
 
 impl Backup<'_> {
@@ -112,16 +106,19 @@ impl Backup<'_> {
         let mut faults = Faults::default();
         let draft = self.read_between_commands(&mut faults).await;
         let is_interrupted = matches!(&draft, Ok(Some(draft)) if draft.is_interrupted());
-        if (is_interrupted || draft.is_err()) && self.is_overtaken() {
+        if ((is_interrupted || draft.is_err()) && self.is_overtaken()) || self.is_obsolete() {
             return Ok(Outcome::default());
         }
-        let (snapshot, cause) = match self.commit(draft, faults).await {
+        let (mut snapshot, cause) = match self.commit(draft, faults).await {
             Ok(snapshot) => {
                 let cause = "reading the files was interrupted, so the backup is incomplete";
                 (snapshot, is_interrupted.then(|| cause.to_owned()))
             }
             Err(Failure(cause)) => (None, Some(files::shorten(&cause))),
         };
+        if let Some(one) = snapshot.as_mut().filter(|_| !is_interrupted) {
+            one.newer_work = left_behind::is_newer(self.context, self.facts, one).await;
+        }
         let (space, reason) = (self.facts.id, self.reason);
         match &cause {
             Some(cause) => tracing::warn!(%space, %reason, cause, "backing up a space failed"),
@@ -135,13 +132,44 @@ impl Backup<'_> {
         Ok(Outcome { listings, added })
     }
 
+    /// Publishes the progress, until the backup is obsolete.
     async fn publish_progress(&self) -> Result<Outcome, Failure> {
         let subject = SpaceBackups::subject(self.facts.id);
         loop {
             let progress = *self.progress.lock();
             self.context.replica.publish_presence(subject, Some(&progress)).await?;
             sleep(PROGRESS_INTERVAL).await;
+            if self.is_obsolete() {
+                return Ok(Outcome::default());
+            }
         }
+    }
+
+    /// Returns whether the keeper was replaced or turned off, or a deletion has stopped waiting for it.
+    fn is_obsolete(&self) -> bool {
+        let Context { replica, me, .. } = self.context;
+        let is_wanted = |now: Facts| {
+            now.uses_keepers
+                && now.record.present_keeper() == self.facts.record.present_keeper()
+                && (!now.is_deleted || now.can_use_keeper(replica.now()))
+        };
+        self.facts.uses_keepers
+            && !Facts::read(&Coverage::read(replica), self.facts.id, *me).is_some_and(is_wanted)
+    }
+
+    async fn writer(&self) -> Result<Writer, Failure> {
+        if !self.facts.uses_keepers {
+            return Ok(self.context.backups.writer().await?);
+        }
+        let why = "no other server can keep the files: ask an admin to add or upgrade one in the template's zones";
+        let keeper = self.facts.record.keeper.ok_or_else(|| Failure(why.to_owned()))?;
+        self.written(self.context.backups.writer_at(keeper).await)
+    }
+
+    /// Passes on the result of work on the repository, and notes a failure.
+    fn written<T>(&self, result: Result<T, impl std::error::Error>) -> Result<T, Failure> {
+        self.has_write_failed.fetch_or(result.is_err(), Ordering::Relaxed);
+        result.map_err(Failure::from)
     }
 
     /// Returns whether programs are using the files.
@@ -160,7 +188,7 @@ impl Backup<'_> {
 
     async fn read_between_commands(&self, faults: &mut Faults) -> Result<Option<Draft>, Failure> {
         // First, so that no paused database waits for the store or for pruning.
-        let writer = self.context.backups.writer().await?;
+        let writer = self.writer().await?;
         if !self.is_live() {
             return self.read(writer, faults).await;
         }
@@ -186,15 +214,19 @@ impl Backup<'_> {
         }
         faults.gaps.lost_trees = !lost.is_empty();
         faults.problems.extend(lost);
+        let snapshots = &facts.record.snapshots;
+        let previous =
+            snapshots.iter().rfind(|one| one.reference.repository == writer.repository());
         // If the clock was set back, a changed file can have the times of the previous snapshot.
-        let previous = facts.record.snapshots.last().filter(|one| one.time <= self.began);
-        let source = Counted { files: &files, progress, listings };
+        let previous = previous.filter(|one| one.time <= self.began);
+        let source =
+            Counted { files: &files, progress, listings, spares_services: facts.uses_keepers };
         let draft =
             timeout(DEADLINE, writer.write(&source, previous.map(|one| &one.reference))).await;
         files.close().await;
         let hours = DEADLINE.as_secs() / 3_600;
         let too_long = |_| Failure(format!("the backup took more than {hours} hours"));
-        let draft = draft.map_err(too_long)??;
+        let draft = self.written(draft.map_err(too_long)?)?;
         if !draft.has_changing_files() || !self.may_pause() {
             return Ok(Some(draft));
         }
@@ -206,7 +238,10 @@ impl Backup<'_> {
     fn may_pause(&self) -> bool {
         let period = |time: Timestamp| time.0 / PAUSE_PERIOD_MS;
         let last = self.facts.record.snapshots.last();
+        // Retries come soon, and a keeper in trouble would use up each pause.
+        let is_retry = self.facts.uses_keepers && self.facts.record.failure.is_some();
         self.is_live()
+            && (!is_retry || self.reason == BackupReason::Requested)
             && !self.facts.status.files.systems.keys.is_empty()
             && (self.reason != BackupReason::Changed
                 || last.is_none_or(|last| period(last.time) != period(self.began)))
@@ -217,8 +252,10 @@ impl Backup<'_> {
         let Self { context, facts, progress, listings, .. } = self;
         let driver = Storage::of(context, facts.id).await?.driver;
         let Ok(files) = files::open_beside(context, facts.id).await else { return Ok(draft) };
-        let (thaw, source) =
-            (CancellationToken::new(), Counted { files: &files, progress, listings });
+        let (thaw, source) = (
+            CancellationToken::new(),
+            Counted { files: &files, progress, listings, spares_services: facts.uses_keepers },
+        );
         let paused = thaw.clone().drop_guard();
         if let Err(error) = driver.pause(facts.id.uuid(), thaw).await {
             tracing::warn!(space = %facts.id, %error, "pausing a space for its backup failed");
@@ -232,7 +269,7 @@ impl Backup<'_> {
         };
         drop(reading);
         files.close().await;
-        Ok(draft?)
+        self.written(draft)
     }
 
     async fn commit(
@@ -248,11 +285,18 @@ impl Backup<'_> {
             }
             _ => (last_use(&facts.status), facts.space.volumes_reset_at),
         };
+        // Archives belong to the owner of their last run.
+        let basis = facts.status.basis.as_ref().filter(|_| reason == BackupReason::Archived);
+        let ownership = basis.and_then(|basis| basis.ownership.parse::<Ownership>().ok());
+        let owner =
+            facts.uses_keepers.then(|| ownership.map_or(facts.space.owner(), |one| one.user));
         let good = facts
             .record
             .snapshots
             .iter()
             .rfind(|one| has_all_trees(one) && one.files_of == files_of);
+        // A former owner may have emptied the space on purpose.
+        let good = good.filter(|good| good.owner.is_none_or(|user| user == facts.space.owner()));
         if let Some(good) = good.filter(|good| good.files > 0 && self.progress.lock().files == 0) {
             problems
                 .push(format!("the space has no files, but had {} at {}", good.files, good.time));
@@ -264,25 +308,35 @@ impl Backup<'_> {
         {
             gaps.restored_from = Some(source.clone());
         }
+        // A first copy meets files that are being written, as often as a backup of changes does.
+        let is_first =
+            reason == BackupReason::Scheduled && facts.is_watched() && facts.lacks_copy();
         let snapshot = Snapshot {
             space: facts.id,
             time,
-            reason,
+            reason: if is_first { BackupReason::Changed } else { reason },
+            owner,
             generation,
             files_of,
             problems,
             gaps: Some(gaps.into()),
             ..Snapshot::default()
         };
-        Ok(Some(draft.commit(facts.space.name.clone(), snapshot).await?))
+        self.written(draft.commit(facts.space.name.clone(), snapshot).await).map(Some)
     }
 
     /// Writes the result into the record. With a `cause`, the backup is repeated later.
     fn note(&self, record: &mut SpaceBackups, snapshot: Option<Snapshot>, cause: Option<String>) {
+        let has_snapshot = snapshot.is_some();
         if let Some(snapshot) = snapshot {
+            if snapshot.newer_work {
+                record.newer_archives = self.facts.record.queued.first().cloned();
+            }
             add(&mut record.snapshots, snapshot);
         }
-        if self.reason == BackupReason::Requested {
+        record.failures = if cause.is_some() { record.failures.saturating_add(1) } else { 0 };
+        // A request stays open until each keeper has had its chance.
+        if !self.blame_keeper(record) && self.reason == BackupReason::Requested {
             record.served = self.facts.space.backup_request;
         }
         let time = self.context.replica.now();
@@ -290,13 +344,30 @@ impl Backup<'_> {
         if record.failure.is_some() {
             return;
         }
+        record.failed_keepers.clear();
         if self.reason == BackupReason::Archived {
             record.queued.retain(|set| Some(set) != self.facts.record.queued.first());
             return;
         }
-        record.checked = self.began;
+        (record.checked, record.found_no_files) = (self.began, !has_snapshot);
         if !self.is_live() {
             record.ended = last_use(&self.facts.status);
         }
+    }
+
+    /// Notes a failing keeper, so that another one is preferred. Returns whether that is news.
+    fn blame_keeper(&self, record: &mut SpaceBackups) -> bool {
+        let counts = self.facts.uses_keepers
+            && self.has_write_failed.load(Ordering::Relaxed)
+            && (record.failures >= LASTING_FAILURES || self.reason == BackupReason::Requested);
+        let Some(keeper) = self.facts.record.keeper.filter(|_| counts) else { return false };
+        // The choice has its own patience with absent keepers, but a user has none.
+        if self.reason != BackupReason::Requested && !self.context.net.links().is_linked(keeper) {
+            return false;
+        }
+        let is_news = !record.failed_keepers.contains(&keeper);
+        record.failed_keepers.retain(|other| *other != keeper);
+        record.failed_keepers.push(keeper);
+        is_news
     }
 }

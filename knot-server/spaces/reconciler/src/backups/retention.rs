@@ -1,10 +1,11 @@
-//! Removes the snapshots that this server no longer has to keep, and prunes its repository.
+//! Removes the snapshots that this server no longer has to keep in the store, and prunes its repository.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use knot_backups::{
     cuts::status::Drills,
-    volumes::{catalogue, lineage, retention},
+    keepers::{self, Mode, keeper_of},
+    volumes::{catalogue, lineage, newer_work, retention},
 };
 use knot_core::{
     id::Id,
@@ -13,7 +14,7 @@ use knot_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{coverage::Coverage, record};
+use super::record;
 use crate::{context::Context, failure::Failure};
 
 /// How often retention is applied to all spaces, in addition to each backup.
@@ -24,19 +25,17 @@ const KEEP_DELETED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// The number of snapshots above which a record drops those that the store does not delete.
 const MAX_RECORDED: usize = 200;
 
-/// Applies retention and prunes, until the server stops.
-pub(crate) async fn maintain(context: Arc<Context>) {
+/// Applies retention and prunes. Never returns.
+pub(super) async fn run(context: &Context) {
     let mut next_prune = Instant::now();
-    let rounds = async {
-        loop {
-            sleep(INTERVAL).await;
-            let is_on = Coverage::read(&context.replica).is_on && context.freshness.now().may_act();
-            if is_on && let Err(Failure(why)) = round(&context, &mut next_prune).await {
-                tracing::warn!(why, "removing old backups of spaces failed");
-            }
+    loop {
+        sleep(INTERVAL).await;
+        let is_on =
+            keepers::mode(&context.replica) == Mode::Store && context.freshness.now().may_act();
+        if is_on && let Err(Failure(why)) = round(context, &mut next_prune).await {
+            tracing::warn!(why, "removing old backups of spaces failed");
         }
-    };
-    context.stop.run_until_cancelled(rounds).await;
+    }
 }
 
 async fn round(context: &Context, next_prune: &mut Instant) -> Result<(), Failure> {
@@ -69,14 +68,20 @@ pub(super) async fn apply(
     named: &BTreeSet<SnapshotRef>,
 ) -> Result<(), Failure> {
     let due = record::change(context, space, |record| {
-        let mut kept = kept(&context.replica, space, &record.snapshots, named);
-        if let Some(kept) = kept.as_mut().filter(|_| !record.snapshots.is_empty()) {
-            kept.extend(needed(&context.replica, space, &record.snapshots, kept, named));
+        let mut stored: Vec<_> =
+            record.snapshots.iter().filter(|one| is_stored(one)).cloned().collect();
+        let mut kept = kept(&context.replica, space, &stored, named);
+        if let Some(kept) = kept.as_mut().filter(|_| !stored.is_empty()) {
+            kept.extend(needed(&context.replica, space, &stored, kept, named));
         }
         let is_kept =
             |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
         let has_passed = |since, age| context.replica.has_passed(since, age);
-        retention::mark_with(&mut record.snapshots, is_kept, context.replica.now(), has_passed)
+        let due = retention::mark_with(&mut stored, is_kept, context.replica.now(), has_passed);
+        for (one, judged) in record.snapshots.iter_mut().filter(|one| is_stored(one)).zip(stored) {
+            one.marked = judged.marked;
+        }
+        due
     });
     let due = due.await?;
     let mut removed = BTreeSet::new();
@@ -110,14 +115,21 @@ fn kept(
     if replica.tombstone(last).is_some() {
         return Some(retention::kept_after_deletion(snapshots, named));
     }
-    let template = replica.get(last)?.template;
+    let current = replica.get(last)?;
+    let template = current.template;
     let template = replica.get(template).or_else(|| replica.deleted(template))?;
     // If the space was undeleted, the backups under its later ids displace these.
     let later: Vec<_> = lineage::ids(replica, last).take_while(|id| *id != space).collect();
     let record = |id| replica.record::<SpaceBackups>(SpaceBackups::subject(id), replica.me());
     let later = later.into_iter().rev().filter_map(record).flat_map(|record| record.snapshots);
-    let all: Vec<_> = snapshots.iter().cloned().chain(later).collect();
-    Some(retention::kept(&all, &template.backup_keep))
+    let all: Vec<_> = snapshots.iter().cloned().chain(later.filter(is_stored)).collect();
+    let mut kept = retention::kept(&all, &template.backup_keep);
+    kept.extend(newer_work::pending(replica, &current).into_iter().map(|one| one.reference));
+    Some(kept)
+}
+
+fn is_stored(snapshot: &Snapshot) -> bool {
+    keeper_of(&snapshot.reference).is_none()
 }
 
 /// Returns the snapshots that fill the gaps of those that remain, also on other servers.
@@ -136,7 +148,7 @@ fn needed(
     })
 }
 
-fn is_recently_deleted(replica: &Replica, space: Id<Space>) -> bool {
+pub(super) fn is_recently_deleted(replica: &Replica, space: Id<Space>) -> bool {
     replica.tombstone(space).is_some_and(|tombstone| {
         !replica.has_passed(tombstone.deleted_at, KEEP_DELETED) || replica.deleted(space).is_some()
     })

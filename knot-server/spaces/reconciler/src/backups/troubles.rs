@@ -6,7 +6,10 @@ use knot_backups::volumes::{catalogue, gaps};
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{BackupProgress, BackupReason, Snapshot, Space, SpaceBackups, Template, Volume},
+    model::{
+        BackupProgress, BackupReason, BackupSettings, KeeperSettings, Snapshot, Space,
+        SpaceBackups, Template, Volume,
+    },
     replica::{Changed, Replica},
     schema::Entity as _,
 };
@@ -38,7 +41,14 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
     if !coverage.is_on {
         return Vec::new();
     }
-    let kinds = [Space::KIND, SpaceBackups::KIND, Template::KIND, Volume::KIND];
+    let kinds = [
+        Space::KIND,
+        SpaceBackups::KIND,
+        Template::KIND,
+        Volume::KIND,
+        BackupSettings::KIND,
+        KeeperSettings::KIND,
+    ];
     let suspects = replica.shared(|| Suspects(Tracker::new(replica.watch(&kinds)).into()));
     let mut tracker = suspects.0.lock();
     let ids: Vec<Id<Space>> = match tracker.take(now, |changed| affected(replica, changed)) {
@@ -61,6 +71,10 @@ fn affected(replica: &Replica, changed: Changed) -> Stale {
     let subject = changed.subject();
     match subject.kind {
         Template::KIND => Stale::All,
+        BackupSettings::KIND | KeeperSettings::KIND => match changed {
+            Changed::Document(_) => Stale::All,
+            Changed::Record(_) => Stale::NONE,
+        },
         Volume::KIND => {
             Stale::of(replica.get::<Volume>(Id::from_uuid(subject.uuid)).map(|volume| volume.space))
         }
@@ -79,7 +93,7 @@ fn earliest_trouble(facts: &Facts, now: Timestamp) -> Option<Timestamp> {
 
 fn why(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<String> {
     if let Some((due, _)) = facts.automatic(now) {
-        if let Some(failure) = &facts.record.failure {
+        if let Some(failure) = facts.lasting_failure() {
             let which = if facts.is_deleted { "backup after its deletion" } else { "last backup" };
             return Some(format!("the {which} failed: {}", failure.cause));
         }

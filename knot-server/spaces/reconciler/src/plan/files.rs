@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use knot_backups::keepers::keeper_of;
 use knot_core::{
     clock::Timestamp,
-    model::{Incoming, Move, MovedVolumes, Placement, Space, Stage},
+    model::{DesiredState, Incoming, Move, MovedVolumes, Placement, Source, Space, Stage},
 };
 
 use super::{Inputs, Step, must_archive, reach_desired_state, remaining, stop};
@@ -29,7 +30,8 @@ pub struct Target {
 /// A step for the set of volumes that is named after a placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FilesStep {
-    /// As the target, copy the files from the home. As the home of a new copy, from its original.
+    /// As the target, copy the files from the home. As the home of a new copy, from its original. As the home
+    /// of a stopped space, from its keeper.
     Receive,
     /// As the home, record that the space has stopped for the move.
     MarkStopped,
@@ -69,6 +71,24 @@ pub(super) fn copy_original(inputs: &Inputs<'_>, space: &Space) -> Option<Step> 
     let stage = inputs.status.files.incoming(placement).map(|incoming| &incoming.stage);
     matches!(stage, None | Some(Stage::Copying))
         .then_some(Step::Files(placement, FilesStep::Receive))
+}
+
+/// Returns the home's step for a stopped space whose files only a keeper has. After a failure, only a start
+/// tries again.
+pub(super) fn restore_stopped(inputs: &Inputs<'_>, space: &Space) -> Option<Step> {
+    let placement = space.fill.placement;
+    let stage = inputs.status.files.incoming(placement).map(|incoming| &incoming.stage);
+    let step = match must_archive(inputs, space) {
+        true => Step::Archive,
+        false => Step::Files(placement, FilesStep::Receive),
+    };
+    (awaits_kept_files(space) && matches!(stage, None | Some(Stage::Copying))).then_some(step)
+}
+
+/// Returns whether a space lacks files that a keeper has, and no start or move is about to fetch them.
+pub(crate) fn awaits_kept_files(space: &Space) -> bool {
+    let is_kept = matches!(space.pending_fill(), Some(Source::Snapshot(source)) if keeper_of(source).is_some());
+    is_kept && space.desired == DesiredState::Stopped && space.moving_to().is_none()
 }
 
 /// Returns the home's step if it has all files that the space's new volumes need.

@@ -10,7 +10,7 @@ use knot_core::{
 use super::{Next, RETRY_DELAY, Worker};
 use crate::{
     failure::Failure,
-    plan::{FilesStep, Target, copying_move},
+    plan::{FilesStep, Target, awaits_kept_files, copying_move},
     record::{Event, FilesEvent, notices},
     transfer,
 };
@@ -43,7 +43,16 @@ impl Worker {
                 space.awaited_original().is_some() && space.fill.placement == placement
             })
         };
+        let kept = || {
+            let own =
+                context.replica.get(space).filter(|space| space.placement.server == context.me);
+            own.filter(|space| awaits_kept_files(space) && space.fill.placement == placement)
+        };
         match step {
+            FilesStep::Receive if let Some(stopped) = kept() => tokio::select! {
+                restored = transfer::restore_stopped(context, &stopped) => restored?,
+                () = self.wait_while(|| kept().is_some()) => {}
+            },
             FilesStep::Receive if let Some(copy) = awaiting() => tokio::select! {
                 copied = transfer::copy_original(context, &copy) => drop(copied?),
                 () = self.wait_while(|| awaiting().is_some()) => {}
@@ -52,6 +61,10 @@ impl Worker {
                 let requested =
                     || context.replica.get(space).and_then(|space| copying_move(&space));
                 let is_requested = || requested().is_some_and(|now| now.placement == placement);
+                // The plan may have meant one of the cases above, and the space has changed since.
+                if !is_requested() {
+                    return Ok(Next::Continue);
+                }
                 tokio::select! {
                     received = transfer::receive(context, space, placement) => received?,
                     () = self.wait_while(is_requested) => {}

@@ -1,6 +1,7 @@
 //! Tests of the steps in a move with files.
 
-use knot_core::model::{Fill, Incoming, Source, Stage};
+use knot_backups::keepers::repository_name;
+use knot_core::model::{Fill, Incoming, RestoreNumber, SnapshotRef, Source, Stage};
 
 use super::*;
 
@@ -81,4 +82,25 @@ fn a_target_keeps_its_copy_until_the_home_has_decided() {
     let fill = Fill { placement, source: Source::Copy };
     let handed_over = Space { placement, volumes_reset_at: placement, fill, ..ended };
     check(target(handed_over), Step::Files(placement, FilesStep::Install));
+}
+
+#[test]
+fn a_stopped_space_gets_its_files_at_once_if_only_a_keeper_has_them() {
+    let placement = space(DesiredState::Stopped).placement;
+    let case = |repository: &str, stage: Option<Stage>| {
+        let snapshot = SnapshotRef { repository: repository.to_owned(), id: String::new() };
+        let fill = Fill { placement, source: Source::Snapshot(snapshot) };
+        let space = Space { fill, volumes_reset_at: placement, ..space(DesiredState::Stopped) };
+        let mut status = status(ObservedState::Created, 0);
+        status.files.incoming.extend(stage.map(|stage| Incoming {
+            placement,
+            stage,
+            ..Incoming::default()
+        }));
+        Case { space: Some(space), status, ..Case::default() }
+    };
+    let kept = repository_name(OTHER, RestoreNumber::default(), placement.server, "key");
+    check(case(&kept, None), Step::Files(placement, FilesStep::Receive));
+    check(case(&kept, Some(Stage::Failed(String::new()))), Step::Idle);
+    check(case("store-0-key", None), Step::Idle);
 }

@@ -1,0 +1,155 @@
+//! Compares this server's records with what its keepers really have, by one listing of each repository.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use knot_backups::{
+    keepers::{self, keeper_of},
+    volumes::catalogue,
+};
+use knot_core::{
+    id::{Id, ServerId},
+    model::{SnapshotRef, Space, SpaceBackups},
+};
+use tokio::time::Instant;
+
+use super::{members::document, pruning::Garbage, record, trimming::awaited};
+use crate::{context::Context, failure::Failure};
+
+/// How long a snapshot stays that no record names. A crash or a keeper's old disk leaves such strays, but each new
+/// snapshot is one for a moment too.
+const KEEP_STRAYS: Duration = Duration::from_secs(60 * 60);
+
+/// The spaces of recorded snapshots, by the ids of the snapshots.
+type Recorded = BTreeMap<String, Id<Space>>;
+
+/// The memory of earlier audits.
+#[derive(Default)]
+pub(super) struct Audit {
+    /// When each stray was first seen.
+    strays: BTreeMap<SnapshotRef, Instant>,
+    /// The keepers that were listed since the server's start.
+    seen: BTreeSet<ServerId>,
+}
+
+impl Audit {
+    /// Removes lost snapshots from the records, so that their files are copied again. If `is_thorough`, it
+    /// also asks the servers that should have nothing. Keepers that do not answer are added to `failed`.
+    pub(super) async fn run(
+        &mut self,
+        context: &Context,
+        is_thorough: bool,
+        garbage: &Garbage,
+        failed: &mut BTreeSet<ServerId>,
+    ) -> Result<(), Failure> {
+        // Before the listings, or a snapshot that is written in between would count as lost.
+        let (mut repositories, are_all_readable) = recorded(context);
+        for keeper in context.net.links().linked().into_iter().filter(|_| is_thorough) {
+            let is_new_enough = keepers::status(&context.replica, keeper).is_some();
+            for name in context.backups.names_at(keeper).into_iter().filter(|_| is_new_enough) {
+                repositories.entry((keeper, name)).or_default();
+            }
+        }
+        for ((keeper, repository), recorded) in repositories {
+            let Some(listed) = list(context, keeper, &repository, failed).await else { continue };
+            let address =
+                |id: &String| SnapshotRef { repository: repository.clone(), id: id.clone() };
+            let mut lost = BTreeMap::<Id<Space>, BTreeSet<SnapshotRef>>::new();
+            for (id, space) in recorded.iter().filter(|(id, _)| !listed.contains(*id)) {
+                lost.entry(*space).or_default().insert(address(id));
+            }
+            // An earlier run of the server may have ended before its pruning, and a backup may have filled the keeper.
+            let is_full = keepers::status(&context.replica, keeper).is_some_and(|one| one.is_full);
+            if self.seen.insert(keeper) || !lost.is_empty() || (is_thorough && is_full) {
+                garbage.add(keeper, false);
+            }
+            for (space, lost) in lost {
+                tracing::warn!(%space, %keeper, copies = lost.len(), "a keeper has lost copies");
+                let now = context.replica.now();
+                record::change(context, space, |record| record::lose(record, &lost, now)).await?;
+            }
+            let unnamed =
+                listed.iter().filter(|id| are_all_readable && !recorded.contains_key(*id));
+            let strays = unnamed.map(address).collect();
+            for stray in self.expired(&repository, strays, Instant::now()) {
+                if awaited(&context.replica).contains(&stray) {
+                    continue;
+                }
+                if context.backups.forget(&stray).await.is_err() {
+                    failed.insert(keeper);
+                    break;
+                }
+                garbage.add(keeper, false);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes the strays of a repository, and returns those whose time is over.
+    fn expired(
+        &mut self,
+        repository: &str,
+        mut strays: BTreeSet<SnapshotRef>,
+        now: Instant,
+    ) -> BTreeSet<SnapshotRef> {
+        self.strays.retain(|one, _| one.repository != repository || strays.contains(one));
+        strays.retain(|one| *self.strays.entry(one.clone()).or_insert(now) + KEEP_STRAYS <= now);
+        strays
+    }
+}
+
+/// Returns this server's snapshots by keeper and repository, and whether it could read all its records.
+fn recorded(context: &Context) -> (BTreeMap<(ServerId, String), Recorded>, bool) {
+    let (mut repositories, mut are_all_readable) = (BTreeMap::<_, Recorded>::new(), true);
+    for space in catalogue::spaces(&context.replica) {
+        let subject = SpaceBackups::subject(space);
+        let record = context.replica.try_record::<SpaceBackups>(subject, context.me);
+        are_all_readable &= record.is_ok();
+        for snapshot in record.ok().flatten().unwrap_or_default().snapshots {
+            if let Some(keeper) = keeper_of(&snapshot.reference) {
+                let SnapshotRef { repository, id } = snapshot.reference;
+                repositories.entry((keeper, repository)).or_default().insert(id, space);
+            }
+        }
+    }
+    (repositories, are_all_readable)
+}
+
+/// Returns the ids of the snapshots in a repository; `None` if they are unknown.
+async fn list(
+    context: &Context,
+    keeper: ServerId,
+    repository: &str,
+    failed: &mut BTreeSet<ServerId>,
+) -> Option<BTreeSet<String>> {
+    if context.replica.tombstone(document(keeper)).is_some() {
+        return Some(BTreeSet::new());
+    }
+    if failed.contains(&keeper) {
+        return None;
+    }
+    let listed = context.backups.snapshots_in(repository).await;
+    if let Err(error) = &listed {
+        tracing::debug!(%keeper, %error, "listing the copies on a keeper failed");
+        failed.insert(keeper);
+    }
+    listed.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backups::samples::{A, on};
+
+    #[test]
+    fn a_stray_goes_only_if_no_audit_within_an_hour_found_its_record() {
+        let (mut audit, now) = (Audit::default(), Instant::now());
+        let [a, b] = [1, 2].map(|n| on(A, n).reference);
+        let (both, first) = (BTreeSet::from([a.clone(), b]), BTreeSet::from([a.clone()]));
+        assert!(audit.expired(&a.repository, both.clone(), now).is_empty());
+        assert!(audit.expired(&a.repository, first.clone(), now).is_empty());
+        assert_eq!(audit.expired(&a.repository, both, now + KEEP_STRAYS), first);
+    }
+}

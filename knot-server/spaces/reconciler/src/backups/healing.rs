@@ -1,0 +1,205 @@
+//! Gives each space of this server a keeper, and replaces keepers that fail.
+//!
+//! This only records the choice. `due` then finds that the keeper lacks a copy.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use knot_backups::keepers::keeper_of;
+use knot_core::{
+    clock::Timestamp,
+    id::{Id, ServerId},
+    model::{BackupSettings, KeeperSettings, Server, Space, SpaceBackups, Template},
+    replica::{Changed, Doc},
+    schema::Entity as _,
+};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    choice::{Candidate, Contact, choose},
+    coverage::Coverage,
+    due::Facts,
+    members::{Member, document, share_engine},
+    record,
+};
+use crate::{context::Context, failure::Failure};
+
+/// How often the other servers are compared with their last state.
+const TICK: Duration = Duration::from_secs(2);
+
+/// Since when this server has had no link to each of the others.
+#[derive(Default)]
+struct Absences(Mutex<BTreeMap<ServerId, Instant>>);
+
+/// A member, as this server sees it.
+#[derive(PartialEq, Eq)]
+struct Peer {
+    member: Member,
+    contact: Contact,
+    shares_engine: bool,
+    shares_zone: bool,
+}
+
+/// Follows the spaces and the other servers. Never returns.
+pub(super) async fn run(context: &Context) {
+    let replica = &context.replica;
+    loop {
+        // Without keepers, the changes of spaces cost nothing.
+        let mut settings = replica.watch_where(is_setting);
+        while !Coverage::read(replica).uses_keepers {
+            settings.next().await;
+        }
+        drop(settings);
+        follow(context).await;
+    }
+}
+
+/// Returns whether a change can affect the keepers of all spaces.
+pub(super) fn is_setting(changed: Changed) -> bool {
+    let kinds = [KeeperSettings::KIND, BackupSettings::KIND, Server::KIND, Template::KIND];
+    matches!(changed, Changed::Document(doc) if kinds.contains(&doc.kind))
+}
+
+/// Returns when the cluster no longer uses keepers.
+async fn follow(context: &Context) {
+    let replica = &context.replica;
+    let changes = replica.watch_where(|changed| {
+        is_setting(changed) || [Space::KIND, SpaceBackups::KIND].contains(&changed.subject().kind)
+    });
+    let mut changes = changes.ignoring(&Space::REMARKS);
+    let (mut known, mut spaces) = (None, BTreeSet::<Id<Space>>::new());
+    loop {
+        for changed in Vec::from_iter(std::iter::from_fn(|| changes.try_next())) {
+            if is_setting(changed) {
+                known = None;
+            } else {
+                spaces.insert(Id::from_uuid(changed.subject().uuid));
+            }
+        }
+        let (coverage, peers) = (Coverage::read(replica), peers(context));
+        if !coverage.uses_keepers {
+            return;
+        }
+        if known.as_ref() != Some(&peers) {
+            spaces.extend(replica.list::<Space>().iter().map(Doc::id));
+        }
+        for space in std::mem::take(&mut spaces) {
+            let Some(facts) = Facts::read(&coverage, space, context.me) else { continue };
+            if !context.freshness.of(space).may_act() {
+                spaces.insert(space);
+            } else if let Err(Failure(why)) = assign(context, &facts, &peers).await {
+                tracing::debug!(%space, why, "recording the keeper of a space failed");
+                spaces.insert(space);
+            }
+        }
+        known = Some(peers);
+        sleep(TICK).await;
+    }
+}
+
+/// Chooses the keeper of one space at once, and returns the facts with that choice.
+pub(super) async fn refresh(context: &Context, facts: &Facts) -> Result<Facts, Failure> {
+    assign(context, facts, &peers(context)).await?;
+    let mut facts = facts.clone();
+    facts.record = record::read(context, facts.id);
+    Ok(facts)
+}
+
+fn peers(context: &Context) -> Vec<Peer> {
+    let Context { replica, me, .. } = context;
+    let (own, shared) = (replica.get(document(*me)), replica.shared(Absences::default));
+    let mut absences = shared.0.lock();
+    let before = std::mem::take(&mut *absences);
+    let mut peers = Vec::new();
+    for member in Member::all(replica).into_iter().filter(|member| member.id != *me) {
+        let mut contact = Contact::Linked;
+        if !context.net.links().is_linked(member.id) {
+            let since = before.get(&member.id).copied().unwrap_or_else(Instant::now);
+            absences.insert(member.id, since);
+            contact = Contact::after(since.elapsed());
+        }
+        let shares_engine = share_engine(replica, *me, member.id);
+        let shares_zone = own.as_ref().is_some_and(|own| own.zone == member.zone);
+        peers.push(Peer { member, contact, shares_engine, shares_zone });
+    }
+    peers
+}
+
+async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), Failure> {
+    let Some(need) = facts.need() else { return Ok(()) };
+    let Facts { id: space, record: before, template, .. } = facts;
+    let allowed = peers.iter().filter(|peer| peer.member.is_allowed(template, context.me));
+    let candidates = Vec::from_iter(allowed.map(|peer| Candidate {
+        server: peer.member.id,
+        contact: peer.contact,
+        is_full: peer.member.is_full,
+        is_draining: peer.member.is_draining,
+        failed: before.failed_keepers.iter().position(|failed| *failed == peer.member.id),
+        shares_engine: peer.shares_engine,
+        shares_zone: peer.shares_zone,
+        can_run: peer.member.can_run(template),
+    }));
+    let keeper = choose(space.uuid(), before.keeper, need, candidates);
+    let away = away(before, keeper, peers);
+    if (keeper, &away) == (before.keeper, &before.away_keepers) {
+        return Ok(());
+    }
+    if keeper != before.keeper {
+        tracing::info!(%space, ?keeper, "keeper chosen");
+    }
+    let now = context.replica.now();
+    record::change(context, *space, |record| note(record, keeper, away, now)).await
+}
+
+/// Returns the present and earlier keepers of a space that do not answer.
+fn away(record: &SpaceBackups, keeper: Option<ServerId>, peers: &[Peer]) -> BTreeSet<ServerId> {
+    let is_away = |id: &ServerId| match peers.iter().find(|peer| peer.member.id == *id) {
+        None | Some(Peer { contact: Contact::Linked, .. }) => false,
+        // This server may have restarted during the absence.
+        Some(Peer { contact: Contact::Interrupted, .. }) => record.away_keepers.contains(id),
+        Some(_) => true,
+    };
+    let holders = record.snapshots.iter().filter_map(|one| keeper_of(&one.reference));
+    holders.chain(keeper).filter(is_away).collect()
+}
+
+/// Writes a choice into the record. A keeper that is new or has returned does not wait for earlier failures.
+fn note(
+    record: &mut SpaceBackups,
+    keeper: Option<ServerId>,
+    away: BTreeSet<ServerId>,
+    now: Timestamp,
+) {
+    let before = record.present_keeper();
+    (record.keeper, record.away_keepers) = (keeper, away);
+    if let Some(new) = record.present_keeper().filter(|new| Some(*new) != before) {
+        record.keeper_since = now;
+        if !record.failed_keepers.contains(&new) {
+            (record.failure, record.failures) = (None, 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn only_a_keeper_that_has_not_failed_ends_the_wait_for_a_retry() {
+        let [a, b, c] = [1, 2, 3].map(|n| ServerId(Uuid::from_u128(n)));
+        let mut record =
+            SpaceBackups { failures: 4, failed_keepers: vec![a, b], ..SpaceBackups::default() };
+        let mut failures_with = |keeper, away: Option<ServerId>| {
+            note(&mut record, Some(keeper), away.into_iter().collect(), Timestamp(1));
+            record.failures
+        };
+        assert_eq!(failures_with(a, None), 4);
+        assert_eq!(failures_with(c, Some(c)), 4);
+        assert_eq!(failures_with(c, None), 0);
+    }
+}

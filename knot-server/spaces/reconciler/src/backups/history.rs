@@ -1,0 +1,134 @@
+//! Decides which of a server's snapshots of a space stay on keepers. These are pure functions.
+//!
+//! A keeper is there for the loss of a disk, and shares its own disk with spaces. So it has far less
+//! history than a store.
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{gaps, retention},
+};
+use knot_core::{
+    clock::Timestamp,
+    id::ServerId,
+    model::{BackupReason, Snapshot, SnapshotRef},
+};
+
+const HOUR: i64 = 3_600_000;
+/// The length of a period in milliseconds, and the number of periods whose first snapshot stays.
+const PERIODS: [(i64, usize); 4] = [(1, 6), (HOUR / 6, 3), (HOUR, 3), (24 * HOUR, 2)];
+/// How many snapshots stay of each special kind: archived, protected, and others than those of changes.
+const MAX_OF_A_KIND: usize = 3;
+/// How long the last state of files stays after they were replaced or halved.
+const KEEP_REPLACED: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const KEEP_ARCHIVED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// What a server knows about a space, in addition to its own record.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Situation {
+    /// The catalogue of the space, newest first. It lacks the history of former owners.
+    pub(super) all: Vec<Snapshot>,
+    /// The snapshot that a recovery would take.
+    pub(super) latest: Option<SnapshotRef>,
+    /// The snapshot from which the space got its files.
+    pub(super) source: Option<SnapshotRef>,
+    /// Whether keepers are off for the space, or it can no longer be undeleted.
+    pub(super) is_over: bool,
+    /// The keepers that are short of room, or must hand the space over.
+    pub(super) without_history: BTreeSet<ServerId>,
+    /// The keepers that must have nothing of the space.
+    pub(super) forbidden: BTreeSet<ServerId>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Stays,
+    StaysFor(Duration),
+    Goes,
+}
+
+/// Returns the snapshots to remove from keepers, and marks those whose time is limited. `own` is in the
+/// order of writing.
+pub(super) fn mark(
+    own: &mut [Snapshot],
+    situation: &Situation,
+    now: Timestamp,
+    has_passed: impl Fn(Timestamp, Duration) -> bool,
+) -> BTreeSet<SnapshotRef> {
+    let last = own.last().map(|one| one.reference.clone());
+    let (mut due, mut banned) = (BTreeSet::new(), BTreeSet::new());
+    for one in own {
+        let Some(keeper) = keeper_of(&one.reference) else { continue };
+        if situation.is_over || situation.forbidden.contains(&keeper) {
+            banned.insert(one.reference.clone());
+            continue;
+        }
+        let is_due = match situation.fate(one, keeper, last.as_ref() == Some(&one.reference)) {
+            Fate::Stays => {
+                one.marked = None;
+                false
+            }
+            Fate::StaysFor(age) => {
+                let since = one.marked.unwrap_or(now).min(now);
+                one.marked = Some(since);
+                has_passed(since, age)
+            }
+            Fate::Goes => true,
+        };
+        if is_due {
+            due.insert(one.reference.clone());
+        }
+    }
+    let needed = retention::needed(&situation.all, |one| !due.contains(one));
+    due.difference(&needed).cloned().chain(banned).collect()
+}
+
+impl Situation {
+    fn fate(&self, one: &Snapshot, keeper: ServerId, is_last: bool) -> Fate {
+        let is_it = |other: &&Snapshot| other.reference == one.reference;
+        let has_history = !self.without_history.contains(&keeper);
+        let (archived, states): (Vec<_>, Vec<_>) =
+            self.all.iter().partition(|other| other.reason == BackupReason::Archived);
+        if archived.iter().take(if has_history { MAX_OF_A_KIND } else { 1 }).any(is_it) {
+            return Fate::StaysFor(KEEP_ARCHIVED);
+        }
+        let Some(position) = states.iter().position(is_it) else { return Fate::Goes };
+        let newer = states.iter().take(position).find(|other| gaps::has_all_trees(other));
+        let is_newest = position == 0 || (newer.is_none() && gaps::has_all_trees(one));
+        if is_newest || self.latest.as_ref() == Some(&one.reference) {
+            return Fate::Stays;
+        }
+        // The history on a keeper ends once another place has all files.
+        let is_superseded =
+            newer.is_some_and(|newer| newer.reference.repository != one.reference.repository);
+        if has_history && !is_superseded && history(&states).iter().any(is_it) {
+            return Fate::Stays;
+        }
+        // The space has continued without these files, and no backup of their archives has followed.
+        let is_abandoned = is_last
+            && newer.is_some_and(|newer| newer.files_of != one.files_of)
+            && self.source.as_ref() != Some(&one.reference);
+        let is_protected =
+            states.iter().filter(|other| other.protected).take(MAX_OF_A_KIND).any(is_it);
+        match is_abandoned || (has_history && is_protected) {
+            true => Fate::StaysFor(KEEP_REPLACED),
+            false => Fate::Goes,
+        }
+    }
+}
+
+/// Returns the snapshots that users can go back to. `states` are newest first.
+fn history<'a>(states: &[&'a Snapshot]) -> Vec<&'a Snapshot> {
+    let others = states.iter().copied().filter(|one| one.reason != BackupReason::Changed);
+    let mut history: Vec<_> = others.take(MAX_OF_A_KIND).collect();
+    history.extend(states.iter().copied().find(|one| one.is_complete()));
+    for (length, count) in PERIODS {
+        let periods = states.chunk_by(|a, b| a.time.0 / length == b.time.0 / length);
+        history.extend(periods.filter_map(|period| period.last().copied()).take(count));
+    }
+    history
+}

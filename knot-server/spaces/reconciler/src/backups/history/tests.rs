@@ -1,0 +1,94 @@
+//! Tests of the history on keepers.
+
+use knot_core::model::SnapshotGaps;
+use proptest::{collection::vec, prelude::*};
+
+use super::*;
+use crate::backups::samples::{A, B, in_store, on};
+
+fn lacking(path: &'static str, snapshot: Snapshot) -> Snapshot {
+    let mut gaps = SnapshotGaps::default();
+    gaps.missing.insert(path.into());
+    Snapshot { problems: vec![String::new()], gaps: Some(gaps.into()), ..snapshot }
+}
+
+/// Applies the rules. The situation's catalogue has only the newer snapshots of other servers.
+fn trim(own: &mut Vec<Snapshot>, situation: &Situation, now: Timestamp) -> Vec<i64> {
+    let mut situation = situation.clone();
+    situation.all.extend(own.iter().rev().cloned());
+    let due = mark(own, &situation, now, |since, age| since.plus(age) <= now);
+    own.retain(|one| !due.contains(&one.reference));
+    own.iter().map(|one| one.reference.id.parse().unwrap()).collect()
+}
+
+fn remaining(mut own: Vec<Snapshot>, situation: &Situation) -> Vec<i64> {
+    trim(&mut own, situation, Timestamp(0))
+}
+
+#[test]
+fn a_keeper_has_about_a_day_of_history() {
+    let (mut own, situation) = (Vec::new(), Situation::default());
+    for minute in 0..=3_100 {
+        own.push(on(A, minute));
+        trim(&mut own, &situation, Timestamp(0));
+    }
+    let older = [1_440, 2_880, 2_940, 3_000, 3_060, 3_080, 3_090];
+    assert_eq!(remaining(own, &situation), Vec::from_iter(older.into_iter().chain(3_095..=3_100)));
+}
+
+#[test]
+fn the_next_place_gets_all_files_before_anything_is_deleted() {
+    let after = |new| remaining(vec![on(A, 1), on(A, 2), new], &Situation::default());
+    assert_eq!(after(lacking("home", on(B, 3))), [1, 2, 3]);
+    assert_eq!(after(lacking("home/unreadable", on(B, 3))), [2, 3]);
+    assert_eq!(after(on(B, 3)), [3]);
+    assert_eq!(after(in_store(3)), [3]);
+}
+
+#[test]
+fn history_goes_before_the_newest_snapshot() {
+    let own = || vec![in_store(0), on(A, 1), on(A, 2)];
+    let short = Situation { without_history: [A].into(), ..Situation::default() };
+    assert_eq!(remaining(own(), &short), [0, 2]);
+    assert_eq!(remaining(own(), &Situation { forbidden: [A].into(), ..short.clone() }), [0]);
+    assert_eq!(remaining(own(), &Situation { is_over: true, ..short }), [0]);
+}
+
+#[test]
+fn an_old_home_retains_only_what_the_space_has_continued_without() {
+    let mut new = on(B, 9);
+    new.files_of.term = 2;
+    let source = Some(on(A, 2).reference);
+    let situation = Situation { all: vec![new], source, ..Situation::default() };
+    assert!(remaining(vec![on(A, 1), on(A, 2)], &situation).is_empty());
+    let mut own = vec![on(A, 1), on(A, 2), on(A, 3)];
+    assert_eq!(trim(&mut own, &situation, Timestamp(0)), [3]);
+    assert!(trim(&mut own, &situation, Timestamp(0).plus(KEEP_REPLACED)).is_empty());
+}
+
+#[test]
+fn a_snapshot_that_the_catalogue_hides_goes() {
+    let situation = Situation { all: vec![on(A, 2)], ..Situation::default() };
+    let due = mark(&mut [on(A, 1), on(A, 2)], &situation, Timestamp(0), |_, _| false);
+    assert_eq!(due, BTreeSet::from([on(A, 1).reference]));
+}
+
+proptest! {
+    #[test]
+    fn the_last_complete_files_always_stay_and_history_is_bounded(
+        steps in vec((any::<[bool; 3]>(), 1..2_000_i64), 1..60),
+    ) {
+        let (mut own, mut minute, mut complete) = (Vec::new(), 0, None);
+        for ([is_on_a, is_complete, is_short], pause) in steps {
+            minute += pause;
+            let new = on(if is_on_a { A } else { B }, minute);
+            let now = new.time;
+            complete = is_complete.then_some(minute).or(complete);
+            retention::add(&mut own, if is_complete { new } else { lacking("home", new) });
+            let without_history = is_short.then_some(A).into_iter().collect();
+            let left = trim(&mut own, &Situation { without_history, ..Situation::default() }, now);
+            prop_assert!(left.contains(&minute) && complete.is_none_or(|one| left.contains(&one)));
+            prop_assert!(left.len() <= 30);
+        }
+    }
+}

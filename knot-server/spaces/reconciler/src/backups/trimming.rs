@@ -1,0 +1,130 @@
+//! Removes the snapshots of a space that its keepers no longer have to hold.
+
+use std::collections::BTreeSet;
+
+use knot_backups::{
+    keepers::{self, Mode, keeper_of},
+    volumes::{catalogue, lineage, newer_work, retention::needed},
+};
+use knot_core::{
+    id::{Id, ServerId},
+    model::{SnapshotRef, Source, Space, SpaceBackups},
+    replica::Replica,
+};
+
+use super::{
+    coverage::template_of,
+    history::{self, Situation},
+    members::document,
+    pruning::Garbage,
+    record,
+    retention::is_recently_deleted,
+};
+use crate::{context::Context, failure::Failure};
+
+/// A keeper is short of room if it has less than one free byte for this number of kept bytes.
+const KEPT_PER_FREE: u64 = 10;
+
+/// Applies the [`history`] to this server's snapshots of a space. It skips the keepers that have `failed`,
+/// and adds those that do. Their snapshots stay in the record, for a later call.
+pub(super) async fn trim(
+    context: &Context,
+    space: Id<Space>,
+    garbage: &Garbage,
+    failed: &mut BTreeSet<ServerId>,
+) -> Result<(), Failure> {
+    let replica = &context.replica;
+    if holders(&record::read(context, space)).is_empty() {
+        return Ok(());
+    }
+    // Under the lock, so that the catalogue has each snapshot of the record.
+    let marked = record::change(context, space, |record| {
+        let situation = situation(replica, space, record)?;
+        let has_passed = |since, age| replica.has_passed(since, age);
+        let due = history::mark(&mut record.snapshots, &situation, replica.now(), has_passed);
+        Some((due, situation))
+    });
+    let Some((due, situation)) = marked.await?.filter(|(due, _)| !due.is_empty()) else {
+        return Ok(());
+    };
+    let mut pinned = awaited(replica);
+    if let Some(space) = replica.get(lineage::last_id(replica, space)) {
+        pinned.extend(newer_work::pending(replica, &space).into_iter().map(|one| one.reference));
+    }
+    pinned.extend(needed(&situation.all, |one| pinned.contains(one)));
+    let mut removed = BTreeSet::new();
+    for snapshot in due.difference(&pinned) {
+        let Some(keeper) = keeper_of(snapshot) else { continue };
+        // The snapshots on a removed keeper are lost, which is for the audit to record.
+        if failed.contains(&keeper) || replica.tombstone(document(keeper)).is_some() {
+            continue;
+        }
+        match context.backups.forget(snapshot).await {
+            Ok(()) => {
+                garbage.add(keeper, situation.is_over || situation.forbidden.contains(&keeper));
+                removed.insert(snapshot.clone());
+            }
+            Err(error) => {
+                tracing::debug!(%space, %keeper, %error, "removing a copy from a keeper failed");
+                failed.insert(keeper);
+            }
+        }
+    }
+    record::change(context, space, |record| record::remove(record, &removed, replica.now())).await
+}
+
+/// Returns the snapshots from which spaces have yet to get their files.
+pub(super) fn awaited(replica: &Replica) -> BTreeSet<SnapshotRef> {
+    let spaces = replica.list::<Space>().into_iter().chain(replica.all_deleted());
+    spaces.filter_map(|space| snapshot_of(space.pending_fill()?)).collect()
+}
+
+fn snapshot_of(source: &Source) -> Option<SnapshotRef> {
+    match source {
+        Source::Snapshot(snapshot) => Some(snapshot.clone()),
+        Source::Copy => None,
+    }
+}
+
+/// Returns whether a keeper needs its room for the newest snapshots.
+fn is_short_of_room(replica: &Replica, keeper: ServerId) -> bool {
+    keepers::status(replica, keeper)
+        .is_some_and(|status| status.is_full || status.room < status.bytes / KEPT_PER_FREE)
+}
+
+fn holders(record: &SpaceBackups) -> BTreeSet<ServerId> {
+    record.snapshots.iter().filter_map(|one| keeper_of(&one.reference)).collect()
+}
+
+/// Returns `None` if this server lacks the documents for a decision.
+fn situation(replica: &Replica, id: Id<Space>, record: &SpaceBackups) -> Option<Situation> {
+    let (last, mode) = (lineage::last_id(replica, id), keepers::mode(replica));
+    let (all, is_deleted) = (catalogue::of_space(replica, last), replica.tombstone(last).is_some());
+    if mode == Mode::Off || (is_deleted && !is_recently_deleted(replica, last)) {
+        return Some(Situation { all, is_over: true, ..Situation::default() });
+    }
+    let space = replica.get(last).or_else(|| replica.deleted(last))?;
+    let template = template_of(replica, &space)?;
+    lineage::ids(replica, last).find(|earlier| *earlier == id)?;
+    let mut situation = Situation {
+        all,
+        latest: catalogue::latest(replica, last).map(|one| one.reference),
+        source: snapshot_of(&space.fill.source),
+        is_over: template.backup_disabled || template.keepers_disabled,
+        ..Situation::default()
+    };
+    // Outside the template's zones, the newest snapshot stays only while the home writes its successor.
+    let is_home = !is_deleted && space.placement.server == replica.me();
+    let has_successor = is_home && (mode == Mode::Store || record.keeper.is_some());
+    let newest = situation.latest.as_ref().and_then(keeper_of);
+    for keeper in holders(record) {
+        let server = replica.get(document(keeper));
+        let is_outside = server.is_some_and(|server| !template.allows_zone(&server.zone));
+        if is_outside && !(has_successor && newest == Some(keeper)) {
+            situation.forbidden.insert(keeper);
+        } else if is_outside || is_short_of_room(replica, keeper) {
+            situation.without_history.insert(keeper);
+        }
+    }
+    Some(situation)
+}
