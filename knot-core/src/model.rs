@@ -7,6 +7,7 @@ mod cluster;
 mod editor;
 mod group;
 mod host_policy;
+mod keepers;
 mod limits;
 mod notifications;
 mod provider;
@@ -26,6 +27,7 @@ pub use cluster::{
 pub use editor::{Editor, EditorRelease};
 pub use group::{Group, Role};
 pub use host_policy::{EngineAccess, HostAccess, HostPolicy, ParseHostAccessError};
+pub use keepers::{KeeperSettings, KeeperStatus};
 pub use limits::{Amount, Amounts, DefaultLimits, Resource};
 pub use notifications::Notifications;
 pub use provider::{Provider, ProviderTrust};
@@ -66,6 +68,7 @@ pub fn schema() -> Schema {
         .with::<Group>()
         .with::<HostKey>()
         .with::<HostPolicy>()
+        .with::<KeeperSettings>()
         .with::<Notifications>()
         .with::<Provider>()
         .with::<Role>()

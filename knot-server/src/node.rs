@@ -11,6 +11,7 @@ mod exporter;
 mod http;
 mod keeper_control;
 mod keeper_drills;
+mod kept;
 mod kit;
 mod leftovers;
 mod mirror;

@@ -1,5 +1,5 @@
 //! Queries between servers: about spaces, which only their home can answer, about the activity log,
-//! static files, and changes that the other server may not hold yet.
+//! static files, the copies that a server keeps, and changes that the other server may not hold yet.
 
 use std::{io, time::Duration};
 
@@ -33,8 +33,9 @@ use tokio::{
     time::timeout,
 };
 use tracing::{Instrument as _, Span};
+use uuid::Uuid;
 
-use super::Node;
+use super::{Node, kept};
 
 /// How long a server may take to send its query, or to answer one with a single frame.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,6 +74,10 @@ enum PeerQuery {
     Obstacle { space: Id<Space> },
     /// Asks for the files of a space that does not run. Continues like an SFTP session with an agent.
     Rescue { space: Id<Space>, user: Id<User> },
+    /// Continues with a request to this server's keeper. `lanes` is the id of the stream for its lanes.
+    Kept { lanes: Option<Uuid> },
+    /// Continues a `Kept`.
+    KeptLane { lane: Lane },
 }
 
 /// Answers queries from other servers, until the future is dropped.
@@ -80,13 +85,16 @@ pub(super) async fn serve(
     mut streams: mpsc::Receiver<AppStream>,
     node: Node,
     spaces: HomeQueryServer,
+    keeper: kept::Answers,
 ) {
     while let Some(stream) = streams.recv().await {
         let [logged, traced] = spans_of(&stream);
         // These tasks are bounded by the streams that a connection may open, and end with their
         // stream.
         tokio::spawn(
-            answer(stream, node.clone(), spaces.clone()).instrument(logged).instrument(traced),
+            answer(stream, node.clone(), spaces.clone(), keeper.clone())
+                .instrument(logged)
+                .instrument(traced),
         );
     }
 }
@@ -101,7 +109,7 @@ fn spans_of(AppStream { peer, origin, .. }: &AppStream) -> [Span; 2] {
     [span, query_span(&origin.request, &origin.trace)]
 }
 
-async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
+async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: kept::Answers) {
     let AppStream { peer, mut send, mut receive, .. } = stream;
     let query = wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME);
     let Ok(Ok(Some(query))) = timeout(QUERY_TIMEOUT, query).await else { return };
@@ -112,6 +120,8 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
             return spaces.rescue(space, user, tokio::io::join(receive, send)).await;
         }
         PeerQuery::Lane(lane) => return spaces.add_lane(lane, (send, receive)).await,
+        PeerQuery::Kept { lanes } => return keeper.answer(peer, lanes, (send, receive)).await,
+        PeerQuery::KeptLane { lane } => return keeper.add_lane(lane, (send, receive)).await,
         _ => {}
     }
     let closed = send.stopped();
@@ -132,6 +142,8 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer) {
             PeerQuery::Editor { .. }
             | PeerQuery::Copy { .. }
             | PeerQuery::Rescue { .. }
+            | PeerQuery::Kept { .. }
+            | PeerQuery::KeptLane { .. }
             | PeerQuery::Lane(_) => return Ok(()),
             PeerQuery::Log(query) => frame_of(node.activity.answer(peer, query).await),
             PeerQuery::Holds { token } => {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::Router;
-use knot_backups::volumes::Repositories;
+use knot_backups::{keepers::Keeper, volumes::Repositories};
 use knot_core::{
     id::{Author, Id},
     model::Server,
@@ -20,8 +20,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
-    keeper_drills, outside, peer_queries, storage,
+    Error, Node, Stop, addresses, alarms, api_backend, backups, drain::Phase, enabled_drivers,
+    http::Listeners, keeper_drills, kept, outside, peer_queries, storage,
 };
 use crate::{compat, routes};
 
@@ -47,6 +47,7 @@ impl Services {
         stop: &Stop,
     ) -> Result<Self, Error> {
         let Node { config, identity, replica, net, .. } = node;
+        kept::limits().map_err(Error::Step)?;
         let mut tasks = JoinSet::new();
         // A mirror may lack this server's last writes, so nothing that lasts may follow from it.
         let mut engines = Engines::new(Vec::new());
@@ -60,6 +61,14 @@ impl Services {
             tasks.spawn(backups::run(node.clone()));
         }
         let (spaces, app) = spaces_and_app(node, engines);
+        if !replica.is_mirror() {
+            // Only an operator's drain counts: after a signal, the server usually returns with its copies.
+            let phase = node.drain.phase.subscribe();
+            let is_draining =
+                move || matches!(*phase.borrow(), Phase::Draining(_) | Phase::Interrupted);
+            tasks.spawn(kept::publish(node.clone(), app.backups.clone(), is_draining));
+            tasks.spawn(kept::prune(node.clone(), app.backups.clone()));
+        }
 
         tasks.spawn(addresses::watch(node.clone()));
         tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
@@ -70,7 +79,8 @@ impl Services {
         tasks.spawn(outside::check_providers(app.clone()));
         tasks.spawn(outside::check_traces(replica.clone()));
         if let Some(streams) = net.take_app_streams() {
-            tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server()));
+            let keeper = kept::Answers::new(&app.backups);
+            tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server(), keeper));
         }
         if let Some(calls) = net.take_agent_streams() {
             tasks.spawn(ports::space_to_space::serve(app.clone(), calls));
@@ -107,13 +117,17 @@ impl Services {
 /// Starts the service that runs spaces, and returns it with the state of the API.
 pub(super) fn spaces_and_app(node: &Node, engines: Engines) -> (knot_reconciler::Service, App) {
     let Node { config, identity, replica, net, .. } = node;
+    // The start of the services has reported invalid limits.
+    let limits = kept::limits().unwrap_or_default();
+    let keeper = Keeper::new(replica.clone(), identity.server, &config.data, limits);
     let backups = Repositories::new(
         net.keyring().clone(),
         identity.cluster,
         format!("{}-{}", identity.server, identity.restore),
         config.data.join("backup-cache"),
     )
-    .without_voided(identity);
+    .without_voided(identity)
+    .with_keepers(keeper, identity.restore, Arc::new(kept::Peers(net.clone())));
     let spaces = knot_reconciler::Service::start(
         config.spaces,
         &config.data,

@@ -23,7 +23,7 @@ use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _, Put
 use uuid::Uuid;
 
 pub use self::connect::Location;
-pub(crate) use self::names::Names;
+pub(crate) use self::{failure::Explained, names::Names};
 use self::{
     failure::{Cause, Failure},
     past::Past,
@@ -131,6 +131,11 @@ impl Bucket {
     #[must_use]
     pub fn patient(self) -> Self {
         Self { patience: Patience::long(), ..self }
+    }
+
+    /// Makes each request wait half a minute for a store that cannot be reached.
+    pub(crate) fn briefly_patient(self) -> Self {
+        Self { patience: Patience::medium(), ..self }
     }
 
     /// Checks that anything responds at the store's address, even with an error.

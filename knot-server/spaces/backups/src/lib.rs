@@ -2,5 +2,6 @@
 
 pub mod bucket;
 pub mod cuts;
+pub mod keepers;
 pub mod settings;
 pub mod volumes;

@@ -2,6 +2,7 @@
 //!
 //! Each server writes and prunes a repository of its own, and reads those of all servers. A snapshot
 //! has all trees of one space. The [`catalogue`] lists snapshots without a request to the store.
+//! The name of a repository says whether it lies in the backup store or on a [keeper](crate::keepers).
 
 mod backend;
 mod batch;
@@ -10,8 +11,11 @@ mod compat;
 mod error;
 mod feed;
 pub mod gaps;
+mod inherited;
+mod kept;
 mod layers;
 pub mod lineage;
+pub mod newer_work;
 mod node;
 mod pipe;
 mod read;
@@ -19,10 +23,15 @@ mod repository;
 pub mod retention;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 mod verify;
 mod write;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use knot_core::{
     model::{Snapshot, SnapshotRef},
@@ -42,7 +51,9 @@ pub use self::{
     write::Draft,
 };
 use crate::{
+    bucket,
     cuts::{self, Signer, void},
+    keepers::{self, Access, Name, keeper_of, removal_of},
     settings::{self, Destination},
 };
 
@@ -65,6 +76,8 @@ pub struct Repositories {
     creating: Arc<Mutex<()>>,
     /// Shared by backups, and exclusive for pruning, which would take their data for unused.
     writing: Arc<RwLock<()>>,
+    keepers: Option<Access>,
+    locks: Arc<kept::AllLocks>,
 }
 
 /// The right to add snapshots to this server's repository. Keep it until they are committed.
@@ -73,12 +86,30 @@ pub struct Writer {
     _no_pruning: OwnedRwLockReadGuard<()>,
 }
 
+impl Writer {
+    /// Returns the name of the repository.
+    pub fn repository(&self) -> &str {
+        &self.repository.name
+    }
+}
+
 impl Repositories {
     /// Creates the access. `writer` begins the names of this server's repositories, and no other
     /// process may use it. The directory `cache` gets encrypted copies of indexes and listings.
     pub fn new(keyring: Keyring, cluster: Uuid, writer: String, cache: PathBuf) -> Self {
-        let (signer, is_patient, creating, writing) = Default::default();
-        Self { keyring, cluster, writer, cache, signer, is_patient, creating, writing }
+        let (signer, is_patient, creating, writing, keepers, locks) = Default::default();
+        Self {
+            keyring,
+            cluster,
+            writer,
+            cache,
+            signer,
+            is_patient,
+            creating,
+            writing,
+            keepers,
+            locks,
+        }
     }
 
     /// Makes readers ignore the objects that restores in this identity's cluster have voided.
@@ -87,17 +118,26 @@ impl Repositories {
         Self { signer: Signer::of(identity).ok().map(|signer| signer.public()), ..self }
     }
 
-    /// Returns an access whose requests are [patient](crate::bucket::Bucket::patient).
+    /// Returns an access whose requests are [patient](bucket::Bucket::patient).
     #[must_use]
     pub fn patient(&self) -> Self {
         Self { is_patient: true, ..self.clone() }
     }
 
-    /// Opens a snapshot of any server.
+    /// Opens a snapshot of any server. A keeper prevents pruning for as long as the reader lives.
     ///
     /// # Errors
     /// Backups are not set up, the store fails, or the snapshot is missing or damaged.
     pub async fn open(&self, snapshot: &SnapshotRef) -> Result<Reader, Error> {
+        if keeper_of(snapshot).is_some() {
+            let repository =
+                self.kept(self.reading(&snapshot.repository).await.map_err(of_keeper)?)?;
+            // The cache may have a snapshot that the keeper has lost.
+            if !repository.has(&snapshot.id).await? {
+                return Err(bucket::Error::Missing(snapshot.to_string()).into());
+            }
+            return Reader::open(&repository, &snapshot.id).await;
+        }
         let mut destination = self.destination()?;
         if let Some(signer) = self.signer.clone() {
             // One index file of an intruder would make the whole repository unreadable.
@@ -131,11 +171,28 @@ impl Repositories {
         Ok(layers)
     }
 
-    /// Returns whether the store still has a snapshot.
+    /// Runs [`verify()`] on a snapshot in the store or on a keeper, without this server's cache.
+    ///
+    /// # Errors
+    /// The snapshot cannot be reached or is damaged, or the files cannot be written.
+    pub async fn verify(&self, snapshot: &SnapshotRef, scratch: &Path) -> Result<Verified, Error> {
+        let destination = match keeper_of(snapshot) {
+            Some(_) => {
+                self.destination_at(self.reading(&snapshot.repository).await.map_err(of_keeper)?)?
+            }
+            None => self.destination()?,
+        };
+        verify(&destination, snapshot, scratch).await
+    }
+
+    /// Returns whether the store or the keeper still has a snapshot.
     ///
     /// # Errors
     /// Backups are not set up, or the store fails.
     pub async fn has(&self, snapshot: &SnapshotRef) -> Result<bool, Error> {
+        if self.has_lost_keeper(snapshot) {
+            return Ok(false);
+        }
         self.repository(&snapshot.repository)?.has(&snapshot.id).await
     }
 
@@ -156,6 +213,9 @@ impl Repositories {
     /// # Errors
     /// The store fails, or does not allow it.
     pub async fn forget(&self, snapshot: &SnapshotRef) -> Result<(), Error> {
+        if self.has_lost_keeper(snapshot) {
+            return Ok(());
+        }
         self.repository(&snapshot.repository)?.forget(&snapshot.id).await
     }
 
@@ -175,12 +235,20 @@ impl Repositories {
     pub async fn prune(&self) -> Result<(), Error> {
         let exclusive = tokio::time::timeout(PRUNE_WAIT, self.writing.write()).await;
         let _exclusive = exclusive.map_err(|_| Error::Busy)?;
-        // Nothing else removes what the cache holds of other servers' repositories.
-        tokio::fs::remove_dir_all(&self.cache).await.ok();
+        self.clear_cache().await;
         for name in self.own_names()?.iter().rev() {
             self.repository(name)?.prune().await?;
         }
         Ok(())
+    }
+
+    /// Empties the cache. Nothing else removes what it holds of other servers' repositories.
+    pub async fn clear_cache(&self) {
+        tokio::fs::remove_dir_all(&self.cache).await.ok();
+    }
+
+    fn has_lost_keeper(&self, snapshot: &SnapshotRef) -> bool {
+        keeper_of(snapshot).and_then(|keeper| removal_of(self.keyring.replica(), keeper)).is_some()
     }
 
     /// Returns the names that this server's repositories can have. The last one gets new backups.
@@ -194,6 +262,9 @@ impl Repositories {
     }
 
     fn repository(&self, name: &str) -> Result<Repository, Error> {
+        if Name::parse(name).is_some() {
+            return self.kept(self.client(name).map_err(of_keeper)?);
+        }
         Repository::new(&self.destination()?, name, Some(self.cache.clone()))
     }
 
@@ -204,4 +275,8 @@ impl Repositories {
         }
         Ok(destination)
     }
+}
+
+fn of_keeper(error: keepers::Error) -> Error {
+    Error::Repository(error.to_string())
 }

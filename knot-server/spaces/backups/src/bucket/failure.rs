@@ -43,6 +43,15 @@ pub(super) struct Failure {
     remedy: &'static str,
 }
 
+/// The error of a store that knows its own remedy.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+pub(crate) struct Explained {
+    pub(crate) why: String,
+    pub(crate) remedy: &'static str,
+    pub(crate) is_unreachable: bool,
+}
+
 impl Failure {
     pub(super) fn new(cause: Cause, why: &str, remedy: &'static str) -> Self {
         let why = why.chars().take(MAX_QUOTED).map(|one| if one.is_control() { ' ' } else { one });
@@ -89,6 +98,10 @@ impl Failure {
     pub(super) fn of_error(error: &(dyn Error + 'static)) -> Self {
         let text = with_causes(error);
         let chain = || successors(Some(error), |&error| error.source());
+        if let Some(known) = chain().find_map(<dyn Error>::downcast_ref::<Explained>) {
+            let cause = if known.is_unreachable { Cause::Unreachable } else { Cause::Other };
+            return Self::new(cause, &known.why, known.remedy);
+        }
         let root = chain().last().map(ToString::to_string).unwrap_or_default();
         let url = between(&text, "Error performing ", " in ").unwrap_or_default();
         let reply = text.split_once("status code: ").map(|(_, reply)| reply);

@@ -36,6 +36,11 @@ impl Patience {
         Self { busy: BRIEF, ..Self::none() }
     }
 
+    /// For restores from a keeper, which may be restarting.
+    pub(super) fn medium() -> Self {
+        Self { unreachable: BRIEF, ..Self::brief() }
+    }
+
     /// For restores, which one failed request would end.
     pub(super) fn long() -> Self {
         Self { busy: LONG, unreachable: LONG, ..Self::none() }

@@ -1,9 +1,9 @@
 //! Creates, opens and prunes one restic repository.
 
-use std::{ops::Range, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use knot_core::model::SnapshotRef;
+use knot_core::{clock::Timestamp, model::SnapshotRef};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus,
     PruneOptions, RepositoryBackends, RepositoryOptions, RusticResult,
@@ -126,6 +126,15 @@ impl Repository {
     pub(super) async fn has(&self, snapshot: &str) -> Result<bool, Error> {
         let name = self.backend.name(FileType::Snapshot, &snapshot.parse()?);
         Ok(self.backend.bucket.size(&name).await?.is_some())
+    }
+
+    /// Returns when each snapshot was stored, by its id.
+    pub(super) async fn snapshot_times(&self) -> Result<BTreeMap<String, Timestamp>, Error> {
+        let directory = format!("{}/snapshots", self.backend.directory);
+        let all = self.backend.bucket.list(&directory).await?.into_iter();
+        Ok(all
+            .filter_map(|one| Some((one.name.rsplit_once('/')?.1.to_owned(), one.created)))
+            .collect())
     }
 
     pub(super) async fn count_indexes(&self) -> Result<usize, Error> {

@@ -1,5 +1,7 @@
 //! Tests of repositories in a directory, with streams that no honest file system would produce.
 
+mod kept;
+
 use std::{fs, process::Command};
 
 use bytes::Bytes;
@@ -90,7 +92,7 @@ impl Store {
         std::iter::from_fn(|| items.try_recv().ok()).skip(1).collect()
     }
 
-    async fn objects(&self, kind: &str) -> Vec<crate::bucket::Object> {
+    async fn objects(&self, kind: &str) -> Vec<bucket::Object> {
         self.destination.bucket.list(&format!("volumes/server-key/{kind}")).await.unwrap()
     }
 

@@ -43,8 +43,11 @@ impl Writer {
         let repository = &self.repository;
         let previous = previous.filter(|previous| previous.repository == repository.name);
         let parent = match previous {
-            Some(previous) => Parent::open(repository, &previous.id).await,
-            None => None,
+            // The cache may have a snapshot whose data the repository has lost.
+            Some(previous) if matches!(repository.has(&previous.id).await, Ok(true)) => {
+                Parent::open(repository, &previous.id).await
+            }
+            _ => None,
         };
         let (file, reading) = read_once(repository, source, parent).await?;
         let mut draft = Draft { writer: self, added: growth(&file), file, reading };

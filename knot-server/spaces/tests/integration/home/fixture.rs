@@ -1,5 +1,7 @@
 //! A home with a real replica and reconciler, and helpers to change and read its spaces.
 
+mod keepers;
+
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use knot_agent_binary as agent_binary;
@@ -40,6 +42,7 @@ pub(crate) struct Fixture {
     pub(crate) freshness: DataFreshness,
     pub(crate) keyring: Keyring,
     pub(crate) backups: Repositories,
+    pub(crate) keepers: Arc<keepers::Keepers>,
     spaces: Service,
     _net: net::Service,
     _replica_service: replica::Service,
@@ -87,6 +90,8 @@ pub(crate) async fn start_home_in(
     let keyring = net.net().keyring().clone();
     let backups =
         Repositories::new(keyring.clone(), identity.cluster, me.to_string(), data.join("cache"));
+    let keepers = keepers::Keepers::new(&replica, &data);
+    let backups = keepers.connect(backups);
     let spaces = Service::start(
         options,
         &data,
@@ -106,6 +111,7 @@ pub(crate) async fn start_home_in(
         freshness,
         keyring,
         backups,
+        keepers,
         spaces,
         _net: net,
         _replica_service: replica_service,

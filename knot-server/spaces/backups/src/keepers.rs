@@ -1,0 +1,42 @@
+//! Servers as each other's backup store. A home writes its usual repositories to the disk of a *keeper*.
+//!
+//! This module moves and stores objects. [`Repositories`](crate::volumes::Repositories) gives them a meaning.
+
+mod client;
+mod disk;
+mod error;
+mod files;
+mod keeper;
+mod messages;
+mod names;
+mod records;
+mod room;
+mod settings;
+mod store;
+
+pub(crate) use self::{
+    client::{Access, Client},
+    messages::{Operation, State},
+    names::{Name, removal_of},
+    records::publish_gone,
+    store::destination,
+};
+pub use self::{
+    client::{Stream, Transport},
+    error::{Error, Fault},
+    keeper::Keeper,
+    names::{keeper_of, repository_name},
+    records::{is_gone, publish_status, status},
+    room::Limits,
+    settings::{Mode, mode, passwords, replace_compromised_key, set_enabled},
+};
+
+/// How soon pruning must free room on a keeper.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Urgency {
+    /// Unused data is marked, and a later pruning deletes it.
+    Routine,
+    /// Unused data is deleted at once.
+    Full,
+}

@@ -1,0 +1,67 @@
+//! The records that a keeper publishes: its status, and the snapshots of removed servers that it no longer has.
+
+use std::collections::BTreeSet;
+
+use knot_core::{
+    id::{DocId, Id, Kind, ServerId},
+    model::{KeeperStatus, Snapshot, Space},
+    replica::{EditError, Replica},
+};
+
+use super::names::{Name, removal_of};
+
+/// The kind of the records with the ids of missing snapshots. A removed server cannot correct its own list.
+const GONE: Kind = Kind::new("kept-gone");
+/// A size must change by a tenth, and by this many bytes, to be published again.
+const MIN_CHANGE: u64 = 1 << 20;
+
+/// Returns the state of a server's keeper; `None` if the server is too old to have one.
+pub fn status(replica: &Replica, server: ServerId) -> Option<KeeperStatus> {
+    replica.record(KeeperStatus::subject(server), server)
+}
+
+/// Publishes this server's status, unless it is close to the published one.
+///
+/// # Errors
+/// The record cannot be written.
+pub async fn publish_status(replica: &Replica, new: &KeeperStatus) -> Result<(), EditError> {
+    if status(replica, replica.me()).is_some_and(|old| is_close(&old, new)) {
+        return Ok(());
+    }
+    replica.publish_record(KeeperStatus::subject(replica.me()), new).await
+}
+
+fn is_close(old: &KeeperStatus, new: &KeeperStatus) -> bool {
+    let is_near = |old: u64, new: u64| {
+        (old == 0) == (new == 0) && old.abs_diff(new) <= MIN_CHANGE.max(old / 10)
+    };
+    (old.is_full, old.is_draining, &old.failure) == (new.is_full, new.is_draining, &new.failure)
+        && is_near(old.bytes, new.bytes)
+        && is_near(old.room, new.room)
+}
+
+/// Returns whether a recorded snapshot no longer exists: its keeper was removed, or has outlived
+/// its writer and lacks it.
+pub fn is_gone(replica: &Replica, snapshot: &Snapshot) -> bool {
+    Name::parse(&snapshot.reference.repository).is_some_and(|name| {
+        removal_of(replica, name.keeper).is_some()
+            || (removal_of(replica, name.writer).is_some()
+                && gone(replica, snapshot.space, name.keeper).contains(&snapshot.reference.id))
+    })
+}
+
+fn gone(replica: &Replica, space: Id<Space>, keeper: ServerId) -> BTreeSet<String> {
+    replica.record(DocId { kind: GONE, uuid: space.uuid() }, keeper).unwrap_or_default()
+}
+
+/// Publishes which snapshots of a space this server lacks, among those of removed servers.
+pub(crate) async fn publish_gone(
+    replica: &Replica,
+    space: Id<Space>,
+    ids: &BTreeSet<String>,
+) -> Result<(), EditError> {
+    if gone(replica, space, replica.me()) == *ids {
+        return Ok(());
+    }
+    replica.publish_record(DocId { kind: GONE, uuid: space.uuid() }, ids).await
+}

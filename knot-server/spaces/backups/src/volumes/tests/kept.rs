@@ -1,0 +1,271 @@
+//! Tests of a home and its keeper, which share one replica.
+
+use std::{collections::BTreeSet, fs, io, path::PathBuf, process::Command, sync::Arc};
+
+use futures_util::{StreamExt as _, future::BoxFuture};
+use knot_core::{
+    agent::files::{Item, Kind},
+    id::{Author, Id, ServerId},
+    model::{self, RestoreNumber, Server, Snapshot},
+    net::identity::Identity,
+    replica::Service,
+    secrets::Keyring,
+    store::sqlite::SqliteStore,
+};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use uuid::Uuid;
+
+use super::{Script, entry, file};
+use crate::{
+    keepers::{self, Error, Fault, Keeper, Limits, Operation, Stream, Transport, Urgency},
+    volumes::{Draft, Reader, Repositories},
+};
+
+const HOME: ServerId = ServerId(Uuid::from_u128(1));
+const OTHER: ServerId = ServerId(Uuid::from_u128(2));
+
+/// The keeper's current run. Without one, it hangs.
+type Run = Arc<Mutex<Option<Keeper>>>;
+
+/// The connection of a server to the keeper.
+struct Link(ServerId, Run);
+
+impl Transport for Link {
+    fn open(&self, _: ServerId, _: u64) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        let (sender, keeper) = (self.0, self.1.lock().clone());
+        let (near, far) = tokio::io::duplex(64 << 10);
+        tokio::spawn(async move {
+            match keeper {
+                Some(keeper) => keeper.answer(sender, far).await,
+                None => std::future::pending().await,
+            }
+        });
+        let near: Box<dyn Stream> = Box::new(near);
+        Box::pin(std::future::ready(Ok(near)))
+    }
+}
+
+struct Pair {
+    keeper: ServerId,
+    keyring: Keyring,
+    run: Run,
+    _service: Service,
+    data: TempDir,
+}
+
+impl Pair {
+    /// Returns the pair, and the home's repositories.
+    async fn start() -> (Self, Repositories) {
+        let (data, identity) = (tempfile::tempdir().unwrap(), Identity::generate().unwrap());
+        let (keeper, author) = (identity.server, Author::Server(identity.server));
+        let store = SqliteStore::open(&data.path().join("knot.db")).unwrap();
+        let (_service, replica) = Service::start(keeper, model::schema(), Box::new(store)).unwrap();
+        let keyring = Keyring::new(replica, Arc::clone(&identity.sealing));
+        keyring.add_key(author).await.unwrap();
+        keepers::set_enabled(&keyring, author, true).await.unwrap();
+        let pair = Self { keeper, keyring, run: Run::default(), _service, data };
+        pair.restart(None);
+        let home = pair.server(HOME, RestoreNumber::default()).await;
+        (pair, home)
+    }
+
+    fn keeper_of(&self, id: ServerId, max_size: Option<u64>) -> Keeper {
+        let limits = Limits { reserve: Some(0), max_size };
+        Keeper::new(self.keyring.replica().clone(), id, self.data.path(), limits)
+    }
+
+    fn restart(&self, max_size: Option<u64>) {
+        *self.run.lock() = Some(self.keeper_of(self.keeper, max_size));
+    }
+
+    /// Adds or restores a member.
+    async fn server(&self, id: ServerId, restore: RestoreNumber) -> Repositories {
+        let (document, author) = (Id::<Server>::from_uuid(id.0), Author::Server(self.keeper));
+        let put = self.keyring.replica().put(document, author, move |server| {
+            server.set(Server::name, id.to_string());
+            server.set(Server::restore, restore);
+            Ok(())
+        });
+        put.await.unwrap();
+        let running = self.run.lock().clone().filter(|_| id == self.keeper);
+        let own = running.unwrap_or_else(|| self.keeper_of(id, None));
+        let cache = self.data.path().join(id.to_string());
+        Repositories::new(self.keyring.clone(), Uuid::nil(), id.to_string(), cache).with_keepers(
+            own,
+            restore,
+            Arc::new(Link(id, Arc::clone(&self.run))),
+        )
+    }
+
+    async fn draft(
+        &self,
+        home: &Repositories,
+        items: Vec<Item>,
+        previous: Option<&Snapshot>,
+    ) -> Draft {
+        let (writer, script) =
+            (home.writer_at(self.keeper).await.unwrap(), Script(vec![items].into()));
+        writer.write(&script, previous.map(|one| &one.reference)).await.unwrap()
+    }
+
+    async fn write(
+        &self,
+        home: &Repositories,
+        items: Vec<Item>,
+        previous: Option<&Snapshot>,
+    ) -> Snapshot {
+        let draft = self.draft(home, items, previous).await;
+        draft.commit("host".to_owned(), Snapshot::default()).await.unwrap()
+    }
+
+    /// Reads a snapshot as the keeper, without a cache.
+    async fn read(&self, snapshot: &Snapshot) -> String {
+        let keeper = self.server(self.keeper, RestoreNumber::default()).await;
+        keeper.clear_cache().await;
+        content(keeper.open(&snapshot.reference).await.unwrap()).await
+    }
+
+    fn directory(&self, snapshot: &Snapshot) -> PathBuf {
+        self.data.path().join("kept/volumes").join(&snapshot.reference.repository)
+    }
+
+    fn packs(&self, snapshot: &Snapshot) -> Vec<PathBuf> {
+        let list = |path: PathBuf| fs::read_dir(path).unwrap().map(|one| one.unwrap().path());
+        list(self.directory(snapshot).join("data")).flat_map(list).collect()
+    }
+}
+
+async fn content(reader: Reader) -> String {
+    let (_, chunks) = reader.file(b"home/file").await.unwrap();
+    String::from_utf8(chunks.boxed().next().await.unwrap().unwrap().to_vec()).unwrap()
+}
+
+async fn stored(home: &Repositories, snapshot: &Snapshot) -> BTreeSet<String> {
+    home.snapshots_in(&snapshot.reference.repository).await.unwrap()
+}
+
+/// The keeper loses its memory, and leaves an object half-written. The page cache survives here.
+#[tokio::test]
+async fn the_keeper_loses_power_after_its_reply() {
+    let (pair, home) = Pair::start().await;
+    let snapshot = pair.write(&home, file("kept"), None).await;
+    let leftover = pair.directory(&snapshot).join(format!("index/{}#1", "a".repeat(64)));
+    fs::write(&leftover, "half").unwrap();
+    pair.restart(None);
+    assert_eq!(pair.read(&snapshot).await, "kept");
+    assert!(stored(&home, &snapshot).await.contains(&snapshot.reference.id) && !leftover.exists());
+
+    let (_, password) = keepers::passwords(&pair.keyring).unwrap().pop_last().unwrap();
+    let mut restic = Command::new("restic");
+    restic.env("RESTIC_PASSWORD", password).args(["check", "--read-data", "--no-cache", "-r"]);
+    let output = restic.arg(pair.directory(&snapshot)).output();
+    if knot_test_support::engine::have("restic", output.is_ok()) {
+        assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_old_home_prunes_during_the_restore() {
+    let (pair, home) = Pair::start().await;
+    let snapshot = pair.write(&home, file("old"), None).await;
+    let packs = pair.packs(&snapshot);
+    let new_home = pair.server(OTHER, RestoreNumber::default()).await;
+    let restore = new_home.open(&snapshot.reference).await.unwrap();
+    let newer = pair.write(&home, file("newer"), None).await;
+    home.forget(&snapshot.reference).await.unwrap();
+    assert!(home.prune_at(pair.keeper, Urgency::Full).await.unwrap_err().is_busy());
+    assert_eq!(content(restore).await, "old");
+
+    home.prune_at(pair.keeper, Urgency::Full).await.unwrap();
+    assert!(packs.iter().all(|pack| !pack.exists()));
+    assert_eq!(pair.read(&newer).await, "newer");
+}
+
+#[tokio::test]
+async fn no_backup_refers_to_data_that_the_keeper_has_lost() {
+    let (pair, home) = Pair::start().await;
+    let mut last = pair.write(&home, file("same"), None).await;
+    // An empty disk, an old one, and one that lacks only packs.
+    for lost in [&[""][..], &["data", "index", "snapshots"][..], &["data"][..]] {
+        let running = pair.draft(&home, file("same"), Some(&last)).await;
+        for directory in lost {
+            fs::remove_dir_all(pair.directory(&last).join(directory)).unwrap();
+        }
+        pair.restart(None);
+        assert!(running.commit("host".to_owned(), Snapshot::default()).await.is_err());
+        assert!(stored(&home, &last).await.is_empty(), "{lost:?}");
+        last = pair.write(&home, file("same"), Some(&last)).await;
+        assert_eq!(pair.read(&last).await, "same");
+    }
+}
+
+#[tokio::test]
+async fn the_backup_after_a_rotten_pack_is_intact() {
+    let (pair, home) = Pair::start().await;
+    let rotten = pair.write(&home, file("rots"), None).await;
+    // The pack with the file's content.
+    let pack =
+        pair.packs(&rotten).into_iter().min_by_key(|one| one.metadata().unwrap().len()).unwrap();
+    let other = pair.write(&home, file("other"), None).await;
+    let mut bytes = fs::read(&pack).unwrap();
+    bytes[20] ^= 1;
+    fs::write(pack, bytes).unwrap();
+
+    let driller = pair.server(OTHER, RestoreNumber::default()).await;
+    assert!(driller.verify(&rotten.reference, &pair.data.path().join("drill")).await.is_err());
+    driller.report_damage(&rotten.reference).await.unwrap();
+    let next = pair.write(&home, file("rots"), Some(&rotten)).await;
+    assert_eq!(pair.read(&next).await, "rots");
+    assert_eq!(
+        stored(&home, &rotten).await,
+        BTreeSet::from([other.reference.id, next.reference.id])
+    );
+}
+
+#[tokio::test]
+async fn pruning_frees_room_on_a_full_keeper() {
+    let (pair, home) = Pair::start().await;
+    let noise: Vec<u8> = (0..30_000).map(|_| rand::random()).collect();
+    let large = Item::Entry(entry(b"file", Kind::File { size: 30_000 }));
+    let large = pair.write(&home, vec![large, Item::Data(noise.into()), Item::End], None).await;
+    let small = pair.write(&home, file("small"), None).await;
+    pair.restart(Some(20_000));
+    assert!(home.writer_at(pair.keeper).await.is_err_and(|error| error.is_full()));
+    home.forget(&large.reference).await.unwrap();
+    home.prune_at(pair.keeper, Urgency::Routine).await.unwrap();
+    pair.write(&home, file("next"), None).await;
+    assert_eq!(pair.read(&small).await, "small");
+}
+
+#[tokio::test]
+async fn only_the_newest_restore_of_the_writer_changes_a_repository_until_the_keeper_inherits_it() {
+    let (pair, home) = Pair::start().await;
+    let snapshot = pair.write(&home, file("kept"), None).await;
+    let outside = Operation::Delete { path: "../../../knot.db".to_owned() };
+    let refused = home.client(&snapshot.reference.repository).unwrap().ask::<()>(outside).await;
+    assert!(matches!(refused, Err(Error::Keeper { fault: Fault::Invalid, .. })));
+    let keeper = pair.server(pair.keeper, RestoreNumber::default()).await;
+    let other = pair.server(OTHER, RestoreNumber::default()).await;
+    assert!(keeper.forget(&snapshot.reference).await.is_err());
+    assert!(other.forget(&snapshot.reference).await.is_err());
+
+    let running = pair.draft(&home, file("late"), None).await;
+    let restored = pair.server(HOME, RestoreNumber::default().next(1)).await;
+    assert!(running.commit("host".to_owned(), Snapshot::default()).await.is_err());
+    assert!(home.forget(&snapshot.reference).await.is_err());
+    keeper.prune_inherited().await.unwrap();
+    assert_eq!(pair.read(&snapshot).await, "kept");
+    restored.forget(&snapshot.reference).await.unwrap();
+    keeper.prune_inherited().await.unwrap();
+    assert!(!pair.directory(&snapshot).exists());
+}
+
+#[tokio::test]
+async fn a_hanging_keeper_is_unreachable_and_never_empty() {
+    let (pair, home) = Pair::start().await;
+    *pair.run.lock() = None;
+    tokio::time::pause();
+    assert!(home.writer_at(pair.keeper).await.is_err_and(|error| error.is_unreachable()));
+    assert!(home.snapshots_in(&home.names_at(pair.keeper)[0]).await.unwrap_err().is_unreachable());
+}

@@ -1,0 +1,111 @@
+//! rustic's part in checking, mending and pruning a repository on a keeper.
+
+use std::collections::BTreeSet;
+
+use jiff::Span;
+use rustic_core::{
+    IndexedFullStatus, LimitOption, PruneOptions, RepairIndexOptions, RusticResult, TreeId,
+    repofile::{IndexFile, PackId},
+};
+
+use super::{error::Error, repository::Repository};
+use crate::keepers::Urgency;
+
+/// How long unused packs stay, in minutes. This protects a restore whose hold a restart of the keeper has ended.
+const GRACE_MINUTES: i64 = 50;
+/// The size of the new packs that a full keeper gets before the old ones go.
+const REPACK_STEP: &str = "128 MiB";
+/// Maximum number of such steps in one pruning.
+const MAX_REPACK_STEPS: usize = 8;
+
+/// Returns whether each pack in the index exists.
+pub(super) async fn has_indexed_packs(repository: &Repository) -> Result<bool, Error> {
+    let compared = repository.with(|open| {
+        // The index first, because a running backup adds its packs before their index.
+        let mut indexed = BTreeSet::new();
+        for file in open.stream_files::<IndexFile>()? {
+            indexed.extend(file?.1.packs.iter().map(|pack| pack.id));
+        }
+        let stored: BTreeSet<_> = open.list::<PackId>()?.collect();
+        Ok(indexed.is_subset(&stored))
+    });
+    compared.await
+}
+
+/// Makes the index match the packs, and deletes the snapshots that lack data.
+pub(super) async fn forget_absent(repository: &Repository) -> Result<(), Error> {
+    let damaged = repository.with(|open| {
+        open.repair_index(&RepairIndexOptions::default(), false)?;
+        let (snapshots, indexed) = (open.get_all_snapshots()?, open.to_indexed()?);
+        let (mut intact, mut damaged) = (BTreeSet::new(), Vec::new());
+        for snapshot in snapshots {
+            if !is_intact(&indexed, snapshot.tree, &mut intact)? {
+                damaged.push(snapshot.id.to_hex().to_string());
+            }
+        }
+        Ok(damaged)
+    });
+    for id in damaged.await? {
+        tracing::warn!(repository = %repository.name, %id, "deleting a damaged backup on a keeper");
+        repository.forget(&id).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether the index has everything below a directory. `intact` collects such directories.
+fn is_intact(
+    indexed: &rustic_core::Repository<IndexedFullStatus>,
+    root: TreeId,
+    intact: &mut BTreeSet<TreeId>,
+) -> RusticResult<bool> {
+    let (mut pending, mut seen) = (vec![root], BTreeSet::new());
+    while let Some(tree) = pending.pop() {
+        if intact.contains(&tree) || !seen.insert(tree) {
+            continue;
+        }
+        if indexed.get_index_entry(&tree).is_err() {
+            return Ok(false);
+        }
+        for node in indexed.get_tree(&tree)?.nodes {
+            if node.content.iter().flatten().any(|chunk| indexed.get_index_entry(chunk).is_err()) {
+                return Ok(false);
+            }
+            pending.extend(node.subtree);
+        }
+    }
+    intact.extend(seen);
+    Ok(true)
+}
+
+pub(super) async fn prune(repository: &Repository, urgency: Urgency) -> Result<(), Error> {
+    if urgency == Urgency::Routine {
+        let options = PruneOptions::default().keep_delete(Span::new().minutes(GRACE_MINUTES));
+        return prune_with(repository, options).await.map(drop);
+    }
+    let nothing = LimitOption::Percentage(0);
+    let deleting = PruneOptions::default().instant_delete(true).no_resize(true).max_repack(nothing);
+    let repacking = deleting.clone().max_repack(REPACK_STEP.parse::<LimitOption>()?);
+    prune_with(repository, deleting.clone()).await?;
+    for _ in 0..MAX_REPACK_STEPS {
+        match prune_with(repository, repacking.clone()).await {
+            Ok(true) => {}
+            Ok(false) => break,
+            Err(error) => {
+                tracing::warn!(repository = %repository.name, %error, "repacking on a keeper failed");
+                // The packs of that attempt must not stay.
+                return prune_with(repository, deleting).await.map(drop);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether packs were rewritten.
+async fn prune_with(repository: &Repository, options: PruneOptions) -> Result<bool, Error> {
+    let pruned = repository.with(move |open| {
+        let plan = open.prune_plan(&options)?;
+        let repacks = !plan.repack_packs().is_empty();
+        open.prune(&options, plan).map(|()| repacks)
+    });
+    pruned.await
+}
