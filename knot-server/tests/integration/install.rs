@@ -13,8 +13,11 @@ use knot_test_support::{
 use self::machine::Machine;
 use crate::e2e::{browser::Browser, fixture::describe};
 
-const PAGE: &str = include_str!("../../../docs/src/install.md");
+pub(crate) const PAGE: &str = include_str!("../../../docs/src/install.md");
 const NETWORK: &str = include_str!("../../../docs/src/network.md");
+pub(crate) const SERVERS: [&str; 3] = ["knot1", "knot2", "knot3"];
+/// The password of the invited user.
+pub(crate) const PASSWORD: &str = "correct horse";
 
 /// A command of a page: its machine, its text, and a part of its output.
 type Step = (&'static str, &'static str, &'static str);
@@ -34,13 +37,30 @@ fn steps(page: &'static str, heading: &str) -> Vec<Step> {
     steps
 }
 
-struct Reader {
-    machines: BTreeMap<&'static str, Machine>,
+pub(crate) struct Reader {
+    pub(crate) machines: BTreeMap<&'static str, Machine>,
     /// All that the commands have printed to stdout.
-    printed: String,
+    pub(crate) printed: String,
 }
 
 impl Reader {
+    /// Starts the servers' machines and a laptop, and gives each the certificate.
+    pub(crate) fn start(switch: &Switch) -> Self {
+        let servers = SERVERS.into_iter().enumerate();
+        let machines =
+            servers.map(|(n, name)| (name, switch.prefix(n))).chain([("laptop", Vec::new())]);
+        let machines = machines.map(|(name, prefix)| (name, Machine::start(name, prefix)));
+        let mut reader = Self { machines: machines.collect(), printed: String::new() };
+
+        reader.follow(NETWORK, "Getting a certificate");
+        let laptop = reader.machines["laptop"].home();
+        for machine in reader.machines.values() {
+            let copy = format!("mkdir -p /etc/knot && cp {}/*.pem /etc/knot", laptop.display());
+            assert!(machine.run(&copy).status.success());
+        }
+        reader
+    }
+
     fn run(&mut self, (machine, command, shown): Step) {
         // The page has a placeholder for the token. The rest must be what the server has printed.
         let command = match command.split_once("TOKEN") {
@@ -58,9 +78,32 @@ impl Reader {
         self.printed += &text;
     }
 
-    fn follow(&mut self, page: &'static str, heading: &str) {
+    pub(crate) fn follow(&mut self, page: &'static str, heading: &str) {
         steps(page, heading).into_iter().for_each(|step| self.run(step));
     }
+}
+
+/// Creates the network of the machines, unless a program is missing.
+pub(crate) fn enter_network() -> Option<Switch> {
+    let is_ready =
+        machine::PROGRAMS.iter().all(|program| have(program, machine::is_installed(program)));
+    is_ready.then(Switch::enter)?
+}
+
+/// Starts a browser for which the team's address is that of one server.
+pub(crate) async fn browser_at(n: usize) -> Option<Browser> {
+    let names = format!("--host-resolver-rules=MAP knot.example.org 10.0.0.{}", n + 1);
+    Browser::start_with(&[&names, "--ignore-certificate-errors"]).await
+}
+
+pub(crate) async fn accept_invitation(browser: &mut Browser, invitation: &str) {
+    browser.open(invitation).await;
+    browser.loaded("#password").await;
+    for field in ["#password", "#repeated"] {
+        browser.fill(field, PASSWORD).await;
+    }
+    choose(browser, "Set password and sign in").await;
+    browser.loaded("#starters").await;
 }
 
 /// Clicks the link or button with a label that the page names.
@@ -106,25 +149,10 @@ fn the_recipe_keeps_an_installed_docker() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
-    if !machine::PROGRAMS.iter().all(|program| have(program, machine::is_installed(program))) {
-        return;
-    }
-    let Some(switch) = Switch::enter() else { return };
-    let names = "--host-resolver-rules=MAP knot.example.org 10.0.0.1";
-    let browser = Browser::start_with(&[names, "--ignore-certificate-errors"]).await;
-    let Some(mut browser) = browser else { return };
-    let servers = ["knot1", "knot2", "knot3"].into_iter().enumerate();
-    let machines =
-        servers.map(|(n, name)| (name, switch.prefix(n))).chain([("laptop", Vec::new())]);
-    let machines = machines.map(|(name, prefix)| (name, Machine::start(name, prefix)));
-    let mut reader = Reader { machines: machines.collect(), printed: String::new() };
-
-    reader.follow(NETWORK, "Getting a certificate");
+    let Some(switch) = enter_network() else { return };
+    let Some(mut browser) = browser_at(0).await else { return };
+    let mut reader = Reader::start(&switch);
     let laptop = reader.machines["laptop"].home();
-    for machine in reader.machines.values() {
-        let copy = format!("mkdir -p /etc/knot && cp {}/*.pem /etc/knot", laptop.display());
-        assert!(machine.run(&copy).status.success());
-    }
     reader.follow(PAGE, "First server");
     let link = reader.printed.lines().find(|line| line.contains("/sign-in/link?")).unwrap();
     browser.open(link).await;
@@ -150,13 +178,7 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     choose(&mut browser, "Create link").await;
     let invitation = text(&mut browser, "#reveal[open] code").await;
     browser.clear_cookies().await;
-    browser.open(&invitation).await;
-    browser.loaded("#password").await;
-    for field in ["#password", "#repeated"] {
-        browser.fill(field, "correct horse").await;
-    }
-    choose(&mut browser, "Set password and sign in").await;
-    browser.loaded("#starters").await;
+    accept_invitation(&mut browser, &invitation).await;
     assert!(browser.value("document.querySelector('#checklist')").await.is_null());
     choose(&mut browser, "Start debian").await;
     browser.loaded("[data-state=connected]").await;
@@ -169,7 +191,7 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     let command = reader.machines["laptop"].spawn(login.1);
     let opened = eventually("the browser to open", || fs::read_to_string(laptop.join("url")).ok());
     browser.clear_cookies().await;
-    browser.sign_in_as(opened.trim(), "anna", "correct horse").await;
+    browser.sign_in_as(opened.trim(), "anna", PASSWORD).await;
     choose(&mut browser, "Sign in command").await;
     browser.until("document.body.innerText.includes('is signed in')").await;
     let output = bounded(command.id(), || command.wait_with_output().unwrap());

@@ -1,4 +1,9 @@
 //! Servers keep each other's files. These tests use real servers, which lose their disks, hang and are partitioned.
 
 pub(crate) mod fixture;
+mod healing;
+mod installed;
+mod lost_home;
+mod places;
 mod returning;
+mod tour;

@@ -43,13 +43,13 @@ hostname "$NAME"
 echo
 read -r _"#;
 
-/// To save time, only the first machine gets an engine. Its image is busybox, under Debian's name.
+/// The engine's image is busybox, under Debian's name.
 const APT_GET: &str = r#"
 ln -s "$SERVER" /usr/local/bin/knot-server
 mkdir -p /etc/systemd/system
 cp "$UNIT" /etc/systemd/system
-case "$NAME $*" in knot1*--no-remove*) ;; *) exit ;; esac
-dockerd --storage-driver vfs >"$ROOT/dockerd.log" 2>&1 </dev/null &
+case "$ENGINE $*" in dockerd*--no-remove*) ;; *) exit ;; esac
+$ENGINE >"$ROOT/dockerd.log" 2>&1 </dev/null &
 until docker info >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
 mkdir -p image/bin image/etc image/root image/tmp
 cp "$(command -v busybox)" image/bin
@@ -67,8 +67,10 @@ pub(super) fn is_installed(program: &str) -> bool {
 }
 
 /// A running machine. All its processes end on drop.
-pub(super) struct Machine {
+pub(crate) struct Machine {
     name: &'static str,
+    /// The command of the engine that `apt-get` installs; empty for none.
+    pub(crate) engine: &'static str,
     /// The parent of the machine's first process.
     process: Child,
     notices: UnixDatagram,
@@ -99,10 +101,12 @@ impl Machine {
         boot.env("NAME", name).env("ROOT", root.path());
         let mut process = boot.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         process.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
-        Self { name, process, notices, root }
+        // To save time, only the first machine gets an engine by default.
+        let engine = if name == "knot1" { "dockerd --storage-driver vfs" } else { "" };
+        Self { name, engine, process, notices, root }
     }
 
-    pub(super) fn home(&self) -> PathBuf {
+    pub(crate) fn home(&self) -> PathBuf {
         self.root.path().join("home")
     }
 
@@ -118,6 +122,7 @@ impl Machine {
         shell.envs([
             ("PATH", &*path),
             ("NAME", self.name),
+            ("ENGINE", self.engine),
             ("SERVER", crate::SERVER),
             ("UNIT", UNIT),
         ]);
@@ -127,7 +132,7 @@ impl Machine {
     }
 
     /// Runs a line. Like `systemctl`, it returns once a server that it has started is ready.
-    pub(super) fn run(&self, line: &str) -> Output {
+    pub(crate) fn run(&self, line: &str) -> Output {
         let shell = self.spawn(line);
         let output = bounded(shell.id(), || shell.wait_with_output().unwrap());
         let mut notice = [0; 256];

@@ -20,6 +20,9 @@ use crate::{
     three::fixture::{Server, TestCluster},
 };
 
+/// A line of a template. Backups of changes would race with those that a test requests.
+pub(crate) const ON_REQUEST: &str = "backup: {interval: 1d}";
+
 /// The time for each command that describes a failure. Its server may hang.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -40,6 +43,7 @@ impl Keepers {
     ) -> Self {
         let cluster = TestCluster::start_custom(servers, |n, server| {
             server.keepers = true;
+            set_full(server, false);
             prepare(n, server);
         });
         let site = Self(Site { cluster, through: 0 });
@@ -73,17 +77,21 @@ impl Keepers {
     /// Waits until all running servers list the same newest backup of `dev`.
     #[track_caller]
     pub(crate) fn wait_for_lists(&self) {
-        let newest = |n| self.cluster.get(n, "/spaces/dev/backups").body["backups"][0].take();
+        let newest = |n| self.cluster.get(n, "/spaces/dev/backups").body["backups"][0].clone();
         eventually("all servers to list the backup", || {
             let expected = newest(self.through);
             self.running().all(|n| newest(n) == expected).then_some(())
         });
     }
 
-    /// Returns the line of `knot space show dev` that says where its files are, in lower case.
+    /// Returns `dev` with the place of its files, and any offer to continue.
+    pub(crate) fn space(&self) -> Value {
+        self.cluster.space(self.through, "dev?files=true")
+    }
+
+    /// Returns the sentence that says where the files of `dev` are.
     pub(crate) fn files(&self) -> String {
-        let shown = self.knot("space show dev").to_lowercase();
-        shown.lines().find(|line| line.starts_with("files")).unwrap_or_default().to_owned()
+        self.space()["files"]["message"].as_str().unwrap_or_default().to_owned()
     }
 
     /// Waits until [`Keepers::files`] has a text.
@@ -112,12 +120,24 @@ impl Keepers {
         self.kept(n).join(format!("volumes/{repository}/snapshots/{id}")).exists()
     }
 
+    /// Returns whether a server's disk has any snapshot.
+    pub(crate) fn has_any(&self, n: usize) -> bool {
+        files_below(&self.kept(n)).iter().any(|file| file.parent().unwrap().ends_with("snapshots"))
+    }
+
+    /// Kills a server, lets `change` alter its settings or its disk, and starts it again.
+    pub(crate) fn restart(&mut self, n: usize, change: impl FnOnce(&mut Server)) {
+        self.cluster.kill(n);
+        change(&mut self.cluster.servers[n]);
+        self.cluster.run(n);
+    }
+
     /// Kills a server and its spaces, and deletes its data. If it got the requests, a running server gets them now.
     pub(crate) fn lose(&mut self, n: usize) {
         self.cluster.kill(n);
         let data = &self.cluster.servers[n].data;
         kill_all_below(data);
-        fs::remove_dir_all(data).unwrap();
+        eventually("the disk to be deleted", || fs::remove_dir_all(data).ok());
         if self.through == n {
             let next = self.running().next().unwrap();
             self.through = next;
@@ -137,7 +157,7 @@ impl Keepers {
     pub(crate) fn continue_space(&self) -> usize {
         self.wait_for_offer();
         self.knot("space continue dev");
-        let space = self.cluster.space(self.through, "dev");
+        let space = self.space();
         self.running().find(|n| space["home"] == self.name(*n)).expect("the new home must run")
     }
 
@@ -186,6 +206,17 @@ fn report(command: &mut Command) {
     if let Ok(output) = bounded_by(REPORT_TIMEOUT, child.id(), || child.wait_with_output()) {
         println!("{:?}: {}", command.get_args().collect::<Vec<_>>(), describe(&output));
     }
+}
+
+/// Leaves a server no room for copies from its next start, or nearly all of its disk.
+pub(crate) fn set_full(server: &mut Server, is_full: bool) {
+    server.set("KNOT_KEEPER_RESERVE", if is_full { "1000000Gi" } else { "128Mi" });
+}
+
+/// Copies a directory, and replaces any earlier one.
+pub(crate) fn copy(from: &Path, to: &Path) {
+    fs::remove_dir_all(to).ok();
+    assert!(Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
 }
 
 /// Returns the paths of all files below a directory; none if it does not exist.

@@ -105,6 +105,21 @@ fn every_section_has_a_test() {
 
 #[test]
 #[ignore = "slow"]
+fn the_spaces_of_a_lost_server_continue_on_their_keepers() {
+    let cluster = TestCluster::start_custom(3, |_, server| server.keepers = true);
+    let web = cluster.create_running_space("web", 2);
+    cluster.in_web(2, "echo saved > notes.txt");
+    assert!(cluster.client(2).args(["backup", "now", "web"]).status().unwrap().success());
+    let list = |n| cluster.get(n, "/spaces/web/backups").body;
+    eventually("the record of the backup", || (list(0) == list(2)).then_some(()));
+    let mut disaster =
+        Disaster { cluster, web, before: Timestamp::now(), backup: String::new(), s3: None };
+    disaster.cluster.servers[2].lose_machine();
+    disaster.follow("Without a store, a server is lost");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_lost_server_is_restored() {
     let mut disaster = Disaster::prepare(3);
     disaster.cluster.servers[2].lose_machine();
