@@ -168,7 +168,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
         Command::SshConfig(options) => ssh_config::run(context, options).await,
         Command::SshDial(options) => ssh_dial::run(context, options).await,
         Command::Backup(command) => backups::run(context, command).await,
-        Command::Keepers { command } => keepers::run(&context, command).await,
+        Command::Keepers { command } => keepers::run(context, command).await,
         Command::Volume(command) => volumes::run(context, command).await,
         Command::Cp(options) => cp::run(context, options).await,
         Command::Rm(options) => cp::remove::run(context, options).await,

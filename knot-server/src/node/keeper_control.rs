@@ -1,7 +1,7 @@
 //! Answers an operator's requests about keepers.
 
 use knot_reconciler::backups::set_draining;
-use knot_server_monitoring::keepers::{
+use knot_server_monitoring::health::keepers::{
     drills::{self, RequestError, Round},
     leaving::{Outstanding, losses},
 };
@@ -23,16 +23,23 @@ impl Node {
     }
 
     async fn hand_off_copies(&self, step: Handoff) -> Result<Outstanding, String> {
+        // Such a server refuses to drain, and says why.
+        if self.replica.is_mirror() || self.replica.is_rebuilding() {
+            return Ok(Outstanding::default());
+        }
+        let left = Outstanding::of(&self.replica, self.replica.me());
         let is_serving = *self.drain.phase.borrow() == Phase::Serving;
         match step {
             Handoff::Begin => {
                 set_draining(&self.replica, true).await.map_err(|error| error.to_string())?;
-                self.drain.hold();
+                if !left.is_empty() {
+                    self.drain.hold();
+                }
             }
             Handoff::Continue if is_serving => return Err("the drain was cancelled".to_owned()),
             Handoff::Continue | Handoff::Preview => {}
         }
-        Ok(Outstanding::of(&self.replica, self.replica.me()))
+        Ok(left)
     }
 
     async fn request_keeper_drill(&self) -> Result<bool, String> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use knot_backups::volumes::Repositories;
 use knot_core::clock::Timestamp;
-use knot_server_monitoring::keepers::drill::Home;
+use knot_server_monitoring::health::keepers::drill::Home;
 use tokio::time::sleep;
 
 use super::Node;

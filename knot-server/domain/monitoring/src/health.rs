@@ -10,7 +10,7 @@ mod cpu;
 mod engines;
 mod finding;
 mod findings;
-mod keepers;
+pub mod keepers;
 mod outages;
 mod overview;
 mod readiness;

@@ -5,7 +5,6 @@
 pub mod activity;
 pub mod backups;
 pub mod health;
-pub mod keepers;
 pub mod metrics;
 pub mod notifications;
 pub mod outbound;

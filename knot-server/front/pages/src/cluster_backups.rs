@@ -18,8 +18,7 @@ use knot_core::clock::Timestamp;
 use knot_server_http::html::html_with_value;
 use knot_server_monitoring::{
     backups,
-    health::{BackupHealth, span},
-    keepers,
+    health::{BackupHealth, keepers, span},
 };
 use knot_server_state::{
     access::permissions::{self, Action},

@@ -1,11 +1,17 @@
 //! The pages of all servers and of one.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use axum::{extract::State, response::Response};
 use knot_core::{id::ServerId, model::ObservedState};
 use knot_reconciler::indexes::Among;
-use knot_server_http::{html::html, http::extract::PathParam};
-use knot_server_monitoring::health::{Contact, Finding, Overview, ServerOverview, Severity, Zone};
+use knot_server_http::{html::html_with_value, http::extract::PathParam};
+use knot_server_monitoring::health::{
+    Contact, Finding, Overview, ServerOverview, Severity, Zone,
+    keepers::leaving::{Loss, Losses, losses},
+    some_of,
+};
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -168,15 +174,37 @@ impl ShownFinding for Finding {
     }
 }
 
+/// The copies that the removal of each server would give up, for the dialog that confirms it.
+struct LostCopies(BTreeMap<ServerId, Losses>);
+
+impl LostCopies {
+    /// Visits every space, so only if a server is offline. For the others, the dialog advises a drain.
+    fn new(app: &App, is_needed: bool) -> Self {
+        Self(if is_needed { losses(&app.replica) } else { BTreeMap::new() })
+    }
+
+    fn of(&self, server: &ServerOverview) -> String {
+        let lost = self.0.get(&ServerId(server.id.uuid())).into_iter().flatten();
+        let sentences = lost.map(|(loss, spaces)| match loss {
+            Loss::Last => format!("It has the last copy of {}.", some_of(spaces)),
+            Loss::Home => format!("Keepers have the files of {}.", some_of(spaces)),
+            Loss::Second => format!("It keeps the second copy of {}.", some_of(spaces)),
+        });
+        Vec::from_iter(sentences).join(" ")
+    }
+}
+
 /// Maximum number of spaces on the page of a server.
 const MAX_SPACES: usize = 12;
 
 pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
-    html(&ServersPage {
+    let page = ServersPage {
         may_manage: may_manage(&visitor.caller),
         chrome: visitor.chrome,
         overview: app.cluster.overview(&app.replica),
-    })
+    };
+    let has_offline = page.overview.servers.iter().any(|server| !server.is_online());
+    html_with_value(&page, "lost", &LostCopies::new(&app, page.may_manage && has_offline))
 }
 
 pub(super) async fn one(
@@ -185,7 +213,10 @@ pub(super) async fn one(
     PathParam(key): PathParam,
 ) -> Response {
     match details(&app, &visitor, &key) {
-        Ok(page) => html(&page),
+        Ok(page) => {
+            let lost = LostCopies::new(&app, page.may_manage && !page.server.is_online());
+            html_with_value(&page, "lost", &lost)
+        }
         Err(problem) => visitor.show_problem(problem),
     }
 }

@@ -10,7 +10,7 @@ use knot_server::{
     control::{self, Change, Changes, DataReply, DataRequest, Reply, Request, Reverted},
     data, dev, node, systemd,
 };
-use knot_server_monitoring::keepers::leaving::{Loss, Losses};
+use knot_server_monitoring::health::keepers::leaving::{Loss, Losses};
 use knot_server_operations::control::keepers;
 
 const NOT_REVERTED: &str = "Removed access stays removed, and a space keeps its home and owner";

@@ -7,7 +7,7 @@ use knot_api::counted;
 use knot_core::clock::Timestamp;
 use knot_input::duration;
 use knot_server::{config::Config, control, health::span};
-use knot_server_monitoring::{health::some_of, keepers::leaving::Outstanding};
+use knot_server_monitoring::health::{keepers::leaving::Outstanding, some_of};
 use knot_server_operations::control::keepers::{Handoff, drill_round, outstanding, request_drill};
 use tokio::time::{Instant, sleep};
 
@@ -32,10 +32,11 @@ pub(crate) struct Copies {
 pub(crate) async fn hand_off(config: &Config, options: &Copies) -> Result<(), Failure> {
     let (Config { name, data, .. }, began) = (config, Instant::now());
     let left = outstanding(data, Handoff::Preview).await?;
-    if left.is_empty() {
-        return Ok(());
-    } else if options.leave_copies {
-        eprintln!("Warning: without {name}, these spaces have no second copy: {}", all(&left));
+    let is_needed = !left.is_empty();
+    if options.leave_copies {
+        if is_needed {
+            eprintln!("Warning: without {name}, these spaces have no second copy: {}", all(&left));
+        }
         return Ok(());
     } else if !left.stuck.is_empty() {
         return Err(Failure(format!(
@@ -63,7 +64,9 @@ pub(crate) async fn hand_off(config: &Config, options: &Copies) -> Result<(), Fa
             all(&left)
         )));
     }
-    println!("No space needs {name} for its second copy");
+    if is_needed {
+        println!("No space needs {name} for its second copy");
+    }
     Ok(())
 }
 

@@ -11,8 +11,7 @@ use knot_reconciler::{
     tally::Tally,
 };
 use knot_server_monitoring::{
-    health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview},
-    keepers::drills,
+    health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview, keepers::drills},
     metrics::METRICS,
 };
 use knot_server_operations::data::rebuild::FILES;

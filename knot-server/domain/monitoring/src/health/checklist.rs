@@ -12,8 +12,7 @@ use knot_core::{
 use knot_reconciler::drivers::Platform;
 use serde::{Deserialize, Serialize};
 
-use super::BackupHealth;
-use crate::keepers::needed_bytes;
+use super::{BackupHealth, keepers::needed_bytes};
 
 /// Number of servers with which a cluster still has two after one has failed.
 const ENOUGH_SERVERS: usize = 3;

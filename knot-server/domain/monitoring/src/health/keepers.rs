@@ -2,8 +2,10 @@
 
 pub mod drill;
 pub mod drills;
+pub(super) mod findings;
 pub mod leaving;
 mod names;
+mod suspects;
 
 use knot_api::routes::{KeeperMode, KeeperServer, Keepers, UnkeptSpace};
 use knot_backups::keepers::{self, Mode};
@@ -16,8 +18,7 @@ use knot_reconciler::{
     stored,
 };
 
-pub(crate) use self::names::full_name;
-use self::names::members;
+use self::names::{full_name, members};
 
 /// Maximum number of spaces with one copy that [`show`] lists.
 const MAX_LISTED: usize = 100;
@@ -67,7 +68,7 @@ fn add_spaces(replica: &Replica, state: &mut Keepers) {
 }
 
 /// Returns the size of the files that keepers would copy, as last measured and before compression.
-pub(crate) fn needed_bytes(replica: &Replica) -> u64 {
+pub(super) fn needed_bytes(replica: &Replica) -> u64 {
     let bytes = |space: Doc<Space>| {
         replica.get(space.template).filter(|one| !one.backup_disabled && !one.keepers_disabled)?;
         let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;

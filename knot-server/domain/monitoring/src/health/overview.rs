@@ -183,10 +183,11 @@ impl Overview {
         }
         servers.entry(replica.me()).and_modify(|server| {
             server.status.outages.extend(outages::of_unknown_groups(replica));
-            server.status.outages.extend(keepers::of_spaces(replica));
+            server.status.outages.extend(keepers::findings::of_spaces(replica));
         });
         for (id, server) in &mut servers {
-            let found = keepers::of_server(replica, *id, &server.name, &server.key_prefix());
+            let found =
+                keepers::findings::of_server(replica, *id, &server.name, &server.key_prefix());
             server.status.outages.extend(found);
         }
         let mut servers: Vec<_> = servers.into_values().collect();

@@ -3,7 +3,7 @@
 use std::{io, path::Path};
 
 use knot_core::id::ServerId;
-use knot_server_monitoring::keepers::{
+use knot_server_monitoring::health::keepers::{
     drills::Round,
     leaving::{Losses, Outstanding},
 };
@@ -32,7 +32,7 @@ pub enum KeeperRequest {
 pub enum Handoff {
     /// Change nothing.
     Preview,
-    /// Begin to drain, so that homes choose other keepers, but keep running.
+    /// Let homes choose other keepers. If any space needs that, the server is no longer ready.
     Begin,
     /// Fail if the drain was cancelled.
     Continue,
@@ -41,7 +41,7 @@ pub enum Handoff {
 /// Returns the spaces that would have one copy if the server stopped now.
 pub async fn outstanding(dir: &Path, step: Handoff) -> Result<Outstanding, Error> {
     let reply = ask(dir, KeeperRequest::OutstandingCopies(step)).await;
-    if matches!(step, Handoff::Preview) { reply.or_else(if_older) } else { reply }
+    if matches!(step, Handoff::Continue) { reply } else { reply.or_else(if_older) }
 }
 
 /// Returns what the removal of each server would give up.

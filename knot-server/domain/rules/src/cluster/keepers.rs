@@ -2,7 +2,7 @@
 
 use knot_api::routes::Keepers;
 use knot_backups::{keepers::set_enabled, settings};
-use knot_server_monitoring::keepers::{
+use knot_server_monitoring::health::keepers::{
     drills::{self, RequestError},
     show,
 };

@@ -140,6 +140,7 @@ impl Visible {
             "provider" => (Permission::Users, Self::Only(PLAIN_PROVIDER_FIELDS)),
             "group" | "role" | "token" | "default-limits" => (Permission::Users, Self::All),
             "editor" => (Permission::HostPolicy, Self::All),
+            "keepers" => (Permission::Backups, Self::Only(&["enabled"])),
             "write-policy" => (Permission::Servers, Self::All),
             "notifications" => return Self::Only(&["banner"]),
             _ => return Self::Only(&[]),
@@ -181,6 +182,7 @@ fn is_known(kind: &str, field: &str) -> bool {
             "variables_seen",
             "volumes_reset_at",
         ],
+        "keepers" => &["keys"],
         "secret" => &["basis"],
         "token" => &["basis", "created", "hash", "user"],
         "user" => &[

@@ -11,12 +11,12 @@ use knot_backups::{
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{Server, Snapshot, SnapshotRef, Space},
+    model::{Snapshot, SnapshotRef, Space},
     replica::{EditError, Replica},
     with_causes,
 };
 use knot_reconciler::{
-    backups::{SecondCopy, request_audit, second_copy},
+    backups::{SecondCopy, Unkept, request_audit, second_copy},
     indexes::Among,
 };
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
@@ -63,7 +63,11 @@ impl Home<'_> {
         }
         let mut bytes = 0_u64;
         for space in spaces {
-            let Some((keeper, snapshot)) = self.copy_of(space) else { continue };
+            let Some((keeper, snapshot)) = self.copy_of(space) else {
+                let failure = failed_before.remove_entry(&space);
+                report.failures.extend(failure.filter(|_| self.awaits_copy(space)));
+                continue;
+            };
             if failed_before.remove(&space).is_none() {
                 if scope == Scope::Turn && bytes >= TURN_BYTES {
                     break;
@@ -92,6 +96,12 @@ impl Home<'_> {
         }
     }
 
+    /// Returns whether the home has yet to replace the copy of a space.
+    fn awaits_copy(&self, space: Id<Space>) -> bool {
+        let copy = self.replica.get(space).map(|space| second_copy(self.replica, &space));
+        matches!(copy, Some(SecondCopy::Only(why)) if why.is_problem() || why == Unkept::UnderWay)
+    }
+
     fn copy_of(&self, space: Id<Space>) -> Option<(ServerId, Snapshot)> {
         match second_copy(self.replica, &self.replica.get(space)?) {
             SecondCopy::Kept { keeper, snapshot, .. } => Some((keeper, snapshot)),
@@ -111,7 +121,7 @@ impl Home<'_> {
         }
         // A link may have broken, or a newer snapshot may have replaced this one.
         let (keeper, snapshot) = self.copy_of(space).unwrap_or_else(|| (keeper, snapshot.clone()));
-        let keeper = self.replica.name_of(Id::<Server>::from_uuid(keeper.0).into());
+        let keeper = self.replica.name_of(keeper.document().into());
         let keeper = keeper.unwrap_or_else(|| "its keeper".to_owned());
         let error = match self.read(&snapshot).await {
             Ok(Ok(())) => return Ok(()),

@@ -52,7 +52,7 @@ pub(super) enum Scope {
 /// The record of a home about its drills.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Report {
+pub(super) struct Report {
     /// When the wait for the next scheduled drill began.
     pub(super) since: Option<Timestamp>,
     /// When the last drill ended.
@@ -87,12 +87,12 @@ impl Report {
     }
 
     /// Returns whether the home has missed two scheduled drills.
-    pub(crate) fn is_stale(&self, now: Timestamp) -> bool {
+    pub(super) fn is_stale(&self, now: Timestamp) -> bool {
         self.since.is_some_and(|since| since.plus(3 * INTERVAL) < now)
     }
 
     /// Names the live spaces whose copies have failed, with the causes.
-    pub(crate) fn failure(&self, replica: &Replica) -> Option<String> {
+    pub(super) fn failure(&self, replica: &Replica) -> Option<String> {
         let failures = self.failures.iter().filter_map(|(space, why)| {
             let space = replica.get(*space)?;
             Some(format!("{} ({why})", full_name(replica, &space)))

@@ -7,19 +7,18 @@ use knot_backups::{
     cuts::status::Published as _,
     keepers::{self, Mode},
 };
-use knot_core::{
-    clock::Timestamp,
-    id::ServerId,
-    model::{Outage, Space},
-    replica::Replica,
-};
-use knot_reconciler::backups::{SecondCopy, second_copy, troubles};
+use knot_core::{clock::Timestamp, id::ServerId, model::Outage, replica::Replica};
+use knot_reconciler::backups::{Unkept, troubles};
 
-use super::finding::some_of;
-use crate::keepers::{drills::Report, full_name};
+use super::{
+    drills::Report,
+    names::full_name,
+    suspects::{Lack, lacking},
+};
+use crate::health::some_of;
 
 /// The remedy for a cause that has none of its own.
-const RETRIES: &str = "remove the cause; the home then copies the files by itself";
+const RETRIES: &str = "remove the cause, and the home tries again";
 
 fn problem(key: String, what: String, effect: &str, remedy: &str) -> Outage {
     // A cause can quote the output of a program in a space, and `doctor` prints it to a terminal.
@@ -29,7 +28,7 @@ fn problem(key: String, what: String, effect: &str, remedy: &str) -> Outage {
 }
 
 /// Returns what is wrong with a server as a keeper, and with its drills. `prefix` begins the keys.
-pub(super) fn of_server(
+pub(crate) fn of_server(
     replica: &Replica,
     server: ServerId,
     name: &str,
@@ -47,7 +46,7 @@ pub(super) fn of_server(
         found.push(problem(format!("{prefix}keeper"), what, effect, remedy));
     } else if status.is_full {
         let what = format!("{name} is full as a keeper, with {} of copies.", size(status.bytes));
-        let remedy = "Free disk space there, change the section `[keeper]` of its knot.toml, or add a server.";
+        let remedy = "Free disk space there, check its `KNOT_KEEPER_MAX_SIZE`, or add a server.";
         let outage = problem(format!("{prefix}keeper-full"), what, effect, remedy);
         found.push(Outage { is_warning: true, ..outage });
     }
@@ -71,28 +70,32 @@ pub(super) fn of_server(
     found
 }
 
-/// Returns the problems of spaces, one for each cause. A first copy and an admin's choice are none.
-pub(super) fn of_spaces(replica: &Replica) -> Vec<Outage> {
+/// Returns the problems of spaces, one for each cause.
+pub(crate) fn of_spaces(replica: &Replica) -> Vec<Outage> {
     if keepers::mode(replica) != Mode::On {
         return Vec::new();
     }
-    let troubles = troubles(replica, Timestamp::now()).into_iter();
+    let now = Timestamp::now();
+    let troubles = troubles(replica, now).into_iter();
     let mut flawed: BTreeMap<_, _> = troubles.map(|one| (one.space, (one.name, one.why))).collect();
-    let mut causes = BTreeMap::new();
-    for space in replica.list::<Space>() {
-        match second_copy(replica, &space) {
-            SecondCopy::Only(why) if why.is_problem() => {
-                flawed.remove(&space.id());
-                let name = full_name(replica, &space);
-                let first = || (format!("{name}: {why}"), why.remedy(), BTreeSet::new());
-                let (_, _, names) = causes.entry(why.code()).or_insert_with(first);
-                names.insert(name);
+    let mut causes = BTreeMap::<&str, (String, &str, BTreeSet<String>)>::new();
+    for (space, lack) in lacking(replica, now) {
+        let name = full_name(replica, &space);
+        let (code, why, remedy) = match lack {
+            Lack::Copy(why @ Unkept::Failing(_)) => (why.code(), why.to_string(), RETRIES),
+            Lack::Copy(why) => (why.code(), why.to_string(), why.remedy().unwrap_or(RETRIES)),
+            Lack::Home => {
+                ("no_home", "its home was removed".to_owned(), "run `knot space continue NAME`")
             }
-            SecondCopy::Kept { flaw: Some(why), .. } => {
-                flawed.insert(space.id(), (full_name(replica, &space), why));
+            Lack::Flaw(why) => {
+                flawed.insert(space.id(), (name, why));
+                continue;
             }
-            _ => {}
-        }
+        };
+        flawed.remove(&space.id());
+        let first = || (format!("{name}: {why}"), remedy, BTreeSet::new());
+        let (_, _, names) = causes.entry(code).or_insert_with(first);
+        names.insert(name);
     }
     let single = causes.into_iter().map(|(code, (cause, remedy, names))| {
         let count = counted(names.len(), "space");
@@ -100,19 +103,16 @@ pub(super) fn of_spaces(replica: &Replica) -> Vec<Outage> {
             format!("keepers/one-copy/{code}"),
             format!("There is only one copy of {count}: {}.", some_of(&names)),
             &format!("A lost disk would lose these files. The cause for {cause}."),
-            &format!(
-                "To get a second copy, {}. `knot keepers` lists the spaces.",
-                remedy.unwrap_or(RETRIES)
-            ),
+            &format!("For a second copy, {remedy}."),
         )
     });
     let outdated = flawed.values().next().map(|(name, why)| {
-        let names = flawed.values().map(|(name, _)| name.clone()).collect();
+        let names: BTreeSet<_> = flawed.values().map(|(name, _)| name.clone()).collect();
         problem(
             "keepers/outdated".to_owned(),
             format!("Copies on keepers are outdated or incomplete: {}.", some_of(&names)),
             &format!(
-                "A lost disk would cost more than the latest work. The cause for {name}: {why}."
+                "A lost disk would lose more than the last seconds. The cause for {name}: {why}."
             ),
             "Remove the cause; the home tries again by itself.",
         )

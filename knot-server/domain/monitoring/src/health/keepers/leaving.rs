@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_backups::keepers::{self, Mode};
+use knot_backups::{
+    keepers::{self, Mode, keeper_of},
+    volumes::catalogue,
+};
 use knot_core::{
     id::ServerId,
     model::{Space, SpaceBackups},
@@ -32,7 +35,6 @@ impl Outstanding {
             return found;
         }
         let mut spaces = kept_on(replica, server);
-        spaces.retain(|space| space.placement.server != server);
         if mode == Mode::On {
             spaces.extend(replica.list::<Space>().into_iter().filter(|space| {
                 let SecondCopy::Only(why) = second_copy(replica, space) else { return false };
@@ -83,24 +85,33 @@ pub type Losses = BTreeMap<Loss, BTreeSet<String>>;
 pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
     let members = members(replica).into_iter().map(|(server, _)| server);
     let online: BTreeSet<_> = members.filter(|server| is_online(replica, *server)).collect();
-    let if_online = |other, loss| if online.contains(&other) { loss } else { Loss::Last };
+    let if_online =
+        |other: ServerId, loss: Loss| if online.contains(&other) { loss } else { Loss::Last };
     let mut all = BTreeMap::<ServerId, Losses>::new();
     for space in replica.list::<Space>() {
         let home = space.placement.server;
-        let mut add = |server, loss| {
+        let mut add = |server: ServerId, loss: Loss| {
             all.entry(server)
                 .or_default()
                 .entry(loss)
                 .or_default()
                 .insert(full_name(replica, &space));
         };
-        match second_copy(replica, &space) {
+        let keeper = match second_copy(replica, &space) {
             SecondCopy::Kept { keeper, .. } => {
                 add(home, if_online(keeper, Loss::Home));
-                add(keeper, if_online(home, Loss::Second));
+                Some(keeper)
             }
-            SecondCopy::Only(_) => add(home, Loss::Last),
-            SecondCopy::NoFiles | SecondCopy::InStore(_) => {}
+            // A keeper can still have a copy that does not count, for example because the keeper is away.
+            SecondCopy::Only(_) => {
+                add(home, Loss::Last);
+                catalogue::latest(replica, space.id()).and_then(|one| keeper_of(&one.reference))
+            }
+            SecondCopy::NoFiles | SecondCopy::InStore(_) => None,
+        };
+        if let Some(keeper) = keeper.filter(|keeper| *keeper != home) {
+            let is_restored = space.pending_fill().is_none();
+            add(keeper, if is_restored { if_online(home, Loss::Second) } else { Loss::Last });
         }
     }
     all

@@ -7,7 +7,7 @@ use knot_core::{
 };
 
 /// Returns the servers that have joined, sorted by name.
-pub(crate) fn members(replica: &Replica) -> Vec<(ServerId, String)> {
+pub(super) fn members(replica: &Replica) -> Vec<(ServerId, String)> {
     let mut servers = replica.list::<Server>();
     servers.retain(|server| server.key.is_some());
     servers.sort_by(|a, b| a.name.cmp(&b.name));
@@ -15,7 +15,7 @@ pub(crate) fn members(replica: &Replica) -> Vec<(ServerId, String)> {
 }
 
 /// Returns `OWNER/SPACE`, since the spaces of different users can have the same name.
-pub(crate) fn full_name(replica: &Replica, space: &Space) -> String {
+pub(super) fn full_name(replica: &Replica, space: &Space) -> String {
     match replica.name_of(space.owner().into()) {
         Some(owner) => format!("{owner}/{}", space.name),
         None => space.name.clone(),
