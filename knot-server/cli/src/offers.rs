@@ -45,8 +45,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
             eprintln!(
-                "Note: its backups and archived volumes go with it, and keep files that you delete; a space from \
-                 `knot space copy` has neither"
+                "Note: its archived volumes and any backups in a backup store go with it, and keep files that you \
+                 delete; a space from `knot space copy` has neither"
             );
             if space.value.enterable {
                 eprintln!(

@@ -6,6 +6,7 @@
 mod batches;
 pub(crate) mod command;
 mod concurrency;
+mod continuation;
 mod copies;
 mod deleted;
 mod description;

@@ -40,6 +40,7 @@ use tokio_tungstenite::{
     tungstenite::{Message, client::IntoClientRequest as _},
 };
 
+mod continuation;
 mod enter;
 mod http_rules;
 mod limits;

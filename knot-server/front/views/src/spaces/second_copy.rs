@@ -3,7 +3,12 @@
 //! Lists and events leave this out, because it changes with each backup.
 
 use knot_api::SpaceFiles;
-use knot_core::{clock::Timestamp, model::Space, replica::Doc};
+use knot_backups::keepers::keeper_of;
+use knot_core::{
+    clock::Timestamp,
+    model::{Source, Space},
+    replica::Doc,
+};
 use knot_reconciler::backups::{SecondCopy, second_copy};
 use knot_server_rules::spaces::continuation::age;
 use knot_server_state::app::{App, cluster::server_name};
@@ -31,7 +36,13 @@ pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
             files.message.extend(files.reason.as_ref().map(|why| format!("; {why}")));
         }
         SecondCopy::Only(why) => {
-            files.message = format!("only on {home}: {why}");
+            // Until a restore has ended, it is the home that lacks the files.
+            let holder = match space.pending_fill() {
+                Some(Source::Snapshot(source)) => keeper_of(source),
+                _ => None,
+            };
+            let holder = server_name(app, holder.unwrap_or(space.placement.server));
+            files.message = format!("only on {holder}: {why}");
             files.message.extend(why.remedy().map(|remedy| format!("; {remedy}")));
             (files.reason, files.is_problem) = (Some(why.to_string()), why.is_problem());
         }

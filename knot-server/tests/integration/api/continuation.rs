@@ -1,0 +1,179 @@
+//! What the API, the pages and `knot` say about the copies of a space, and about continuing it.
+
+use knot_backups::keepers;
+use knot_core::{
+    clock::Timestamp,
+    model::{DesiredState, KeeperStatus, Snapshot, SnapshotRef, SpaceBackups},
+    net::AgentRoute,
+};
+use knot_server::app::ReachError;
+use reqwest::header;
+use serde_json::{Value, json};
+
+use crate::api::{
+    command::knot,
+    fixture::{Client, Cluster, Server, fetch, http},
+};
+
+const VOLUME: &str = "volumes: {data: /data}\n";
+const BUTTON: &str = "id=\"continue\"";
+
+/// anna's space `api` on beta, which she shares with bert. Both use alpha.
+struct Scene {
+    cluster: Cluster,
+    anna: Client,
+    bert: Client,
+    space: String,
+}
+
+impl Scene {
+    async fn start(template_lines: &str) -> Self {
+        let cluster = Cluster::start().await;
+        let (anna, bert) =
+            (cluster.a.create_user("anna").await, cluster.a.create_user("bert").await);
+        let template = format!("name: box\nplatform: docker\nimage: x\n{template_lines}");
+        cluster.a.root().await.apply(&template).await.ok();
+        let space = create_on_beta(&anna, "api").await;
+        anna.post("/spaces/api/shares", json!({"user": "bert"})).await.ok();
+        cluster.sync().await;
+        Self { cluster, anna, bert, space }
+    }
+
+    async fn set_keepers(&self, enabled: bool) {
+        let alpha = &self.cluster.a;
+        keepers::set_enabled(alpha.app.keys.keyring(), alpha.author(), enabled).await.unwrap();
+    }
+
+    /// Records that alpha keeps a snapshot of 14:02:10.
+    async fn keep(&self) {
+        self.set_keepers(true).await;
+        for Server { replica, .. } in self.cluster.servers() {
+            let mut status = KeeperStatus::default();
+            status.room = 1 << 40;
+            replica.publish_record(KeeperStatus::subject(replica.me()), &status).await.unwrap();
+        }
+        let [keeper, home] = self.cluster.servers().map(|server| server.replica.me());
+        let repository = keepers::repository_name(home, Default::default(), keeper, "key");
+        let snapshot = Snapshot {
+            reference: SnapshotRef { repository, id: "ab".repeat(32) },
+            space: self.space.parse().unwrap(),
+            time: Timestamp(50_530_000),
+            files_of: self.cluster.a.space(&self.space).volumes_reset_at,
+            roots: [("volumes/data".to_owned(), 1)].into(),
+            ..Snapshot::default()
+        };
+        let subject = SpaceBackups::subject(snapshot.space);
+        let record = SpaceBackups {
+            snapshots: vec![snapshot],
+            keeper: Some(keeper),
+            ..SpaceBackups::default()
+        };
+        self.cluster.b.replica.publish_record(subject, &record).await.unwrap();
+        self.cluster.sync().await;
+    }
+
+    async fn field(&self, client: &Client, name: &str) -> Value {
+        client.get(&format!("/spaces/{}?files=true", self.space)).await.ok()[name].clone()
+    }
+
+    async fn page(&self, user: &str) -> String {
+        let browser = self.cluster.a.sign_in_browser(user).await;
+        let request = http().get(self.cluster.a.url(&format!("/spaces/{}", self.space)));
+        let page = fetch(request.header(header::COOKIE, browser.cookies)).await;
+        assert!(page.status.is_success(), "{}", page.text);
+        page.text
+    }
+}
+
+async fn create_on_beta(client: &Client, name: &str) -> String {
+    let space = json!({"name": name, "template": "box", "server": "beta"});
+    client.post("/spaces", space).await.ok()["id"].as_str().unwrap().to_owned()
+}
+
+#[track_caller]
+fn assert_has(text: impl ToString, part: &str) {
+    let text = text.to_string();
+    assert!(text.contains(part), "`{part}` is missing from: {text}");
+}
+
+#[tokio::test]
+async fn a_space_says_where_its_files_are_and_lists_do_not_change() {
+    let scene = Scene::start(VOLUME).await;
+    let list = scene.anna.get("/spaces").await.ok();
+    scene.keep().await;
+    assert_eq!(scene.field(&scene.anna, "files").await["keeper"], "alpha");
+    assert_has(scene.page("anna").await, "on beta; also on alpha, ");
+    assert_eq!(scene.anna.get("/spaces/api/backups").await.ok()["backups"][0]["keeper"], "alpha");
+    assert_eq!(scene.anna.get("/spaces").await.ok(), list);
+    scene.set_keepers(false).await;
+    assert_has(scene.field(&scene.anna, "files").await, "only on beta: keepers are turned off");
+}
+
+#[tokio::test]
+async fn the_offer_needs_a_copy_and_a_space_that_cannot_be_reached() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.cluster.partition().await;
+    assert!(scene.field(&scene.anna, "continuation").await.is_null(), "there is no copy");
+    scene.cluster.heal().await;
+    scene.keep().await;
+    assert!(scene.field(&scene.anna, "continuation").await.is_null(), "the home answers");
+
+    scene.cluster.partition().await;
+    let offer = scene.field(&scene.anna, "continuation").await;
+    assert_has(&offer, "beta does not answer; continue on alpha with the files of 14:02:10 UTC (");
+    assert_has(&offer, " old): run `knot space continue api`");
+    assert_has(scene.page("anna").await, "Continue on alpha with the files of <time");
+    assert_eq!(scene.field(&scene.anna, "home").await, "beta");
+
+    scene.cluster.a.agents.routes.lock().insert(scene.space.parse().unwrap(), AgentRoute::Direct);
+    assert!(scene.field(&scene.anna, "continuation").await.is_null(), "the agent answers");
+}
+
+#[tokio::test]
+async fn guests_learn_whom_to_ask_and_confined_tokens_get_no_offer() {
+    let mut scene = Scene::start("").await;
+    let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
+    let token = scene.anna.post("/me/tokens", wanted).await.ok();
+    let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..scene.anna.clone() };
+    let sandbox = format!("/spaces/{}?files=true", create_on_beta(&bot, "sandbox").await);
+    scene.cluster.partition().await;
+    assert!(bot.get(&sandbox).await.ok()["continuation"].is_null());
+
+    let offer = scene.field(&scene.bert, "continuation").await;
+    assert_has(&offer, "ask anna to continue on alpha");
+    let path = format!("/spaces/{}/recover", scene.space);
+    scene.bert.post(&path, json!({"term": offer["term"]})).await.problem("forbidden");
+    let page = scene.page("bert").await;
+    assert!(page.contains("Ask anna to continue on alpha") && !page.contains(BUTTON), "{page}");
+    assert_has(scene.page("anna").await, BUTTON);
+    let command = format!("knot space continue {}", scene.space);
+    assert_has(scene.field(&scene.cluster.a.root().await, "continuation").await, &command);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_name_the_offer_and_one_accepts_it() {
+    let (scene, home) = (Scene::start("").await, tempfile::tempdir().unwrap());
+    let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
+    let run = async |line: &str| {
+        let arguments = Vec::from_iter(["--token", token].into_iter().chain(line.split(' ')));
+        knot(alpha, home.path(), &arguments, "").await
+    };
+    assert_has(run("space continue api").await.errors, "its home beta answers");
+
+    alpha.peers.set_reachable(scene.cluster.b.replica.me(), false);
+    alpha.agents.fail_with(ReachError::NoAgent { why: "its home is silent".to_owned() });
+    let advice = "run `knot space continue api`";
+    assert_has(run("space show api").await.output, advice);
+    for line in ["space exec api -- true", "space logs api", "space terminals api"] {
+        assert_has(run(line).await.errors, advice);
+    }
+
+    let term = alpha.space(&scene.space).placement.term;
+    for _ in 0..2 {
+        let result = run("space continue api --no-wait").await;
+        assert_eq!(result.code, Some(0), "{}", result.errors);
+        let space = alpha.space(&scene.space);
+        assert_eq!((space.placement.server, space.placement.term), (alpha.replica.me(), term + 1));
+        assert_eq!(space.desired, DesiredState::Running);
+    }
+}
