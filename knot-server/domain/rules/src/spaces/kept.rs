@@ -1,7 +1,11 @@
 //! Checks whether a backup that lies on a keeper can be restored now, and by which server.
 
 use knot_backups::keepers::{self, keeper_of};
-use knot_core::{id::ServerId, model::SnapshotRef, replica::Replica};
+use knot_core::{
+    id::{Id, ServerId},
+    model::{Server, SnapshotRef},
+    replica::Replica,
+};
 use knot_server_state::{
     app::{App, Reachability, cluster::server_name},
     problem::{Code, Problem},
@@ -15,7 +19,7 @@ pub(crate) fn can_read(replica: &Replica, server: ServerId, snapshot: &SnapshotR
 /// Returns the keeper of a snapshot if it is unreachable, or no longer a member.
 pub(super) fn absent_keeper(app: &App, snapshot: &SnapshotRef) -> Option<ServerId> {
     keeper_of(snapshot).filter(|keeper| {
-        app.replica.get(keeper.document()).is_none()
+        app.replica.get(Id::<Server>::from_uuid(keeper.0)).is_none()
             || app.reachability(*keeper) != Reachability::Reachable
     })
 }

@@ -77,6 +77,10 @@ pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<Ou
         .publish_presence(SpaceBackups::subject(facts.id), None::<&BackupProgress>)
         .await?;
     let outcome = result?;
+    // If keepers were turned off, no later job would run the command.
+    if backup.is_live() && backup.is_obsolete() && record::read(context, facts.id).after_due {
+        commands::after(context, facts).await?;
+    }
     if !facts.uses_keepers {
         retention::apply(context, facts.id, &retention::named(&context.replica)).await?;
     }

@@ -21,7 +21,7 @@ use super::{
     due::Facts,
     members::{document, has_other_keeper, share_engine},
 };
-use crate::transfer::images::missing_image;
+use crate::transfer::images::{awaits_images, missing_image};
 
 /// The copy of a space's files that would survive the loss of its home.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,6 +173,9 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
         }
         Some(keeper) if facts.record.away_keepers.contains(&keeper) => {
             SecondCopy::Only(away(replica, keeper))
+        }
+        Some(keeper) if awaits_images(replica, space.id(), keeper) => {
+            SecondCopy::Only(Unkept::UnderWay)
         }
         Some(keeper) => kept(replica, space, &facts, keeper, snapshot),
     }

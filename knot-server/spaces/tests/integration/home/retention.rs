@@ -1,5 +1,7 @@
 //! The hourly removal of old backups, in a real repository.
 
+mod keepers;
+
 use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use futures_util::{
