@@ -13,7 +13,7 @@ use super::text::{clean, plain_table};
 pub(crate) enum Command {
     /// Keep a copy of each space's files on a second server
     On,
-    /// Write no further copies; existing ones stay until their retention ends
+    /// Delete the copies on keepers, and write no further ones
     Off,
     /// Ask all servers to test the copies of their spaces
     Drill,
