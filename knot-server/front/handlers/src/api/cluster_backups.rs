@@ -54,7 +54,7 @@ handlers! {
 
     /// Turns keepers on or off. Requires the permission `backups`.
     ///
-    /// Existing copies stay until their retention ends. A backup store takes precedence.
+    /// Turning keepers off deletes their copies. A backup store takes precedence.
     SET_KEEPERS => set_keepers {
         request_body = SetKeepers,
         responses((status = 200, body = Keepers)),
