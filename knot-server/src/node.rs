@@ -116,6 +116,9 @@ pub enum Error {
     /// The server's own document could not be written.
     #[error("cannot write this server's own document")]
     Edit(#[from] EditError),
+    /// An environment variable with a limit of the keeper is invalid.
+    #[error("{0}")]
+    KeeperLimits(String),
 }
 
 impl Error {
@@ -126,6 +129,7 @@ impl Error {
         matches!(
             self,
             Self::Taken(_)
+                | Self::KeeperLimits(_)
                 | Self::Identity(identity::Error::Missing(_))
                 | Self::Data(
                     DamagedAgain(_)

@@ -38,8 +38,6 @@ pub struct KeeperStatus {
     pub room: u64,
     /// Whether the server refuses backups for lack of room.
     pub is_full: bool,
-    /// Whether the server is being drained, so that its copies need another keeper.
-    pub is_draining: bool,
     /// The reason why the server cannot write to its disk.
     pub failure: Option<String>,
 }

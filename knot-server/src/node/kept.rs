@@ -102,11 +102,10 @@ impl Answers {
 }
 
 /// Keeps the keeper's status and the password of new copies current.
-pub(super) async fn publish(node: Node, backups: Repositories, is_draining: impl Fn() -> bool) {
+pub(super) async fn publish(node: Node, backups: Repositories) {
     let Some(keeper) = backups.keeper() else { return };
     loop {
-        let mut status = keeper.status().await;
-        status.is_draining = is_draining();
+        let status = keeper.status().await;
         if let Err(error) = keepers::publish_status(&node.replica, &status).await {
             tracing::debug!(%error, "publishing the keeper's status failed");
         }

@@ -20,8 +20,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Error, Node, Stop, addresses, alarms, api_backend, backups, drain::Phase, enabled_drivers,
-    http::Listeners, keeper_drills, kept, outside, peer_queries, storage,
+    Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
+    keeper_drills, kept, outside, peer_queries, storage,
 };
 use crate::{compat, routes};
 
@@ -47,7 +47,7 @@ impl Services {
         stop: &Stop,
     ) -> Result<Self, Error> {
         let Node { config, identity, replica, net, .. } = node;
-        kept::limits().map_err(Error::Step)?;
+        kept::limits().map_err(Error::KeeperLimits)?;
         let mut tasks = JoinSet::new();
         // A mirror may lack this server's last writes, so nothing that lasts may follow from it.
         let mut engines = Engines::new(Vec::new());
@@ -62,11 +62,7 @@ impl Services {
         }
         let (spaces, app) = spaces_and_app(node, engines);
         if !replica.is_mirror() {
-            // Only an operator's drain counts: after a signal, the server usually returns with its copies.
-            let phase = node.drain.phase.subscribe();
-            let is_draining =
-                move || matches!(*phase.borrow(), Phase::Draining(_) | Phase::Interrupted);
-            tasks.spawn(kept::publish(node.clone(), app.backups.clone(), is_draining));
+            tasks.spawn(kept::publish(node.clone(), app.backups.clone()));
             tasks.spawn(kept::prune(node.clone(), app.backups.clone()));
         }
 

@@ -4,8 +4,6 @@
 mod client;
 mod cluster;
 mod fakes;
-#[path = "../../../spaces/tests/integration/home/fixture/keepers.rs"]
-mod keepers;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -54,7 +52,6 @@ pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     pub(crate) peers: Arc<Peers>,
     pub(crate) agents: Arc<Agents>,
-    pub(crate) keepers: Arc<keepers::Keepers>,
     pub(crate) stop: CancellationToken,
     pub(crate) serve_task: tokio::task::JoinHandle<()>,
     _service: Service,
@@ -119,10 +116,9 @@ pub(crate) async fn start_server_on(
     let keys = keys(&replica).await;
     let cache = directory.path().join("cache");
     let backups = Repositories::new(keys.keyring().clone(), Uuid::nil(), me.to_string(), cache);
-    let keepers = keepers::Keepers::new(&replica, directory.path());
     let app = App::new(Parts {
         replica: replica.clone(),
-        backups: keepers.connect(backups),
+        backups,
         keys,
         name: name.to_owned(),
         https: false,
@@ -137,18 +133,7 @@ pub(crate) async fn start_server_on(
     });
     let stop = CancellationToken::new();
     let serve_task = tokio::spawn(serve(listener, router(app.clone()), stop.clone()));
-    Server {
-        app,
-        replica,
-        address,
-        peers,
-        agents,
-        keepers,
-        stop,
-        serve_task,
-        _service: service,
-        directory,
-    }
+    Server { app, replica, address, peers, agents, stop, serve_task, _service: service, directory }
 }
 
 /// Creates this server's data key and session key. All servers of a test use the same sealing key,

@@ -226,12 +226,10 @@ impl Keeper {
     }
 
     async fn state(&self, repository: &str, guards: &Guards) -> Result<State, Fault> {
-        let is_held = guards.reading.try_write().is_err();
         Ok(State {
             epoch: guards.epoch.load(Relaxed),
             exists: self.exists(repository).await?,
             is_suspect: self.0.disk.size(repository, SUSPECT).await?.is_some(),
-            is_held,
             is_full: self.0.disk.is_full().await?,
         })
     }

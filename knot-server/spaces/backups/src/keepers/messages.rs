@@ -82,7 +82,6 @@ pub(crate) struct State {
     pub(crate) epoch: u64,
     /// Whether a reader has reported damage that the writer has not mended.
     pub(crate) is_suspect: bool,
-    pub(crate) is_held: bool,
     pub(crate) is_full: bool,
 }
 

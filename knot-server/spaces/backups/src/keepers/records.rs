@@ -35,7 +35,7 @@ fn is_close(old: &KeeperStatus, new: &KeeperStatus) -> bool {
     let is_near = |old: u64, new: u64| {
         (old == 0) == (new == 0) && old.abs_diff(new) <= MIN_CHANGE.max(old / 10)
     };
-    (old.is_full, old.is_draining, &old.failure) == (new.is_full, new.is_draining, &new.failure)
+    (old.is_full, &old.failure) == (new.is_full, &new.failure)
         && is_near(old.bytes, new.bytes)
         && is_near(old.room, new.room)
 }

@@ -12,7 +12,7 @@ use knot_core::{
 };
 
 use super::{Repositories, catalogue, gaps, lineage, retention};
-use crate::keepers::{self, Error, Name, Operation, Urgency, keeper_of, removal_of};
+use crate::keepers::{self, Error, Mode, Name, Operation, Urgency, keeper_of, removal_of};
 
 /// How long all snapshots of a removed server stay.
 const KEEP_ALL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -118,10 +118,17 @@ fn judge(replica: &Replica, recorded: &Recorded) -> BTreeMap<SnapshotRef, bool> 
     is_wanted
 }
 
+/// With keepers off, a space needs its copies only until a member has its files.
+fn wants_copies(replica: &Replica, space: &Space) -> bool {
+    keepers::mode(replica) != Mode::Off
+        || space.pending_fill().is_some()
+        || removal_of(replica, space.placement.server).is_some()
+}
+
 /// Returns the snapshots from which spaces get their files, until those have a complete backup.
 fn sources(replica: &Replica) -> BTreeSet<SnapshotRef> {
     let spaces = replica.list::<Space>().into_iter().chain(replica.all_deleted());
-    let sources = spaces.filter_map(|space| {
+    let sources = spaces.filter(|space| wants_copies(replica, space)).filter_map(|space| {
         let Source::Snapshot(source) = &space.fill.source else { return None };
         let replaces = |one: &Snapshot| one.is_complete() && one.files_of >= space.fill.placement;
         (!catalogue::of_id(replica, space.id()).iter().any(replaces)).then(|| source.clone())
@@ -142,7 +149,7 @@ fn wanted(
         && replica
             .tombstone(last)
             .is_some_and(|one| replica.has_passed(one.deleted_at, KEEP_UNUSED));
-    if !has_ended {
+    if !has_ended && replica.get(last).is_none_or(|space| wants_copies(replica, &space)) {
         let (own, others): (Vec<_>, Vec<_>) =
             all.iter().cloned().partition(|one| inherited.contains(one));
         wanted.extend(others.into_iter().map(|one| one.reference));
