@@ -17,6 +17,7 @@ mod exec;
 pub(crate) mod fixture;
 mod groups;
 mod host_policy;
+mod keeper_admin;
 mod keys;
 mod last_valid;
 mod lists;

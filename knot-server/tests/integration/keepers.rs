@@ -4,6 +4,7 @@ pub(crate) mod fixture;
 mod healing;
 mod installed;
 mod lost_home;
+mod options;
 mod places;
 mod returning;
 mod tour;

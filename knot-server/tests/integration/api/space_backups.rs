@@ -25,7 +25,7 @@ pub(crate) struct Stored {
     _directory: TempDir,
 }
 
-struct OnePage;
+pub(crate) struct OnePage;
 
 impl Source for OnePage {
     fn trees(&self) -> Vec<Tree> {

@@ -121,7 +121,7 @@ impl Home<'_> {
         }
         // A link may have broken, or a newer snapshot may have replaced this one.
         let (keeper, snapshot) = self.copy_of(space).unwrap_or_else(|| (keeper, snapshot.clone()));
-        let keeper = self.replica.name_of(keeper.document().into());
+        let keeper = self.replica.name_of(keeper.document());
         let keeper = keeper.unwrap_or_else(|| "its keeper".to_owned());
         let error = match self.read(&snapshot).await {
             Ok(Ok(())) => return Ok(()),

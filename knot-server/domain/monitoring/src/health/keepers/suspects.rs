@@ -70,7 +70,7 @@ fn affected(changed: Changed) -> Stale {
 }
 
 fn lack(replica: &Replica, space: &Doc<Space>) -> Option<Lack> {
-    let has_home = replica.get(space.placement.server.document()).is_some();
+    let has_home = replica.get(Id::<Server>::from_uuid(space.placement.server.0)).is_some();
     match second_copy(replica, space) {
         SecondCopy::Only(why) if has_home && why.is_problem() => Some(Lack::Copy(why)),
         SecondCopy::Kept { .. } if !has_home => Some(Lack::Home),

@@ -1,0 +1,213 @@
+//! Keepers as admins see them: the switch, `doctor`, drills, and servers that leave.
+
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+
+use knot_backups::keepers::passwords;
+use knot_core::{
+    clock::Timestamp,
+    generation::Generation,
+    model::{KeeperStatus, ObservedState, Snapshot, SpaceBackups, SpaceStatus},
+};
+use knot_server_monitoring::health::{
+    Contact, Finding, Overview, SetUp, TURN_ON_KEEPERS,
+    keepers::{
+        drill::Home,
+        leaving::{Loss, Losses, Outstanding, losses},
+    },
+};
+use serde_json::json;
+
+use crate::{
+    api::{
+        command::knot,
+        fixture::{Client, Cluster, PASSWORD, Server, fetch, http, start_server, wait_until},
+        space_backups::{OnePage, Stored},
+    },
+    keepers::fixture::files_below,
+};
+
+const TEMPLATE: &str = "name: box\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";
+
+/// An upgraded cluster, in which the space `dev` has 2 GiB of files on alpha.
+struct Scene {
+    cluster: Cluster,
+    root: Client,
+    space: String,
+}
+
+impl Scene {
+    async fn start() -> Self {
+        let cluster = Cluster::start().await;
+        let root = cluster.a.root().await;
+        root.apply(TEMPLATE).await.ok();
+        let new = json!({"name": "dev", "template": "box", "server": "alpha", "start": true});
+        let space = root.post("/spaces", new).await.ok()["id"].as_str().unwrap().to_owned();
+        let (state, generation) = (ObservedState::Running, Generation { term: 1, n: 1 });
+        let status = SpaceStatus { state, generation, disk: 2 << 30, ..SpaceStatus::default() };
+        cluster.a.publish_status(&space, SpaceStatus { since: Timestamp::now(), ..status }).await;
+        let scene = Self { cluster, root, space };
+        for server in scene.cluster.servers() {
+            scene.report(server, KeeperStatus::default()).await;
+        }
+        scene
+    }
+
+    async fn turn(&self, enabled: bool) {
+        self.root.put("/keepers", json!({"enabled": enabled})).await.ok();
+    }
+
+    /// Publishes the status of a keeper, and waits until alpha has it.
+    async fn report(&self, server: &Server, status: KeeperStatus) {
+        let (alpha, id) = (&self.cluster.a.replica, server.replica.me());
+        let subject = KeeperStatus::subject(id);
+        server.replica.publish_record(subject, &status).await.unwrap();
+        wait_until(alpha, || alpha.record::<KeeperStatus>(subject, id).as_ref() == Some(&status))
+            .await;
+    }
+
+    /// Turns keepers on, and copies the space to beta. Returns beta's data directory.
+    async fn keep(&self) -> PathBuf {
+        self.turn(true).await;
+        let data = self.cluster.a.keepers.add(self.cluster.b.replica.me());
+        self.copy().await;
+        data
+    }
+
+    async fn copy(&self) {
+        let (alpha, beta) = (&self.cluster.a, self.cluster.b.replica.me());
+        let snapshot = Snapshot {
+            space: self.space.parse().unwrap(),
+            time: Timestamp::now(),
+            files_of: alpha.space(&self.space).volumes_reset_at,
+            ..Snapshot::default()
+        };
+        let subject = SpaceBackups::subject(snapshot.space);
+        let writer = alpha.app.backups.writer_at(beta).await.unwrap();
+        let draft = writer.write(&OnePage, None).await.unwrap();
+        let snapshots = vec![draft.commit(String::new(), snapshot).await.unwrap()];
+        let record = SpaceBackups { snapshots, keeper: Some(beta), ..SpaceBackups::default() };
+        alpha.replica.publish_record(subject, &record).await.unwrap();
+    }
+
+    fn finding(&self, key: &str) -> Option<Finding> {
+        let overview =
+            Overview::collect(&self.cluster.a.replica, |_| Contact::Online { skew: None });
+        overview.findings().into_iter().find(|finding| finding.key.starts_with(key))
+    }
+
+    fn advice(&self, title: &str) -> Option<String> {
+        let steps = SetUp::of(&self.cluster.a.replica, true).steps();
+        steps.into_iter().find(|step| step.title == title).map(|step| step.advice)
+    }
+
+    async fn drill_after(&self, hours: u64) {
+        let Server { replica, app, directory, .. } = &self.cluster.a;
+        let home = Home { replica, backups: &app.backups, data: directory.path() };
+        home.drill_if_due(Timestamp::now().plus(Duration::from_secs(hours * 3_600))).await.unwrap();
+        assert!(!directory.path().join("keeper-drill").exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admins_turn_keepers_on_and_off() {
+    let (server, home) = (start_server().await, tempfile::tempdir().unwrap());
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    assert_eq!(anna.put("/keepers", json!({"enabled": true})).await.status, 403);
+    assert_eq!(root.get("/keepers").await.ok()["mode"], "undecided");
+    root.post("/keepers/drills", json!({})).await.problem("not_supported");
+
+    let run =
+        async |arguments: &[&str]| knot(&server, home.path(), arguments, PASSWORD).await.output;
+    run(&["login", &server.url(""), "--user", "root", "--password-stdin"]).await;
+    assert!(run(&["keepers", "on"]).await.starts_with("Keepers are on"));
+    let log = root.get("/activity?user=root&action=set-keepers&fields=true").await.ok();
+    assert_eq!(log["entries"][0]["objects"][0]["fields"][0]["field"], "enabled", "{log}");
+    let cookies = server.sign_in_browser("root").await.cookies;
+    let page = fetch(http().get(server.url("/backups")).header("cookie", cookies)).await;
+    assert!(page.text.contains("id=\"keepers-off\""), "{}", page.text);
+
+    let keys = passwords(server.app.keys.keyring()).unwrap();
+    assert!(run(&["keepers", "off"]).await.starts_with("Keepers are off"));
+    assert_eq!(passwords(server.app.keys.keyring()).unwrap(), keys);
+    let _store = Stored::create(&server).await;
+    assert!(run(&["keepers"]).await.contains("store has taken over"));
+}
+
+#[tokio::test]
+async fn an_upgraded_cluster_is_offered_keepers_until_it_decides() {
+    let scene = Scene::start().await;
+    let offer = scene.advice(TURN_ON_KEEPERS).unwrap();
+    assert!(offer.contains("about 2 GiB of disk space, or 1 GiB on each"), "{offer}");
+    for enabled in [false, true] {
+        scene.turn(enabled).await;
+        assert_eq!(scene.advice(TURN_ON_KEEPERS), None);
+        assert_eq!(scene.advice("Set up backups").unwrap().contains("ransomware"), enabled);
+    }
+}
+
+#[tokio::test]
+async fn one_copy_is_a_problem_unless_it_is_chosen_or_the_first() {
+    let scene = Scene::start().await;
+    scene.turn(true).await;
+    assert_eq!(scene.root.get("/keepers").await.ok()["unkept"][0]["is_problem"], false);
+    assert_eq!(scene.finding("keepers/one-copy"), None);
+
+    let mut full = KeeperStatus::default();
+    full.is_full = true;
+    scene.report(&scene.cluster.b, full).await;
+    let what = scene.finding("keepers/one-copy").unwrap().what;
+    assert_eq!(what, "There is only one copy of 1 space: root/dev.");
+    assert!(scene.finding("server/beta/keeper-full").is_some());
+
+    scene.turn(false).await;
+    assert_eq!(scene.finding("keepers/"), None);
+    scene.turn(true).await;
+    scene.root.apply(&format!("{TEMPLATE}backup: {{keepers: false}}\n")).await.ok();
+    assert_eq!(scene.finding("keepers/"), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scheduled_drill_finds_a_rotten_pack_and_passes_after_the_next_copy() {
+    let scene = Scene::start().await;
+    let data = scene.keep().await;
+    scene.root.post("/keepers/drills", json!({})).await.ok();
+    scene.drill_after(0).await;
+    let state = scene.root.get("/keepers").await.ok();
+    assert_eq!(state["drills"][0]["summary"], "alpha restored 1 space from keepers.");
+
+    let is_pack =
+        |file: &PathBuf| file.strip_prefix(&data).unwrap().iter().any(|name| name == "data");
+    for pack in files_below(&data).into_iter().filter(is_pack) {
+        let mut bytes = fs::read(&pack).unwrap();
+        bytes[20] ^= 1;
+        fs::write(pack, bytes).unwrap();
+    }
+    scene.drill_after(1).await;
+    assert_eq!(scene.finding("server/alpha/keeper-drill"), None);
+    scene.drill_after(25).await;
+    let what = scene.finding("server/alpha/keeper-drill").unwrap().what;
+    assert!(what.contains("root/dev (the copy on beta is damaged)"), "{what}");
+
+    scene.copy().await;
+    scene.drill_after(26).await;
+    assert_eq!(scene.finding("server/alpha/keeper-drill"), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leaving_server_names_the_spaces_that_depend_on_it() {
+    let scene = Scene::start().await;
+    let (replica, dev) = (&scene.cluster.a.replica, BTreeSet::from(["root/dev".to_owned()]));
+    let (alpha, beta) = (replica.me(), scene.cluster.b.replica.me());
+    assert!(Outstanding::of(replica, alpha).is_empty());
+    assert_eq!(losses(replica)[&alpha], Losses::from([(Loss::Last, dev.clone())]));
+    scene.turn(true).await;
+    assert_eq!(Outstanding::of(replica, alpha).waiting, dev);
+
+    scene.keep().await;
+    assert!(Outstanding::of(replica, alpha).is_empty());
+    assert_eq!(Outstanding::of(replica, beta).stuck, dev);
+    let (gamma, _link) = scene.cluster.join("gamma").await;
+    scene.report(&gamma, KeeperStatus::default()).await;
+    assert_eq!(Outstanding::of(replica, beta).waiting, dev);
+    assert_eq!(losses(replica)[&beta], Losses::from([(Loss::Second, dev)]));
+}
