@@ -23,6 +23,7 @@ use knot_reconciler::{
 use knot_server_monitoring::health::{Vitals, minute};
 
 use super::{fields::set, undelete::Plan};
+use crate::spaces::kept;
 
 /// The newest files that are left of a deleted space.
 #[derive(Debug)]
@@ -49,6 +50,7 @@ impl Files {
         let is_final = |snapshot: &Snapshot| {
             snapshot.space == space.id()
                 && snapshot.is_complete()
+                && kept::can_read(replica, space.placement.server, &snapshot.reference)
                 && is_at_hand(snapshot)
                 && snapshot.generation >= status.generation
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
@@ -75,6 +77,10 @@ impl Files {
                         "The backup is incomplete: {}.",
                         gaps::describe(&snapshot, &all)
                     ));
+                }
+                if !kept::can_read(replica, plan.old.placement.server, &snapshot.reference) {
+                    let note = "Its home is too old to read the backup from a keeper: run `knot space recover` before the start.";
+                    plan.notes.push(note.to_owned());
                 }
                 let (placement, source) =
                     (plan.old.placement, Source::Snapshot(snapshot.reference));

@@ -177,6 +177,9 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
         Some(keeper) if awaits_images(replica, space.id(), keeper) => {
             SecondCopy::Only(Unkept::UnderWay)
         }
+        Some(keeper) if facts.uses_keepers && awaits_images(replica, space.id(), keeper) => {
+            SecondCopy::Only(Unkept::UnderWay)
+        }
         Some(keeper) => kept(replica, space, &facts, keeper, snapshot),
     }
 }
