@@ -1,12 +1,17 @@
 //! Keepers as admins see them: the switch, `doctor`, drills, and servers that leave.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc, time::Duration};
 
-use knot_backups::keepers::passwords;
+use futures_util::future::BoxFuture;
+use knot_backups::{
+    keepers::{Keeper, Limits, Stream, Transport, passwords},
+    volumes::Repositories,
+};
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
-    model::{KeeperStatus, ObservedState, Snapshot, SpaceBackups, SpaceStatus},
+    id::ServerId,
+    model::{KeeperStatus, ObservedState, RestoreNumber, Snapshot, SpaceBackups, SpaceStatus},
 };
 use knot_server_monitoring::health::{
     Contact, Finding, Overview, SetUp, TURN_ON_KEEPERS,
@@ -28,11 +33,36 @@ use crate::{
 
 const TEMPLATE: &str = "name: box\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";
 
+/// The way from a home to its only keeper.
+struct Link {
+    home: ServerId,
+    keeper: Keeper,
+}
+
+impl Transport for Link {
+    fn open(&self, _: ServerId, _: u64) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        let (home, keeper) = (self.home, self.keeper.clone());
+        Box::pin(async move {
+            let (near, far) = tokio::io::duplex(64 << 10);
+            tokio::spawn(async move { keeper.answer(home, far).await });
+            let near: Box<dyn Stream> = Box::new(near);
+            Ok(near)
+        })
+    }
+}
+
+fn keeper_on(server: &Server) -> Keeper {
+    let mut limits = Limits::default();
+    limits.reserve = Some(0);
+    Keeper::new(server.replica.clone(), server.replica.me(), server.directory.path(), limits)
+}
+
 /// An upgraded cluster, in which the space `dev` has 2 GiB of files on alpha.
 struct Scene {
     cluster: Cluster,
     root: Client,
     space: String,
+    backups: Repositories,
 }
 
 impl Scene {
@@ -45,7 +75,10 @@ impl Scene {
         let (state, generation) = (ObservedState::Running, Generation { term: 1, n: 1 });
         let status = SpaceStatus { state, generation, disk: 2 << 30, ..SpaceStatus::default() };
         cluster.a.publish_status(&space, SpaceStatus { since: Timestamp::now(), ..status }).await;
-        let scene = Self { cluster, root, space };
+        let link = Arc::new(Link { home: cluster.a.replica.me(), keeper: keeper_on(&cluster.b) });
+        let backups = cluster.a.app.backups.clone();
+        let backups = backups.with_keepers(keeper_on(&cluster.a), RestoreNumber::default(), link);
+        let scene = Self { cluster, root, space, backups };
         for server in scene.cluster.servers() {
             scene.report(server, KeeperStatus::default()).await;
         }
@@ -68,9 +101,8 @@ impl Scene {
     /// Turns keepers on, and copies the space to beta. Returns beta's data directory.
     async fn keep(&self) -> PathBuf {
         self.turn(true).await;
-        let data = self.cluster.a.keepers.add(self.cluster.b.replica.me());
         self.copy().await;
-        data
+        self.cluster.b.directory.path().to_owned()
     }
 
     async fn copy(&self) {
@@ -82,7 +114,7 @@ impl Scene {
             ..Snapshot::default()
         };
         let subject = SpaceBackups::subject(snapshot.space);
-        let writer = alpha.app.backups.writer_at(beta).await.unwrap();
+        let writer = self.backups.writer_at(beta).await.unwrap();
         let draft = writer.write(&OnePage, None).await.unwrap();
         let snapshots = vec![draft.commit(String::new(), snapshot).await.unwrap()];
         let record = SpaceBackups { snapshots, keeper: Some(beta), ..SpaceBackups::default() };
@@ -101,8 +133,8 @@ impl Scene {
     }
 
     async fn drill_after(&self, hours: u64) {
-        let Server { replica, app, directory, .. } = &self.cluster.a;
-        let home = Home { replica, backups: &app.backups, data: directory.path() };
+        let Server { replica, directory, .. } = &self.cluster.a;
+        let home = Home { replica, backups: &self.backups, data: directory.path() };
         home.drill_if_due(Timestamp::now().plus(Duration::from_secs(hours * 3_600))).await.unwrap();
         assert!(!directory.path().join("keeper-drill").exists());
     }
