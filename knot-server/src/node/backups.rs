@@ -14,6 +14,7 @@ use knot_backups::{
         Error, Signer, Target,
         claim::Claim,
         server_files::StoredFiles,
+        sharing,
         status::{Published as _, Writing},
     },
     settings,
@@ -89,6 +90,7 @@ struct Task {
     /// When this server last looked after its own objects, and why that failed.
     upkeep: Option<(Instant, Option<String>)>,
     stored_files: Option<StoredFiles>,
+    sharing: sharing::Check,
     /// The last two cuts for standby, the older one first, and the time of the newer one.
     standby: Option<([Arc<Cut>; 2], Instant)>,
     turn: Option<Turn>,
@@ -103,6 +105,7 @@ pub(super) async fn run(node: Node) {
         setup: None,
         upkeep: None,
         stored_files: None,
+        sharing: sharing::Check::default(),
         standby: None,
         turn: None,
         compromised_since: None,
@@ -170,6 +173,9 @@ impl Task {
             let error = self.keep_up(&setup).await.err().map(|error| error.to_string());
             self.upkeep = Some((Instant::now(), error));
         }
+        if let Some(own) = &self.stored_files {
+            self.sharing.step(&self.node.replica, &setup.location, &setup.target.bucket, own).await;
+        }
         let since = self.standby_cut();
         if self.is_chosen() && self.has_current_data() {
             let turn = self.turn.get_or_insert_with(|| Turn::new(self.node.clone(), &since));
@@ -190,6 +196,7 @@ impl Task {
         let setup = Arc::new(Setup::read(&self.node, settings)?);
         if !self.setup.replace(Arc::clone(&setup)).is_some_and(|old| setup.continues(&old)) {
             (self.turn, self.stored_files) = (None, None);
+            self.sharing = sharing::Check::default();
         }
         self.upkeep = None;
         Ok(setup)

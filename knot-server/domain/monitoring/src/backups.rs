@@ -78,6 +78,7 @@ pub fn show(keyring: &Keyring) -> ClusterBackups {
         drills: drills.iter().rev().take(MAX_DRILLS).map(drill_result).collect(),
         recipients: settings.recipients,
         errors: health.errors,
+        not_shared: health.not_shared,
     }
 }
 

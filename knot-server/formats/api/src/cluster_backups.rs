@@ -26,6 +26,9 @@ pub struct ClusterBackups {
     pub drills: Vec<DrillResult>,
     /// The servers that cannot use the store, each with the reason.
     pub errors: BTreeMap<String, String>,
+    /// The cause and the remedy, if a server cannot read what another one has written to the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_shared: Option<String>,
 }
 
 /// When backups and drills run. In a request, a missing field keeps its value.

@@ -23,6 +23,7 @@ pub mod read;
 pub mod retention;
 mod series;
 pub mod server_files;
+pub mod sharing;
 pub mod status;
 pub(crate) mod void;
 mod write;

@@ -270,6 +270,10 @@ async fn set_up(config: &Config, setup: Setup) -> Result<(), Failure> {
         path.display()
     );
     println!("Print it or move it to a safe place, then delete it here");
+    // A network file system may show a new file only later, so this is no failure.
+    if let Some(fault) = &reply.state.not_shared {
+        eprintln!("Warning: {fault}");
+    }
     Ok(())
 }
 
@@ -299,6 +303,9 @@ async fn now(config: &Config) -> Result<(), Failure> {
     println!("Stored all cluster data: {} in {}", size(bytes), span(began.elapsed()));
     println!("To back up the files of a space too, run `knot backup now SPACE` first");
     state.errors.iter().for_each(|(server, error)| eprintln!("Warning: {server}: {error}"));
+    if let Some(fault) = &state.not_shared {
+        eprintln!("Warning: {fault}");
+    }
     Ok(())
 }
 

@@ -148,7 +148,14 @@ pub(crate) async fn drill(Drill { with, json, local }: &Drill) -> Result<ExitCod
     };
     // Dropping the drill deletes its copy of the data.
     let drill = serve::stop_on_signal()?.requested.run_until_cancelled(drill).await;
-    let drill = drill.ok_or(Failure("the drill was interrupted".to_owned()))??;
+    let mut drill = drill.ok_or(Failure("the drill was interrupted".to_owned()))??;
+    if is_member
+        && let Ok(reply) = request(config, BackupRequest::Show).await
+        && let Some(fault) = reply.state.not_shared
+    {
+        let effect = drill.outcome.as_ref().err().map(|why| format!(". The drill found: {why}"));
+        drill.outcome = Err(format!("{fault}{}", effect.unwrap_or_default()));
+    }
     match &drill.outcome {
         _ if *json => println!("{:#}", serde_json::json!(drill_result(&drill))),
         Ok(proof) => {

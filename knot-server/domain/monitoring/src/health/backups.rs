@@ -4,7 +4,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use knot_api::counted;
-use knot_backups::cuts::status::{Drill, Drills, Proof, Published as _, Writing};
+use knot_backups::cuts::{
+    sharing,
+    status::{Drill, Drills, Proof, Published as _, Writing},
+};
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -47,6 +50,8 @@ pub struct BackupHealth {
     pub rto_goal: Duration,
     /// The most work that a disaster may cost.
     pub rpo_goal: Duration,
+    /// The cause and the remedy, if the servers do not share the store.
+    pub(crate) not_shared: Option<String>,
     base_interval: Duration,
     drill_interval: Duration,
     /// The spaces that have failed before they had their files back, each with the cause.
@@ -73,6 +78,7 @@ impl BackupHealth {
             base: newest(|one| one.base),
             drill: Drills::of_cluster(replica).into_iter().rfind(|one| is_plausible(&one.time)),
             errors: errors.collect(),
+            not_shared: sharing::fault(replica),
             spaces: Vec::new(),
             rto_goal: Duration::from_secs(settings.rto_goal),
             rpo_goal: Duration::from_secs(settings.rpo_goal),
@@ -141,8 +147,19 @@ impl BackupHealth {
                 format!("It reports: {error}."),
             )
         });
-        let others = [self.lag(), self.of_drill(), self.of_spaces(), self.of_restores()];
+        let others =
+            [self.of_sharing(), self.lag(), self.of_drill(), self.of_spaces(), self.of_restores()];
         others.into_iter().flatten().chain(store).collect()
+    }
+
+    fn of_sharing(&self) -> Option<Finding> {
+        let fault = self.not_shared.as_ref()?;
+        Some(problem(
+            "backups/not-shared",
+            "A server cannot read the backups of another one.".to_owned(),
+            "A lost server would take its backups with it.",
+            format!("It seems that {fault}."),
+        ))
     }
 
     fn lag(&self) -> Option<Finding> {
@@ -264,6 +281,12 @@ mod tests {
     fn missing_drills_raise_another_alarm_than_a_slow_one() {
         let key = |silence| health(silence, 1_200).of_drill().unwrap().key;
         assert_ne!(key(Duration::ZERO), key(30 * DAY));
+    }
+
+    #[test]
+    fn a_store_that_is_not_shared_is_a_problem_despite_fresh_backups() {
+        let apart = BackupHealth { not_shared: Some(String::new()), ..health(Duration::ZERO, 5) };
+        assert_eq!(apart.findings()[0].key, "backups/not-shared");
     }
 
     #[test]

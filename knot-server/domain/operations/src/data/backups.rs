@@ -6,7 +6,7 @@ use bytes::Bytes;
 use knot_backups::{
     bucket::{self, Bucket, Location},
     cuts::{
-        Kit, Signer, Target, claim, parse_recipient, retention,
+        Kit, Signer, Target, claim, parse_recipient, retention, sharing,
         status::{Drills, Points, Published as _},
     },
     settings,
@@ -16,7 +16,7 @@ use knot_core::{
     secrets::Keyring,
 };
 use knot_server_monitoring::backups;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::control::{BackupReply, BackupRequest};
 
@@ -27,6 +27,8 @@ const README: &str =
     "Backups of a knot cluster. `knot-server restore` reads them with the recovery kit.\n";
 /// How long a change of the store waits for the previous one.
 const PREVIOUS_STORE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a setup waits until this server has read the objects of its peers, and how often it checks.
+const SHARING_WAIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(50));
 
 pub(super) async fn handle(
     request: BackupRequest,
@@ -90,6 +92,14 @@ async fn set_up(
         }
     }
     settings::set_up(keyring, Author::Server(identity.server), &location, recipients).await?;
+    let (limit, pause) = SHARING_WAIT;
+    let checked = async {
+        while !sharing::is_checked(keyring.replica(), &location) {
+            sleep(pause).await;
+        }
+    };
+    // `doctor` reports a later result.
+    timeout(limit, checked).await.ok();
     Ok(())
 }
 

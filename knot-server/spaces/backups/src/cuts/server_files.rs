@@ -24,7 +24,7 @@ pub struct ServerFiles {
 /// A server's files, and the object that it has written them to.
 pub struct StoredFiles {
     files: ServerFiles,
-    name: String,
+    pub(super) name: String,
     packed: Bytes,
 }
 
