@@ -18,6 +18,7 @@ pub(crate) mod fixture;
 mod groups;
 mod host_policy;
 mod keeper_admin;
+mod kept_recovery;
 mod keys;
 mod last_valid;
 mod lists;

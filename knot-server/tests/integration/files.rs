@@ -5,7 +5,7 @@ mod carried;
 mod checks;
 mod disk;
 mod generated;
-mod images;
+pub(crate) mod images;
 mod newest;
 mod pair;
 mod rescue;

@@ -2,9 +2,11 @@
 
 pub(crate) mod fixture;
 mod healing;
+mod images;
 mod installed;
 mod lost_home;
 mod options;
 mod places;
+mod restores;
 mod returning;
 mod tour;

@@ -14,7 +14,7 @@ const WRITE: &str = "echo rows > /etc/db";
 const READ: &str = "test ! -e /.previous/etc/db; cat /etc/db";
 
 /// Gives a name to a new image that only the first server's engine has. Its file `/version` has this text.
-fn build(scene: &Scene, name: &str, version: &str) {
+pub(crate) fn build(scene: &Scene, name: &str, version: &str) {
     let script = format!("echo {version} > /version");
     let container = scene.docker(&["create", "--network=none", &scene.image, "sh", "-c", &script]);
     scene.docker(&["start", "--attach", container.trim()]);

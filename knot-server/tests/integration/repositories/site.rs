@@ -1,4 +1,4 @@
-//! Clusters with a backup store, on each kind of platform.
+//! Clusters with a backup store or with keepers, on each kind of platform.
 
 use std::{
     fs,
@@ -87,6 +87,20 @@ impl Site {
         platform: &'static str,
         start_engine: impl Fn(Vec<String>) -> Daemon,
     ) -> Option<Arc<Self>> {
+        Self::on_machines(servers, platform, start_engine, false)
+    }
+
+    /// Like [`Site::machines`] on Docker, with keepers in place of the store.
+    pub(crate) fn keepers(servers: usize) -> Option<Arc<Self>> {
+        Self::on_machines(servers, "docker", Daemon::start, true)
+    }
+
+    fn on_machines(
+        servers: usize,
+        platform: &'static str,
+        start_engine: impl Fn(Vec<String>) -> Daemon,
+        has_keepers: bool,
+    ) -> Option<Arc<Self>> {
         let has_engines = platform == "docker";
         if has_engines && !have_programs(&["dockerd"]) {
             return None;
@@ -98,6 +112,7 @@ impl Site {
             let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
             (server.http, server.quic) = (address(3000), address(7300));
             server.program = [switch.prefix(n), vec![crate::SERVER.to_owned()]].concat();
+            server.keepers = has_keepers;
             server.set("KNOT_QUIC_ADVERTISE", server.quic);
             server.set("KNOT_HTTP_ALLOW_PLAIN", true);
             let host = daemons[n].as_ref().map(|daemon| format!("host = '{}'", daemon.host()));
@@ -120,9 +135,17 @@ impl Site {
         let id = Identity::load(&cluster.servers[0].data).unwrap().cluster;
         let labels = Mutex::new(vec![format!("knot.cluster={id}")]);
         let site = Self { cluster, platform, address, labels, daemons, _bridge: bridge, switch };
-        let (store, kit) = (site.path("store"), site.path("kit"));
-        fs::create_dir(&store).unwrap();
-        site.cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
+        if !site.cluster.servers[0].keepers {
+            let (store, kit) = (site.path("store"), site.path("kit"));
+            fs::create_dir(&store).unwrap();
+            site.cluster.servers[0].succeed(&[
+                "backup",
+                "setup",
+                path(&store),
+                "--kit",
+                path(&kit),
+            ]);
+        }
         site.allow("sudo");
         site.allow("build");
         for n in 0..site.cluster.servers.len() {

@@ -174,9 +174,6 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
         Some(keeper) if facts.record.away_keepers.contains(&keeper) => {
             SecondCopy::Only(away(replica, keeper))
         }
-        Some(keeper) if awaits_images(replica, space.id(), keeper) => {
-            SecondCopy::Only(Unkept::UnderWay)
-        }
         Some(keeper) if facts.uses_keepers && awaits_images(replica, space.id(), keeper) => {
             SecondCopy::Only(Unkept::UnderWay)
         }
