@@ -4,6 +4,8 @@
 mod client;
 mod cluster;
 mod fakes;
+#[path = "../../../spaces/tests/integration/home/fixture/keepers.rs"]
+mod keepers;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -52,6 +54,7 @@ pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     pub(crate) peers: Arc<Peers>,
     pub(crate) agents: Arc<Agents>,
+    pub(crate) keepers: Arc<keepers::Keepers>,
     pub(crate) stop: CancellationToken,
     pub(crate) serve_task: tokio::task::JoinHandle<()>,
     _service: Service,
@@ -116,9 +119,10 @@ pub(crate) async fn start_server_on(
     let keys = keys(&replica).await;
     let cache = directory.path().join("cache");
     let backups = Repositories::new(keys.keyring().clone(), Uuid::nil(), me.to_string(), cache);
+    let keepers = keepers::Keepers::new(&replica, directory.path());
     let app = App::new(Parts {
         replica: replica.clone(),
-        backups,
+        backups: keepers.connect(backups),
         keys,
         name: name.to_owned(),
         https: false,
@@ -133,7 +137,18 @@ pub(crate) async fn start_server_on(
     });
     let stop = CancellationToken::new();
     let serve_task = tokio::spawn(serve(listener, router(app.clone()), stop.clone()));
-    Server { app, replica, address, peers, agents, stop, serve_task, _service: service, directory }
+    Server {
+        app,
+        replica,
+        address,
+        peers,
+        agents,
+        keepers,
+        stop,
+        serve_task,
+        _service: service,
+        directory,
+    }
 }
 
 /// Creates this server's data key and session key. All servers of a test use the same sealing key,

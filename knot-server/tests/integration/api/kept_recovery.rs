@@ -159,6 +159,8 @@ async fn a_space_keeps_its_home_until_its_backup_opens() {
     assert!(scene.offer().await.is_null());
     assert!(recover_all().await.ok()["spaces"][0]["server"].is_null());
     scene.set_reachable(beta, true);
+    alpha.keepers.disconnect(beta.replica.me());
+    scene.recover(json!({})).await.problem("upstream_failed");
 
     let data = alpha.keepers.add(beta.replica.me());
     let object =
