@@ -118,6 +118,7 @@ fn drain_or_remove_of_a_keeper() {
     wait_for_new_file(&site, second);
 
     // No server is left to take over.
+    site.wait_for_lists();
     let refusal = site.cluster.servers[second].try_command(&["drain"]).unwrap_err();
     assert!(refusal.contains("admin/dev"), "{refusal}");
     site.lose(second);
