@@ -71,7 +71,7 @@ pub async fn restore(
     let snapshot = find(app, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
-    kept::check(app, space.placement.server, &snapshot)?;
+    kept::check(app, space.placement.server, &snapshot.reference)?;
     check_can_restart(app, &space, space.placement.server).await?;
     check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.

@@ -57,7 +57,6 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
         | ("role", "second_factor")
         | ("provider", "former_users")
         | ("server" | "session-key", "retired" | "compromised")
-        | ("keepers", "keys")
         | ("backups", "volume_keys")
         | ("keepers", "keys") => Rule::OnlyAdd,
         _ => match SCHEMA.rule(kind, field) {
