@@ -133,7 +133,7 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
     context.output.show(&json!(backup), |_| {
         let (id, all, added) = (clean(&short(&backup.id)), size(backup.size), size(backup.added));
         format!(
-            "Backup {id} is complete: {}, {all}; {added} added to the store\n",
+            "Backup {id} is complete: {}, {all}; {added} added\n",
             counted(backup.files, "file")
         )
     })

@@ -46,6 +46,7 @@ async fn one_click_brings_back_edits_a_package_and_rows_twice() {
     drop(browser);
     team.sign_in("laptop", "anna", PASSWORD);
     team.run("laptop", "knot space create api --template tools --server knot1 --start");
+    team.wait_for_database();
     team.shell(&format!(
         "dpkg -i /hello.deb; {PSQL} 'create table notes (note text)'
          git init -q; touch notes; git add notes; git -c user.name=anna -c user.email=anna@knot.invalid commit -qm Begin"
@@ -134,6 +135,13 @@ impl Team {
         self.run("laptop", r#"knot space exec api -- sh -exc "$(cat script)""#)
     }
 
+    /// Services start after the space.
+    fn wait_for_database(&self) {
+        let ask = format!("knot space exec api -- {PSQL} 'select 1'");
+        let laptop = &self.reader.machines["laptop"];
+        eventually("PostgreSQL", || laptop.run(&ask).status.success().then_some(()));
+    }
+
     /// Returns the response of one server to a route with options of `curl`; null if there is none.
     fn request(&self, n: usize, route: &str) -> Value {
         let output = self.reader.machines["laptop"].run(&format!(
@@ -192,6 +200,7 @@ impl Team {
         }
         assert_eq!(self.shell("git status --short; cat notes"), format!(" M notes\n{lines}"));
         assert_eq!(self.shell("dpkg -l | grep -q hello; hello"), "hello\n");
+        self.wait_for_database();
         assert_eq!(self.shell(&format!("{PSQL} 'select note from notes order by note'")), lines);
     }
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use knot_core::model::{BackupReason, Snapshot, SnapshotGaps};
 
 use super::compat;
+use crate::keepers::keeper_of;
 
 /// Maximum length of all missing paths of a snapshot, in bytes. They are part of a record.
 const MAX_MISSING_LEN: usize = 2_048;
@@ -40,13 +41,15 @@ pub fn is_useful(snapshot: &Snapshot) -> bool {
 }
 
 /// Returns the snapshot to restore among `all` of a space, which are newest first. That is the newest useful one.
-/// But a backup of changes may have a damaged database, and then yields to a slightly older one.
+/// But a backup of changes in a store may have a damaged database, and then yields to a slightly older one. A keeper's
+/// copy never does: the space has shown its age, and one busy log would cost minutes of work.
 pub(super) fn best(all: &[Snapshot]) -> Option<&Snapshot> {
     let Some(newest) = useful(all).next() else {
         return all.iter().find(|one| one.reason != BackupReason::Archived);
     };
     let is_near = |one: &&Snapshot| {
         newest.reason == BackupReason::Changed
+            && keeper_of(&newest.reference).is_none()
             && (one.space, one.files_of) == (newest.space, newest.files_of)
             && (0..=MAX_SETBACK).contains(&newest.time.0.saturating_sub(one.time.0))
     };

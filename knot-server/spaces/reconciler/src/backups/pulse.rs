@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use knot_backups::keepers::{self, Mode};
 use knot_core::{agent::files::Pulse, id::Id, model::Space};
 use tokio::time::timeout;
 
@@ -12,7 +13,7 @@ use crate::{context::Context, files};
 pub(super) const INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pulse of each space; `None` if its agent is too old, or does not answer.
+/// The pulse of each space; `None` if its agent is too old or does not answer, and with a backup store.
 pub(super) type Pulses = Vec<(Id<Space>, Option<Pulse>)>;
 
 /// Asks all agents at once, so that an idle server wakes rarely.
@@ -21,5 +22,9 @@ pub(super) async fn take(context: Arc<Context>, spaces: Vec<Id<Space>>) -> Pulse
 }
 
 async fn ask(context: &Context, space: Id<Space>) -> (Id<Space>, Option<Pulse>) {
+    // The goal for a store's lost work (RPO) holds for idle spaces too.
+    if keepers::mode(&context.replica) == Mode::Store {
+        return (space, None);
+    }
     (space, timeout(TIMEOUT, files::pulse(context, space)).await.ok().and_then(Result::ok))
 }

@@ -91,6 +91,9 @@ fn the_newest_snapshot_yields_only_to_a_recent_one_whose_files_stood_still() {
     all[0].gaps.as_mut().unwrap().changing_files = true;
     assert_eq!(best(&all), Some(&all[1]));
     assert!(passed_over(&all[1], &all).unwrap().starts_with("the newer backup newest of"));
+    let (mut kept, server) = (all.clone(), Placement::default().server);
+    kept[0].reference.repository = format!("{server}-0-{server}-key");
+    assert_eq!(best(&kept), Some(&kept[0]));
     all[0].time.0 += MAX_SETBACK + 1;
     assert_eq!((best(&all), passed_over(&all[1], &all)), (Some(&all[0]), None));
     let effect = describe(&all[0], &all);
