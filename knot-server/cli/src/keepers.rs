@@ -30,6 +30,11 @@ pub(crate) async fn run(context: &Context, command: Option<Command>) -> Result<(
             client.send(&routes::SET_KEEPERS.at([]), Body::Json(&body)).await?
         }
     };
+    if matches!(command, Some(Command::Off)) {
+        eprintln!(
+            "Note: the servers now delete all copies on keepers, also those of deleted spaces"
+        );
+    }
     context.output.show(&response.raw, |_| describe(&response.value))
 }
 

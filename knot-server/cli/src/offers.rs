@@ -48,6 +48,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 "Note: its archived volumes and any backups in a backup store go with it, and keep files that you \
                  delete; a space from `knot space copy` has neither"
             );
+            eprintln!(
+                "Note: if its home is lost before the next copy, its keeper can bring back files that you have just deleted"
+            );
             if space.value.enterable {
                 eprintln!(
                     "Note: {} is running, and keeps any secret variables and parameters until you stop it",

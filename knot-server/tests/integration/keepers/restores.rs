@@ -24,3 +24,18 @@ fn a_missing_volume_and_the_spaces_of_a_lost_server_return_from_the_keeper() {
     assert_eq!(site.knot("space recover --from alpha"), "Recovered 1 of 1 spaces\n");
     assert_eq!(site.shell("dev", "cat data/work"), "thesis\nappendix\n");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_dropped_volume_that_was_attached_again_stays_attached() {
+    let mut site = Keepers::start(2);
+    site.shell("dev", "echo work > data/notes");
+    site.cluster.apply(site.through, "name: box\nplatform: local\n");
+    site.knot("space restart dev");
+    site.knot("volume attach dev:data dev /again");
+    site.knot("space restart dev");
+    site.save("test -s again/notes");
+    site.lose(0);
+    site.continue_space();
+    assert_eq!(site.shell("dev", "cat again/notes"), "work\n");
+}

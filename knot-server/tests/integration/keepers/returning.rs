@@ -126,3 +126,20 @@ fn of_two_servers_the_old_home_reports_only_files_that_the_space_lacks() {
     let notes = site.knot(&format!("backup get dev home/notes - --backup {backup}"));
     assert_eq!(notes, "before\nsaved\n");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_space_that_was_undeleted_without_its_home_names_the_newer_work() {
+    let mut site = Keepers::start_with(3, ON_REQUEST, |_, _| ());
+    let keeper = site.save(&append("before"));
+    site.shell("dev", &append("old"));
+    site.cluster.kill(0);
+    site.through = keeper;
+    site.knot("space delete dev --no-wait");
+    site.knot("undelete space dev");
+    site.wait_for_offer();
+    site.knot("space continue dev");
+    site.cluster.run(0);
+    wait_for_notice(&site, 0);
+    fetch(&site, "before\n", "before\nold\n");
+}

@@ -275,8 +275,8 @@ fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &Networ
         "Check its network: UDP must reach {address}. Start it with `knot-server run`, or name a new \
          address with `knot-server connect HOST:PORT`. If it will not return, \
          `knot space recover --from {name}` continues the spaces whose files a keeper or the backup \
-         store has, and names the others. Their files are only on its disk: rescue the disk, or give \
-         them up with `--with-empty-volumes`. Then run `knot-server remove {name}`."
+         store has. If it names others, rescue the disk, or give their files \
+         up with `--with-empty-volumes`. Then run `knot-server remove {name}`."
     )
 }
 

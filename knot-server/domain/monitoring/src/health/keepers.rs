@@ -34,7 +34,8 @@ pub fn show(replica: &Replica) -> Keepers {
     let servers = members(replica).into_iter().filter_map(|(server, name)| {
         let status = keepers::status(replica, server)?;
         let (bytes, room, is_full) = (status.bytes, status.room, status.is_full);
-        Some(KeeperServer { name, bytes, room, is_full, failure: status.failure })
+        let absence = (!leaving::is_online(replica, server)).then(|| "does not answer".to_owned());
+        Some(KeeperServer { name, bytes, room, is_full, failure: absence.or(status.failure) })
     });
     let mut state = Keepers { mode, servers: servers.collect(), ..Keepers::default() };
     match mode {
@@ -54,6 +55,9 @@ fn add_spaces(replica: &Replica, state: &mut Keepers) {
         let (why, is_problem) = match second_copy(replica, &space) {
             SecondCopy::Only(unkept) => (unkept.to_string(), unkept.is_problem()),
             SecondCopy::Kept { flaw: Some(flaw), .. } => (flaw, true),
+            SecondCopy::Kept { .. } if !leaving::is_online(replica, space.placement.server) => {
+                ("only its keeper has the files: the home does not answer".to_owned(), true)
+            }
             SecondCopy::Kept { .. } => {
                 state.kept += 1;
                 continue;

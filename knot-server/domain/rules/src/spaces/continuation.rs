@@ -51,7 +51,7 @@ fn sentence(offer: &Continuation, home: &str, key: &str, owner: &str) -> String 
     let time_of_day = offer.files_time.as_deref().and_then(|time| time.split(['T', '.']).nth(1));
     let terms = match time_of_day.zip(offer.age.as_deref()) {
         Some((time, age)) => format!("{} {time} UTC ({age} old)", terms(offer)),
-        None => format!("{}, without files outside volumes", terms(offer)),
+        None => format!("{} with the files that survive a stop", terms(offer)),
     };
     let advice = match offer.allowed {
         true => format!("continue {terms}: run `knot space continue {key}`"),
@@ -81,7 +81,7 @@ mod tests {
         offer.server.push_str("knot-2");
         assert_eq!(
             say(&offer),
-            "knot-1 does not answer; ask anna to continue on knot-2, without files outside volumes"
+            "knot-1 does not answer; ask anna to continue on knot-2 with the files that survive a stop"
         );
         (offer.allowed, offer.age) = (true, Some("18 s".to_owned()));
         offer.files_time = Some(Timestamp(50_530_123).to_string());

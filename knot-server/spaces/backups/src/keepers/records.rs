@@ -13,7 +13,7 @@ use super::names::{Name, removal_of};
 /// The kind of the records with the ids of missing snapshots. A removed server cannot correct its own list.
 const GONE: Kind = Kind::new("kept-gone");
 /// A size must change by a tenth, and by this many bytes, to be published again.
-const MIN_CHANGE: u64 = 1 << 20;
+const MIN_CHANGE: u64 = 64 << 10;
 
 /// Returns the state of a server's keeper; `None` if the server is too old to have one.
 pub fn status(replica: &Replica, server: ServerId) -> Option<KeeperStatus> {

@@ -36,6 +36,8 @@ pub(super) struct Situation {
     pub(super) latest: Option<SnapshotRef>,
     /// The snapshot from which the space got its files.
     pub(super) source: Option<SnapshotRef>,
+    /// The snapshots that recoveries have restored, and with which this server has yet to compare its files.
+    pub(super) baselines: BTreeSet<SnapshotRef>,
     /// Whether keepers are off for the space, or it can no longer be undeleted.
     pub(super) is_over: bool,
     /// The keepers that are short of room, or must hand the space over.
@@ -114,7 +116,10 @@ impl Situation {
             && self.source.as_ref() != Some(&one.reference);
         let is_protected =
             states.iter().filter(|other| other.protected).take(MAX_OF_A_KIND).any(is_it);
-        match is_abandoned || (has_history && is_protected) {
+        match is_abandoned
+            || self.baselines.contains(&one.reference)
+            || (has_history && is_protected)
+        {
             true => Fate::StaysFor(KEEP_REPLACED),
             false => Fate::Goes,
         }

@@ -122,6 +122,10 @@ impl Backup<'_> {
         };
         if let Some(one) = snapshot.as_mut().filter(|_| !is_interrupted) {
             one.newer_work = left_behind::is_newer(self.context, self.facts, one).await;
+            if one.newer_work {
+                // The notice names this placement.
+                one.files_of = Placement { term: one.generation.term, server: self.context.me };
+            }
         }
         let (space, reason) = (self.facts.id, self.reason);
         match &cause {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use knot_backups::volumes::newer_work;
+use knot_backups::volumes::{lineage, newer_work};
 use knot_core::{
     generation::Generation,
-    model::{BackupReason, Placement, Snapshot, Source, Tree},
+    model::{BackupReason, Fill, Placement, Snapshot, Source, Tree},
 };
 use tokio::time::timeout;
 
@@ -60,9 +60,6 @@ pub(super) fn names(
 
 /// Returns whether a new snapshot has work that a recovery has missed. In doubt it has, so that nothing is hidden.
 pub(super) async fn is_newer(context: &Context, facts: &Facts, snapshot: &Snapshot) -> bool {
-    if snapshot.reason != BackupReason::Archived {
-        return false;
-    }
     let compared = timeout(DEADLINE, Box::pin(compare(context, facts, snapshot))).await;
     let compared = compared.unwrap_or_else(|_| Err(Failure("it took too long".to_owned())));
     compared.unwrap_or_else(|Failure(why)| {
@@ -72,11 +69,32 @@ pub(super) async fn is_newer(context: &Context, facts: &Facts, snapshot: &Snapsh
 }
 
 async fn compare(context: &Context, facts: &Facts, snapshot: &Snapshot) -> Result<bool, Failure> {
+    let fill = match snapshot.reason {
+        BackupReason::Archived => recovery_of_archives(context, facts, snapshot).await?,
+        BackupReason::Deleted => recovery_of_undeleted(context, facts),
+        _ => None,
+    };
+    let Some(fill) = fill else { return Ok(false) };
+    let backups = context.backups.patient();
+    let restored = match &fill.source {
+        Source::Snapshot(restored) => Some(backups.open(restored).await?),
+        Source::Copy => None,
+    };
+    let archived = backups.open(&snapshot.reference).await?;
+    Ok(newer_work::differs(&archived, restored.as_ref()).await?)
+}
+
+/// Returns the recovery that has continued without the archives in a snapshot.
+async fn recovery_of_archives(
+    context: &Context,
+    facts: &Facts,
+    snapshot: &Snapshot,
+) -> Result<Option<Fill>, Failure> {
     let Facts { space, status, record, .. } = facts;
     let (Some(fill), Some((last, queued))) =
         (space.recovery_after(snapshot.files_of), record.queued.first())
     else {
-        return Ok(false);
+        return Ok(None);
     };
     // The recovery has taken the copy of a move, and the space has not run since.
     let is_copied = status
@@ -86,13 +104,14 @@ async fn compare(context: &Context, facts: &Facts, snapshot: &Snapshot) -> Resul
     let archives = files::archives(context, facts.id).await?;
     let left = names(context, facts, *last, &archives);
     if is_copied || left.is_empty() || !left.iter().all(|name| queued.contains(name)) {
-        return Ok(false);
+        return Ok(None);
     }
-    let backups = context.backups.patient();
-    let restored = match &fill.source {
-        Source::Snapshot(restored) => Some(backups.open(restored).await?),
-        Source::Copy => None,
-    };
-    let archived = backups.open(&snapshot.reference).await?;
-    Ok(newer_work::differs(&archived, restored.as_ref()).await?)
+    Ok(Some(fill.clone()))
+}
+
+/// Returns the recovery of a space that was deleted, undeleted and recovered while this server was away.
+fn recovery_of_undeleted(context: &Context, facts: &Facts) -> Option<Fill> {
+    let undeleted = context.replica.get(lineage::last_id(&context.replica, facts.id))?;
+    let is_new = |fill: &&Fill| facts.space.recoveries.values().all(|old| old != *fill);
+    undeleted.recoveries.values().filter(is_new).min_by_key(|fill| fill.placement).cloned()
 }

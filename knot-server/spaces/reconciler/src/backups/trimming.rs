@@ -8,7 +8,7 @@ use knot_backups::{
 };
 use knot_core::{
     id::{Id, ServerId},
-    model::{SnapshotRef, Source, Space, SpaceBackups},
+    model::{BackupReason, SnapshotRef, Source, Space, SpaceBackups},
     replica::Replica,
 };
 
@@ -86,6 +86,17 @@ fn snapshot_of(source: &Source) -> Option<SnapshotRef> {
     }
 }
 
+/// Returns [`Situation::baselines`]. The comparison is part of the last backup of the files.
+fn baselines(space: &Space, record: &SpaceBackups) -> BTreeSet<SnapshotRef> {
+    let last = record.snapshots.last().map(|one| one.reason);
+    if record.queued.is_empty()
+        && matches!(last, Some(BackupReason::Archived | BackupReason::Deleted))
+    {
+        return BTreeSet::new();
+    }
+    space.recoveries.values().filter_map(|fill| snapshot_of(&fill.source)).collect()
+}
+
 /// Returns whether a keeper needs its room for the newest snapshots.
 fn is_short_of_room(replica: &Replica, keeper: ServerId) -> bool {
     keepers::status(replica, keeper)
@@ -110,6 +121,7 @@ fn situation(replica: &Replica, id: Id<Space>, record: &SpaceBackups) -> Option<
         all,
         latest: catalogue::latest(replica, last).map(|one| one.reference),
         source: snapshot_of(&space.fill.source),
+        baselines: baselines(&space, record),
         is_over: template.backup_disabled || template.keepers_disabled,
         ..Situation::default()
     };

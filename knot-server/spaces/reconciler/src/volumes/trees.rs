@@ -56,7 +56,7 @@ pub(crate) async fn declare(
     let (id, platform, size) = (Volume::id_of(space, &name), template.platform.clone(), spec.size);
     // The template decides this for a new volume only. Later, it is up to the user.
     let keep = context.replica.get(id).is_none() && template.volume_keeps.contains(&name);
-    let engine = spec.id.to_string();
+    let (engine, is_declared) = (spec.id.to_string(), template.volumes.contains_key(&name));
     let put = context.replica.put(id, Author::Server(me), move |edit| {
         edit.set(Volume::name, name);
         edit.set(Volume::space, space);
@@ -66,7 +66,8 @@ pub(crate) async fn declare(
         if edit.size != size {
             edit.set(Volume::size, size);
         }
-        if edit.dropped {
+        // A dropped volume that its owner has attached again stays so through moves and restores.
+        if edit.dropped && (is_declared || edit.path.is_empty()) {
             edit.set(Volume::dropped, false);
             edit.set_sparse(Volume::path, String::new());
         }

@@ -117,6 +117,6 @@ pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
     all
 }
 
-fn is_online(replica: &Replica, server: ServerId) -> bool {
+pub(super) fn is_online(replica: &Replica, server: ServerId) -> bool {
     server == replica.me() || Vitals::of(replica, server).is_some()
 }

@@ -293,9 +293,7 @@ fn memory(app: &App, template: Id<Template>, desired: DesiredState) -> u64 {
 pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Problem>) -> Recovery {
     let (snapshot, time, message) = match plan.map(|plan| &plan.files) {
         Err(problem) => (None, None, problem.detail.clone()),
-        Ok(Files::Kept) => {
-            (None, None, "keeps any volumes; files outside them are lost".to_owned())
-        }
+        Ok(Files::Kept) => (None, None, "keeps the files that survive a stop".to_owned()),
         Ok(Files::Empty(data)) => {
             (None, None, format!("gets empty volumes; the files of {data} are lost"))
         }

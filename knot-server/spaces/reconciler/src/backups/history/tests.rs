@@ -61,6 +61,8 @@ fn an_old_home_retains_only_what_the_space_has_continued_without() {
     let source = Some(on(A, 2).reference);
     let situation = Situation { all: vec![new], source, ..Situation::default() };
     assert!(remaining(vec![on(A, 1), on(A, 2)], &situation).is_empty());
+    let comparing = Situation { baselines: [on(A, 2).reference].into(), ..situation.clone() };
+    assert_eq!(remaining(vec![on(A, 1), on(A, 2)], &comparing), [2]);
     let mut own = vec![on(A, 1), on(A, 2), on(A, 3)];
     assert_eq!(trim(&mut own, &situation, Timestamp(0)), [3]);
     assert!(trim(&mut own, &situation, Timestamp(0).plus(KEEP_REPLACED)).is_empty());
