@@ -149,7 +149,7 @@ impl Drop for Machine {
         print_if_failed(self.name, &self.root.path().join("server.log"));
         // Killed containers would leave their cgroups behind.
         self.run(
-            "[ ! -e /run/docker.sock ] || docker ps --all --quiet | xargs -r docker rm --force",
+            "[ ! -e /run/docker.sock ] || docker ps --all --quiet | xargs -r timeout 60 docker rm --force",
         );
         // The first process ends when its input closes, and the kernel then kills all others.
         self.process.wait().ok();

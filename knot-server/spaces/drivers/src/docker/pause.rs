@@ -1,10 +1,15 @@
 //! Pauses containers for a limited time.
+//!
+//! If a pause meets the start of a program in the container, the engine waits for that start, and never resumes the
+//! container. So the driver's pauses and programs take turns.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, time::Duration};
 
 use knot_reconciler::drivers::{Labels, MAX_PAUSE, State};
-use parking_lot::Mutex;
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::{oneshot, watch},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -15,39 +20,101 @@ use super::{
     services,
 };
 
-/// The number of callers that need each container paused. The driver's other paused containers are left over from
-/// a killed server.
+/// How long a pause waits for programs. One that is still running by then has long started.
+const MAX_WAIT: Duration = Duration::from_secs(20);
+
+/// The driver's work on one container.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Use {
+    /// The number of callers that need it paused.
+    pauses: usize,
+    is_resuming: bool,
+    programs: usize,
+}
+
+/// The containers that the driver has paused, or runs programs in. Other paused ones are left over from a killed server.
 #[derive(Clone, Default)]
-pub(super) struct Paused(Arc<Mutex<HashMap<String, usize>>>);
+pub(super) struct Paused(watch::Sender<HashMap<String, Use>>);
+
+/// Keeps a container from being paused, until it is dropped.
+pub(super) struct Running<'a>(&'a Paused, &'a str);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.change(self.1, |used| used.programs -= 1);
+    }
+}
 
 impl Paused {
     pub(super) fn contains(&self, container: &str) -> bool {
-        self.0.lock().contains_key(container)
+        self.0.borrow().get(container).is_some_and(|used| used.pauses > 0 || used.is_resuming)
+    }
+
+    /// Waits for the end of a container's pauses. Keep the result while a program runs in the container.
+    pub(super) async fn keep_running<'a>(&'a self, container: &'a str) -> Running<'a> {
+        let is_free = |used: &Use| used.pauses == 0 && !used.is_resuming;
+        self.change_when(container, is_free, |used| used.programs += 1).await;
+        Running(self, container)
     }
 
     /// Pauses a container until `thaw` is cancelled. One that has ended cannot be paused, and need not be.
     pub(super) async fn hold(&self, client: &Client, id: String, thaw: &CancellationToken) {
-        *self.0.lock().entry(id.clone()).or_default() += 1;
         let (paused, is_paused) = oneshot::channel();
         let (client, all, thaw) = (client.clone(), self.clone(), thaw.clone());
         // A task of its own resumes the container, also if this call is dropped.
         tokio::spawn(async move {
+            all.begin(&id).await;
             let _ = client.pause(&id).await;
             let _ = paused.send(());
             let _ = timeout(MAX_PAUSE, thaw.cancelled()).await;
-            if all.release(&id) {
-                let _ = client.resume(&id).await;
-            }
+            all.end(&id, client.resume(&id)).await;
         });
         let _ = is_paused.await;
     }
 
-    /// Returns whether that was the last caller.
-    fn release(&self, container: &str) -> bool {
-        let mut all = self.0.lock();
-        let others = all.remove(container).unwrap_or(1) - 1;
-        all.extend((others > 0).then(|| (container.to_owned(), others)));
-        others == 0
+    async fn begin(&self, container: &str) {
+        self.change_when(container, |used| !used.is_resuming, |used| used.pauses += 1).await;
+        let _ =
+            timeout(MAX_WAIT, self.change_when(container, |used| used.programs == 0, |_| ())).await;
+    }
+
+    /// Only the last caller resumes the container.
+    async fn end(&self, container: &str, resume: impl Future) {
+        let mut is_last = false;
+        self.change(container, |used| {
+            used.pauses -= 1;
+            is_last = used.pauses == 0;
+            used.is_resuming = is_last;
+        });
+        if is_last {
+            resume.await;
+            self.change(container, |used| used.is_resuming = false);
+        }
+    }
+
+    async fn change_when(&self, container: &str, is_due: fn(&Use) -> bool, change: fn(&mut Use)) {
+        let (mut changes, mut is_done) = (self.0.subscribe(), false);
+        loop {
+            self.change(container, |used| {
+                is_done = is_due(used);
+                if is_done {
+                    change(used);
+                }
+            });
+            if is_done || changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn change(&self, container: &str, change: impl FnOnce(&mut Use)) {
+        self.0.send_if_modified(|all| {
+            let before = all.remove(container).unwrap_or_default();
+            let mut used = before;
+            change(&mut used);
+            all.extend((used != Use::default()).then(|| (container.to_owned(), used)));
+            used != before
+        });
     }
 }
 
@@ -63,7 +130,8 @@ impl Docker {
             instances.into_iter().filter(|one| one.state == State::Running).map(|one| one.id.0);
         let services =
             services::of_space(client, space).await?.into_iter().filter_map(|one| one.id);
-        for id in instances.chain(services) {
+        // Services first, because their pause may have to wait for a program.
+        for id in services.chain(instances) {
             self.paused.hold(client, id.clone(), thaw).await;
             let state = client.inspect(&id).await?.and_then(|container| container.state);
             let runs = state
@@ -73,5 +141,35 @@ impl Docker {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn programs_and_pauses_of_one_container_take_turns() {
+        let all = Paused::default();
+        let program = all.keep_running("db").await;
+        let (mut pause, mut next) = (pin!(all.begin("db")), pin!(all.keep_running("db")));
+        assert!(pause.as_mut().now_or_never().is_none() && next.as_mut().now_or_never().is_none());
+        assert!(all.keep_running("other").now_or_never().is_some());
+        drop(program);
+        assert!(pause.now_or_never().is_some() && all.contains("db"));
+
+        all.begin("db").await;
+        assert!(all.end("db", std::future::pending::<()>()).now_or_never().is_some());
+        let resume = async {
+            assert!(next.as_mut().now_or_never().is_none());
+            assert!(all.begin("db").now_or_never().is_none());
+        };
+        all.end("db", resume).await;
+        assert!(next.now_or_never().is_some());
+        assert!(all.0.borrow().is_empty());
     }
 }

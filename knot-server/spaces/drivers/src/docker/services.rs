@@ -156,8 +156,20 @@ impl Docker {
         Ok(Service { id, ports, check })
     }
 
+    async fn run_as_root(
+        &self,
+        client: &Client,
+        id: &str,
+        command: &[String],
+        limit: Duration,
+    ) -> EngineResult<Result<String, String>> {
+        let _running = self.paused.keep_running(id).await;
+        exec::as_root(client, id, command, limit).await
+    }
+
     async fn run_check(&self, client: &Client, service: &Service) -> Result<(), FailedCheck> {
         let like = self.systems.like_service(&service.id);
+        let _running = self.paused.keep_running(&service.id).await;
         Err(match exec::run(client, &service.id, &service.check, like, CHECK_TIMEOUT).await {
             Ok((0, _)) => return Ok(()),
             Ok((status, output)) if is_not_found(status, &output) => FailedCheck::NotFound(output),
@@ -217,7 +229,7 @@ impl Services for Docker {
         Box::pin(self.ask("change the names of a service", move |client| async move {
             let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
             let command = [&words[..], names].concat();
-            let set = |id| exec::as_root(&client, id, &command, HOSTS_TIMEOUT);
+            let set = |id| self.run_as_root(&client, id, &command, HOSTS_TIMEOUT);
             let services = of_instance(&client, instance).await?;
             // The others share the file of the instance. One that has ended needs no names.
             for id in
@@ -306,7 +318,7 @@ impl Services for Docker {
                 else {
                     continue;
                 };
-                let output = exec::as_root(&client, id, &command, MEASURE_TIMEOUT).await?;
+                let output = self.run_as_root(&client, id, &command, MEASURE_TIMEOUT).await?;
                 let bytes = output.ok().and_then(|output| output.trim().parse().ok());
                 sum = sum.saturating_add(bytes.unwrap_or(0));
             }
