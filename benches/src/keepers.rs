@@ -1,4 +1,4 @@
-//! What keepers save and what they cost, on three servers with local spaces. `README.md` has the method.
+//! The gains and costs of keepers, on three servers with local spaces. `README.md` has the method.
 
 mod build;
 mod continuing;

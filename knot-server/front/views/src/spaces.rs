@@ -11,7 +11,7 @@ use std::cell::RefCell;
 
 use knot_api::size;
 use knot_core::{
-    id::Id,
+    id::{Id, ServerId},
     model::{
         self, MovedVolumes, ObservedState, ServerStatus, Source, SpaceStatus, Stage, StandInStatus,
     },
@@ -27,7 +27,7 @@ use knot_server_state::{
         may_see,
     },
     app::{
-        App,
+        App, Reachability,
         cluster::{server_id, server_name},
     },
     display::conflicts,
@@ -94,7 +94,7 @@ impl<'a> SpaceViews<'a> {
                     })
                 })
                 .collect(),
-            moving: space.moving_to().map(|wanted| server_name(self.app, wanted.placement.server)),
+            moving: target(self.app, doc).map(|server| server_name(self.app, server)),
             progress: progress(self.app, doc),
             resets: status.as_ref().zip(template.as_ref()).map_or_else(
                 Vec::new,
@@ -188,6 +188,20 @@ fn stand_in(app: &App, space: Id<model::Space>, status: &SpaceStatus) -> Option<
         seen.generation >= status.generation && seen.engine_index > status.engine_index
     });
     later.max_by_key(|seen| seen.engine_index)
+}
+
+/// Returns the target of a move. That of a stopped space ends only when the target has attached the copied files.
+fn target(app: &App, space: &Doc<model::Space>) -> Option<ServerId> {
+    let home = space.placement.server;
+    let is_arriving = space.desired == model::DesiredState::Stopped
+        && space.pending_fill() == Some(&Source::Copy)
+        && space.moving.placement == space.placement
+        && app.reachability(home) == Reachability::Reachable
+        && app
+            .replica
+            .record::<SpaceStatus>(space.id(), home)
+            .is_none_or(|one| one.cause.is_none());
+    space.moving_to().map(|wanted| wanted.placement.server).or(is_arriving.then_some(home))
 }
 
 /// Describes the progress of a move or a restore, if there is one.

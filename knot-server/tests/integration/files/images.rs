@@ -52,12 +52,16 @@ fn a_move_brings_images_that_only_the_home_has_or_fails_before_the_stop() {
     scene.shell(&space, WRITE);
     build(&scene, &of_service, "db2");
 
-    scene.docker(&["rmi", &name]);
+    let missing = format!("{name}0");
+    scene.template_image.clone_from(&missing);
+    scene.apply(&format!("{ALL}{service}")).unwrap();
     let before = scene.space(&space)["generation"].clone();
     let refusal = scene.try_knot(&format!("space move {space} --to beta")).unwrap_err();
-    assert_has(refusal, &["cannot continue on the target", &name]);
+    assert_has(refusal, &["cannot continue on the target", &missing]);
     assert_eq!(scene.wait_until_running(&space)["generation"], before);
 
+    scene.template_image.clone_from(&name);
+    scene.apply(&format!("{ALL}{service}")).unwrap();
     build(&scene, &name, "2");
     scene.registry.stop();
     let read = format!("{READ} /version; wget -qO- db:8000/starts");
