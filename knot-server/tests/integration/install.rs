@@ -200,6 +200,13 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     reader.run(("laptop", "knot space exec debian -- cat /proc/mounts", " /root "));
     reader.run(("laptop", "knot ssh-config", "HostName knot.example.org"));
 
+    // Unlike on the page, only knot1 has an engine. So no keeper can hold the image of a space.
+    let doctor = || describe(&reader.machines["knot3"].run("knot-server doctor"));
+    let lacks_image = || doctor().contains("the keeper lacks an image");
+    eventually("doctor to miss the image", || lacks_image().then_some(()));
+    assert!(reader.machines["laptop"].run("knot space delete debian").status.success());
+    eventually("doctor to forget the space", || (!lacks_image()).then_some(()));
+
     reader.printed.clear();
     reader.follow(PAGE, "What is left to do");
     assert_eq!(

@@ -43,7 +43,6 @@ use super::{
     usage::Usages,
     volumes,
     worker::{Worker, has_files},
-    workspace,
 };
 
 /// Maximum number of spaces that are provisioned at the same time.
@@ -102,7 +101,7 @@ impl Service {
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
         tasks.spawn(stored::measure(Arc::clone(&context)));
-        tasks.spawn(workspace::sweep(Arc::clone(&context)));
+        tasks.spawn(crate::images::sweep(Arc::clone(&context)));
         tasks.spawn(images::publish_needs(Arc::clone(&context)));
         tasks.spawn(images::keep_images(Arc::clone(&context)));
         tasks.spawn(editor_copies::spread(Arc::clone(&context)));

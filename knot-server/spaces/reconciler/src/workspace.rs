@@ -9,7 +9,6 @@ mod construct;
 mod dockerfile;
 mod image_files;
 mod image_volumes;
-mod images;
 mod inherited;
 mod initialize;
 mod install;
@@ -17,6 +16,7 @@ mod journal;
 mod layout;
 mod limits;
 mod saved;
+mod saving;
 mod services;
 mod starter;
 mod systems;
@@ -40,10 +40,8 @@ use tokio::time::timeout;
 
 use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
-    check::check_image,
-    images::{is_built_for, remove_images, save, sweep},
     layout::Layout,
-    services::registry_of,
+    saving::save,
     starter::{ServiceNews, report_services},
 };
 use crate::{

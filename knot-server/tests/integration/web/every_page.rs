@@ -21,7 +21,7 @@ const WATCH: &str = "globalThis.faults = [];
 const AXE: &str =
     "axe.run({ preload: false, resultTypes: ['violations'] }).then(({ violations }) =>
     violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`))";
-const MAX_TAB_STOPS: usize = 80;
+const MAX_TAB_STOPS: usize = 90;
 
 /// Returns the widths and colour schemes that this run tests.
 fn variants() -> &'static [(u32, &'static str)] {

@@ -213,3 +213,13 @@ fn join(directory: &[u8], name: &[u8]) -> Bytes {
     let separator: &[u8] = if directory.is_empty() { b"" } else { b"/" };
     [directory, separator, name].concat().into()
 }
+
+impl Reader {
+    /// Sends a tree as a stream, up to [`Item::End`] or until the receiver is dropped.
+    ///
+    /// # Errors
+    /// The snapshot lacks the tree, or a part of it is missing or damaged.
+    pub async fn send(&self, tree: &Tree, to: mpsc::Sender<Item>) -> Result<(), Error> {
+        Layers::from(self.clone()).send(tree, to).await
+    }
+}

@@ -4,20 +4,15 @@ use std::{os::unix::ffi::OsStrExt as _, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use knot_core::{
-    agent::files::{Entry, Item},
-    model::Tree,
-};
+use knot_core::{agent::files::Entry, model::Tree};
 use rustic_core::{
     DataId, Id, TreeId,
     repofile::{Node, NodeType, SnapshotFile},
 };
-use tokio::sync::mpsc;
 
 use super::{
     batch::read_chunk,
     error::{Error, blocking},
-    layers::Layers,
     node,
     repository::{Indexed, Repository},
 };
@@ -75,14 +70,6 @@ impl Reader {
         let file = self.find(path, NodeType::File).await?;
         let chunks = stream::iter(file.content.unwrap_or_default());
         Ok((file.meta.size, chunks.map(move |id| self.clone().chunk(id)).buffered(FILE_AHEAD)))
-    }
-
-    /// Sends a tree as a stream, up to [`Item::End`] or until the receiver is dropped.
-    ///
-    /// # Errors
-    /// The snapshot lacks the tree, or a part of it is missing or damaged.
-    pub async fn send(&self, tree: &Tree, to: mpsc::Sender<Item>) -> Result<(), Error> {
-        Layers::from(self.clone()).send(tree, to).await
     }
 
     /// Returns the node at a path, without following symbolic links.

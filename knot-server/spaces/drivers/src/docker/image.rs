@@ -94,7 +94,9 @@ pub(super) async fn ensure(
     let found = find_or_fetch(client, spec, progress).await;
     let Err(StartError::Image { image: name, cause }) = &found else { return found };
     let failed = |failure| client.flavour.engine("look for the image", failure);
-    let Some(image) = shipped::below_system(client, &spec.image).await.map_err(failed)? else {
+    let Some(image) =
+        shipped::below_system(client, &spec.image).await.map_err(failed)?.map(Image::new)
+    else {
         return found;
     };
     progress.line(format!(
@@ -129,7 +131,8 @@ async fn find_or_fetch(
             image
         }
         Err(failure) if is_missing(&failure) => {
-            if let Some(image) = shipped::find(client, &name).await.map_err(failed)? {
+            if let Some(image) = shipped::find(client, &name).await.map_err(failed)?.map(Image::new)
+            {
                 if policy == PullPolicy::Always
                     && fetch(client, &name, login, REGISTRY_TIMEOUT, progress).await.is_ok()
                 {

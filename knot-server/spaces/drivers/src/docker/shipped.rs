@@ -2,11 +2,11 @@
 //!
 //! Such an image has a tag of knot, not its own name. So it serves only until the name can be fetched, or is built here.
 
+use bollard::models::ImageInspect;
 use knot_core::agent::{system::Origin, workspace::digest};
 
 use super::{
     engine::{Client, EngineResult},
-    image::Image,
     labels::{SYSTEM_ORIGIN, label},
     names::SystemName,
     pulled::tag,
@@ -15,8 +15,8 @@ use super::{
 const REPOSITORY: &str = "localhost/knot/shipped";
 
 /// Returns the image that stands in for a full name.
-pub(super) async fn find(client: &Client, name: &str) -> EngineResult<Option<Image>> {
-    Ok(client.find_image(&format!("{REPOSITORY}:{}", tag(name))).await?.map(Image::new))
+pub(super) async fn find(client: &Client, name: &str) -> EngineResult<Option<ImageInspect>> {
+    client.find_image(&format!("{REPOSITORY}:{}", tag(name))).await
 }
 
 pub(super) async fn note(client: &Client, name: &str, id: &str) -> EngineResult<()> {
@@ -25,7 +25,10 @@ pub(super) async fn note(client: &Client, name: &str, id: &str) -> EngineResult<
 
 /// Returns the image of a system that began with this name, as its template spells it. A prune takes the name from
 /// an image that a system holds.
-pub(super) async fn below_system(client: &Client, name: &str) -> EngineResult<Option<Image>> {
+pub(super) async fn below_system(
+    client: &Client,
+    name: &str,
+) -> EngineResult<Option<ImageInspect>> {
     let key = digest(name.as_bytes());
     for container in client.list(&[SYSTEM_ORIGIN.to_owned()]).await? {
         let origin =
@@ -34,7 +37,7 @@ pub(super) async fn below_system(client: &Client, name: &str) -> EngineResult<Op
         if let Some(origin) = origin.filter(|origin| origin.key == key)
             && let Some(image) = client.find_image(&origin.image).await?
         {
-            return Ok(Some(Image::new(image)));
+            return Ok(Some(image));
         }
     }
     Ok(None)

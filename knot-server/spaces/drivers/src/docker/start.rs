@@ -22,7 +22,7 @@ use super::{
     network,
     ownership::Ownership,
     settings::Settings,
-    stop::dismiss,
+    stop::{dismiss, needs_clean_up},
     system::Visit,
     volume,
 };
@@ -315,9 +315,4 @@ impl Docker {
         let found = found.map_err(self.failed("inspect the started container"))?;
         found.and_then(|details| instance(id, details)).ok_or_else(|| self.removed().into())
     }
-}
-
-/// Returns whether a start has failed on an engine that still responds.
-pub(super) fn needs_clean_up(started: &Result<Instance, StartError>) -> bool {
-    !matches!(started, Ok(_) | Err(StartError::Engine(Error::Unreachable { .. })))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_core::agent::gate;
-use knot_reconciler::drivers::{Instance, State, StopError, Stopped};
+use knot_reconciler::drivers::{Error, Instance, StartError, State, StopError, Stopped};
 
 use super::{
     Docker,
@@ -90,4 +90,9 @@ pub(super) async fn dismiss(client: &Client, id: &str) -> EngineResult<()> {
         Claim::Nobody => Ok(()),
         _ => client.rename(id, &SystemName { claim: Claim::Nobody, ..name }.to_string()).await,
     }
+}
+
+/// Returns whether a start has failed on an engine that still responds.
+pub(super) fn needs_clean_up(started: &Result<Instance, StartError>) -> bool {
+    !matches!(started, Ok(_) | Err(StartError::Engine(Error::Unreachable { .. })))
 }

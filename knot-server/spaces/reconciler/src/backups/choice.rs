@@ -32,7 +32,7 @@ impl Contact {
     }
 }
 
-/// What a space needs from its present keeper.
+/// The service that a space needs from its present keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     /// A copy now: the keeper has none, or a user waits for one.

@@ -15,7 +15,7 @@ const KIND: Kind = Kind::new("current-files");
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Confirmed {
     pub(super) snapshot: SnapshotRef,
-    /// The last time at which that was known to hold; `None` while nothing runs in the space.
+    /// The last time when that was known to hold; `None` while nothing runs in the space.
     pub(super) until: Option<Timestamp>,
 }
 
@@ -29,7 +29,7 @@ pub(super) async fn publish(replica: &Replica, space: Id<Space>, confirmed: Opti
     replica.publish_presence(subject(space), confirmed).await.ok();
 }
 
-/// Returns the last time at which the files of a running space were known to be those of a snapshot.
+/// Returns the last time when the files of a running space were known to be those of a snapshot.
 pub(super) fn files_time(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> Timestamp {
     let mut all = replica.presence::<Confirmed>(subject(space.id())).into_iter();
     let of_home = all.find(|(server, confirmed)| {

@@ -27,7 +27,7 @@ const MAX_OF_A_KIND: usize = 3;
 const KEEP_REPLACED: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const KEEP_ARCHIVED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// What a server knows about a space, in addition to its own record.
+/// A server's knowledge about a space, in addition to its own record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Situation {
     /// The catalogue of the space, newest first. It lacks the history of former owners.

@@ -35,7 +35,7 @@ pub(super) enum Class {
     Still,
 }
 
-/// What a job has found. The numbers are the growth of the repository, in bytes.
+/// The finding of a job. The numbers are the growth of the repository, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Found {
     /// The last backup has the files.

@@ -36,7 +36,7 @@ pub enum SecondCopy {
         keeper: ServerId,
         /// The newest snapshot.
         snapshot: Snapshot,
-        /// The last time at which the files are known to have been those of the snapshot.
+        /// The last time when the files are known to have been those of the snapshot.
         files_time: Timestamp,
         /// Whether the keeper uses the home's engine, so that one machine probably has both copies.
         shares_engine: bool,

@@ -33,9 +33,9 @@ use crate::{
     context::Context,
     drivers::{Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec},
     failure::Failure,
+    images::registry_of,
     resolved_template::ResolvedTemplate,
     systems::key_of,
-    workspace::registry_of,
 };
 
 /// The sources of one space's images, for this server's engine.

@@ -28,8 +28,8 @@ use crate::{
     context::Context,
     drivers::{HomeDirectory, Platform},
     failure::Failure,
+    images,
     indexes::volumes_of,
-    workspace,
 };
 
 /// How long catching up with a peer may take.
@@ -280,7 +280,7 @@ async fn remove(context: &Context, id: Uuid, remnant: Remnant) -> Result<(), Edi
     tracing::info!(%volume, name, "remnant of a deleted volume removed");
     // The container of a system may have kept a saved image.
     if remnant.turn < turn("") {
-        workspace::remove_images(&**driver, space).await;
+        images::remove_images(&**driver, space).await;
     }
     let forget = |status: &mut VolumeStatus| {
         status.engine_id.take_if(|current| *current == name);

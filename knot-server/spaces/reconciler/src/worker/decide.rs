@@ -21,8 +21,8 @@ use knot_core::{
 };
 
 pub(super) use self::{
-    observation::{Home, Memory, Observation, ServiceCheck, ServiceStates},
-    restarts::{Request, Verdict},
+    observation::{Home, Memory, Observation, ServiceCheck, ServiceStates, Verdict},
+    restarts::Request,
 };
 use crate::{
     drivers::Instance,

@@ -20,11 +20,12 @@ use crate::{
     backups,
     drivers::{Driver, Instance, Platform},
     failure::Failure,
+    images,
     logs::Kind,
     masks,
     plan::{self, Cause},
     record::{Event, FilesEvent, notices},
-    restart, volumes, workspace,
+    restart, volumes,
 };
 
 /// Maximum length of the last line of output that a cause quotes, in bytes.
@@ -189,7 +190,7 @@ impl Worker {
             tracing::warn!(space = %self.space, %error, "removing a deleted space's data failed");
         }
         if let (Ok(driver), Some(_)) = (self.driver(&status.driver), &status.workspace) {
-            workspace::remove_images(&**driver, self.space).await;
+            images::remove_images(&**driver, self.space).await;
         }
         self.context.logs.remove(self.space.uuid());
         self.context.usages.remove(self.space.uuid());

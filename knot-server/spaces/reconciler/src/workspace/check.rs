@@ -1,6 +1,6 @@
 //! Checks what a start needs of the engine, while the previous generation still runs. It only fetches images.
 
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 
 use knot_core::{
     agent::workspace::digest,
@@ -13,6 +13,7 @@ use crate::{
     basis,
     drivers::{Images, InstanceSpec, Progress, Systems},
     failure::Failure,
+    images::check_image,
     indexes::volumes_of,
     systems::key_of,
 };
@@ -179,29 +180,6 @@ impl Setup<'_> {
         let services = services.map(|(name, service)| (format!("memory/{name}"), service.memory));
         let all = own.into_iter().map(|(name, limit)| (name.to_owned(), limit)).chain(services);
         all.filter_map(|(name, limit)| Some((name, limit?))).collect()
-    }
-}
-
-/// Provides the image of a container, and looks a `user` up in it. An empty one stands for the image's own.
-/// Returns the image's id.
-pub(crate) async fn check_image(
-    images: &dyn Images,
-    container: &InstanceSpec,
-    user: Option<&str>,
-    progress: &Progress,
-) -> Result<String, Failure> {
-    let image = images.provide(container, progress).await?;
-    let mounts_users = container.bind_mounts.iter().any(|mount| {
-        ["/etc/passwd", "/etc/group"].iter().any(|file| Path::new(file).starts_with(&mount.path))
-    });
-    let Some(user) = user.filter(|_| !mounts_users) else { return Ok(image.id) };
-    let user = if user.is_empty() { image.user.as_str() } else { user };
-    match images.has_user(&image.id, user).await? {
-        true => Ok(image.id),
-        false => Err(Failure(format!(
-            "the image {} has no user `{user}`; correct the image or the template",
-            container.image
-        ))),
     }
 }
 

@@ -17,11 +17,11 @@ use knot_input::{
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{Origin, Setup, Watched, builder::Builder, images, saved::Saved};
+use super::{Origin, Setup, Watched, builder::Builder, saved::Saved};
 use crate::{
     drivers::{ImageDetails, Images, InstanceSpec, Progress},
     failure::Failure,
-    host_policy, secrets, volumes,
+    host_policy, images, secrets, volumes,
 };
 
 /// Maximum number of files that one configuration may need.

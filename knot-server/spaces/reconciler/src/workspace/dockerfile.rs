@@ -10,10 +10,11 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::{construct::Construction, images};
+use super::construct::Construction;
 use crate::{
     drivers::{BuildSpec, ImageDetails, Progress},
     failure::Failure,
+    images,
 };
 
 /// Maximum size of the archive of a context, in bytes.

@@ -11,12 +11,12 @@ use knot_core::{
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
 use tokio::task::spawn_blocking;
 
-use super::{builder::Builder, construct::Construction, images};
+use super::{builder::Builder, construct::Construction};
 use crate::{
     drivers::{InstanceSpec, Progress},
     failure::Failure,
     features::{self, Fetcher, Package},
-    host_policy,
+    host_policy, images,
 };
 
 /// Maximum size of the archives of all Features in the repository itself, in bytes.

@@ -10,8 +10,8 @@ use knot_core::{
 use knot_devcontainer::Recipe;
 use serde::{Deserialize, Serialize};
 
-use super::{Watched, images};
-use crate::{drivers::Images, failure::Failure};
+use super::Watched;
+use crate::{drivers::Images, failure::Failure, images};
 
 /// Maximum size of a description, in bytes. The engine sends it with each list of containers.
 const MAX_LEN: usize = 512 << 10;

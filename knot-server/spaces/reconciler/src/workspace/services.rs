@@ -9,11 +9,14 @@ use knot_core::{
 use knot_devcontainer::{Conduct, Health};
 
 use super::{
-    Setup, image_volumes, images,
+    Setup, image_volumes,
     saved::Saved,
     starter::{Dependencies, STEP},
 };
-use crate::drivers::{Check, InstanceSpec, Mount, ServiceSpec};
+use crate::{
+    drivers::{Check, InstanceSpec, Mount, ServiceSpec},
+    images::{self, registry_of},
+};
 
 /// Maximum number of further names of a service that follow its address.
 const MAX_ALIASES: usize = 16;
@@ -261,12 +264,4 @@ pub(super) fn restart(policy: knot_devcontainer::Restart) -> Restart {
         knot_devcontainer::Restart::OnFailure(most) => Restart::OnFailure(most),
         knot_devcontainer::Restart::Always => Restart::Always,
     }
-}
-
-/// Returns the host in the name of an image; `None` for the default registry.
-pub(crate) fn registry_of(image: &str) -> Option<&str> {
-    image
-        .split_once('/')
-        .map(|(host, _)| host)
-        .filter(|host| host.contains(['.', ':']) || *host == "localhost")
 }

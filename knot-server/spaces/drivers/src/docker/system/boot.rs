@@ -22,7 +22,6 @@ use crate::docker::{
     network,
     ownership::Ownership,
     settings::Settings,
-    start::needs_clean_up,
     stop, supervision,
 };
 
@@ -80,7 +79,7 @@ impl Docker {
             settings.upload(client, id).await.map_err(failed)
         };
         let started = self.start_after(client, spec, id, complete, progress).await;
-        if needs_clean_up(&started) {
+        if stop::needs_clean_up(&started) {
             self.take_back_boot(client, id).await;
         }
         started

@@ -57,8 +57,8 @@ async fn named(client: &Client, name: &str) -> EngineResult<Option<Image>> {
     if let Some(image) = client.find_image(&full).await? {
         return Ok(Some(Image::new(image)));
     }
-    match shipped::find(client, &full).await? {
-        None => shipped::below_system(client, name).await,
+    match shipped::find(client, &full).await?.map(Image::new) {
+        None => Ok(shipped::below_system(client, name).await?.map(Image::new)),
         found => Ok(found),
     }
 }

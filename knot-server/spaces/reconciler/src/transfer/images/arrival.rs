@@ -12,11 +12,11 @@ use crate::{
     failure::Failure,
     files::Storage,
     host_policy,
+    images::check_image,
     mask::Mask,
     resolved_template::{ResolvedTemplate, resolve, secret_values},
     systems::{key_of, resets},
     volumes,
-    workspace::check_image,
 };
 
 /// A move, as its target sees the images.

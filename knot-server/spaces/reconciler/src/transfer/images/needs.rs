@@ -19,12 +19,12 @@ use crate::{
     drivers::{Cargo, Platform},
     failure::Failure,
     files::Storage,
+    images::is_built_for,
     indexes::volumes_of,
     record,
     resolved_template::{ResolvedTemplate, resolve},
     systems::key_of,
     volumes,
-    workspace::is_built_for,
 };
 
 /// Maximum number of images in a record.

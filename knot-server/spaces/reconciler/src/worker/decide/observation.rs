@@ -12,7 +12,7 @@ use knot_core::{
 };
 use tokio::time::Instant;
 
-use super::{absence::AgentWatch, restarts::Verdict};
+use super::absence::AgentWatch;
 use crate::{
     drivers::{FailedService, Instance, Job, Platform, State},
     freshness::Freshness,
@@ -172,4 +172,13 @@ impl<S: Deref<Target = Space>, T> Observation<S, T> {
         let running = self.running_instance().map(|_| self.status.generation);
         running.or(self.memory.seen_running).filter(|_| self.instances.is_some())
     }
+}
+
+/// The state of the check of a request to restart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Pending,
+    Passed,
+    /// The next start would fail for this cause.
+    Failed(String),
 }

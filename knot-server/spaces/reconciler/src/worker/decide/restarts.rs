@@ -10,7 +10,7 @@ use knot_core::{
     model::{DesiredState, ObservedState, Persist, Space, Template},
 };
 
-use super::{Action, Observation};
+use super::{Action, Observation, Verdict};
 use crate::{basis, plan::Step};
 
 /// A request to end a generation, and to start the next one.
@@ -35,15 +35,6 @@ impl Request {
             seen: (space.template_heads.clone(), space.variables_seen.clone()),
         })
     }
-}
-
-/// The state of the check of a [`Request`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Pending,
-    Passed,
-    /// The next start would fail for this cause.
-    Failed(String),
 }
 
 impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {

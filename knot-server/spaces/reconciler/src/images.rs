@@ -1,19 +1,18 @@
-//! The images that a home keeps: it names them, saves them, and removes those that nothing needs.
+//! The images that a home keeps: it names them, checks them, and removes those that nothing needs.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{SetupProblemKind, Space, SpaceStatus, User},
+    model::{Space, User},
 };
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
-use super::journal::Journal;
 use crate::{
     context::Context,
-    drivers::{Driver, Images, OwnImage},
+    drivers::{Driver, Images, InstanceSpec, OwnImage, Progress},
     failure::Failure,
 };
 
@@ -29,11 +28,11 @@ const MAX_CACHE_AGE: Duration = Duration::from_secs(14 * 24 * 3_600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// Returns the short name of the image in which a space's creation commands have run.
-pub(super) fn of_space(space: Id<Space>) -> String {
+pub(crate) fn of_space(space: Id<Space>) -> String {
     format!("{SPACE}{}:saved", space.uuid().simple())
 }
 
-pub(super) fn of_service(space: Id<Space>, service: &str) -> String {
+pub(crate) fn of_service(space: Id<Space>, service: &str) -> String {
     format!("{SPACE}{}:service-{service}", space.uuid().simple())
 }
 
@@ -43,36 +42,10 @@ pub(crate) fn is_built_for(image: &OwnImage, space: Id<Space>) -> bool {
 }
 
 /// Returns the short name of the result of a build. Users share none: each controls its own network.
-pub(super) fn of_inputs(owner: Id<User>, inputs: &[u8]) -> String {
+pub(crate) fn of_inputs(owner: Id<User>, inputs: &[u8]) -> String {
     let hash = Sha256::new().chain_update(owner.uuid().as_bytes()).chain_update(inputs).finalize();
     let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
-}
-
-/// Saves the running instance of a space, and records the result.
-pub(crate) async fn save(
-    context: &Context,
-    driver: Option<&dyn Driver>,
-    space: Id<Space>,
-    status: &SpaceStatus,
-) {
-    let journal = Journal::new(context, space, status.generation, true);
-    let step = journal.begin("save").await;
-    let saved = match driver.and_then(Driver::images) {
-        Some(images) => images.save(space.uuid(), &of_space(space)).await.map_err(Failure::from),
-        None => Err(Failure("this server no longer has the engine".to_owned())),
-    };
-    match step.with(saved) {
-        Ok(size) => journal.update(|status| status.image_size = size),
-        Err(Failure(why)) => {
-            let message = format!(
-                "saving the result of the creation commands failed, so the next start runs them again: {why}"
-            );
-            journal.problem(SetupProblemKind::NotSaved, "", message);
-        }
-    }
-    journal.update(|status| status.unsaved = false);
-    journal.publish().await;
 }
 
 /// Removes the images of a deleted space. If that fails, a later sweep does it.
@@ -135,6 +108,37 @@ fn unused(
 fn space_of(image: &OwnImage) -> Option<Id<Space>> {
     let (id, _) = image.short.strip_prefix(SPACE)?.split_once(':')?;
     id.parse().ok().map(Id::from_uuid)
+}
+
+/// Returns the host in the name of an image; `None` for the default registry.
+pub(crate) fn registry_of(image: &str) -> Option<&str> {
+    image
+        .split_once('/')
+        .map(|(host, _)| host)
+        .filter(|host| host.contains(['.', ':']) || *host == "localhost")
+}
+
+/// Provides the image of a container, and looks a `user` up in it. An empty one stands for the image's own.
+/// Returns the image's id.
+pub(crate) async fn check_image(
+    images: &dyn Images,
+    container: &InstanceSpec,
+    user: Option<&str>,
+    progress: &Progress,
+) -> Result<String, Failure> {
+    let image = images.provide(container, progress).await?;
+    let mounts_users = container.bind_mounts.iter().any(|mount| {
+        ["/etc/passwd", "/etc/group"].iter().any(|file| Path::new(file).starts_with(&mount.path))
+    });
+    let Some(user) = user.filter(|_| !mounts_users) else { return Ok(image.id) };
+    let user = if user.is_empty() { image.user.as_str() } else { user };
+    match images.has_user(&image.id, user).await? {
+        true => Ok(image.id),
+        false => Err(Failure(format!(
+            "the image {} has no user `{user}`; correct the image or the template",
+            container.image
+        ))),
+    }
 }
 
 #[cfg(test)]
