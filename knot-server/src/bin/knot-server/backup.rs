@@ -270,7 +270,7 @@ async fn set_up(config: &Config, setup: Setup) -> Result<(), Failure> {
         path.display()
     );
     println!("Print it or move it to a safe place, then delete it here");
-    // A network file system may show a new file only later, so this is no failure.
+    // A network file system may show a new file only later, so this is only a warning.
     if let Some(fault) = &reply.state.not_shared {
         eprintln!("Warning: {fault}");
     }

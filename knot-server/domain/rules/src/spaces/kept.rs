@@ -1,4 +1,4 @@
-//! Checks whether a backup that lies on a keeper can be restored now, and by which server.
+//! Checks whether a server can restore a backup from its keeper now.
 
 use knot_backups::keepers::{self, keeper_of};
 use knot_core::{

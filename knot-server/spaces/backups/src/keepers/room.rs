@@ -4,7 +4,7 @@
 const DEFAULT_RESERVE: (u64, u64) = (1 << 30, 5 << 30);
 /// The bytes that no write of a keeper ever takes. The reserve is at least twice as large.
 const UNTOUCHABLE: u64 = 64 << 20;
-/// The bytes by which pruning may exceed [`Limits::max_size`], until it deletes the old packs.
+/// Pruning may exceed [`Limits::max_size`] by this many bytes, until it deletes the old packs.
 const OVERDRAFT: u64 = 256 << 20;
 
 /// The disk space that a server offers to the copies of others.

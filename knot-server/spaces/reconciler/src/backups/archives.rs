@@ -40,7 +40,7 @@ async fn queue(context: &Context, facts: &Facts) -> Result<(), Failure> {
             // The files that take their place have no backup yet.
             record.checked = Timestamp::default();
         }
-        // The archives of a recovery need one snapshot, even if it is archived in several steps.
+        // The archives of a recovery need one snapshot, even if they are created in several steps.
         if left.iter().any(|name| !known.contains(name)) {
             record.queued.retain(|(_, set)| !set.iter().all(|name| left.contains(name)));
             record.queued.push((last, left));

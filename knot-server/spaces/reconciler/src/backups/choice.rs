@@ -32,7 +32,7 @@ impl Contact {
     }
 }
 
-/// The service that a space needs from its present keeper.
+/// A space's demand on its present keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     /// A copy now: the keeper has none, or a user waits for one.

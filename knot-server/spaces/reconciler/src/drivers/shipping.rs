@@ -100,7 +100,7 @@ pub enum Cargo {
         /// As in [`Origin::layers`].
         layers: String,
     },
-    /// The image with a [short name](super::Images) of the server that is asked.
+    /// The image with a [short name](super::Images) of the server that gets the request.
     Own {
         /// The short name.
         short: String,

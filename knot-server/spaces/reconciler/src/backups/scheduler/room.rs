@@ -29,7 +29,7 @@ pub(super) fn slots() -> usize {
 }
 
 impl Lane {
-    /// Returns whether a job may start next to `all` jobs of the lane, of which its user has `own`.
+    /// Returns whether a job may start next to `all` jobs of the lane. `own` of them belong to its user.
     pub(super) fn has_room(self, slots: usize, all: usize, own: usize) -> bool {
         let (max_all, max_own) = match self {
             Self::Planned => (4, 2),

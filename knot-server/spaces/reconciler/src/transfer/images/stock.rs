@@ -33,7 +33,7 @@ pub(super) struct Item {
     pub(super) role: Role,
     /// Tells the images of one role apart, in all their versions: the name of the service, or the short name.
     pub(super) slot: String,
-    /// The value by which a start looks for the image; see [`Role`].
+    /// A start finds the image by this value; see [`Role`].
     pub(super) key: String,
     /// The id on the home's engine.
     pub(super) id: String,
