@@ -8,6 +8,7 @@ mod changes;
 mod enter;
 mod job;
 mod lay;
+mod linked;
 mod mounts;
 mod names;
 mod stream;

@@ -20,8 +20,13 @@ use knot_protocol::agent::{
 use rustix::fs::{fstatvfs, syncfs};
 
 use super::{
-    baseline::Baseline, below_root, changes::Changes, descend, lay::lay, mounts, open_container,
-    origin, stream, write_file,
+    baseline::Baseline,
+    below_root,
+    changes::Changes,
+    descend,
+    lay::lay,
+    linked::{self, Linked},
+    mounts, open_container, origin, stream, write_file,
 };
 use crate::tree::{directory, read::join};
 
@@ -29,12 +34,22 @@ use crate::tree::{directory, read::join};
 const DIRECTORY_SIZE: u64 = 4 << 10;
 /// The room that a copy leaves for the engine and for the start, in bytes.
 const MARGIN: u64 = 16 << 20;
+/// The driver's name for the job that links a packed system into an upper directory. Both paths follow.
+const LINK: &str = "link";
 
 /// Carries out the [`Job`] in the first argument, with the [`Layout`] in the second.
 pub fn carry_out(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let mut next = || arguments.next().unwrap_or_else(|| "{}".into()).into_encoded_bytes();
+    let mut next = || arguments.next().unwrap_or_else(|| "{}".into());
     let mut done = || {
-        let report = run(serde_json::from_slice(&next())?, &serde_json::from_slice(&next())?)?;
+        let job = next();
+        let report = if job == LINK {
+            let mut open = || directory::open_root(Path::new(&next()));
+            linked::link(&open()?, &open()?)?;
+            Report::default()
+        } else {
+            let layout: Layout = serde_json::from_slice(next().as_encoded_bytes())?;
+            run(serde_json::from_slice(job.as_encoded_bytes())?, &layout)?
+        };
         writeln!(io::stdout(), "{}", serde_json::to_string(&report)?)
     };
     done()
@@ -161,7 +176,11 @@ impl<'a> System<'a> {
                 && changes.sum(path).files > 0
         });
         Baseline::write(to)?;
-        note(&mut report, lay(changes, &Bytes::new(), to, self.is_whole)?);
+        let links = Linked::open(to);
+        note(&mut report, lay(changes, &Bytes::new(), to, self.is_whole, links.as_ref())?);
+        if links.is_some() {
+            linked::discard(to)?;
+        }
         for point in &self.layout.after {
             if let Some(path) = mounts::resolve(&[to], point)
                 && (self.layout.volumes.contains_key(point)

@@ -25,7 +25,9 @@ use rustix::{
 
 use super::{
     changes::{Changes, Visitor},
-    descend, remove, split,
+    descend,
+    linked::Linked,
+    remove, split,
 };
 use crate::tree::{
     directory, metadata,
@@ -39,10 +41,20 @@ pub(super) fn lay(
     path: &Bytes,
     target: &File,
     is_whole: bool,
+    linked: Option<&Linked>,
 ) -> io::Result<Option<Problem>> {
     let (directories, links, failure, inexact) = Default::default();
-    let mut layer =
-        Layer { changes, top: path, target, is_whole, directories, links, failure, inexact };
+    let mut layer = Layer {
+        changes,
+        top: path,
+        target,
+        is_whole,
+        linked,
+        directories,
+        links,
+        failure,
+        inexact,
+    };
     let walked = changes.walk(path, &mut layer);
     match layer.failure {
         Some(problem) => Err(io::Error::other(format!("cannot copy {problem}"))),
@@ -55,6 +67,8 @@ struct Layer<'a> {
     top: &'a [u8],
     target: &'a File,
     is_whole: bool,
+    /// The files that need no copy.
+    linked: Option<&'a Linked>,
     /// The open directories of the target, each with the names that no change has had so far.
     directories: Vec<(File, BTreeSet<Vec<u8>>)>,
     /// The first path of each entry with several names, by device and inode.
@@ -134,7 +148,12 @@ impl Layer<'_> {
     fn entry(&mut self, from: &File, on_disk: &[u8], path: &Bytes, found: &Stat) -> io::Result<()> {
         let (name, kind) = (split(path).1, FileType::from_raw_mode(found.st_mode));
         let exists = self.take_name(name);
-        if found.st_nlink > 1 {
+        let (linked, mut own) = (self.linked.filter(|linked| linked.has(found)), *found);
+        if linked.is_some() {
+            // That link is not one of the file's names in the system.
+            own.st_nlink -= 1;
+        }
+        if own.st_nlink > 1 {
             let first = self
                 .links
                 .entry((found.st_dev, found.st_ino))
@@ -147,10 +166,13 @@ impl Layer<'_> {
         let to = self.current();
         if exists {
             // An entry that the image has already must not take room a second time.
-            if self.is_whole && is_present(from, on_disk, found, to, path)? {
+            if self.is_whole && is_present(from, on_disk, &own, to, path)? {
                 return Ok(());
             }
             remove(to, name)?;
+        }
+        if linked.is_some_and(|linked| linked.place(found, to, name).is_ok()) {
+            return Ok(());
         }
         let applied = match kind {
             FileType::RegularFile => {

@@ -82,12 +82,12 @@ pub(super) fn take_over(
     if descend(image, path).is_ok() {
         let all =
             Changes { root: image, baseline: &Baseline::default(), is_packed: false, ..changes };
-        lay(all, path, volume, false)?;
+        lay(all, path, volume, false, None)?;
     }
     if !has_changes {
         return Ok(None);
     }
-    let inexact = lay(changes, path, volume, is_whole)?;
+    let inexact = lay(changes, path, volume, is_whole, None)?;
     syncfs(volume)?;
     directory::open(changes.root, &mark, OFlags::WRONLY)?.set_len(1)?;
     Ok(inexact)
@@ -128,7 +128,7 @@ pub(super) fn displace(
     let directory = if descend(changes.root, path).is_ok() { other } else { split(other).0 };
     let target =
         parts(directory).try_fold(to.try_clone()?, |at, name| make_directory(&at, name))?;
-    lay(changes, path, &target, false)
+    lay(changes, path, &target, false, None)
 }
 
 /// Creates a missing mount point. An engine would change the time of the directory above.

@@ -82,6 +82,7 @@ proptest! {
         edits in prop::collection::vec((0..7_u8, r"[a-d](/([a-c]|\.knot-deleted(\.escaped)?)){0,2}"), 0..12),
         is_whole: bool,
         is_packed: bool,
+        is_linked: bool,
     ) {
         let (system, other) = (image(), image());
         for (way, path) in edits {
@@ -94,6 +95,9 @@ proptest! {
         let (tree, mut layout) = (packed(system.path()), Layout::default());
         layout.is_whole = is_whole && !is_packed;
         let from = open(if is_packed { tree.path() } else { system.path() });
+        if is_packed && is_linked {
+            linked::link(&from, &open(other.path())).unwrap();
+        }
         System::new(&from, is_packed, &layout).unpack(&open(other.path())).unwrap();
         prop_assert_eq!(entries(other.path()), entries(system.path()));
     }
@@ -225,6 +229,37 @@ fn the_previous_changes_of_a_whole_system_do_not_empty_the_image() {
     let next = image();
     System::new(&open(aside.path()), true, &layout).unpack(&open(next.path())).unwrap();
     assert_eq!(entries(next.path()), entries(system.path()));
+}
+
+#[test]
+fn a_packed_system_hands_over_its_files_and_stays_complete() {
+    let (system, layout) = (image(), Layout::default());
+    fs::write(system.path().join("c"), "changed").unwrap();
+    fs::hard_link(system.path().join("c"), system.path().join("a/second")).unwrap();
+    let (tree, abandoned, next) = (packed(system.path()), image(), image());
+    let found = |root: &TempDir, path: &str| root.path().join(path).metadata().unwrap();
+    for container in [&abandoned, &next] {
+        let (from, to) = (open(tree.path()), open(container.path()));
+        linked::link(&from, &to).unwrap();
+        System::new(&from, true, &layout).unpack(&to).unwrap();
+        assert_eq!(entries(container.path()), entries(system.path()));
+        assert_eq!(found(container, "c").ino(), found(&tree, "c").ino());
+        assert_eq!(found(container, "").modified().unwrap(), found(&tree, "").modified().unwrap());
+    }
+    drop((tree, abandoned));
+    assert_eq!(found(&next, "c").nlink(), 2);
+    assert_eq!(names(packed(next.path()).path()), names(packed(system.path()).path()));
+}
+
+#[test]
+fn no_link_replaces_an_equal_file_of_the_image() {
+    let (system, layout) = (image(), Layout::default());
+    fs::write(system.path().join(".knot/origin"), r#"{"is_whole": true}"#).unwrap();
+    let (tree, next) = (packed(system.path()), packed(system.path()));
+    let (from, to) = (open(tree.path()), open(next.path()));
+    linked::link(&from, &to).unwrap();
+    System::new(&from, true, &layout).unpack(&to).unwrap();
+    assert_eq!(tree.path().join("c").metadata().unwrap().nlink(), 1);
 }
 
 #[test]

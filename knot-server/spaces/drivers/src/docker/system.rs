@@ -12,6 +12,7 @@ mod earlier;
 pub(super) mod hold;
 mod job;
 mod kept;
+mod link;
 mod provide;
 mod root;
 mod ship;

@@ -10,11 +10,13 @@ use knot_core::agent::{
     },
 };
 use knot_reconciler::drivers::Room;
+use tracing::info;
 use uuid::Uuid;
 
 use crate::docker::{
     Docker,
     agent::{self, AGENT_PATH},
+    container::Container,
     empty,
     engine::{Client, EngineResult, failure::refusal},
     scratch::{Scratch, bare, mount_as_is},
@@ -56,6 +58,11 @@ impl Docker {
         layout: Layout,
     ) -> EngineResult<(Scratch, Report)> {
         let carried = async {
+            if let Source::Packed(id) = from
+                && let Err(failure) = Box::pin(self.link_packed(client, id, &new.name)).await
+            {
+                info!(system = %id, %failure, "linking the files of a system failed; copying them");
+            }
             self.install_agent(client, &new.name, "", &agent::Source::Own).await?;
             let root = self.mount_root(client, &new.name).await?;
             let setting = Setting {
@@ -73,6 +80,13 @@ impl Docker {
                 Err(failure)
             }
         }
+    }
+
+    /// Spares the unpacking a copy of the content, if the engine allows. The new container must not be mounted.
+    async fn link_packed(&self, client: &Client, packed: Uuid, new: &str) -> EngineResult<()> {
+        let Some(container) = self.linker(client, packed, new).await? else { return Ok(()) };
+        let empty = container.image.clone();
+        self.run_to_report(client, container, &empty).await.map(drop)
     }
 
     /// Gives the empty ones among the layout's volumes the files at their paths. `image` is the system's.
@@ -128,16 +142,27 @@ impl Docker {
                 None
             }
         };
-        let (empty, agent) = (empty::ensure(client).await?, self.usual_agent_source());
-        mounts.extend(agent.mount(self.owner));
+        let empty = empty::ensure(client).await?;
         let command =
             [AGENT_PATH, JOB, &serde_json::to_string(&job)?, &serde_json::to_string(&layout)?];
         let mut container = bare(image.unwrap_or(&empty), &command, mounts);
         container.visited_root =
             root.as_ref().map(|root| root.container.as_str()).or(next).map(str::to_owned);
+        Box::pin(self.run_to_report(client, container, &empty)).await
+    }
+
+    /// Runs the container of a job with the agent. `empty` is the image without files.
+    async fn run_to_report(
+        &self,
+        client: &Client,
+        mut container: Container<'_>,
+        empty: &str,
+    ) -> EngineResult<Report> {
+        let agent = self.usual_agent_source();
+        container.mounts.extend(agent.mount(self.owner));
         let scratch = self.create_scratch(client, &container).await?;
         let done = async {
-            self.install_agent(client, &scratch.name, &empty, &agent).await?;
+            self.install_agent(client, &scratch.name, empty, &agent).await?;
             let ended = client.run(&scratch.name, JOB_TIMEOUT).await?;
             let output = client.output(&scratch.name, MAX_OUTPUT).await?;
             if ended.status != Some(0) {

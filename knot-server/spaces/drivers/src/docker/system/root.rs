@@ -37,7 +37,7 @@ impl Root {
     }
 }
 
-fn bind(source: &str, target: &str) -> Mount {
+pub(super) fn bind(source: &str, target: &str) -> Mount {
     let (source, target) = (Some(source.to_owned()), Some(target.to_owned()));
     Mount { typ: Some(MountType::BIND), source, target, ..Mount::default() }
 }
