@@ -94,11 +94,15 @@ impl Docker {
         let (top, volumes) = (Scratch::path_of(&name), [name]);
         let scratch = self.scratch(client, &empty::ensure(client).await?, &volumes).await?;
         let read = async {
-            let found = client.skeleton(&scratch.name, &top).await?;
-            if found.is_some_and(|top| top.directories.is_empty()) {
+            let json = client.text(&scratch.name, &format!("{top}{ORIGIN_PATH}")).await?;
+            if json.is_empty()
+                && client
+                    .skeleton(&scratch.name, &top)
+                    .await?
+                    .is_some_and(|top| top.directories.is_empty())
+            {
                 return Ok(None);
             }
-            let json = client.text(&scratch.name, &format!("{top}{ORIGIN_PATH}")).await?;
             Ok(Some(serde_json::from_str(&json).unwrap_or_default()))
         };
         let origin = read.await;
