@@ -143,17 +143,25 @@ impl<'a> System<'a> {
         image: &File,
         open: impl Fn(&str) -> io::Result<File>,
     ) -> io::Result<Report> {
-        let (mut report, layers) = (self.check_room(image)?, [self.root, image]);
+        let (mut report, mut has_room, layers) = (Report::default(), false, [self.root, image]);
         let covered = &self.before | &mounts::resolve_all(&layers, &self.layout.after);
         for (point, name) in &self.layout.volumes {
             let Some(path) = mounts::resolve(&layers, point) else { continue };
-            if !mounts::is_within(&path, &self.before) {
-                let changes = self.changes(&covered);
-                note(
-                    &mut report,
-                    mounts::take_over(changes, image, &path, (name, &open(name)?), self.is_whole)?,
-                );
+            let volume = open(name)?;
+            if mounts::is_within(&path, &self.before)
+                || !mounts::awaits_files(self.root, name, &volume)?
+            {
+                continue;
             }
+            // Only now, because it looks at the whole system.
+            if !has_room {
+                (report, has_room) = (self.check_room(image)?, true);
+            }
+            let changes = self.changes(&covered);
+            note(
+                &mut report,
+                mounts::take_over(changes, image, &path, (name, &volume), self.is_whole)?,
+            );
         }
         Ok(report)
     }

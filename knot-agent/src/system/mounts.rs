@@ -60,7 +60,14 @@ pub(super) fn is_within(path: &[u8], all: &BTreeSet<Bytes>) -> bool {
     all.iter().any(|top| matches!(path.strip_prefix(&**top), Some([] | [b'/', ..])))
 }
 
-/// Gives a volume the image's directory at `path` with the `changes` on top, unless it has files of its own.
+/// Returns whether a volume is empty, or has only the files of an interrupted [`take_over`] from this system.
+pub(super) fn awaits_files(root: &File, name: &str, volume: &File) -> io::Result<bool> {
+    let mark = format!("{TAKEN}{name}").into_bytes();
+    let is_half_full = is_taken(root, name) && read_file(root, &mark, 1).is_empty();
+    Ok(is_half_full || directory::names(volume)?.is_empty())
+}
+
+/// Gives a volume that [awaits files](awaits_files) the image's directory at `path`, with the `changes` on top.
 /// The system keeps them, so this can be repeated.
 pub(super) fn take_over(
     changes: Changes<'_>,
@@ -70,10 +77,6 @@ pub(super) fn take_over(
     is_whole: bool,
 ) -> io::Result<Option<Problem>> {
     let mark = format!("{TAKEN}{name}").into_bytes();
-    let is_half_full = is_taken(changes.root, name) && read_file(changes.root, &mark, 1).is_empty();
-    if !is_half_full && !directory::names(volume)?.is_empty() {
-        return Ok(None);
-    }
     let has_changes = descend(changes.root, path).is_ok();
     if has_changes {
         write_file(changes.root, &mark, b"")?;
