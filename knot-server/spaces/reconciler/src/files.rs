@@ -21,7 +21,7 @@ use uuid::Uuid;
 use self::storage::Location;
 pub(crate) use self::{
     storage::{Archived, Storage},
-    stream::{BUFFER, Reader, WriteError, Writer, buffered, receive, shorten},
+    stream::{BUFFER, Reader, WriteError, Writer, buffered, receive, shorten, write_item},
 };
 use crate::{
     context::Context,

@@ -42,6 +42,18 @@ pub(crate) async fn receive<T: DeserializeOwned>(
     frame.ok_or_else(|| Failure("the stream of files was interrupted".to_owned()))
 }
 
+/// Sends an item, without encoding its data into another buffer.
+pub(crate) async fn write_item(
+    to: &mut (impl AsyncWrite + Unpin),
+    item: &Item,
+) -> Result<(), wire::Error> {
+    let empty = Item::Data(Bytes::new());
+    match item {
+        Item::Data(data) => write_data_frame(to, &empty, data, MAX_AGENT_FRAME).await,
+        item => write_frame(to, item, MAX_AGENT_FRAME).await,
+    }
+}
+
 async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Result<T, Failure> {
     let stalled = |_| Failure(format!("the stream of files stood still for {} s", limit.as_secs()));
     timeout(limit, step).await.map_err(stalled)
@@ -138,14 +150,7 @@ impl Writer {
 
     /// Sends any item except for [`Item::End`].
     pub(crate) async fn send(&mut self, item: &Item) -> Result<(), WriteError> {
-        let (to, empty) = (&mut self.to, Item::Data(Bytes::new()));
-        let sent = within(STALL_TIMEOUT, async {
-            match item {
-                Item::Data(data) => write_data_frame(to, &empty, data, MAX_AGENT_FRAME).await,
-                item => write_frame(to, item, MAX_AGENT_FRAME).await,
-            }
-        });
-        let sent = sent.await?;
+        let sent = within(STALL_TIMEOUT, write_item(&mut self.to, item)).await?;
         if matches!(sent, Err(wire::Error::Stream(_))) {
             // A helper that fails stops the stream, and replies with the cause.
             self.outcome().await?;

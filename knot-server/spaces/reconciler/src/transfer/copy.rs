@@ -112,7 +112,7 @@ async fn send_round(
     for tree in files.trees() {
         let mut reader = files.read(&tree, &read_stamps(&mut receive).await?).await?;
         while let Some(item) = reader.next().await? {
-            write_frame(&mut send, &item, MAX_AGENT_FRAME).await?;
+            files::write_item(&mut send, &item).await?;
         }
         write_frame(&mut send, &Item::End, MAX_AGENT_FRAME).await?;
         send.flush().await?;
