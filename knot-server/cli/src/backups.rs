@@ -162,12 +162,12 @@ async fn list(context: &Context, client: &Client, space: &str) -> Result<(), Fai
             backup.reason.as_str().into(),
             backup.files.to_string().into(),
             size(backup.size).into(),
-            backup.keeper.as_deref().unwrap_or("store").into(),
             state,
+            backup.keeper.as_deref().unwrap_or("store").into(),
         ]
     };
     context.output.show(&response.raw, |colour| {
-        let heading = ["ID", "TIME", "AGE", "REASON", "FILES", "SIZE", "PLACE", "STATE"];
+        let heading = ["ID", "TIME", "AGE", "REASON", "FILES", "SIZE", "STATE", "PLACE"];
         let mut text = match backups.is_empty() {
             true => "The space has no backups\n".to_owned(),
             false => table(heading, backups.iter().map(row).collect(), colour),

@@ -22,12 +22,20 @@ pub(crate) async fn message(client: &Client, space: &str) -> Option<String> {
 
 /// Adds the offer to the failure of a command about a space.
 pub(crate) async fn add_to(context: &Context, failure: Failure) -> Failure {
-    let hint = async {
-        let code = CODES.into_iter().find(|code| failure.has_code(code))?;
-        let (space, client) = (context.last_space.take()?, context.client().ok()?);
-        let hint = message(&client, &space).await?;
-        Some((code, hint))
-    };
-    let Some((code, hint)) = hint.await else { return failure };
+    let space = code_of(&failure).and_then(|_| context.last_space.take());
+    match space.and_then(|space| Some((context.client().ok()?, space))) {
+        Some((client, space)) => add_for(&client, &space, failure).await,
+        None => failure,
+    }
+}
+
+/// Adds the offer for a space to a failure, if a lost home can have caused it.
+pub(crate) async fn add_for(client: &Client, space: &str, failure: Failure) -> Failure {
+    let Some(code) = code_of(&failure) else { return failure };
+    let Some(hint) = message(client, space).await else { return failure };
     failure.with_hint(code, &hint)
+}
+
+fn code_of(failure: &Failure) -> Option<&'static str> {
+    CODES.into_iter().find(|code| failure.has_code(code))
 }

@@ -3,10 +3,12 @@
 use clap::Subcommand;
 use knot_api::routes::{self, KeeperMode, KeeperServer, Keepers, SetKeepers};
 use knot_api::{counted, size};
+use serde_json::json;
 
 use super::client::{ApiResponse, Body, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
+use super::spaces::{Consent, agrees};
 use super::text::{clean, plain_table};
 
 #[derive(Debug, Subcommand)]
@@ -14,7 +16,10 @@ pub(crate) enum Command {
     /// Keep a copy of each space's files on a second server
     On,
     /// Delete the copies on keepers, and write no further ones
-    Off,
+    Off {
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Ask all servers to test the copies of their spaces
     Drill,
 }
@@ -22,19 +27,21 @@ pub(crate) enum Command {
 /// Prints the state of the keepers, after any change.
 pub(crate) async fn run(context: &Context, command: Option<Command>) -> Result<(), Failure> {
     let client = context.client()?;
+    if let Some(Command::Off { consent }) = &command {
+        let message = "Turning keepers off deletes all their copies, also those of deleted spaces";
+        if !agrees(context, consent, &json!({ "message": message }), format!("{message}\n")).await?
+        {
+            return Ok(());
+        }
+    }
     let response: ApiResponse<Keepers> = match command {
         None => client.get(&routes::GET_KEEPERS.at([])).await?,
         Some(Command::Drill) => client.send(&routes::DRILL_KEEPERS.at([]), EMPTY).await?,
-        Some(Command::On | Command::Off) => {
+        Some(Command::On | Command::Off { .. }) => {
             let body = SetKeepers { enabled: matches!(command, Some(Command::On)) };
             client.send(&routes::SET_KEEPERS.at([]), Body::Json(&body)).await?
         }
     };
-    if matches!(command, Some(Command::Off)) {
-        eprintln!(
-            "Note: the servers now delete all copies on keepers, also those of deleted spaces"
-        );
-    }
     context.output.show(&response.raw, |_| describe(&response.value))
 }
 

@@ -45,11 +45,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
             eprintln!(
-                "Note: its archived volumes and any backups in a backup store go with it, and keep files that you \
+                "Note: its archived volumes and any backups from knot 0.2 go with it, and keep files that you \
                  delete; a space from `knot space copy` has neither"
-            );
-            eprintln!(
-                "Note: if its home is lost before the next copy, its keeper can bring back files that you have just deleted"
             );
             if space.value.enterable {
                 eprintln!(

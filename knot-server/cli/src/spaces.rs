@@ -13,8 +13,9 @@ mod stops;
 use serde_json::json;
 
 use self::arguments::Change;
-pub(crate) use self::arguments::Wait;
+pub(crate) use self::arguments::{Consent, Wait};
 pub(crate) use self::command::{Command, run};
+pub(crate) use self::relocate::agrees;
 use super::client::{ApiResponse, Body, Client};
 use super::context::Context;
 use super::create;

@@ -1,5 +1,6 @@
 //! Answers an operator's requests about keepers.
 
+use knot_core::{id::Id, model::Server};
 use knot_reconciler::backups::set_draining;
 use knot_server_monitoring::health::keepers::{
     drills::{self, RequestError, Round},
@@ -15,7 +16,13 @@ impl Node {
     pub(super) async fn control_keepers(&self, request: KeeperRequest) -> Result<Value, String> {
         let reply = match request {
             KeeperRequest::OutstandingCopies(step) => to_value(self.hand_off_copies(step).await?),
-            KeeperRequest::LostCopies => to_value(Vec::from_iter(losses(&self.replica))),
+            KeeperRequest::LostCopies => {
+                let named = losses(&self.replica).into_iter().map(|(server, lost)| {
+                    let document = self.replica.get(Id::<Server>::from_uuid(server.0));
+                    (server, document.map(|one| one.name.clone()), lost)
+                });
+                to_value(Vec::from_iter(named))
+            }
             KeeperRequest::DrillKeepers => to_value(self.request_keeper_drill().await?),
             KeeperRequest::KeeperDrillRound => to_value(Round::read(&self.replica)),
         };

@@ -166,6 +166,9 @@ fn next_step(failure: &Failure) -> &'static str {
         "could_not_run" => {
             "The command was not repeated. Check what it has done before you run it again."
         }
+        "agent_unreachable" | "home_unreachable" => {
+            "Repeat this call in a few seconds. If it still fails, ask your user to check the space, and to run `knot space continue` if its server is lost."
+        }
         _ if failure.is_transient() => "Repeat this call in a few seconds.",
         _ => "Follow the message. The same call would fail again.",
     }

@@ -14,7 +14,7 @@ use super::{
     call::{self, Answer, Call},
     commands, files, ports, spaces, terminals,
 };
-use crate::client::Client;
+use crate::{client::Client, continuation};
 
 struct Tool {
     name: &'static str,
@@ -295,9 +295,15 @@ pub(super) async fn call(
     let answer = async {
         let call =
             Call { client, arguments: Arguments::check(arguments, tool.parameters)?, cancel };
-        match tool.effect {
+        let answer = match tool.effect {
             Effect::Runs => (tool.run)(&call).await,
             _ => cancel.run_until_cancelled((tool.run)(&call)).await.unwrap_or(Ok(Value::Null)),
+        };
+        match answer {
+            Err(failure) if !call.space().is_empty() => {
+                Err(continuation::add_for(client, call.space(), failure).await)
+            }
+            answer => answer,
         }
     };
     Ok(call::result(answer.await))

@@ -261,7 +261,7 @@ fn describe(recoveries: &[Recovery], now: Option<i64>) -> String {
 }
 
 /// Prints the consequences, and asks for confirmation on a terminal. Returns `false` for a dry run.
-pub(super) async fn agrees(
+pub(crate) async fn agrees(
     context: &Context,
     consent: &Consent,
     raw: &Value,

@@ -1,6 +1,9 @@
 //! The commands of `knot-server`, and what they print.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::{self, IsTerminal as _},
+    path::{Path, PathBuf},
+};
 
 use knot_api::counted;
 use knot_core::with_causes;
@@ -28,6 +31,7 @@ pub(crate) async fn remove(
     server: String,
     compromised: bool,
     abandon: bool,
+    yes: bool,
     data: Option<PathBuf>,
 ) -> Result<(), Failure> {
     let directories = dev::server_directories(data.as_deref());
@@ -36,21 +40,22 @@ pub(crate) async fn remove(
     } else {
         directories
     };
+    let losses = losses_of(&server, &directories).await;
+    print_losses(&server, &losses);
+    let may_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
+    if losses.contains_key(&Loss::Last) && !yes && may_ask {
+        eprint!("Remove {server} anyway? [y/N] ");
+        let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+        if knot_input::keyword::boolean(&answer) != Ok(true) {
+            return Err(Failure(format!("{server} was not removed")));
+        }
+    }
     let (mut last_failure, mut has_answer) = (unexpected(), false);
     for directory in directories {
-        // After the removal, the server's copies no longer count.
-        let losses = keepers::losses(&directory).await;
         let request = Request::Remove { server: server.clone(), compromised, abandon };
         match control::request(&directory, &request).await {
             Ok(Reply::Removed { server: id, exposed, session_keys_deleted }) => {
                 println!("Removed {server} from the cluster");
-                match losses {
-                    Ok(all) => all
-                        .iter()
-                        .filter(|(of, _)| *of == id)
-                        .for_each(|(_, lost)| print_losses(lost)),
-                    Err(error) => eprintln!("Warning: cannot list the copies that it had: {error}"),
-                }
                 if compromised {
                     println!(
                         "Deleted {}: all users must sign in again",
@@ -94,22 +99,40 @@ pub(crate) async fn remove(
     Err(last_failure)
 }
 
-fn print_losses(losses: &Losses) {
+/// Returns the copies that a server has, according to the first member that answers.
+async fn losses_of(server: &str, directories: &[PathBuf]) -> Losses {
+    for directory in directories {
+        match keepers::losses(directory).await {
+            Ok(all) => {
+                let found = all.into_iter().find(|(id, name, _)| {
+                    name.as_deref() == Some(server) || id.0.to_string() == server
+                });
+                return found.map(|(_, _, lost)| lost).unwrap_or_default();
+            }
+            Err(control::Error::NotRunning(_)) => {}
+            Err(error) => eprintln!("Warning: cannot list the copies on {server}: {error}"),
+        }
+    }
+    Losses::default()
+}
+
+fn print_losses(server: &str, losses: &Losses) {
     for (loss, spaces) in losses {
         let (what, advice) = match loss {
-            Loss::Last => {
-                ("It had the last copy of", "Keep its disk: no server that answers has these files")
-            }
+            Loss::Last => (
+                "has the last copy of",
+                "Keep its disk: no other server that answers has these files",
+            ),
             Loss::Home => (
-                "Only their keepers now have the files of",
-                "Continue each with `knot space continue NAME`",
+                "is the home of",
+                "Their keepers have the files; continue each with `knot space continue NAME`",
             ),
             Loss::Second => {
-                ("It kept the second copy of", "`knot keepers` shows when other servers keep them")
+                ("keeps the second copy of", "`knot keepers` shows when other servers keep them")
             }
         };
         let spaces = Vec::from_iter(spaces.iter().map(String::as_str)).join(", ");
-        println!("{what}: {spaces}\n  {advice}");
+        println!("{server} {what}: {spaces}\n  {advice}");
     }
 }
 

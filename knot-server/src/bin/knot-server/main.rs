@@ -117,6 +117,9 @@ enum Command {
         /// Give up the spaces and volumes that a drained server still has
         #[arg(long)]
         abandon: bool,
+        /// Do not ask for confirmation on a terminal if the server has the last copy of a space
+        #[arg(long, short)]
+        yes: bool,
         /// Data directory of a running member, or of `knot-server dev` [default: .knot if `dev`
         /// created it, else /var/lib/knot]
         #[arg(long, env = "KNOT_DATA", value_name = "DIR")]
@@ -342,8 +345,8 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Connect { addresses, flags } => {
             return operations::connect(&Config::load(&flags)?, addresses).await;
         }
-        Command::Remove { server, compromised, abandon, data } => {
-            remove(server, compromised, abandon, data).await
+        Command::Remove { server, compromised, abandon, yes, data } => {
+            remove(server, compromised, abandon, yes, data).await
         }
         Command::Changes { server, flags } => changes(&Config::load(&flags)?, server).await,
         Command::Revert { document, before, flags } => {

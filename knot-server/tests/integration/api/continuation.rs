@@ -59,6 +59,7 @@ impl Scene {
             space: self.space.parse().unwrap(),
             time: Timestamp(50_530_000),
             files_of: self.cluster.a.space(&self.space).volumes_reset_at,
+            owner: Some(self.cluster.a.space(&self.space).owner()),
             roots: [("volumes/data".to_owned(), 1)].into(),
             ..Snapshot::default()
         };
@@ -176,4 +177,33 @@ async fn commands_name_the_offer_and_one_accepts_it() {
         assert_eq!((space.placement.server, space.placement.term), (alpha.replica.me(), term + 1));
         assert_eq!(space.desired, DesiredState::Running);
     }
+}
+
+#[tokio::test]
+async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let (root, path) = (scene.cluster.a.root().await, format!("/spaces/{}", scene.space));
+    scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    scene.cluster.partition().await;
+    for client in [&scene.bert, &root] {
+        assert!(scene.field(client, "continuation").await.is_null());
+    }
+    let recover = format!("{path}/recover");
+    for body in [json!({}), json!({"snapshot": "abab"})] {
+        assert_has(scene.bert.post(&recover, body).await.problem("forbidden"), "ask an admin");
+    }
+    assert_has(root.get(&recover).await.ok(), "files that a former owner has deleted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_place_of_a_backup_follows_the_released_columns() {
+    let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
+    scene.keep().await;
+    let arguments = ["--token", scene.anna.token.as_deref().unwrap(), "backup", "ls", "api"];
+    let output = knot(&scene.cluster.a, home.path(), &arguments, "").await.output;
+    let words = Vec::from_iter(output.split_whitespace()).join(" ");
+    assert_has(&words, "SIZE STATE PLACE");
+    assert_has(&words, "complete alpha");
 }

@@ -158,6 +158,8 @@ async fn admins_turn_keepers_on_and_off() {
     let page = fetch(http().get(server.url("/backups")).header("cookie", cookies)).await;
     assert!(page.text.contains("id=\"keepers-off\""), "{}", page.text);
 
+    assert!(run(&["keepers", "off", "--dry-run"]).await.contains("deletes all their copies"));
+    assert_eq!(root.get("/keepers").await.ok()["mode"], "on");
     let keys = passwords(server.app.keys.keyring()).unwrap();
     assert!(run(&["keepers", "off"]).await.starts_with("Keepers are off"));
     assert_eq!(passwords(server.app.keys.keyring()).unwrap(), keys);

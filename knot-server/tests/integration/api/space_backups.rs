@@ -133,3 +133,36 @@ async fn incomplete_overdue_and_failed_backups_are_troubles() {
     server.replica.publish_record(SpaceBackups::subject(id), &record).await.unwrap();
     assert_eq!(trouble().unwrap().why, "the last backup failed: full");
 }
+
+#[tokio::test]
+async fn a_new_owner_reads_only_the_backup_of_the_files_that_were_given() {
+    let server = start_server().await;
+    let (root, anna, bert) =
+        (server.root().await, server.create_user("anna").await, server.create_user("bert").await);
+    root.apply(TEMPLATE).await.ok();
+    let (mut stored, space) =
+        (Stored::create(&server).await, anna.create_space("dev", "box").await);
+    let (before, path) = (server.space(&space), format!("/spaces/{space}"));
+    anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    // Release 0.2 recorded no owner.
+    let backup = format!("{path}/backups/{}", stored.give_to(&server, &space).await);
+    let files = format!("{backup}/directory?path=home");
+    bert.get(&files).await.ok();
+
+    (stored.snapshot.owner, stored.snapshot.files_of) =
+        (Some(before.owner()), before.volumes_reset_at);
+    stored.snapshot.problems.clear();
+    stored.give_to(&server, &space).await;
+    bert.get(&files).await.problem("not_found");
+    for body in [json!({}), json!({"name": "copy"})] {
+        bert.post(&format!("{backup}/restore"), body).await.problem("not_found");
+    }
+    root.get(&files).await.ok();
+
+    let (snapshots, ended) = (vec![stored.snapshot.clone()], Generation { term: 1, n: 1 });
+    let record = SpaceBackups { snapshots, ended, ..SpaceBackups::default() };
+    let subject = SpaceBackups::subject(space.parse().unwrap());
+    server.replica.publish_record(subject, &record).await.unwrap();
+    bert.get(&files).await.ok();
+}

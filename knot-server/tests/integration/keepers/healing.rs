@@ -123,7 +123,7 @@ fn drain_or_remove_of_a_keeper() {
     assert!(refusal.contains("admin/dev"), "{refusal}");
     site.lose(second);
     let removed = site.cluster.servers[0].succeed(&["remove", &site.name(second)]);
-    assert!(removed.contains("admin/dev"), "{removed}");
+    assert!(removed.split_once("Removed ").unwrap().0.contains("admin/dev"), "{removed}");
     site.wait_for_files("only on alpha");
 }
 

@@ -3,10 +3,8 @@
 use knot_test_support::wait::eventually;
 use serde_json::Value;
 
-use super::fixture::Keepers;
+use super::fixture::{Keepers, ON_REQUEST};
 
-/// With this line of the template, only requests copy the changes of a running space.
-const ON_REQUEST: &str = "backup: {interval: 1d}";
 const READ: &str = "cat notes data/notes";
 
 /// Returns a script that appends a line to a file in the home directory, and to one in the volume.

@@ -44,8 +44,8 @@ pub async fn outstanding(dir: &Path, step: Handoff) -> Result<Outstanding, Error
     if matches!(step, Handoff::Continue) { reply } else { reply.or_else(if_older) }
 }
 
-/// Returns what the removal of each server would give up.
-pub async fn losses(dir: &Path) -> Result<Vec<(ServerId, Losses)>, Error> {
+/// Returns what the removal of each server would give up, with its id and name.
+pub async fn losses(dir: &Path) -> Result<Vec<(ServerId, Option<String>, Losses)>, Error> {
     ask(dir, KeeperRequest::LostCopies).await.or_else(if_older)
 }
 

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use knot_backups::volumes::{self, Reader, catalogue};
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{self, Reader, catalogue},
+};
 use knot_core::{
     id::Id,
     model::{DesiredState, Snapshot, SnapshotRef, Space, User},
@@ -16,7 +19,7 @@ use knot_server_state::{
 };
 
 use super::{
-    change, duplicate, kept,
+    change, duplicate, former_owners, kept,
     lifecycle::{self, Created},
     newer_work,
     start::{check_can_restart, check_with_home},
@@ -68,7 +71,7 @@ pub async fn restore(
     backup: &str,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let snapshot = find(app, &space, backup)?;
+    let snapshot = find(app, caller, &space, backup)?;
     let space = to_change(app, caller, key, SpaceAction::Volumes)?;
     check_home(app, &space)?;
     kept::check(app, space.placement.server, &snapshot.reference)?;
@@ -93,7 +96,7 @@ pub async fn restore_as(
     idempotency_key: Option<&[u8]>,
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
-    let snapshot = find(app, &space, backup)?;
+    let snapshot = find(app, caller, &space, backup)?;
     let mut new = duplicate::request_like(app, caller, &space, name).await?;
     new.server = newer_work::home_for(app, caller, &space, &snapshot);
     let ends_notice = newer_work::is_fetched_by(caller, &space, &snapshot);
@@ -119,9 +122,10 @@ pub async fn find_readable(
 ) -> Result<(Doc<Space>, SnapshotRef), Problem> {
     let space = find_with_feature(app, caller, key, Feature::Exec).await?;
     let latest = (backup == LATEST).then(|| catalogue::latest_at(&app.replica, space.id(), path));
-    let snapshot = latest
-        .flatten()
-        .map_or_else(|| find(app, &space, backup), |one| check_owner(&space, one))?;
+    let snapshot = latest.flatten().map_or_else(
+        || find(app, caller, &space, backup),
+        |one| check_owner(app, caller, &space, one),
+    )?;
     Ok((space, snapshot.reference))
 }
 
@@ -158,7 +162,7 @@ pub fn problem(error: volumes::Error) -> Problem {
 }
 
 /// Finds a backup among those of one space. Repositories also have the backups of other users.
-fn find(app: &App, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
+fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
     let mut found = catalogue::of_space(&app.replica, space.id());
     found.retain(|snapshot| snapshot.reference.id.starts_with(key));
     if key == LATEST {
@@ -173,17 +177,30 @@ fn find(app: &App, space: &Doc<Space>, key: &str) -> Result<Snapshot, Problem> {
         let detail = format!("{name} has no backup `{key}`: see `knot backup ls {name}`");
         Problem::new(Code::NotFound, detail)
     });
-    check_owner(space, found?)
+    check_owner(app, caller, space, found?)
 }
 
-/// Refuses a keeper's last copy from a former owner. It is there for a recovery, and can have deleted files.
-fn check_owner(space: &Space, snapshot: Snapshot) -> Result<Snapshot, Problem> {
-    if snapshot.owner.is_none_or(|owner| owner == space.owner()) {
+/// Refuses a former owner's backup, which can have deleted files. A keeper has one only for a recovery.
+fn check_owner(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    snapshot: Snapshot,
+) -> Result<Snapshot, Problem> {
+    let (is_allowed, remedy) = match keeper_of(&snapshot.reference) {
+        Some(_) => (snapshot.owner.is_none_or(|owner| owner == space.owner()), ""),
+        None => (
+            !former_owners::is_private(&app.replica, space, &snapshot)
+                || former_owners::may_use(caller, &snapshot),
+            "ask an admin for its files, or ",
+        ),
+    };
+    if is_allowed {
         return Ok(snapshot);
     }
     let name = &space.name;
     let detail = format!(
-        "cannot open the backup: {name} had another owner then; write a new one with `knot backup now {name}`"
+        "cannot open the backup: {name} had another owner then; {remedy}write a new one with `knot backup now {name}`"
     );
     Err(Problem::new(Code::NotFound, detail))
 }

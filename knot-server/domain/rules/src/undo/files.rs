@@ -20,7 +20,7 @@ use knot_reconciler::{
     indexes::{released_volumes, volumes_of},
     last_backup,
 };
-use knot_server_monitoring::health::{Vitals, minute};
+use knot_server_monitoring::health::{keepers::leaving::is_online, minute};
 
 use super::{fields::set, undelete::Plan};
 use crate::spaces::kept;
@@ -41,11 +41,10 @@ impl Files {
     pub(crate) fn of(replica: &Replica, space: &Doc<Space>) -> Self {
         let status: SpaceStatus =
             replica.record(space.id(), space.placement.server).unwrap_or_default();
-        let is_online = |server| Vitals::of(replica, server).is_some();
         // The space must not wait for a keeper while its home has the files.
         let is_at_hand = |snapshot: &Snapshot| {
-            keeper_of(&snapshot.reference).is_none_or(is_online)
-                || !is_online(space.placement.server)
+            keeper_of(&snapshot.reference).is_none_or(|keeper| is_online(replica, keeper))
+                || !is_online(replica, space.placement.server)
         };
         let is_final = |snapshot: &Snapshot| {
             snapshot.space == space.id()

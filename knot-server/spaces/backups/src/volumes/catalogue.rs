@@ -38,7 +38,7 @@ pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
     let mut snapshots: Vec<_> = written.filter(|one| !keepers::is_gone(replica, one)).collect();
     snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
-    if snapshots.iter().any(|one| one.owner.is_some()) {
+    if snapshots.iter().any(is_on_keeper) {
         let last = lineage::last_id(replica, space);
         if let Some(current) = replica.get(last).or_else(|| replica.deleted(last)) {
             hide_former_owners(&mut snapshots, &current, last == space);
@@ -47,13 +47,17 @@ pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     snapshots
 }
 
-/// Removes the snapshots of former owners, which can have files that they have deleted since. The last state of the
+fn is_on_keeper(snapshot: &Snapshot) -> bool {
+    keepers::keeper_of(&snapshot.reference).is_some()
+}
+
+/// Removes keepers' snapshots of former owners, which can have files that they have deleted since. The last state of the
 /// current files remains until it has a successor, because it may be the only copy.
 fn hide_former_owners(snapshots: &mut Vec<Snapshot>, space: &Space, is_current_id: bool) {
     let mut lacks_copy = is_current_id;
     snapshots.retain(|one| {
         let is_state = one.reason != BackupReason::Archived && one.files_of == space.volumes_reset_at;
-        if one.owner.is_none_or(|owner| owner == space.owner()) {
+        if !is_on_keeper(one) || one.owner.is_none_or(|owner| owner == space.owner()) {
             lacks_copy &= !(is_state && gaps::has_all_trees(one));
             return true;
         }
@@ -102,9 +106,12 @@ pub fn lasting(replica: &Replica, space: Id<Space>) -> Option<Snapshot> {
 pub fn substitutes(replica: &Replica, snapshot: &SnapshotRef) -> Vec<Snapshot> {
     let mut rest = all(replica).into_iter();
     let found = rest.find(|one| one.reference == *snapshot && one.reason == BackupReason::Changed);
-    let Some(Snapshot { space, .. }) = found else { return Vec::new() };
+    let Some(found) = found else { return Vec::new() };
     rest.filter(|one| {
-        one.space == space && gaps::is_useful(one) && one.reason != BackupReason::Archived
+        one.space == found.space
+            && gaps::share_owner(one, &found)
+            && gaps::is_useful(one)
+            && one.reason != BackupReason::Archived
     })
     .collect()
 }
@@ -131,8 +138,16 @@ mod tests {
     fn a_new_owner_gets_no_history_from_keepers() {
         let space = Space::default();
         let (new, former) = (Some(space.owner()), Some(Id::from_uuid(Uuid::max())));
+        let server = space.placement.server;
+        let kept =
+            SnapshotRef { repository: format!("{server}-0-{server}-key"), id: String::new() };
         let listed = |owners: [_; 3], is_current_id| {
-            let snapshot = |(files, owner)| Snapshot { files, owner, ..Snapshot::default() };
+            let snapshot = |(files, owner)| Snapshot {
+                files,
+                owner,
+                reference: kept.clone(),
+                ..Snapshot::default()
+            };
             let mut snapshots: Vec<_> = (0..).zip(owners).map(snapshot).collect();
             hide_former_owners(&mut snapshots, &space, is_current_id);
             Vec::from_iter(snapshots.iter().map(|one| one.files))

@@ -51,6 +51,7 @@ pub(super) fn best(all: &[Snapshot]) -> Option<&Snapshot> {
         newest.reason == BackupReason::Changed
             && keeper_of(&newest.reference).is_none()
             && (one.space, one.files_of) == (newest.space, newest.files_of)
+            && share_owner(one, newest)
             && (0..=MAX_SETBACK).contains(&newest.time.0.saturating_sub(one.time.0))
     };
     useful(all).take_while(is_near).find(|one| !of(one).changing_files).or(Some(newest))
@@ -75,8 +76,33 @@ fn name(snapshot: &Snapshot) -> String {
     format!("{:.8} of {}", snapshot.reference.id, snapshot.time)
 }
 
+/// Returns `false` if two snapshots are known to be from different owners.
+pub(super) fn share_owner(a: &Snapshot, b: &Snapshot) -> bool {
+    a.owner.zip(b.owner).is_none_or(|(a, b)| a == b)
+}
+
+/// Returns the last earlier snapshot whose files stood still, if files changed while this one was read.
+pub fn last_steady<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Option<&'a Snapshot> {
+    if !of(snapshot).changing_files {
+        return None;
+    }
+    earlier(snapshot, all).into_iter().find(|one| has_all_trees(one) && !of(one).changing_files)
+}
+
 /// Returns the earlier states of a snapshot's files among `all` snapshots of its space, both newest first.
+/// Those of a former owner count only until a later one has all trees.
 pub(super) fn earlier<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a Snapshot> {
+    let mut states = earlier_of_any_owner(snapshot, all);
+    let mut lacks_trees = !has_all_trees(snapshot);
+    states.retain(|one| {
+        let counts = lacks_trees || share_owner(one, snapshot);
+        lacks_trees = lacks_trees && !has_all_trees(one);
+        counts
+    });
+    states
+}
+
+fn earlier_of_any_owner<'a>(snapshot: &Snapshot, all: &'a [Snapshot]) -> Vec<&'a Snapshot> {
     if snapshot.reason == BackupReason::Archived {
         return Vec::new();
     }
@@ -139,7 +165,14 @@ pub fn describe(snapshot: &Snapshot, all: &[Snapshot]) -> String {
         Some(one) => format!("the last complete backup is {}", name(one)),
         None => "no earlier backup is complete".to_owned(),
     };
-    format!("{}, and {last}", parts.join(", "))
+    let mut text = format!("{}, and {last}", parts.join(", "));
+    text.extend(last_steady(snapshot, all).map(|one| {
+        let id = &one.reference.id;
+        format!(
+            "; for undamaged files, run `knot backup restore SPACE --backup {id:.8} --new NAME`"
+        )
+    }));
+    text
 }
 
 /// Notes a missing path in the tree at `root`. Those that do not fit share one partial directory.

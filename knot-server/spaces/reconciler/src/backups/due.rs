@@ -178,14 +178,17 @@ impl Facts {
     }
 
     /// Returns whether the files need a backup even if they have not changed: their keeper has no snapshot
-    /// of them from this term and this owner, or a store has yet to take over from the keeper.
+    /// of them from this term and this owner, or a store has yet to take over from the keeper or a former owner.
     pub(super) fn lacks_copy(&self) -> bool {
         let Self { space, record, .. } = self;
         if record.found_no_files {
             return false;
         }
         if !self.uses_keepers {
-            return self.newest().is_some_and(|one| keeper_of(&one.reference).is_some());
+            return self.newest().is_some_and(|one| {
+                keeper_of(&one.reference).is_some()
+                    || one.owner.is_some_and(|owner| owner != space.owner())
+            });
         }
         let is_current = |one: &Snapshot| {
             keeper_of(&one.reference) == record.keeper

@@ -118,11 +118,22 @@ impl Situation {
             states.iter().filter(|other| other.protected).take(MAX_OF_A_KIND).any(is_it);
         match is_abandoned
             || self.baselines.contains(&one.reference)
-            || (has_history && is_protected)
+            || (has_history && (is_protected || self.is_way_back(one)))
         {
             true => Fate::StaysFor(KEEP_REPLACED),
             false => Fate::Goes,
         }
+    }
+
+    /// Returns whether users need a snapshot if a past or future recovery gives them a damaged database.
+    /// The restored snapshot counts too, because it leads to the other one.
+    fn is_way_back(&self, one: &Snapshot) -> bool {
+        let restored = [&self.source, &self.latest].into_iter().flatten();
+        restored
+            .filter_map(|reference| self.all.iter().find(|other| other.reference == *reference))
+            .filter_map(|busy| Some([busy, gaps::last_steady(busy, &self.all)?]))
+            .flatten()
+            .any(|other| other.reference == one.reference)
     }
 }
 

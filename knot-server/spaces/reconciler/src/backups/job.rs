@@ -296,8 +296,7 @@ impl Backup<'_> {
         // Archives belong to the owner of their last run.
         let basis = facts.status.basis.as_ref().filter(|_| reason == BackupReason::Archived);
         let ownership = basis.and_then(|basis| basis.ownership.parse::<Ownership>().ok());
-        let owner =
-            facts.uses_keepers.then(|| ownership.map_or(facts.space.owner(), |one| one.user));
+        let owner = Some(ownership.map_or(facts.space.owner(), |one| one.user));
         let good = facts
             .record
             .snapshots

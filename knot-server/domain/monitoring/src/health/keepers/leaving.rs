@@ -117,6 +117,7 @@ pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
     all
 }
 
-pub(super) fn is_online(replica: &Replica, server: ServerId) -> bool {
+/// Returns whether a server is this one, or linked to it.
+pub fn is_online(replica: &Replica, server: ServerId) -> bool {
     server == replica.me() || Vitals::of(replica, server).is_some()
 }

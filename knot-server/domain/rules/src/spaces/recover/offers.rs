@@ -19,6 +19,7 @@ use knot_server_state::{
 };
 
 use super::plan::{Plan, Planner, Scope};
+use crate::spaces::former_owners;
 
 /// A recovery that knot proposes for a space that cannot be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +57,10 @@ fn propose(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Option<Off
     }
     let plan =
         Planner::new(app, caller, &RecoverSpace::default(), Scope::Space).plan(space).ok()?;
+    // An admin must see the warning of `recover` first.
+    if plan.backup().is_some_and(|one| former_owners::is_private(&app.replica, space, one)) {
+        return None;
+    }
     Some(Offer {
         from: space.placement.server,
         to: plan.to,

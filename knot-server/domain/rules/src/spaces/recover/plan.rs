@@ -33,7 +33,7 @@ use knot_server_state::{
 };
 
 use super::{already_there, stored_data};
-use crate::spaces::{kept, place, start::template_deleted};
+use crate::spaces::{former_owners, kept, place, start::template_deleted};
 
 /// The recovery of one space.
 pub(crate) struct Plan {
@@ -146,11 +146,27 @@ impl<'a> Planner<'a> {
         let files = self.files(space, &template, to, backup)?;
         if let Files::Backup(snapshot) = &files {
             kept::check(self.app, to, &snapshot.reference)?;
+            self.check_owner(space, snapshot)?;
         }
         if let Some(home) = self.servers.iter_mut().find(|one| one.server == to) {
             home.reserved = home.reserved.saturating_add(memory);
         }
         Ok(Plan { space: space.id(), from: space.placement, to, files })
+    }
+
+    /// Returns an error if the caller may not give a former owner's backup to the current one.
+    fn check_owner(&self, space: &Doc<Space>, snapshot: &Snapshot) -> Result<(), Problem> {
+        if !former_owners::is_private(&self.app.replica, space, snapshot)
+            || self.caller.is_some_and(|caller| former_owners::may_use(caller, snapshot))
+        {
+            return Ok(());
+        }
+        let detail = format!(
+            "cannot recover {}: its backup can have files that a former owner has deleted; wait for its home, \
+             or ask an admin to recover it",
+            space.name
+        );
+        Err(Problem::new(Code::Forbidden, detail))
     }
 
     /// Chooses the new home. Servers that have the newest files come first, and then the keeper of the backup.
@@ -311,6 +327,9 @@ pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Probl
                 message.push_str(&format!(", and the backup is incomplete: {problem}; {effect}"));
             }
             message.extend(gaps::passed_over(snapshot, &all).map(|why| format!("; {why}")));
+            if former_owners::is_private(&app.replica, space, snapshot) {
+                message.push_str("; the backup can have files that a former owner has deleted");
+            }
             let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
             if let Some(keeper) = newer.find_map(|one| kept::absent_keeper(app, &one.reference)) {
                 let keeper = server_name(app, keeper);

@@ -1,6 +1,10 @@
 //! Tests of the choice of sources, from records alone.
 
-use knot_core::model::{Placement, SnapshotRef};
+use knot_core::{
+    id::Id,
+    model::{Placement, SnapshotRef},
+};
+use uuid::Uuid;
 
 use super::*;
 
@@ -101,4 +105,21 @@ fn the_newest_snapshot_yields_only_to_a_recent_one_whose_files_stood_still() {
         effect.contains("may be damaged, and the last complete backup is complete"),
         "{effect}"
     );
+}
+
+#[test]
+fn the_warning_about_changing_files_names_a_backup_without_them() {
+    let mut all = ["newest", "busy", "steady"].map(|id| snapshot(id, &["unreadable"]));
+    assert_eq!(last_steady(&all[0], &all), None);
+    all[..2].iter_mut().for_each(|one| one.gaps.as_mut().unwrap().changing_files = true);
+    let effect = describe(&all[0], &all);
+    assert!(effect.contains("`knot backup restore SPACE --backup steady --new NAME`"), "{effect}");
+}
+
+#[test]
+fn a_former_owner_fills_gaps_only_while_a_tree_has_no_other_backup() {
+    let by = |user, one| Snapshot { owner: Some(Id::from_uuid(Uuid::from_u128(user))), ..one };
+    let lacking = |path: &str| [by(2, snapshot("new", &[path])), by(1, snapshot("former", &[]))];
+    assert!(sources_of_first(&lacking(".ssh")).is_empty());
+    assert_eq!(sources_of_first(&lacking("")), ["former"]);
 }

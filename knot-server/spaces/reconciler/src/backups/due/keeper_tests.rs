@@ -93,3 +93,12 @@ fn a_deletion_does_not_wait_for_a_keeper_in_trouble() {
         assert_eq!(due(&facts), None);
     }
 }
+
+#[test]
+fn a_store_gets_a_backup_for_a_new_owner() {
+    let mut facts = Facts { uses_keepers: false, ..kept(ObservedState::Stopped) };
+    facts.record.snapshots.push(Snapshot { owner: Some(facts.space.owner()), ..in_store(3) });
+    assert_eq!(due(&facts), None);
+    facts.space.ownership.user = Id::from_uuid(B.0);
+    assert_eq!(due(&facts), Some(NOW));
+}

@@ -75,6 +75,22 @@ fn a_snapshot_that_the_catalogue_hides_goes() {
     assert_eq!(due, BTreeSet::from([on(A, 1).reference]));
 }
 
+#[test]
+fn the_last_steady_files_outlast_a_recovery_and_a_change_of_keeper() {
+    let busy = |snapshot| {
+        let mut gaps = SnapshotGaps::default();
+        gaps.changing_files = true;
+        Snapshot { problems: vec![String::new()], gaps: Some(gaps.into()), ..snapshot }
+    };
+    let mut own = vec![on(A, 1), on(A, 2), busy(on(A, 3))];
+    let latest = Some(on(B, 9).reference);
+    let replaced = Situation { all: vec![busy(on(B, 9))], latest, ..Situation::default() };
+    assert_eq!(remaining(own.clone(), &replaced), [2]);
+    let recovered = Situation { all: vec![on(B, 9)], source: Some(on(A, 3).reference), ..replaced };
+    assert_eq!(trim(&mut own, &recovered, Timestamp(0)), [2, 3]);
+    assert!(trim(&mut own, &recovered, Timestamp(0).plus(KEEP_REPLACED)).is_empty());
+}
+
 proptest! {
     #[test]
     fn the_last_complete_files_always_stay_and_history_is_bounded(

@@ -1,0 +1,50 @@
+//! Withholds the backups of a space's former owners, which can have files that they deleted before they gave it away.
+
+use std::iter::successors;
+
+use knot_backups::volumes::lineage;
+use knot_core::{
+    generation::Generation,
+    model::{BackupReason, Snapshot, Source, Space, SpaceBackups, SpaceStatus, User},
+    replica::{Doc, Replica},
+};
+use knot_server_state::{access::Caller, auth::roles::Permission};
+
+/// Maximum number of ids of one user that are followed. Each undelete adds one.
+const MAX_IDS: usize = 16;
+
+/// Returns whether a backup may have files that the owner of a space was never given.
+pub(super) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
+    let mut ids =
+        successors(snapshot.owner, |id| Some(Doc::<User>::successor_id(*id))).take(MAX_IDS);
+    snapshot.owner.is_some()
+        && !ids.any(|id| id == space.owner())
+        && !is_chosen(replica, space, snapshot)
+        && !is_current(replica, space, snapshot)
+}
+
+/// Returns whether a caller may use a [private](is_private) backup.
+pub(super) fn may_use(caller: &Caller, snapshot: &Snapshot) -> bool {
+    snapshot.owner == Some(caller.user)
+        || (caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces))
+}
+
+/// Returns whether the space waits for this backup, or was created from it.
+fn is_chosen(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
+    matches!(&space.fill.source, Source::Snapshot(source) if *source == snapshot.reference)
+        && (space.pending_fill().is_some()
+            || lineage::last_id(replica, snapshot.space) != space.id())
+}
+
+/// Returns whether the home wrote this backup after the space's last run.
+fn is_current(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
+    let (id, home) = (space.id(), space.placement.server);
+    let status: SpaceStatus = replica.record(id, home).unwrap_or_default();
+    let record: SpaceBackups = replica.record(SpaceBackups::subject(id), home).unwrap_or_default();
+    let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
+    newest.is_some_and(|one| one.reference == snapshot.reference)
+        && snapshot.is_complete()
+        && snapshot.files_of == space.volumes_reset_at
+        && record.ended != Generation::default()
+        && record.ended >= status.generation
+}
