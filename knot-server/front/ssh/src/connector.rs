@@ -30,8 +30,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
 /// How long an agent may take to reconnect.
 const RELINK_TIMEOUT: Duration = MAX_PAUSE;
-/// How long to wait after the offer to continue the space, in case its home only pauses.
-const OFFER_PATIENCE: Duration = Duration::from_secs(3);
 /// How often to check the state again if this server learns of no change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -57,8 +55,8 @@ struct History {
     has_started: bool,
     /// The generation that one has entered.
     entered: Option<Generation>,
-    /// Since when there is an offer to continue the space on another server.
-    offered_at: Option<Instant>,
+    /// Whether one has printed the offer to continue the space on another server.
+    has_offered: bool,
 }
 
 impl SpaceConnector {
@@ -251,7 +249,12 @@ impl SpaceConnector {
                     continue;
                 }
             };
-            self.check_offer(progress)?;
+            if let Some(offer) = self.offer()
+                && !std::mem::replace(&mut self.history.lock().has_offered, true)
+            {
+                progress(offer);
+                progress("waiting in case its server only pauses; press Ctrl+C to stop".to_owned());
+            }
             let Some(step) = step else {
                 let mut history = self.history.lock();
                 (history.entered, history.awaits_own_start) = (Some(status.generation), false);
@@ -268,26 +271,6 @@ impl SpaceConnector {
             has_waited = true;
             let _ = timeout(POLL_INTERVAL, changes.next()).await;
             while changes.try_next().is_some() {}
-        }
-    }
-
-    /// Prints a new offer to continue the space, and fails once it has lasted for [`OFFER_PATIENCE`].
-    fn check_offer(&self, progress: ProgressFn<'_>) -> Result<(), String> {
-        let Some(offer) = self.offer() else {
-            self.history.lock().offered_at = None;
-            return Ok(());
-        };
-        let offered_at = self.history.lock().offered_at;
-        match offered_at {
-            Some(since) if since.elapsed() >= OFFER_PATIENCE => {
-                Err(format!("cannot reach {}", self.name))
-            }
-            Some(_) => Ok(()),
-            None => {
-                self.history.lock().offered_at = Some(Instant::now());
-                progress(offer);
-                Ok(())
-            }
         }
     }
 

@@ -116,8 +116,6 @@ fn ssh_and_knot_offer_to_continue_once_the_space_cannot_be_reached() {
     site.lose(0);
     site.wait_for_offer();
     assert_offers(&mut ssh);
-    let errors = String::from_utf8(ssh.output().unwrap().stderr).unwrap();
-    assert!(errors.contains("cannot reach dev"), "{errors}");
     assert_offers(site.cluster.client(1).args(["space", "exec", "dev", "--", "true"]));
     assert_eq!(site.space()["home"], "alpha", "knot has continued unasked");
 
