@@ -45,8 +45,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
             eprintln!(
-                "Note: its archived volumes and any backups from knot 0.2 go with it, and keep files that you \
-                 delete; a space from `knot space copy` has neither"
+                "Note: some of its backups, such as those from knot 0.2, can show the new owner files that you \
+                 delete; a space from `knot space copy` has no backups"
             );
             if space.value.enterable {
                 eprintln!(

@@ -6,6 +6,7 @@ pub mod continuation;
 pub mod copies;
 pub mod duplicate;
 pub mod edit;
+mod former_archives;
 mod former_owners;
 pub(crate) mod kept;
 pub mod lifecycle;

@@ -225,6 +225,45 @@ async fn reattaching_one_of_several_archived_volumes_needs_its_id() {
 }
 
 #[tokio::test]
+async fn a_new_owner_reattaches_only_what_was_archived_since() {
+    for is_undeleted in [false, true] {
+        let (server, anna, bert) = server_with_users().await;
+        let (root, given) = (server.root().await, Uuid::from_u128(7));
+        let (mut space, id) = space_with_archived(&server, &anna, &[given]).await;
+        // A reset has archived the first volume, and anna replaces the second.
+        let reset = server.replica.get(space).unwrap().volumes_reset_at;
+        let (first, second) = (id.uuid(), Volume::engine_id_of(id, reset));
+        anna.post("/volumes/web:data/reattach", json!({})).await.ok();
+        anna.post("/spaces/web/transfer", json!({"user": "bert"})).await.ok();
+        bert.post("/spaces/web/accept", json!({})).await.ok();
+        let status = VolumeStatus { engine_id: Some(given.to_string()), ..VolumeStatus::default() };
+        server.replica.publish_record(id, &status).await.unwrap();
+        if is_undeleted {
+            bert.delete("/spaces/web").await.ok();
+            let undeleted = bert.post("/spaces/web/undelete", json!({})).await.ok();
+            space = undeleted["id"].as_str().unwrap().parse().unwrap();
+        }
+        let edit = server.replica.edit(space, server.author(), move |edit| {
+            edit.set(Space::volumes_reset_at, Placement { term: 2, ..reset });
+            Ok(())
+        });
+        edit.await.unwrap();
+        let archived = [first, second, given].iter().map(Uuid::to_string).collect();
+        let status = VolumeStatus { archived, ..VolumeStatus::default() };
+        let id = Volume::id_of(space, "data");
+        server.replica.publish_record(id, &status).await.unwrap();
+
+        let (path, body) = (format!("/volumes/{id}/reattach"), |id: Uuid| json!({"engine_id": id}));
+        for engine in [first, second] {
+            bert.post(&path, body(engine)).await.problem("forbidden");
+        }
+        bert.post(&path, body(given)).await.ok();
+        bert.post(&format!("/volumes/{id}/discard"), body(first)).await.ok();
+        root.post(&path, body(second)).await.ok();
+    }
+}
+
+#[tokio::test]
 async fn only_admins_see_orphaned_volumes() {
     let (server, anna, _) = server_with_users().await;
     let id = Id::<knot_core::model::Server>::from_uuid(server.replica.me().0);

@@ -46,8 +46,20 @@ impl Stage {
         if self.spaces[n].files.present.is_empty() {
             return Ok(json!({"force": true, "volumes": "empty"}));
         }
-        let offer = self.wait_for_field(server, n, "/continuation").await?;
-        Ok(json!({"term": offer["term"], "snapshot": offer["snapshot"]}))
+        let path = format!("/spaces/{}", self.spaces[n].id);
+        until(async || {
+            let space = self.look(server, &format!("{path}?files=true")).await?;
+            let offer = &space["continuation"];
+            if !offer.is_null() {
+                return Ok(json!({"term": offer["term"], "snapshot": offer["snapshot"]}));
+            }
+            // Just after a change of owner, the admin gets a warning in place of the offer.
+            let plan = self.look(server, &format!("{path}/recover")).await?.to_string();
+            plan.contains("files that a former owner has deleted")
+                .then(|| json!({"force": true}))
+                .ok_or_else(|| format!("#{n} gets no offer: {space}"))
+        })
+        .await
     }
 
     /// Waits until a space has a value at a JSON pointer.

@@ -20,7 +20,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{change, newer_work, place, start::template_deleted, to_change};
+use super::{change, former_archives, newer_work, place, start::template_deleted, to_change};
 
 /// A term above those in which servers without [`ServerStatus::knows_copies`] create spaces.
 const TERM_ABOVE_OLDER_SERVERS: u64 = 3;
@@ -101,6 +101,7 @@ pub async fn restore(
     let space = to_change(app, caller, key, SpaceAction::Relocate)?;
     let template = app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
     let LostCopy { server, placement, .. } = choose(app, &space, server.as_deref())?;
+    former_archives::check_copy(app, caller, &space, placement).await?;
     let name = server_name(app, server);
     if app.reachability(server) != Reachability::Reachable {
         let detail = format!("{name} has the files, but is unreachable: wait until it is back");

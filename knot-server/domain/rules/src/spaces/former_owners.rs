@@ -5,6 +5,7 @@ use std::iter::successors;
 use knot_backups::volumes::lineage;
 use knot_core::{
     generation::Generation,
+    id::Id,
     model::{BackupReason, Snapshot, Source, Space, SpaceBackups, SpaceStatus, User},
     replica::{Doc, Replica},
 };
@@ -15,18 +16,25 @@ const MAX_IDS: usize = 16;
 
 /// Returns whether a backup may have files that the owner of a space was never given.
 pub(super) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
-    let mut ids =
-        successors(snapshot.owner, |id| Some(Doc::<User>::successor_id(*id))).take(MAX_IDS);
-    snapshot.owner.is_some()
-        && !ids.any(|id| id == space.owner())
+    snapshot.owner.is_some_and(|user| !is_owner(space, user))
         && !is_chosen(replica, space, snapshot)
         && !is_current(replica, space, snapshot)
 }
 
 /// Returns whether a caller may use a [private](is_private) backup.
 pub(super) fn may_use(caller: &Caller, snapshot: &Snapshot) -> bool {
-    snapshot.owner == Some(caller.user)
-        || (caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces))
+    snapshot.owner == Some(caller.user) || may_use_all(caller)
+}
+
+/// Returns whether a caller may use the files of any former owner.
+pub(super) fn may_use_all(caller: &Caller) -> bool {
+    caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces)
+}
+
+/// Returns whether a user owns a space, under this id or a later one.
+pub(super) fn is_owner(space: &Space, user: Id<User>) -> bool {
+    let ids = successors(Some(user), |id| Some(Doc::<User>::successor_id(*id)));
+    ids.take(MAX_IDS).any(|id| id == space.owner())
 }
 
 /// Returns whether the space waits for this backup, or was created from it.

@@ -15,6 +15,7 @@ use knot_server_state::{
 use uuid::Uuid;
 
 use super::{archived::volume_of, change, find, in_use, is_declared, records};
+use crate::spaces::former_archives;
 
 /// Gives a space an archived volume back. `key` names the volume, or the archived one on its engine.
 pub async fn reattach(
@@ -47,6 +48,7 @@ pub async fn reattach(
     let Ok(engine) = Uuid::parse_str(&engine) else {
         return Err(Problem::not_found("archived volume", &engine));
     };
+    former_archives::check_volume(app, caller, &space, &volume.name, engine).await?;
     let volumes_reset_at = space.volumes_reset_at;
     tracing::info!(volume = %volume.id(), %engine, by = %caller.user, "archived volume reattached");
     change(app, caller, &volume, move |edit| {
