@@ -95,7 +95,7 @@ pub struct Snapshot {
     /// The missing parts of an incomplete snapshot. Older versions do not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gaps: Option<Box<SnapshotGaps>>,
-    /// The owner of the space at that time, if a keeper has the snapshot.
+    /// The owner of the space at that time; `None` in snapshots of releases up to 0.2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Id<User>>,
     /// Whether these archived files differ from those with which a recovery has continued the space.
