@@ -10,6 +10,7 @@
 //! | Declare types | [`entity!`], [`nested!`], [`field_enum!`]; the fields are in [`schema`] |
 //! | Open the database and the network | `Node`; for a program that only reads, `observer` |
 //! | Read, edit, watch and erase documents | [`Collection`](collection::Collection) |
+//! | Announce values that end with their node | [`live`] |
 //! | Exchange files with other automerge programs | [`interchange`] |
 //! | Test your invariants under faults | `sim` |
 //! | Bring your own store or transport; read history | [`replica`], [`store`] |
@@ -62,6 +63,7 @@ pub mod file;
 pub mod id;
 pub mod interchange;
 pub mod lines;
+pub mod live;
 pub mod membership;
 pub mod model;
 pub mod names;

@@ -26,6 +26,7 @@ use crate::{
     collection::{Collection, Edits},
     error::Error,
     id::{Author, Id, ServerId},
+    live::{Live, LiveValue},
     model::Server,
     net::{
         self, Net,
@@ -126,6 +127,11 @@ impl Node {
     /// otherwise edits fail, and reads find nothing.
     pub fn all<E: Entity>(&self) -> Collection<E> {
         self.replica.all()
+    }
+
+    /// Returns the [live entries](crate::live) of a type, which needs no declaration.
+    pub fn live<T: LiveValue>(&self) -> Live<T> {
+        self.replica.live()
     }
 
     /// Writes up to 32 documents in one commit, or none of them. Other nodes may see a part for a

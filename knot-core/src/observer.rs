@@ -45,6 +45,7 @@ mod builder;
 mod database;
 mod follow;
 mod holdings;
+mod listing;
 mod status;
 
 use std::time::Duration;
@@ -61,6 +62,7 @@ use tokio::{
 use crate::{
     collection::Documents,
     id::{DocId, ServerId},
+    live::{LiveEntries, LiveValue},
     replica::Replica,
     schema::Entity,
 };
@@ -81,6 +83,12 @@ impl Observer {
     /// Returns the documents of a type, to read, watch and index them.
     pub fn all<E: Entity>(&self) -> Documents<E> {
         Documents::new(self.replica.clone())
+    }
+
+    /// Returns the live entries of a type that [`ObserverBuilder::with_live`] has named. They stay while the observer
+    /// moves to another member, and end once it has tried all members without success.
+    pub fn live<T: LiveValue>(&self) -> LiveEntries<T> {
+        LiveEntries::new(self.replica.clone())
     }
 
     /// Returns the latest record of each server about a document; see [`Replica::all_records`].

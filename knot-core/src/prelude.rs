@@ -6,6 +6,7 @@ pub use crate::{
     error::Error,
     field_enum,
     id::Id,
+    live::{Live, LiveEntries, LiveEntry, LiveGuard, LiveUpdate, LiveValue},
     nested,
     replica::{Doc, Index},
     schema::{Items, Serde},

@@ -22,6 +22,8 @@ mod index;
 mod indexes;
 mod inventory;
 pub(crate) mod keys;
+mod live_table;
+mod live_writer;
 mod marks;
 mod memo;
 #[cfg(feature = "net")]
@@ -65,6 +67,8 @@ pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};
 pub use indexes::{Cursor, Index, Page, Query};
 pub use inventory::InventoryItem;
+pub(crate) use live_table::{LiveTable, Owners};
+pub(crate) use live_writer::LiveWriter;
 pub use memo::{Memo, StoredMemo};
 #[cfg(feature = "sim")]
 pub(crate) use observed::Comparison;
@@ -72,6 +76,7 @@ pub(crate) use observed::Comparison;
 pub(crate) use observed::Observed;
 pub use precondition::Precondition;
 pub use records::UnreadableRecord;
+pub(crate) use records::encode_within;
 pub use seen::{Absence, Seen, Sight};
 pub use service::{Link, Outbox, ReplicaTask, Service};
 pub use statistics::Statistics;

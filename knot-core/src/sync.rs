@@ -11,6 +11,7 @@ mod message;
 pub(crate) mod observing;
 mod packed;
 pub mod plumtree;
+pub(crate) mod presence;
 mod recent;
 mod tree;
 

@@ -71,7 +71,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         [Update::Members { members }, Update::NextPage {}, Update::Compared { awaited: 1 }];
     let updates = updates.into_iter().chain(items.map(|item| Update::Item { item }));
     let mut seeds: Vec<_> = updates.map(|update| encoded(&update)).collect();
-    seeds.push(encoded(&Hello { kinds: [(DOC.kind, rules)].into() }));
+    seeds.push(encoded(&Hello { kinds: [(DOC.kind, rules)].into(), live: [DOC.kind].into() }));
+    seeds.push(encoded(&Update::Live {
+        subject: DOC,
+        owners: [(server(1), encoded(&("key", 1)).into())].into(),
+    }));
+    seeds.push(encoded(&Update::LiveListed {}));
     seeds.push(encoded(&Page { held, is_last: false }));
     seeds.push(ticket().into_bytes());
     seeds

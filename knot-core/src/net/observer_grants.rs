@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     id::{Author, Id, Kind},
+    live::{self, LiveValue},
     model::Server,
     replica::{Committed, Doc, Replica},
     schema::Entity,
@@ -23,7 +24,12 @@ impl Net {
     /// Begins an invitation for [observers](crate::observer). Name its types with
     /// [`of`](ObserverInvitation::of), and await it for the ticket.
     pub fn invite_observer(&self) -> ObserverInvitation {
-        ObserverInvitation { net: self.clone(), name: String::new(), kinds: BTreeSet::new() }
+        ObserverInvitation {
+            net: self.clone(),
+            name: String::new(),
+            kinds: BTreeSet::new(),
+            live: BTreeSet::new(),
+        }
     }
 
     /// Returns the grants of the cluster's observers.
@@ -39,12 +45,19 @@ pub struct ObserverInvitation {
     net: Net,
     name: String,
     kinds: BTreeSet<Kind>,
+    live: BTreeSet<String>,
 }
 
 impl ObserverInvitation {
     /// Lets the observers read all documents of a type, with all fields and records.
     pub fn of<E: Entity>(mut self) -> Self {
         self.kinds.insert(E::KIND);
+        self
+    }
+
+    /// Lets the observers read all live entries of a type.
+    pub fn of_live<T: LiveValue>(mut self) -> Self {
+        self.live.insert(live_element::<T>());
         self
     }
 
@@ -55,9 +68,9 @@ impl ObserverInvitation {
     }
 
     async fn create(self) -> Result<ObserverTicket, GrantError> {
-        let Self { net, name, kinds } = self;
+        let Self { net, name, kinds, live } = self;
         let (shared, replica) = (&net.shared, &net.shared.replica);
-        if kinds.is_empty() {
+        if kinds.is_empty() && live.is_empty() {
             return Err(GrantError::Empty);
         }
         if !replica.schema().knows(ObserverGrant::KIND) {
@@ -74,6 +87,7 @@ impl ObserverInvitation {
             grant.set(ObserverGrant::name, name);
             grant.insert(ObserverGrant::keys, &key);
             kinds.iter().for_each(|kind| grant.insert(ObserverGrant::kinds, &kind.to_string()));
+            live.iter().for_each(|element| grant.insert(ObserverGrant::kinds, element));
             Ok(())
         });
         let grant = created.await?.id;
@@ -153,9 +167,45 @@ impl ObserverGrants {
         Ok(edit.await?)
     }
 
+    /// Like [`grant`](Self::grant), for live entries.
+    ///
+    /// # Errors
+    /// This server does not hold the grant, or cannot commit.
+    pub async fn grant_live<T: LiveValue>(
+        &self,
+        grant: Id<ObserverGrant>,
+    ) -> Result<Committed<ObserverGrant>, GrantError> {
+        let element = live_element::<T>();
+        let edit = self.replica().edit(grant, author(self.replica()), move |grant| {
+            grant.insert(ObserverGrant::kinds, &element);
+            Ok(())
+        });
+        Ok(edit.await?)
+    }
+
+    /// Like [`withdraw`](Self::withdraw), for live entries.
+    ///
+    /// # Errors
+    /// This server does not hold the grant, or cannot commit.
+    pub async fn withdraw_live<T: LiveValue>(
+        &self,
+        grant: Id<ObserverGrant>,
+    ) -> Result<Committed<ObserverGrant>, GrantError> {
+        let element = live_element::<T>();
+        let edit = self.replica().edit(grant, author(self.replica()), move |grant| {
+            grant.revoke(ObserverGrant::kinds, &element);
+            Ok(())
+        });
+        Ok(edit.await?)
+    }
+
     fn replica(&self) -> &Replica {
         &self.net.shared.replica
     }
+}
+
+fn live_element<T: LiveValue>() -> String {
+    ObserverGrant::live_element(live::kind::<T>())
 }
 
 fn author(replica: &Replica) -> Author {

@@ -1,7 +1,7 @@
 //! Starting an observer: its directory, its types and its ticket.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::Display,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     id::Kind,
+    live::{self, LiveValue},
     net::{self, KeyPair, ObserverTicket, Socket},
     schema::{Entity, Schema},
     sync::observing::{Rules, rule_name},
@@ -42,6 +43,7 @@ pub struct ObserverBuilder {
     directory: Option<PathBuf>,
     schema: Schema,
     declared: BTreeMap<Kind, Rules>,
+    live: BTreeSet<Kind>,
     socket: Option<Socket>,
 }
 
@@ -69,6 +71,13 @@ impl ObserverBuilder {
         let rules = rules.map(|(field, rule)| (field.to_owned(), rule_name(rule).to_owned()));
         self.declared.insert(E::KIND, rules.collect());
         self.schema = self.schema.with::<E>();
+        self
+    }
+
+    /// Observes the live entries of a type. The ticket must grant them. They are not stored, so an observer that
+    /// starts from its directory has none until it is [current](Observer::wait_until_current).
+    pub fn with_live<T: LiveValue>(mut self) -> Self {
+        self.live.insert(live::kind::<T>());
         self
     }
 
@@ -101,15 +110,17 @@ impl ObserverBuilder {
     }
 
     async fn start(self, ticket: Option<ObserverTicket>) -> Result<Observer, Error> {
-        let Self { directory, schema, declared, socket } = self;
-        if declared.is_empty() {
+        let Self { directory, schema, declared, live, socket } = self;
+        let has_documents = !declared.is_empty();
+        if !has_documents && live.is_empty() {
             return Err(Error::NoTypes);
         }
         let path = directory.clone().unwrap_or_default();
         let open = move || Holdings::open(directory.as_deref(), ticket, schema, declared);
         let opened = spawn_blocking(open).await;
         let holdings = opened.map_err(|error| Error::Database { path, source: error.into() })??;
-        let (replica, is_complete) = (holdings.replica().clone(), holdings.is_complete());
+        let (replica, is_complete) =
+            (holdings.replica().clone(), has_documents && holdings.is_complete());
         let key = KeyPair::from_seed(&holdings.state().ticket.secret.0)?;
         let socket = socket.map_or_else(any_socket, Ok)?;
         let (rng, release) = (StdRng::seed_from_u64(socket.seed()), CancellationToken::new());
@@ -120,6 +131,7 @@ impl ObserverBuilder {
             key,
             status: watch::Sender::new(Status::Connecting),
             rng,
+            live,
         };
         let (status, (restarts, requests)) = (follower.status.subscribe(), mpsc::channel(1));
         let task = tokio::spawn(run(follower, requests, release));

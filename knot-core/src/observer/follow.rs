@@ -1,6 +1,6 @@
 //! Keeps an observer connected: tries the members in turn, and applies what they send.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{Connection, Endpoint, RecvStream};
 use rand::{RngExt as _, rngs::StdRng, seq::SliceRandom as _};
@@ -13,10 +13,10 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{database::State, holdings::Holdings, status::Status};
+use super::{database::State, holdings::Holdings, listing::Listing, status::Status};
 use crate::{
     backoff::Backoff,
-    id::ServerId,
+    id::{Kind, ServerId},
     net::{
         KeyPair,
         liveness::{self, CONNECT_TIMEOUT},
@@ -49,6 +49,8 @@ pub(super) struct Follower {
     pub(super) certificate: CertificateDer<'static>,
     pub(super) status: watch::Sender<Status>,
     pub(super) rng: StdRng,
+    /// The kinds of live entries to ask for.
+    pub(super) live: BTreeSet<Kind>,
 }
 
 /// How far the comparison with one member has come.
@@ -77,7 +79,10 @@ impl Follower {
                     behind.push((visit.awaited.unwrap_or(u64::MAX), address.clone()));
                 }
                 let status = match refusal {
-                    Refusal::Revoked => return self.report(Status::Revoked),
+                    Refusal::Revoked => {
+                        self.end_live_entries().await;
+                        return self.report(Status::Revoked);
+                    }
                     Refusal::Behind => Status::ClusterBehind,
                     Refusal::Denied(reason) => Status::Refused(format!("{address}: {reason}")),
                     Refusal::Unavailable(why) => Status::Disconnected(format!("{address}: {why}")),
@@ -97,6 +102,10 @@ impl Follower {
                     _ => 0,
                 });
             }
+            // A member that is behind has still sent its live entries.
+            if behind.is_empty() {
+                self.end_live_entries().await;
+            }
             // No member that responds has these changes, and the one that had them was removed.
             if self.holdings.lock().await.has_removed_source() {
                 survivor = behind.into_iter().min().map(|(_, address)| address);
@@ -107,6 +116,10 @@ impl Follower {
                 .for_each(|status| self.report(status));
             self.pause(&mut backoff).await;
         }
+    }
+
+    async fn end_live_entries(&self) {
+        self.holdings.lock().await.replica().live_table().remove_where(|_, _| true);
     }
 
     async fn pause(&mut self, backoff: &mut Backoff) {
@@ -183,7 +196,9 @@ impl Follower {
         visit: &mut Visit,
     ) -> Result<Infallible, Refusal> {
         let (mut send, receive) = connection.open_bi().await?;
-        let hello = Hello { kinds: self.holdings.lock().await.declared().clone() };
+        let hello =
+            Hello { kinds: self.holdings.lock().await.declared().clone(), live: self.live.clone() };
+        let mut listing = Listing::new(self.holdings.lock().await.replica().clone());
         wire::write_frame(&mut send, &hello, MAX_OBSERVER_FRAME).await.map_err(unavailable)?;
         let (queue, mut queued) = mpsc::channel(MAX_QUEUED_UPDATES);
         let _reader = AbortOnDropHandle::new(tokio::spawn(read_updates(receive, queue)));
@@ -206,8 +221,19 @@ impl Follower {
                 Update::Compared { awaited } => Some(*awaited),
                 _ => None,
             });
-            self.apply(connection, updates).await?;
+            let (live, updates): (Vec<_>, Vec<_>) = updates
+                .into_iter()
+                .partition(|update| matches!(update, Update::Live { .. } | Update::LiveListed {}));
+            if !updates.is_empty() {
+                self.apply(connection, updates).await?;
+            }
             let member = self.member(connection).await?;
+            live.iter().for_each(|update| listing.apply(update));
+            if wants_page && !self.live.is_empty() && !listing.is_complete() {
+                return Err(Refusal::Denied(
+                    "its release has no live entries; upgrade it".to_owned(),
+                ));
+            }
             let all_behind = *self.status.borrow() == Status::ClusterBehind;
             if wants_page {
                 let page = self.holdings.lock().await.page(after);

@@ -186,7 +186,11 @@ impl Holdings {
                     state.complete.extend(self.declared.clone());
                     is_compared = true;
                 }
-                Update::Item { .. } | Update::NextPage {} | Update::Compared { .. } => {}
+                Update::Item { .. }
+                | Update::Live { .. }
+                | Update::LiveListed {}
+                | Update::NextPage {}
+                | Update::Compared { .. } => {}
             }
         }
         let known = state.as_ref().unwrap_or(&self.state);

@@ -67,7 +67,7 @@ use crate::{
     store::{DeletedDocument, Error as StoreError, Store, StoredDocument, Transaction},
     sync::{
         AntiEntropy, Input as SyncInput, Message, Output as SyncOutput, Updates, heads_digest,
-        plumtree::Plumtree, record_digest, tombstone_digest,
+        plumtree::Plumtree, presence::Presence, record_digest, tombstone_digest,
     },
     wire,
 };
@@ -82,6 +82,7 @@ pub(crate) struct Core {
     views: Views,
     anti_entropy: AntiEntropy,
     gossip: Plumtree,
+    presence: Presence,
     pending: Pending,
     acks: Acks,
     searches: Searches,
@@ -159,6 +160,7 @@ impl Core {
             views: Views::default(),
             anti_entropy: AntiEntropy::new(me),
             gossip,
+            presence: Presence::new(me, contents.run),
             pending: Pending::default(),
             acks: Acks::default(),
             searches: Searches::default(),
@@ -333,6 +335,7 @@ impl Core {
             self.handle(now, input, &mut effects);
         }
         self.answer_deferred(&mut effects);
+        self.send_presence(now, &mut effects);
         self.trim_cache();
         if idle {
             self.maintain();
@@ -375,9 +378,7 @@ impl Core {
 
     fn handle(&mut self, now: Duration, input: Input, effects: &mut Effects) {
         match input {
-            Input::PublishPresence { subject, value } => {
-                self.publish_presence(subject, value, effects)
-            }
+            Input::PublishPresence { subject, value } => self.publish_presence(subject, value),
             Input::Load { doc, reply } => reply(self.store.load(doc, true)),
             Input::Holds { doc, heads, reply } => reply(self.holds(doc, &heads)),
             Input::Search { sought, reply } => reply(self.search(now, &sought, effects)),
@@ -396,13 +397,14 @@ impl Core {
                 effects.sends.extend(replies.map(|message| (vec![peer], message)));
             }
             Input::Message(peer, Message::Presence(records)) => {
-                self.receive_presence(peer, records)
+                self.receive_presence(now, peer, records)
             }
             Input::Message(peer, Message::IHave(ids)) => self.gossip.i_have(now, peer, &ids),
             Input::Message(peer, Message::Graft(wants)) => self.receive_graft(peer, wants, effects),
             Input::Message(peer, Message::Prune) => self.gossip.prune(now, peer),
             Input::RoundTrip(peer, time) => self.gossip.round_trip(now, peer, time),
             Input::Missed(peer) => {
+                self.presence.missed(now, peer);
                 *self.shown.missed.write().entry(peer).or_default() += 1;
                 self.sync_input(now, SyncInput::Missed(peer), effects);
             }
@@ -437,6 +439,7 @@ impl Core {
             | Input::WithMemo(..)
             | Input::Provided(..)
             | Input::PublishRecord { .. }
+            | Input::LiveChanged
             | Input::Import { .. } => {}
         }
     }

@@ -67,6 +67,14 @@ pub enum EditError {
     /// A [`Batch`](super::Batch) has this many documents, which are too many.
     #[error("batch too large: it has {0} documents, and the limit is {MAX_DOCUMENTS}; split it")]
     TooManyDocuments(usize),
+    /// A record, presence or a live entry is too large to be sent.
+    #[error("value too large: it has {size} bytes, and the limit is {limit}; split it")]
+    ValueTooLarge {
+        /// The encoded size, in bytes.
+        size: usize,
+        /// The limit, in bytes.
+        limit: usize,
+    },
     /// A [`Precondition`](super::Precondition) on this document does not hold.
     #[error("document `{0}` is not the one to change, or has changed since: read it again")]
     Outdated(DocId),

@@ -16,6 +16,8 @@ use crate::{
 
 /// Maximum number of decoded records that [`Replica::shared_record`] keeps of one type.
 const MAX_DECODED: usize = 1_024;
+/// Maximum encoded size of a record's value, in bytes. It leaves room for the rest of a frame.
+const MAX_VALUE_LEN: usize = wire::MAX_PEER_FRAME - 1_024;
 
 /// A record's value, and the bytes that it was decoded from.
 struct Decoded<T> {
@@ -38,7 +40,7 @@ impl Replica {
     /// Replaces this server's record about a subject.
     ///
     /// # Errors
-    /// Fails if the value cannot be encoded or committed.
+    /// Fails if the value cannot be encoded or committed, or exceeds 4,095 KiB.
     pub async fn publish_record<T: Serialize>(
         &self,
         subject: impl Into<DocId>,
@@ -117,10 +119,11 @@ impl Replica {
     /// Publishes this server's presence about a subject to all linked servers, or withdraws it with
     /// `None`.
     ///
-    /// Presence is never stored. A server drops it when it loses the link to this one.
+    /// Presence is never stored. A server drops it when it loses the link to this one. A lost message is
+    /// repaired, and values that are replaced quickly may be skipped.
     ///
     /// # Errors
-    /// Fails if the value cannot be encoded, or if the replica has been stopped.
+    /// Fails if the value cannot be encoded or exceeds 4,095 KiB, or if the replica has been stopped.
     pub async fn publish_presence<T: Serialize>(
         &self,
         subject: impl Into<DocId>,
@@ -149,5 +152,12 @@ impl Replica {
 }
 
 fn encode<T: Serialize>(value: &T) -> Result<Bytes, EditError> {
-    wire::encode(value).map(Bytes::from).map_err(|error| EditError::Refused(error.to_string()))
+    encode_within(value, MAX_VALUE_LEN)
+}
+
+/// Encodes a value, unless that takes more than `limit` bytes.
+pub(crate) fn encode_within<T: Serialize>(value: &T, limit: usize) -> Result<Bytes, EditError> {
+    let bytes = wire::encode(value).map_err(|error| EditError::Refused(error.to_string()))?;
+    let size = bytes.len();
+    if size > limit { Err(EditError::ValueTooLarge { size, limit }) } else { Ok(bytes.into()) }
 }

@@ -139,6 +139,12 @@ impl Watch {
         self.shared.take()
     }
 
+    /// Returns the number of subjects that wait for the reader.
+    #[cfg(feature = "net")]
+    pub(crate) fn backlog(&self) -> usize {
+        self.shared.queue.lock().order.len()
+    }
+
     /// Reports a subject as changed.
     pub(super) fn add(&self, changed: Changed) {
         self.shared.add(std::iter::once(changed), &PlainEdits::new());

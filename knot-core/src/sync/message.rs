@@ -53,7 +53,7 @@ pub enum Message {
     Prune,
     /// New data, or data that the receiver requested.
     Updates(Updates),
-    /// The sender's presence, which no server stores.
+    /// The sender's presence, which no server stores. The first record may number or confirm messages.
     Presence(Vec<Record>),
     /// Asks for an `Ack` once the receiver holds these edits and everything that they depend on.
     AckRequest(Vec<DocHeads>),

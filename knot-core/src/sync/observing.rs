@@ -3,12 +3,15 @@
 //! The observer sends a [`Hello`], and then what it holds, in sorted [`Page`]s. The member answers
 //! each page with the items that differ, and afterwards sends each item that changes. So the member
 //! remembers nothing about an observer, except the items of which the observer has a later version.
+//!
+//! If the observer asks for live entries, the member sends all of them before the first page.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -40,6 +43,9 @@ pub(crate) fn rule_name(rule: MergeRule) -> &'static str {
 pub(crate) struct Hello {
     /// The kinds that the observer asks for.
     pub(crate) kinds: BTreeMap<Kind, Rules>,
+    /// The kinds of live entries that it asks for.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) live: BTreeSet<Kind>,
 }
 
 /// The name of an item. All documents sort before all records.
@@ -164,6 +170,10 @@ pub(crate) enum Update {
     Members { members: Members },
     /// An item of which the observer may lack this version.
     Item { item: Item },
+    /// All live entries with one key, by their owners.
+    Live { subject: DocId, owners: BTreeMap<ServerId, Bytes> },
+    /// The end of the first list of live entries. Those that it lacks have ended.
+    LiveListed {},
     /// The request for the next page.
     NextPage {},
     /// The end of the reply to the last page. It is repeated whenever `awaited` changes.

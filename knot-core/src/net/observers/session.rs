@@ -24,7 +24,7 @@ use crate::{
     KeyFingerprint,
     id::{Id, ServerId},
     model::Server,
-    replica::{Changed, Replica},
+    replica::{Changed, Replica, Watch},
     schema::Entity as _,
     sync::observing::{
         Hello, Key, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Members, Page, Update, Version,
@@ -40,6 +40,8 @@ const SEND_WINDOW: u64 = 256 << 10;
 const FLUSH_SIZE: usize = 32 << 10;
 /// Maximum total [weight](Version::weight) of the items that the member withholds.
 const MAX_AWAITED: usize = 4_096;
+/// Number of keys of live entries by which an observer may fall behind.
+const MAX_LIVE_BACKLOG: usize = 1 << 18;
 /// Number of keys or changes that are handled at a time.
 const STEP: usize = 256;
 
@@ -81,6 +83,12 @@ impl<'a> Session<'a> {
         mut changes: broadcast::Receiver<Changed>,
     ) -> Result<Infallible, Refusal> {
         self.push(&Update::Members { members: members(self.replica) }).await?;
+        let mut live = self.replica.live_table().watch(&self.access.live);
+        if !self.access.live.is_empty() {
+            let existing = live.backlog();
+            self.push_live(None, &mut live, existing).await?;
+            self.push(&Update::LiveListed {}).await?;
+        }
         let mut after = None;
         while let Some(end) = self.answer_page(after).await? {
             after = Some(end);
@@ -92,7 +100,16 @@ impl<'a> Session<'a> {
                 self.push(&Update::Compared { awaited }).await?;
             }
             self.flush().await?;
-            let mut changed = BTreeSet::from([changes.recv().await.map_err(|_| slow())?]);
+            let (first, first_live) = tokio::select! {
+                biased;
+                first = changes.recv() => (Some(first.map_err(|_| slow())?), None),
+                first = live.next() => (None, Some(first)),
+            };
+            if live.backlog() > MAX_LIVE_BACKLOG {
+                return Err(slow());
+            }
+            self.push_live(first_live, &mut live, STEP).await?;
+            let mut changed = BTreeSet::from_iter(first);
             for next in iter::repeat_with(|| changes.try_recv()).take(STEP) {
                 match next {
                     Ok(next) => changed.insert(next),
@@ -154,6 +171,24 @@ impl<'a> Session<'a> {
             }
             self.awaited.remove(&key);
             self.push_item(key).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the live entries of `first`, and of up to `limit` subjects that wait in the watch.
+    async fn push_live(
+        &mut self,
+        first: Option<Changed>,
+        watch: &mut Watch,
+        limit: usize,
+    ) -> Result<(), Refusal> {
+        let mut changed = Vec::from_iter(first);
+        changed.extend(iter::from_fn(|| watch.try_next()).take(limit));
+        for changed in changed {
+            consume_budget().await;
+            let subject = changed.subject();
+            let owners = self.replica.live_table().owners(subject);
+            self.push(&Update::Live { subject, owners }).await?;
         }
         Ok(())
     }

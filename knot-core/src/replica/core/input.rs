@@ -35,6 +35,8 @@ pub(crate) enum Input {
     PublishRecord { subject: DocId, value: Option<bytes::Bytes>, reply: Reply },
     /// Publishes this server's presence about a subject, without storing it.
     PublishPresence { subject: DocId, value: Option<bytes::Bytes> },
+    /// This server's live entries have changed. Each step sends them.
+    LiveChanged,
     /// Merges data from another database of the cluster.
     Import { updates: Updates, reply: Reply },
     /// Reads everything that is stored of a document.

@@ -6,22 +6,14 @@ use super::{Changed, Core, Effects, SyncInput};
 use crate::{
     id::{DocId, ServerId},
     record::Record,
-    sync::Message,
+    replica::live_table::LiveTable,
 };
-
-/// The maximum number of records in one message, so that it fits into a frame.
-const MAX_RECORDS_PER_MESSAGE: usize = 512;
 
 impl Core {
     pub(super) fn peer_up(&mut self, now: Duration, peer: ServerId, effects: &mut Effects) {
         self.gossip.peer_up(now, peer);
         self.sync_input(now, SyncInput::PeerUp(peer), effects);
-        let own: Vec<_> = self.read(|index| {
-            index.presence.values().filter(|record| record.server == self.me).cloned().collect()
-        });
-        for records in own.chunks(MAX_RECORDS_PER_MESSAGE) {
-            effects.sends.push((vec![peer], Message::Presence(records.to_vec())));
-        }
+        self.presence.peer_up(peer);
         self.ack_peer_up(peer, effects);
         self.searches.peer_up();
         self.unsettled.peer_up();
@@ -33,6 +25,12 @@ impl Core {
         self.sync_input(now, SyncInput::PeerDown(peer), effects);
         self.ack_peer_down(peer);
         self.searches.peer_down(peer);
+        self.presence.peer_down(peer);
+        self.drop_presence(peer);
+    }
+
+    fn drop_presence(&self, peer: ServerId) {
+        self.shown.live.remove_where(|_, owner| owner == peer);
         let mut changed = BTreeSet::new();
         self.write(|index| {
             index.presence.retain(|(subject, server), _| {
@@ -45,22 +43,32 @@ impl Core {
         self.shown.watches.notify(&changed);
     }
 
-    pub(super) fn publish_presence(
-        &mut self,
-        subject: DocId,
-        value: Option<bytes::Bytes>,
-        effects: &mut Effects,
-    ) {
+    pub(super) fn publish_presence(&mut self, subject: DocId, value: Option<bytes::Bytes>) {
+        self.presence.publish(subject, value.clone());
         let record = self.own_record(subject, value);
-        let peers: Vec<_> = self.anti_entropy.peers().collect();
-        effects.sends.push((peers, Message::Presence(vec![record.clone()])));
         self.show_presence(vec![record]);
     }
 
-    /// Stores presence that a peer published about itself. Presence is never forwarded, so any
-    /// other is ignored.
-    pub(super) fn receive_presence(&mut self, peer: ServerId, records: Vec<Record>) {
-        self.show_presence(records.into_iter().filter(|record| record.server == peer).collect());
+    /// Sends the presence, live entries and receipts that are due.
+    pub(super) fn send_presence(&mut self, now: Duration, effects: &mut Effects) {
+        for (subject, value) in self.shown.live.take_changes() {
+            self.presence.publish(subject, value);
+        }
+        let due = self.presence.flush(now).into_iter();
+        effects.sends.extend(due.map(|(peer, message)| (vec![peer], message)));
+    }
+
+    pub(super) fn receive_presence(&mut self, now: Duration, peer: ServerId, records: Vec<Record>) {
+        let received = self.presence.receive(now, peer, records);
+        if received.starts_over {
+            self.drop_presence(peer);
+        }
+        let (live, others): (Vec<_>, Vec<_>) =
+            received.records.into_iter().partition(|record| LiveTable::is_live(record.subject));
+        self.shown.live.show(live.into_iter().map(|record| (record.subject, peer, record.value)));
+        if !others.is_empty() {
+            self.show_presence(others);
+        }
     }
 
     fn show_presence(&mut self, records: Vec<Record>) {

@@ -13,6 +13,7 @@ use crate::{
     replica::{
         Memo,
         index::Index,
+        live_table::LiveTable,
         marks::AllMarks,
         steady::SteadyClock,
         watch::{Watch, Watches},
@@ -27,6 +28,7 @@ pub(crate) struct Shown {
     /// The documents that each index has yet to read again.
     pub(in crate::replica) marks: AllMarks,
     pub(in crate::replica) watches: Watches,
+    pub(in crate::replica) live: LiveTable,
     pub(in crate::replica) clock: Mutex<SteadyClock>,
     pub(super) root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](crate::replica::Replica::set_rebuilding).
