@@ -17,6 +17,7 @@ mod disk;
 mod fresh_replica;
 mod indexes;
 mod invariants;
+mod live;
 mod network;
 mod observer;
 mod operation;

@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::{
     collection::{At, Documents},
     id::{DocId, Id},
+    live::{self, LiveValue},
     replica::{EditError, EditFn, MAX_DOCUMENTS, Replica, Write, creating, edit_fn, keys},
     schema::{Edit, Editable, Entity, Resettable, Scalar},
     wire,
@@ -35,6 +36,8 @@ pub(super) enum ActionKind {
     /// Fails for this reason.
     Refused(&'static str),
     PublishRecord(DocId, Option<Bytes>),
+    /// Sets or ends a live entry.
+    Live(DocId, Option<Bytes>),
     Batch(Vec<Action>),
     Reading(Box<dyn FnOnce(&Replica) -> Action + Send>),
 }
@@ -49,6 +52,8 @@ impl fmt::Debug for Action {
             ActionKind::SwitchVersion => f.write_str("switch the version"),
             ActionKind::Refused(reason) => write!(f, "refused: {reason}"),
             ActionKind::PublishRecord(subject, _) => write!(f, "publish record {subject}"),
+            ActionKind::Live(subject, Some(_)) => write!(f, "set live entry {subject}"),
+            ActionKind::Live(subject, None) => write!(f, "end live entry {subject}"),
             ActionKind::Batch(actions) => write!(f, "batch {actions:?}"),
             ActionKind::Reading(_) => f.write_str("read, then act"),
         }
@@ -176,6 +181,19 @@ impl Action {
         Self(ActionKind::Delete(id.into()))
     }
 
+    /// Sets a live entry of the server, until it is ended or the server crashes: [`set`](crate::live::Live::set).
+    pub fn set_live<T: LiveValue>(key: &str, value: &T) -> Self {
+        Self(match live::encode(key, value) {
+            Ok(value) => ActionKind::Live(live::subject::<T>(key), Some(value)),
+            Err(_) => ActionKind::Refused("the live entry cannot be encoded, or is too large"),
+        })
+    }
+
+    /// Ends a live entry of the server: [`remove`](crate::live::Live::remove).
+    pub fn end_live<T: LiveValue>(key: &str) -> Self {
+        Self(ActionKind::Live(live::subject::<T>(key), None))
+    }
+
     /// Publishes the server's record about a subject:
     /// [`publish_record`](crate::replica::Replica::publish_record). If the value cannot be encoded,
     /// the record is withdrawn.
@@ -224,6 +242,7 @@ fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'stat
             ActionKind::SwitchVersion => return Err("a batch cannot restart its server"),
             ActionKind::Batch(actions) => flatten(actions, replica)?,
             ActionKind::Reading(choose) => flatten(vec![choose(replica)], replica)?,
+            ActionKind::Live(..) => return Err("a batch cannot change a live entry"),
             ActionKind::PublishRecord(..) => return Err("a batch cannot publish a record"),
         });
     }

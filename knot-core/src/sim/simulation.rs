@@ -23,6 +23,7 @@ use super::{
     Failure, Indexed,
     disk::Disk,
     invariants::Loaded,
+    live::LiveOracle,
     network::{InFlight, Links, Network, Pair, Traffic},
     observer::Observer,
     oracle::{Holdings, Oracle, Part, RequestNumber, RequestedEdit},
@@ -126,6 +127,7 @@ pub struct Simulation {
     layering: LayerPolicy,
     links: Links,
     oracle: Oracle,
+    live: LiveOracle,
     replies: Replies,
     durable_replies: DurableReplies,
     edits: Edits,
@@ -174,6 +176,7 @@ impl Simulation {
     ) -> Result<Self, Failure> {
         let mut simulation = Self {
             oracle: Oracle::new(schema.clone(), servers),
+            live: LiveOracle::default(),
             rng: StdRng::seed_from_u64(seed),
             now: Duration::ZERO,
             events: BTreeMap::new(),

@@ -148,6 +148,7 @@ impl Simulation {
         }
         if let Some(watcher) = self.servers.get_mut(at).and_then(|server| server.watcher.as_mut()) {
             watcher.step()?;
+            self.live.check_step(watcher.replica())?;
             (self.always)(watcher.replica()).map_err(|message| invariant_failure(at, &message))?;
         }
         self.deliver(at, effects)?;

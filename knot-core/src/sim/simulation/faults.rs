@@ -52,6 +52,7 @@ impl Simulation {
         server.batches.clear();
         server.durable.clear();
         server.disk.mend();
+        self.live.crashed(server.id);
         self.links.reset_server(at);
         for peer in (0..self.servers.len()).filter(|peer| *peer != at) {
             self.drop_link(pair(at, peer));

@@ -99,6 +99,16 @@ impl Simulation {
                 self.oracle.record_perhaps_published(subject, server.id, value.clone());
                 Input::PublishRecord { subject, value, reply }
             }
+            ActionKind::Live(subject, value) => {
+                self.live.written(server.id, subject, value.clone());
+                if let Some(value) = value {
+                    replica.live_table().set(server.id, subject, value);
+                } else {
+                    replica.live_table().end(server.id, subject, None);
+                }
+                reply(Ok(Vec::new()));
+                Input::LiveChanged
+            }
             ActionKind::Batch(actions) => {
                 let (mut writes, mut parts, mut edits) = (Vec::new(), Vec::new(), Vec::new());
                 for write in action::writes(actions, replica)? {

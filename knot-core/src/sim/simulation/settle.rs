@@ -51,9 +51,14 @@ impl Simulation {
         let mut equal_since = None;
         while equal_since.is_none_or(|since| self.now < since + stable) {
             self.run(Duration::from_millis(100))?;
-            if self.is_converged() {
+            if self.is_converged() && self.outdated_live_entry().is_none() {
                 equal_since.get_or_insert(self.now);
             } else if equal_since.take().is_none() && self.now > began + CONVERGENCE_TIMEOUT {
+                if let Some((at, subject)) = self.outdated_live_entry() {
+                    let message =
+                        format!("on server {at}, the live entry {subject} stays outdated");
+                    return Err(Failure::new(message).at(self.now));
+                }
                 let roots: Vec<_> = self.cores().map(|(at, core)| (at, core.root())).collect();
                 let deleted: Vec<_> = self.cores().map(|(_, core)| core.deleted_heads()).collect();
                 let message = format!("the replicas did not become equal: {roots:?}, {deleted:?}");
@@ -78,6 +83,14 @@ impl Simulation {
         let mut roots = self.cores().map(|(_, core)| core.root());
         let first = roots.next();
         idle && linked && roots.all(|root| Some(root) == first) && self.has_equal_deleted_content()
+    }
+
+    /// Returns a server that does not show the current state of a live entry, and the entry's subject.
+    fn outdated_live_entry(&self) -> Option<(usize, DocId)> {
+        let mut servers = self.servers.iter().enumerate();
+        servers.find_map(|(at, server)| {
+            Some((at, self.live.outdated(server.watcher.as_ref()?.replica())?))
+        })
     }
 
     /// Returns whether all servers have the same changes of deleted documents. The roots leave these out.
