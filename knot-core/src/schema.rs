@@ -11,6 +11,7 @@
 //! A [`View`] holds the merged values of a document, and the conflicts between them.
 
 pub(crate) mod counter;
+mod declare;
 mod edit;
 mod entity;
 mod enums;
@@ -61,7 +62,7 @@ use crate::id::{DocId, Id, Kind};
 #[doc(hidden)]
 pub mod checks {
     pub use super::{
-        entity::{allows, count, is_valid_key, version_of},
+        entity::{allows, allows_default, count, is_valid_key, version_of},
         layout::{Layout, Part},
         nested::{JoinedKeys, Outer},
     };
@@ -116,6 +117,7 @@ impl<E: Entity> From<Id<E>> for DocId {
 /// A field that holds one value, stored under one key.
 pub struct Field<E, T> {
     name: &'static str,
+    default: Option<fn() -> T>,
     types: PhantomData<fn() -> (E, T)>,
 }
 
@@ -143,7 +145,14 @@ impl<E, K> Copy for Set<E, K> {}
 impl<E, T> Field<E, T> {
     /// Describes the field `name`.
     pub const fn new(name: &'static str) -> Self {
-        Self { name, types: PhantomData }
+        Self { name, default: None, types: PhantomData }
+    }
+
+    /// Gives the field the default of its declaration.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_default(self, default: fn() -> T) -> Self {
+        Self { default: Some(default), ..self }
     }
 
     /// Returns the key under which the field is stored.

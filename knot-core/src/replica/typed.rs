@@ -2,6 +2,8 @@
 
 use std::{fmt, ops::Deref, sync::Arc};
 
+use serde::{Serialize, Serializer};
+
 use super::index::Entry;
 use crate::{
     id::{ChangeHash, Id},
@@ -74,6 +76,13 @@ impl<E: fmt::Debug> fmt::Debug for Doc<E> {
             doc.field("conflicts", &view.conflicts);
         }
         doc.finish()
+    }
+}
+
+/// Serialises the value alone, without the id and the conflicts.
+impl<E: Serialize> Serialize for Doc<E> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        E::serialize(&self.value, serializer)
     }
 }
 

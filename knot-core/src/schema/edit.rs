@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
-    intents::Intents,
+    intents::Intents, value::UNPLACED,
 };
 
 static NO_FIELDS: Fields = Fields::new();
@@ -103,15 +103,23 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(key, value);
     }
 
-    /// Sets a field, also if this version cannot read its stored value.
+    /// Sets a field, also if this version cannot read its stored value. The edit fails if it would lose unknown
+    /// members of a readable [`Serde`](super::Serde) value.
     pub fn set<T: FieldValue>(&mut self, field: Field<E, T>, value: T) {
         self.set_value(field.name.to_owned(), &value);
     }
 
     fn set_value<T: FieldValue>(&mut self, key: String, value: &T) {
         let stored = if T::HAS_MEMBERS { self.stored(&key) } else { None };
-        let with_unknown = stored.and_then(|stored| value.to_scalar_over(stored));
-        self.puts.insert(key, with_unknown.unwrap_or_else(|| value.to_scalar()));
+        let readable = stored.filter(|stored| T::from_scalar(stored).is_some());
+        let scalar = match readable {
+            Some(stored) => value.to_scalar_over(stored),
+            None => Some(value.to_scalar()),
+        };
+        match scalar {
+            Some(scalar) => self.set_key(key, scalar),
+            None => self.intents.refusal = Some((key, UNPLACED)),
+        }
     }
 
     /// Sets a field, unless it was never written and `value` is the default.
@@ -121,7 +129,7 @@ impl<'a, E: Entity> Edit<'a, E> {
         let written = self.view.is_some_and(|view| {
             view.fields.contains_key(field.name) || view.conflicts.contains_key(field.name)
         });
-        if written || value.to_scalar() != T::default().to_scalar() {
+        if written || value.to_scalar() != field.missing().to_scalar() {
             self.set(field, value);
         }
     }

@@ -1,6 +1,6 @@
 //! The macro that declares document types, and the checks that it runs at compile time.
 
-use super::{MergeRule, Shape};
+use super::{Field, FieldValue, MergeRule, Shape};
 
 /// Declares a document type.
 ///
@@ -14,11 +14,14 @@ use super::{MergeRule, Shape};
 ///         assignees: Set<String> [RemovalWins],
 ///         /// Hours by day of the year.
 ///         hours: Map<u16, f64>,
+///         /// How much it counts.
+///         weight: Field<u32> = 1,
 ///     }
+///     retired { reviewers: Set<String> [RemovalWins] }
 ///     retention = std::time::Duration::from_secs(3_600);
 /// }
 /// let task = Task { summary: "write".to_owned(), ..Task::default() };
-/// assert!(task.hours.is_empty());
+/// assert!(task.hours.is_empty() && task.weight == 1);
 /// ```
 ///
 /// The string is the [kind](crate::id::Kind) of the documents. A version can follow it, as in
@@ -32,6 +35,14 @@ use super::{MergeRule, Shape};
 /// constant of the same name, which the setters of [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in
 /// brackets can follow each field.
 ///
+/// A `Field` can end with a default, unless it holds an option. Documents without a stored value read it, so it must be
+/// the same in every run and version.
+///
+/// `retired` lists the fields of earlier versions, as those declared them. They have no member and no constant, but still
+/// merge by their rules, and no other field can take their keys.
+///
+/// The struct can have further derives. Fields can have attributes for these, and `#[cfg]`.
+///
 /// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
 /// key, a type that cannot be stored, or a rule that does not fit its field.
 #[macro_export]
@@ -40,18 +51,45 @@ macro_rules! entity {
         $(#[$doc:meta])*
         $vis:vis struct $name:ident($kind:literal $(, $version:literal)?) {
             $(
-                $(#[$field_doc:meta])*
+                $(#[$($attribute:tt)+])*
                 $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+                $(= $default:expr)?
             ),+ $(,)?
         }
+        $(retired {
+            $(
+                $(#[doc = $old_doc:expr])*
+                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident])?
+                $(= $old_default:expr)?
+            ),* $(,)?
+        })?
         $(retention = $retention:expr $(;)?)?
     ) => {
-        $crate::entity! {
-            @struct $(#[$doc])* $vis $name {
-                $( $(#[$field_doc])* $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? ),+
+        $crate::__declare! {
+            @sort {
+                entity [$kind [$($version)?] $($retention)?] $(#[$doc])* $vis struct $name
+                [$($({
+                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule])? $(= $old_default)?
+                })*)?]
             }
+            [] []
+            $([$(#[$($attribute)+])*] {
+                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)?
+            })+
         }
+    };
 
+    (
+        @impls {
+            $name:ident [$kind:literal [$($version:literal)?] $($retention:expr)?]
+            [$( [$($when:tt)*] $member:ident )+]
+        }
+        $({
+            [$($cfg:tt)*]
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $(= $default:expr)?
+        })+
+    ) => {
         const _: () = {
             assert!($crate::id::Kind::is_valid($kind), "{}", concat!(
                 "invalid kind `", $kind, "`: expected 1 to 16 lower-case letters, digits and dashes"
@@ -61,14 +99,17 @@ macro_rules! entity {
         impl $crate::schema::Entity for $name {
             const KIND: $crate::id::Kind = $crate::id::Kind::new($kind);
             const VERSION: u32 = $crate::entity!(@version $name $($version)?);
-            const FIELDS: &'static [&'static str] =
-                &[$( stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule])?), )+];
+            const FIELDS: &'static [&'static str] = &[$(
+                $(#[cfg $cfg])*
+                stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule])? $(= $default)?),
+            )+];
             $( const RETENTION: ::std::time::Duration = $retention; )?
 
             #[allow(unused_mut, clippy::vec_init_then_push)]
             fn rules() -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
                 let mut rules = ::std::vec::Vec::new();
                 $(
+                    $(#[cfg $cfg])*
                     $crate::entity!(
                         @rules rules, [], $crate::entity!(@key $field $($key)?),
                         [$($($part),+)?], $shape $($rule)?
@@ -78,7 +119,11 @@ macro_rules! entity {
             }
 
             fn read(fields: &$crate::schema::Fields) -> Self {
-                Self { $( $field: $crate::schema::Shape::<Self>::read(&Self::$field, fields), )+ }
+                Self { $( $(#[cfg $when])* $member: $crate::schema::Shape::<Self>::read(&Self::$member, fields), )+ }
+            }
+
+            fn declared() -> ::std::option::Option<::std::vec::Vec<$crate::schema::checks::Layout>> {
+                ::std::option::Option::Some(<Self as $crate::schema::Portable>::layout())
             }
         }
 
@@ -88,7 +133,10 @@ macro_rules! entity {
                 after: &Self,
                 edit: &mut $crate::schema::Edit<'_, Self>,
             ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
-                $( $crate::schema::Shape::write(&Self::$field, &self.$field, &after.$field, edit)?; )+
+                $(
+                    $(#[cfg $when])*
+                    $crate::schema::Shape::write(&Self::$member, &self.$member, &after.$member, edit)?;
+                )+
                 ::std::result::Result::Ok(())
             }
         }
@@ -96,65 +144,25 @@ macro_rules! entity {
         impl $crate::schema::Portable for $name {
             #[inline]
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
-                ::std::vec![$( $crate::schema::checks::Part::layout(&Self::$field) ),+]
+                ::std::vec![$(
+                    $(#[cfg $cfg])*
+                    $crate::schema::checks::Part::layout(
+                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                            $(.with_default(|| $default))?
+                    )
+                ),+]
             }
         }
     };
 
-    (
-        @struct $(#[$doc:meta])* $vis:vis $name:ident {
-            $(
-                $(#[$field_doc:meta])*
-                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
-            ),+
-        }
-    ) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, Default, PartialEq)]
-        $vis struct $name {
-            $( $(#[$field_doc])* $vis $field: $crate::entity!(@type $shape $(<$($part),+>)?), )+
-        }
-
-        #[allow(non_upper_case_globals)]
-        impl $name {
-            $(
-                $(#[$field_doc])*
-                $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
-                    $crate::schema::$shape::new($crate::entity!(@key $field $($key)?));
-            )+
-        }
-
-        const _: () = {
-            use $crate::schema::checks;
-            let keys = [$( $crate::entity!(@key $field $($key)?) ),+];
-            $(
-                let key = $crate::entity!(@key $field $($key)?);
-                assert!(checks::is_valid_key(key), "{}", concat!(
-                    "invalid key for field `", stringify!($field),
-                    "`: a key is not empty, has no `/`, `+` or `@`, and does not begin with `#`"
-                ));
-                assert!(checks::count(&keys, key) == 1, "{}", concat!(
-                    "field `", stringify!($field), "` has the same key as another field"
-                ));
-                #[allow(unused_variables)]
-                let field = $crate::schema::$shape::<checks::Outer $($(, $part)+)?>::new(key);
-                $(
-                    let rule = $crate::schema::MergeRule::$rule;
-                    assert!(checks::allows::<checks::Outer, _>(&field, rule), "{}", concat!(
-                        "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
-                        "`: its type has no stored order, or merges by a rule of its own"
-                    ));
-                )?
-            )+
-        };
-    };
-
     (@type Field<$type:ty>) => { $type };
     (@type Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
-    (@type Map<$key:ty, $type:ty>) => { ::std::collections::BTreeMap<$key, $type> };
+    (@type Map<$key:ty, $type:ty>) => {
+        ::std::collections::BTreeMap<$key, <$type as $crate::schema::checks::Item>::Value>
+    };
     (@type Nested<$type:ty>) => { $type };
     (@type Counter) => { i64 };
-    (@type List<$type:ty>) => { $crate::schema::Items<$type> };
+    (@type List<$type:ty>) => { $crate::schema::Items<<$type as $crate::schema::checks::Item>::Value> };
     (@type $($other:tt)+) => {
         compile_error!(concat!(
             "`", stringify!($($other)+), "` is not a field type: wrap a value as in `Field<bool>`, ",
@@ -162,15 +170,20 @@ macro_rules! entity {
         ))
     };
 
+    (@rules $rules:ident, $prefix:tt, $key:expr, [$keys:ty, $type:ty], Map $($rule:ident)?) => {{
+        let key = $crate::entity!(@below $prefix, $key);
+        $( $rules.push((key, $crate::schema::MergeRule::$rule)); )?
+        $rules.extend(<$type as $crate::schema::checks::Item>::map_rules(key));
+    }};
     (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident $rule:ident) => {
         $rules.push(($crate::entity!(@below $prefix, $key), $crate::schema::MergeRule::$rule))
     };
-    (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, List) => {
-        $rules.extend(
-            [$crate::entity!(@below $prefix, $key), $crate::entity!(@below $prefix, concat!($key, "@"))]
-                .map(|key| (key, $crate::schema::MergeRule::RemovalWins))
-        )
-    };
+    (@rules $rules:ident, $prefix:tt, $key:expr, [$type:ty], List) => {{
+        let key = $crate::entity!(@below $prefix, $key);
+        let positions = $crate::entity!(@below $prefix, concat!($key, "@"));
+        $rules.extend([key, positions].map(|key| (key, $crate::schema::MergeRule::RemovalWins)));
+        $rules.extend(<$type as $crate::schema::checks::Item>::list_rules(key));
+    }};
     (@rules $rules:ident, $prefix:tt, $key:expr, [$type:ty], Nested) => {
         $rules.extend(<$type as $crate::schema::Members>::rules($crate::entity!(@below $prefix, $key)))
     };
@@ -246,6 +259,11 @@ pub const fn allows<E, S: Shape<E>>(_field: &S, rule: MergeRule) -> bool {
         rules = later;
     }
     false
+}
+
+/// Returns whether a field can declare a default.
+pub const fn allows_default<E, T: FieldValue>(_field: &Field<E, T>) -> bool {
+    !T::IS_OPTIONAL
 }
 
 /// Returns the version of a declaration that names none: its FNV-1a hash, in a range that no

@@ -18,6 +18,8 @@ pub(crate) struct Intents {
     pub(crate) new_lists: BTreeMap<&'static str, Vec<Scalar>>,
     /// Whether the edit creates its document with a change that is the same on every server.
     pub(crate) is_seed: bool,
+    /// A key that a setter could not write, and the reason. It fails the edit.
+    pub(crate) refusal: Option<(String, &'static str)>,
 }
 
 /// An item of a list after an edit.
@@ -32,7 +34,8 @@ pub(crate) struct Wanted {
 
 impl Intents {
     pub(crate) fn is_empty(&self) -> bool {
-        self.lists.is_empty()
+        self.refusal.is_none()
+            && self.lists.is_empty()
             && self.counts.is_empty()
             && self.new_lists.is_empty()
             && self.additions.values().all(|amount| *amount == 0)

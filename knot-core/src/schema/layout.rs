@@ -33,20 +33,23 @@ pub(crate) enum Form {
 pub(crate) type KeyCodec = fn(&str) -> Option<String>;
 
 /// Converts the values of one type.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Codec {
     /// Takes null for a missing value. A value that the type cannot read stays as it is.
     pub(crate) export: fn(&Scalar) -> Plain,
     /// Returns `None` if the type cannot hold the value.
     pub(crate) import: fn(&Plain) -> Option<Scalar>,
+    /// The default that the field declares, or null.
+    pub(crate) default: Scalar,
 }
 
 impl Codec {
     /// For a field that no declaration describes.
-    pub(crate) const UNKNOWN: Self = Self { export: |scalar| scalar.into(), import: |_| None };
+    pub(crate) const UNKNOWN: Self =
+        Self { export: |scalar| scalar.into(), import: |_| None, default: Scalar::Null };
 
     fn of<T: FieldValue>() -> Self {
-        Self { export: export::<T>, import: import::<T> }
+        Self { export: export::<T>, import: import::<T>, default: Scalar::Null }
     }
 
     fn of_entries<T: FieldValue>() -> Self {
@@ -58,7 +61,7 @@ impl Codec {
             Scalar::Null => Some(empty_entry::<T>()),
             scalar => Some(scalar),
         };
-        Self { export, import }
+        Self { export, import, default: Scalar::Null }
     }
 }
 
@@ -84,7 +87,8 @@ pub trait Part {
 
 impl<E, T: FieldValue> Part for Field<E, T> {
     fn layout(&self) -> Layout {
-        Layout { key: self.name, form: Form::Field(Codec::of::<T>()) }
+        let default = self.default.map_or(Scalar::Null, |default| default().to_scalar());
+        Layout { key: self.name, form: Form::Field(Codec { default, ..Codec::of::<T>() }) }
     }
 }
 

@@ -23,29 +23,57 @@ use super::{
 /// }
 /// ```
 ///
-/// Each member merges by itself, and a later version can add and drop members.
+/// Each member merges by itself, and a later version can add and retire members.
 #[macro_export]
 macro_rules! nested {
     (
         $(#[$doc:meta])*
         $vis:vis struct $name:ident {
             $(
-                $(#[$field_doc:meta])*
+                $(#[$($attribute:tt)+])*
                 $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+                $(= $default:expr)?
             ),+ $(,)?
         }
+        $(retired {
+            $(
+                $(#[doc = $old_doc:expr])*
+                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident])?
+                $(= $old_default:expr)?
+            ),* $(,)?
+        })?
     ) => {
-        $crate::entity! {
-            @struct $(#[$doc])* $vis $name {
-                $( $(#[$field_doc])* $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? ),+
+        $crate::__declare! {
+            @sort {
+                nested [] $(#[$doc])* $vis struct $name
+                [$($({
+                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule])? $(= $old_default)?
+                })*)?]
             }
+            [] []
+            $([$(#[$($attribute)+])*] {
+                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)?
+            })+
         }
+    };
 
+    (
+        @impls {
+            $name:ident []
+            [$( [$($when:tt)*] $member:ident )+]
+        }
+        $({
+            [$($cfg:tt)*]
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $(= $default:expr)?
+        })+
+    ) => {
         impl $crate::schema::Members for $name {
             #[allow(unused_mut, unused_variables, clippy::vec_init_then_push)]
             fn rules(prefix: &'static str) -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
                 let mut rules = ::std::vec::Vec::new();
                 $(
+                    $(#[cfg $cfg])*
                     $crate::entity!(
                         @rules rules, [prefix], $crate::entity!(@key $field $($key)?),
                         [$($($part),+)?], $shape $($rule)?
@@ -56,10 +84,9 @@ macro_rules! nested {
 
             fn read(prefix: &'static str, fields: &$crate::schema::Fields) -> Self {
                 Self { $(
-                    $field: $crate::schema::Shape::read(
-                        &$crate::schema::$shape::<$crate::schema::checks::Outer $($(, $part)+)?>::new(
-                            $crate::entity!(@below [prefix], $crate::entity!(@key $field $($key)?))
-                        ),
+                    $(#[cfg $when])*
+                    $member: $crate::schema::Shape::read(
+                        &$crate::nested!(@member $crate::schema::checks::Outer, prefix, Self::$member),
                         fields,
                     ),
                 )+ }
@@ -72,17 +99,34 @@ macro_rules! nested {
                 edit: &mut $crate::schema::Edit<'_, OuterEntity>,
             ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
                 $(
-                    let key = $crate::entity!(@below [prefix], $crate::entity!(@key $field $($key)?));
-                    let field = $crate::schema::$shape::<OuterEntity $($(, $part)+)?>::new(key);
-                    $crate::schema::Shape::write(&field, &self.$field, &after.$field, edit)?;
+                    $(#[cfg $when])*
+                    $crate::schema::Shape::write(
+                        &$crate::nested!(@member OuterEntity, prefix, Self::$member),
+                        &self.$member,
+                        &after.$member,
+                        edit,
+                    )?;
                 )+
                 ::std::result::Result::Ok(())
             }
 
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
-                ::std::vec![$( $crate::schema::checks::Part::layout(&Self::$field) ),+]
+                ::std::vec![$(
+                    $(#[cfg $cfg])*
+                    $crate::schema::checks::Part::layout(
+                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                            $(.with_default(|| $default))?
+                    )
+                ),+]
             }
         }
+    };
+
+    (@member $entity:ty, $prefix:ident, $member:expr) => {
+        $crate::schema::Member::moved::<$entity>(
+            &$member,
+            $crate::entity!(@below [$prefix], $crate::schema::Member::key(&$member)),
+        )
     };
 
     ($($other:tt)*) => {
@@ -133,7 +177,7 @@ impl<E, T> Nested<E, T> {
     /// Describes a member as a field of the document, as in `Job::limits.member(Limits::hosts)`.
     pub fn member<M: Member<T>>(&self, member: M) -> M::Of<E> {
         static KEYS: JoinedKeys = JoinedKeys::new();
-        M::under(KEYS.join(self.name, member.key()))
+        member.moved(KEYS.join(self.name, member.key()))
     }
 }
 
@@ -158,6 +202,11 @@ pub trait Member<S> {
     fn key(&self) -> &'static str;
     /// Describes the field with this key.
     fn under<E>(key: &'static str) -> Self::Of<E>;
+    /// Describes the field with this key, and with the member's default.
+    #[doc(hidden)]
+    fn moved<E>(&self, key: &'static str) -> Self::Of<E> {
+        Self::under(key)
+    }
 }
 
 macro_rules! members {
@@ -176,7 +225,23 @@ macro_rules! members {
     )+};
 }
 
-members!(Field<T>, Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
+impl<S, T> Member<S> for Field<S, T> {
+    type Of<E> = Field<E, T>;
+
+    fn key(&self) -> &'static str {
+        self.name
+    }
+
+    fn under<E>(key: &'static str) -> Field<E, T> {
+        Field::new(key)
+    }
+
+    fn moved<E>(&self, key: &'static str) -> Field<E, T> {
+        Field { name: key, default: self.default, types: PhantomData }
+    }
+}
+
+members!(Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
 
 crate::entity! {
     /// Stands for the document around a nested struct, where its type does not matter.

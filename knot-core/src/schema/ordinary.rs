@@ -114,6 +114,7 @@ impl FieldValue for Duration {
 macro_rules! addresses {
     ($($type:ty),+) => {$(
         impl FieldValue for Option<$type> {
+            const IS_OPTIONAL: bool = true;
             const IS_ORDERED: bool = false;
 
             fn to_scalar(&self) -> Scalar {
@@ -133,6 +134,8 @@ const NANOS_PER_MILLI: i128 = 1_000_000;
 
 /// Stored in nanoseconds since 1970. Other programs get whole milliseconds.
 impl FieldValue for Option<SystemTime> {
+    const IS_OPTIONAL: bool = true;
+
     fn to_scalar(&self) -> Scalar {
         let nanos = |time: SystemTime| match time.duration_since(UNIX_EPOCH) {
             Ok(after) => after.as_nanos().cast_signed(),

@@ -10,6 +10,9 @@ impl Puts {
         writer: &mut Writer,
     ) -> Result<Self, Unstorable> {
         let intents = std::mem::take(&mut self.intents);
+        if let Some((key, reason)) = intents.refusal {
+            return Err(Unstorable::new(key, reason));
+        }
         let writer = if intents.is_seed { &mut Writer::shared() } else { writer };
         let mut resets = Vec::new();
         for (name, count) in intents.counts {

@@ -40,6 +40,8 @@ pub trait FieldValue: Default {
     const IS_ORDERED: bool = true;
     /// Whether a value has members, which [`FieldValue::to_scalar_over`] may have to keep.
     const HAS_MEMBERS: bool = false;
+    /// Whether some value is stored as null, as `None` is. A field of such a type cannot declare a default.
+    const IS_OPTIONAL: bool = false;
 
     /// Encodes the value. Returns null if reading null gives the same value.
     fn to_scalar(&self) -> Scalar;
@@ -77,14 +79,15 @@ pub(super) fn edited<T: FieldValue>(
     let scalar = match stored {
         _ if value.stands_for_unknown() => Err("this variant only stands for unknown ones"),
         Some(stored) if T::from_scalar(stored).is_none() => Err(UNREADABLE),
-        Some(stored) => value.to_scalar_over(stored).ok_or(
-            "it has members of another version that this edit would lose; change one item at a time",
-        ),
+        Some(stored) => value.to_scalar_over(stored).ok_or(UNPLACED),
         None => Ok(value.to_scalar()),
     }?;
     let is_readable = scalar == Scalar::Null || T::from_scalar(&scalar).is_some();
     is_readable.then_some(scalar).ok_or("its type could not read this value again")
 }
+
+pub(super) const UNPLACED: &str = "it has members of another version, and `Serde` cannot tell which item they belong to; \
+    edit it with that version, or store the items in a `List<Nested<S>>` or a `Map<K, Nested<S>>`";
 
 pub(super) const UNREADABLE: &str = "this version cannot read its stored value; edit it with the version that wrote it, or `reset` it";
 
@@ -136,6 +139,7 @@ impl FieldValue for bool {
 impl<T: FieldValue> FieldValue for Option<T> {
     const IS_ORDERED: bool = T::IS_ORDERED;
     const HAS_MEMBERS: bool = T::HAS_MEMBERS;
+    const IS_OPTIONAL: bool = true;
 
     fn to_scalar(&self) -> Scalar {
         self.as_ref().map_or(Scalar::Null, T::to_scalar)
@@ -302,7 +306,12 @@ impl<E> MapKey for Id<E> {
 impl<E, T: FieldValue> Field<E, T> {
     /// Returns the value, or the default if it is absent or unreadable.
     pub fn read(&self, fields: &Fields) -> T {
-        fields.get(self.name).and_then(T::from_scalar).unwrap_or_default()
+        fields.get(self.name).and_then(T::from_scalar).unwrap_or_else(|| self.missing())
+    }
+
+    /// Returns the default of the declaration, or else that of the type.
+    pub(super) fn missing(&self) -> T {
+        self.default.map_or_else(T::default, |default| default())
     }
 }
 

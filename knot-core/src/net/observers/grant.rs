@@ -105,7 +105,7 @@ impl Access {
             if let Some((field, rule)) = rules.iter().find(|(field, rule)| own(field) != *rule) {
                 return Err(Refusal::Denied(format!(
                     "it does not merge `{field}` of `{kind}` by the rule {rule}; give it the \
-                     observer's declaration"
+                     observer's declaration, or name the field with its rule under `retired`"
                 )));
             }
         }
