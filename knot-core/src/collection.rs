@@ -108,8 +108,8 @@ impl<E: Editable> Collection<E> {
     }
 
     /// Creates the document with a natural key, unless this node has it. Every node can do that at each start:
-    /// seeds with equal values are one and the same change, also with counters and lists. So a late one undoes no
-    /// edit.
+    /// seeds with equal values are one and the same change, also with counters and lists. An edit beats any seed,
+    /// also a late one with other values. Of different seeds of a counter, one counts.
     ///
     /// The history shows a seed without an author and a time.
     ///
@@ -183,8 +183,8 @@ impl<E: Editable> Collection<E> {
     }
 
     /// Deletes a document, and removes its content and history from every node and observer that learns of this;
-    /// see [`Replica::erase`]. The document can have been deleted already. For a natural key, this erases all
-    /// documents of the key that this node knows of.
+    /// see [`Replica::erase`]. The document can have been deleted already. This also erases all earlier
+    /// documents of its natural key that this node knows of, however you name the document.
     ///
     /// # Errors
     /// This node has never known such a document, or the erasure cannot be stored.

@@ -99,21 +99,15 @@ impl<E: Entity> Documents<E> {
         self.replica.get(id).filter(|_| !self.replica.is_superseded(id.into()))
     }
 
-    /// Returns the documents that an erasure covers, oldest first.
+    /// Returns the documents that an erasure covers, oldest first: the named one, and the earlier ones of its key.
     pub(crate) fn to_erase(&self, at: &At<E>) -> Vec<Id<E>> {
-        let mut all = match at {
-            At::Key(key) => self.replica.unerased_with_key(key),
-            At::Id(id) => {
-                self.replica.live_in_family(*id).into_iter().filter(|old| old < id).collect()
-            }
-        };
         let last = match at {
-            // A repeated erasure succeeds.
-            At::Key(key) => self.replica.last_deleted_with_key(key).filter(|_| all.is_empty()),
+            At::Key(key) => self.replica.last_with_key(key),
             At::Id(id) => Some(*id),
         };
-        all.extend(last);
-        all
+        let earlier = last.into_iter().flat_map(|id| self.replica.unerased_before(id));
+        // A repeated erasure succeeds.
+        earlier.chain(last).collect()
     }
 
     /// Returns all documents, by id. That order is the same on every node, but not that of the keys.

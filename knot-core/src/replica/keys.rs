@@ -84,24 +84,24 @@ impl Replica {
         self.shown.read(|index| index.held(DocId { uuid, ..doc }).is_none()).then_some(uuid)
     }
 
-    /// Returns the live and deleted documents of a key that have not been erased, oldest first.
-    pub(crate) fn unerased_with_key<E: Entity>(&self, key: &str) -> Vec<Id<E>> {
-        let first = first::<E>(key);
+    /// Returns the earlier documents of the same key as `id` that have not been erased, oldest first.
+    pub(crate) fn unerased_before<E: Entity>(&self, id: Id<E>) -> Vec<Id<E>> {
+        let last = DocId::from(id);
         self.shown.read(|index| {
-            let deleted = index.tombstones.range(family_of(first)).map(|(doc, _)| *doc);
-            let all = deleted.filter(|doc| !index.has_erasure(*doc)).chain(live(index, first));
-            all.map(|doc| doc.uuid)
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .map(Id::from_uuid)
-                .collect()
+            let deleted = index.tombstones.range(family_of(last)).map(|(doc, _)| *doc);
+            let all = deleted.filter(|doc| !index.has_erasure(*doc)).chain(live(index, last));
+            let earlier = BTreeSet::from_iter(all.filter(|doc| *doc < last));
+            earlier.into_iter().map(|doc| Id::from_uuid(doc.uuid)).collect()
         })
     }
 
-    /// Returns the latest deleted document of a key.
-    pub(crate) fn last_deleted_with_key<E: Entity>(&self, key: &str) -> Option<Id<E>> {
-        let deleted = self.shown.read(|index| last_deleted(index, first::<E>(key)))?;
-        Some(Id::from_uuid(deleted.uuid))
+    /// Returns the latest document of a key, live or deleted.
+    pub(crate) fn last_with_key<E: Entity>(&self, key: &str) -> Option<Id<E>> {
+        let first = first::<E>(key);
+        let last = self
+            .shown
+            .read(|index| live(index, first).next_back().max(last_deleted(index, first)))?;
+        Some(Id::from_uuid(last.uuid))
     }
 
     fn current_in_family(&self, first: DocId) -> Uuid {
