@@ -106,8 +106,10 @@ impl Document {
     /// Returns the change that wrote the current value of a register. Returns `None` if the key was
     /// never written, or only in a cold layer.
     pub(super) fn last_writer(&self, key: &str) -> Option<ChangeHash> {
-        let (_, source) = self.values(key, u32::MAX).pop()?;
-        Some(self.writer(&source)?.hash)
+        let values = self.values(key, u32::MAX);
+        let writers = values.iter().filter_map(|(_, source)| self.writer(source));
+        // Of several maximums, this returns the last one.
+        Some(writers.max_by_key(|node| !node.is_seed())?.hash)
     }
 
     /// Returns whether one of the other writes is in a higher layer and descends from this one.
@@ -184,17 +186,32 @@ impl Document {
     /// # Errors
     /// Some of these changes may be in cold layers.
     pub fn changes_since(&self, have: &[ChangeHash]) -> Result<Vec<Bytes>, LayersNotLoaded> {
-        let mut known = HashSet::new();
-        let mut next = have.to_vec();
-        while let Some(hash) = next.pop() {
-            if known.insert(hash) {
-                next.extend(self.node(&hash).into_iter().flat_map(|node| &node.parents));
-            }
-        }
+        let known = self.with_ancestors(have);
         if self.is_shortened() || !self.base.heads.iter().all(|head| known.contains(head)) {
             return Err(LayersNotLoaded);
         }
         let nodes = self.layers.values().flat_map(|layer| layer.nodes());
         Ok(nodes.filter(|node| !known.contains(&node.hash)).map(Node::bytes).collect())
+    }
+
+    /// Returns the changes that lead from one state to another, dependencies first. If the later state is not held,
+    /// returns all changes after the earlier one. The whole history must be loaded.
+    pub(crate) fn changes_between(&self, from: &[ChangeHash], to: &[ChangeHash]) -> Vec<Bytes> {
+        let is_held = !to.is_empty() && to.iter().all(|head| self.has(head));
+        let (known, wanted) = (self.with_ancestors(from), self.with_ancestors(to));
+        let nodes = self.layers.values().flat_map(|layer| layer.nodes());
+        let new = nodes.filter(|node| !known.contains(&node.hash));
+        new.filter(|node| !is_held || wanted.contains(&node.hash)).map(Node::bytes).collect()
+    }
+
+    /// Returns these hashes, and those of their ancestors that loaded changes name.
+    fn with_ancestors(&self, heads: &[ChangeHash]) -> HashSet<ChangeHash> {
+        let (mut found, mut next) = (HashSet::new(), heads.to_vec());
+        while let Some(hash) = next.pop() {
+            if found.insert(hash) {
+                next.extend(self.node(&hash).into_iter().flat_map(|node| &node.parents));
+            }
+        }
+        found
     }
 }

@@ -19,10 +19,12 @@ use crate::{
 const DOCUMENTS_PER_STEP: usize = 64;
 /// The number of tombstones or records in one commit of the copy.
 const ITEMS_PER_STEP: usize = 4_096;
+/// The number of cuts to copy while edits continue. Each has less to copy than the one before.
+const MAX_CUTS: usize = 3;
 
 impl Node {
-    /// Copies this node into a new or empty directory, while edits continue. The copy has every edit that this node
-    /// held when the call began, and the node's keys. To restore the node, put the copy in place of its directory.
+    /// Copies this node into a new or empty directory, while edits continue. The copy has a state that this node
+    /// had during the call, and the node's keys. To restore the node, put the copy in place of its directory.
     /// Never run both.
     ///
     /// # Errors
@@ -52,16 +54,33 @@ impl Node {
     }
 }
 
+/// Copies one state. If an erasure removes a document before it is read, only a later state can be complete.
 async fn copy_all(from: &Replica, to: &Replica) -> Result<(), Error> {
-    let Delta { documents, tombstones, records } = from.cut().since(&Cut::default());
+    let mut copied = Cut::default();
+    for _ in 0..MAX_CUTS {
+        let cut = from.cut();
+        if copy_delta(cut.since(&copied), from, to).await? {
+            return Ok(());
+        }
+        copied = cut;
+    }
+    Ok(to.merge(from.export_at_once(copied).await?).await?)
+}
+
+/// Returns whether all documents could still be read.
+async fn copy_delta(delta: Delta, from: &Replica, to: &Replica) -> Result<bool, Error> {
+    let Delta { documents, tombstones, records } = delta;
     for part in records.chunks(ITEMS_PER_STEP) {
         to.merge(Updates { records: part.to_vec(), ..Updates::default() }).await?;
     }
     for part in tombstones.chunks(ITEMS_PER_STEP) {
         to.merge(Updates { tombstones: part.to_vec(), ..Updates::default() }).await?;
     }
+    let mut is_complete = true;
     for part in documents.chunks(DOCUMENTS_PER_STEP) {
-        to.merge(Updates { changes: from.export(part).await?, ..Updates::default() }).await?;
+        let changes = from.export(part).await?;
+        is_complete &= changes.iter().all(|one| !one.changes.is_empty());
+        to.merge(Updates { changes, ..Updates::default() }).await?;
     }
-    Ok(())
+    Ok(is_complete)
 }

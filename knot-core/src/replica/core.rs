@@ -380,6 +380,7 @@ impl Core {
         match input {
             Input::PublishPresence { subject, value } => self.publish_presence(subject, value),
             Input::Load { doc, reply } => reply(self.store.load(doc, true)),
+            Input::Read(read) => read(&mut *self.store),
             Input::Holds { doc, heads, reply } => reply(self.holds(doc, &heads)),
             Input::Search { sought, reply } => reply(self.search(now, &sought, effects)),
             Input::DurableOn { edit, servers, bound, reply } => {
@@ -498,6 +499,8 @@ fn current_entry(schema: &Schema, stored: StoredDocument) -> Option<Entry> {
     let kind = stored.doc.kind;
     let view =
         stored.view.filter(|view| stored.schema == schema.version(kind) && view.unapplied == 0);
+    // In the views of 0.2.0, a seed can have beaten an edit.
+    let view = view.filter(|view| !view.has_seed_in_conflict());
     Some(Entry::new(kind, schema, stored.heads, view?).packed())
 }
 

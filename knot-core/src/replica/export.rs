@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::{Doc, HistoryError, Replica, core::Input};
+use super::{Doc, HistoryError, Replica, core::Input, index::Index};
 use crate::{
-    doc::{self, Document, LayerPolicy},
+    doc::{self, Document, LayerPolicy, Stored},
     id::{ChangeHash, DocId},
     record::{Record, Tombstone},
     schema::Entity,
@@ -45,7 +45,31 @@ pub struct Advance {
     pub to: Arc<[ChangeHash]>,
 }
 
+impl Advance {
+    fn changes(&self, stored: &Stored) -> DocChanges {
+        let (document, _) = Document::load(stored, LayerPolicy::default());
+        DocChanges { doc: self.doc, changes: document.changes_between(&self.from, &self.to) }
+    }
+}
+
 impl Cut {
+    /// Copies the index. Sorting can wait until its lock is released.
+    fn unsorted(index: &Index) -> Self {
+        let deleted = index.deleted.iter().map(|(doc, (entry, _))| (doc, entry));
+        let documents = index.documents.iter().chain(deleted);
+        Self {
+            documents: documents.map(|(doc, entry)| (*doc, Arc::clone(&entry.heads))).collect(),
+            tombstones: index.tombstones.values().copied().collect(),
+            records: index.records.values().cloned().collect(),
+        }
+    }
+
+    fn sorted(mut self) -> Self {
+        self.documents.sort_by_key(|(doc, _)| *doc);
+        self.tombstones.sort_unstable_by_key(|tombstone| tombstone.doc);
+        self
+    }
+
     /// Returns what this cut has, and an earlier one lacks.
     pub fn since(&self, earlier: &Self) -> Delta {
         let documents = paired(&self.documents, &earlier.documents, |(doc, _)| *doc);
@@ -83,8 +107,9 @@ impl<E: Entity> Doc<E> {
     /// conflicts. [`interchange::export`](crate::interchange::export) returns maps, lists, texts and counters.
     ///
     /// # Errors
-    /// automerge has rejected a value.
+    /// This version [cannot tell a value](Doc::check_rules), or automerge has rejected one.
     pub fn to_automerge(&self) -> Result<Vec<u8>, doc::EditError> {
+        self.check_rules()?;
         doc::snapshot(self.fields())
     }
 }
@@ -92,22 +117,13 @@ impl<E: Entity> Doc<E> {
 impl Replica {
     /// Returns what this replica holds now.
     pub fn cut(&self) -> Cut {
-        let mut cut = self.shown.read(|index| {
-            let deleted = index.deleted.iter().map(|(doc, (entry, _))| (doc, entry));
-            let documents = index.documents.iter().chain(deleted);
-            Cut {
-                documents: documents.map(|(doc, entry)| (*doc, Arc::clone(&entry.heads))).collect(),
-                tombstones: index.tombstones.values().copied().collect(),
-                records: index.records.values().cloned().collect(),
-            }
-        });
-        cut.documents.sort_by_key(|(doc, _)| *doc);
-        cut.tombstones.sort_unstable_by_key(|tombstone| tombstone.doc);
-        cut
+        self.shown.read(Cut::unsorted).sorted()
     }
 
-    /// Returns the changes of documents after their earlier heads, for [`Replica::merge`]. Edits
+    /// Returns the changes of documents between their earlier and their later heads, for [`Replica::merge`]. Edits
     /// wait while the store reads them, so ask for a few at a time.
+    ///
+    /// A document that was erased or purged after the cut has no changes. The next cut has its tombstone.
     ///
     /// Other programs read these changes wrongly once a document has several layers. Give them
     /// an [export](crate::interchange::export) instead.
@@ -123,15 +139,38 @@ impl Replica {
             self.send(load).await.map_err(|_| HistoryError::Stopped)?;
             loading.push((advance.clone(), response));
         }
-        let extract =
-            |(Advance { doc, from, .. }, response): (_, oneshot::Receiver<Result<_, _>>)| {
-                let stored = response.blocking_recv().map_err(|_| HistoryError::Stopped)?;
-                let stored = stored.map_err(|error| HistoryError::Store(Arc::new(error)))?;
-                let (document, _) = Document::load(&stored, LayerPolicy::default());
-                Ok(DocChanges { doc, changes: document.changes_since(&from).unwrap_or_default() })
-            };
+        let extract = |(advance, response): (Advance, oneshot::Receiver<Result<_, _>>)| {
+            let stored = response.blocking_recv().map_err(|_| HistoryError::Stopped)?;
+            let stored = stored.map_err(|error| HistoryError::Store(Arc::new(error)))?;
+            Ok(advance.changes(&stored))
+        };
         let extracted =
             tokio::task::spawn_blocking(move || loading.into_iter().map(extract).collect());
         extracted.await.map_err(|_| HistoryError::Stopped)?
+    }
+
+    /// Returns everything after a cut, with its changes. Edits and erasures wait until all of it has been read.
+    #[cfg(feature = "net")]
+    pub(crate) async fn export_at_once(
+        &self,
+        earlier: Cut,
+    ) -> Result<crate::sync::Updates, HistoryError> {
+        let ((reply, response), shown) = (oneshot::channel(), Arc::clone(&self.shown));
+        let read = move |store: &mut dyn crate::store::Store| {
+            let delta = shown.read(Cut::unsorted).sorted().since(&earlier);
+            let stored: Result<Vec<_>, _> =
+                delta.documents.iter().map(|one| store.load(one.doc, true)).collect();
+            drop(reply.send((delta, stored)));
+        };
+        self.send(Input::Read(Box::new(read))).await.map_err(|_| HistoryError::Stopped)?;
+        let (delta, stored) = response.await.map_err(|_| HistoryError::Stopped)?;
+        let stored = stored.map_err(|error| HistoryError::Store(Arc::new(error)))?;
+        let Delta { documents, tombstones, records } = delta;
+        let extract = move || {
+            Vec::from_iter(documents.iter().zip(&stored).map(|(one, stored)| one.changes(stored)))
+        };
+        let changes =
+            tokio::task::spawn_blocking(extract).await.map_err(|_| HistoryError::Stopped)?;
+        Ok(crate::sync::Updates { changes, tombstones, records, hops: None })
     }
 }

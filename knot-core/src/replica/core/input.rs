@@ -8,9 +8,12 @@ use crate::{
     doc::Stored,
     id::{Author, ChangeHash, DocId, ServerId},
     replica::{EditError, Memo, Precondition},
-    store::Error as StoreError,
+    store::{Error as StoreError, Store},
     sync::{DocHeads, Message, Updates},
 };
+
+/// Reads from the store, on the replica's thread.
+type ReadFn = Box<dyn FnOnce(&mut dyn Store) + Send>;
 
 /// An input to the core.
 pub(crate) enum Input {
@@ -41,6 +44,9 @@ pub(crate) enum Input {
     Import { updates: Updates, reply: Reply },
     /// Reads everything that is stored of a document.
     Load { doc: DocId, reply: Box<dyn FnOnce(Result<Stored, StoreError>) + Send> },
+    /// Reads several documents between two commits.
+    #[cfg_attr(not(feature = "net"), allow(dead_code, reason = "only nodes write backups"))]
+    Read(ReadFn),
     /// Checks whether all of these changes are held, or the document was deleted.
     Holds { doc: DocId, heads: Vec<ChangeHash>, reply: Box<dyn FnOnce(bool) + Send> },
     /// Checks which of these edits are held, and asks peers for the others.
