@@ -110,6 +110,9 @@ pub enum EditError {
     /// automerge panicked, or created a change that fails validation.
     #[error("automerge failed on the edit")]
     Failed,
+    /// The document cannot be exported by this version.
+    #[error(transparent)]
+    UnknownRule(#[from] crate::schema::UnknownRule),
 }
 
 /// A change that was just added to the held ones.
@@ -310,6 +313,7 @@ impl Document {
             && layer.len() >= MIN_LAYER_CHANGES.min(self.layering.max_changes);
         let wide = layer.heads().len() > validate::MAX_DEPS;
         let full = layer.len() >= self.layering.max_changes
+            || layer.begins_with_seed()
             || (self.is_reloaded && layer.len() >= MIN_RELOADED_CHANGES);
         if (full || deep || wide || !layer.is_fully_applied()) && !layer.is_shortened() {
             number.saturating_add(1)

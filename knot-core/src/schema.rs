@@ -16,7 +16,9 @@ mod edit;
 mod entity;
 mod enums;
 mod fraction;
+mod in_order;
 mod intents;
+mod known;
 pub(crate) mod layout;
 pub(crate) mod list;
 mod nested;
@@ -43,6 +45,7 @@ pub use edit::Edit;
 pub(crate) use edit::Puts;
 #[cfg(feature = "sim")]
 pub(crate) use intents::{Intents, Wanted};
+pub use known::UnknownRule;
 pub use layout::Portable;
 pub use list::{ItemId, Items, List};
 pub use nested::{Member, Members, Nested};
@@ -52,6 +55,7 @@ pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
+pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed};
 pub(crate) use writer::Writer;
 
 #[doc(hidden)]
@@ -106,6 +110,11 @@ pub trait Entity: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     fn rules() -> Vec<(&'static str, MergeRule)>;
     /// Reads the declared fields. A field that is missing or has another type gets its default.
     fn read(fields: &Fields) -> Self;
+    /// Describes all fields, including retired ones. With `None`, every key counts as declared.
+    #[doc(hidden)]
+    fn declared() -> Option<Vec<layout::Layout>> {
+        None
+    }
 }
 
 impl<E: Entity> From<Id<E>> for DocId {
@@ -190,6 +199,8 @@ struct KindSchema {
     fields: &'static [&'static str],
     rules: Vec<(&'static str, MergeRule)>,
     retention: Duration,
+    /// The declared keys, each up to its first `/`; `None` if the type does not list them.
+    names: Option<BTreeSet<String>>,
 }
 
 impl Schema {
@@ -204,8 +215,14 @@ impl Schema {
     pub fn with<E: Entity>(mut self) -> Self {
         let (entity, rules) = (Some(TypeId::of::<E>()), E::rules());
         let version = E::VERSION ^ nested::version_of(&rules);
-        let kind =
-            KindSchema { entity, version, fields: E::FIELDS, rules, retention: E::RETENTION };
+        let kind = KindSchema {
+            entity,
+            version,
+            fields: E::FIELDS,
+            rules,
+            retention: E::RETENTION,
+            names: E::declared().as_deref().map(known::names),
+        };
         if self.kinds.insert(E::KIND, kind).is_some_and(|earlier| earlier.entity != entity) {
             self.redeclared.insert(E::KIND);
         }
@@ -220,6 +237,7 @@ impl Schema {
             fields: &[],
             rules,
             retention: DEFAULT_RETENTION,
+            names: None,
         };
         Self { kinds: [(kind, schema)].into(), ..Self::default() }
     }
@@ -262,7 +280,8 @@ impl Schema {
         self.kinds.get(&E::KIND).is_some_and(|kind| kind.entity == Some(TypeId::of::<E>()))
     }
 
-    /// Returns the merge rule of a key, which is that of its field.
+    /// Returns the merge rule of a key, which is that of its field. An [undeclared](Schema::known_rule) key is read as
+    /// a register.
     pub fn rule(&self, kind: Kind, key: &str) -> MergeRule {
         let name = key.split_once('/').map_or(key, |(name, _)| name);
         self.kinds

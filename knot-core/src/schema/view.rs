@@ -3,9 +3,23 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{Fields, MergeRule, Scalar};
-use crate::{clock::Timestamp, id::Author};
+use crate::{
+    clock::Timestamp,
+    id::{Author, ServerId},
+};
+
+/// The author of every seed. No server has this id.
+pub(crate) const SEED_AUTHOR: Author = Author::Server(ServerId(Uuid::nil()));
+/// The time of every seed.
+pub(crate) const SEED_TIME: Timestamp = Timestamp(0);
+
+/// Returns whether a change with this author and time is a seed.
+pub(crate) fn is_seed((author, time): (Option<Author>, Timestamp)) -> bool {
+    author == Some(SEED_AUTHOR) && time == SEED_TIME
+}
 
 /// The merged values of a document, and the conflicts between them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +47,13 @@ pub struct ConflictingValue {
 }
 
 impl View {
+    /// Returns whether one of the conflicting values comes from a seed.
+    pub(crate) fn has_seed_in_conflict(&self) -> bool {
+        self.conflicts.values().flatten().any(|one| is_seed((one.author, one.time)))
+    }
+
     /// Adds a key to the view. `values` are all its concurrent values; the last one wins in a
-    /// register.
+    /// register. Seeds count as earlier than every edit, unless the largest value wins.
     pub(crate) fn put<I>(
         &mut self,
         key: &str,
@@ -42,6 +61,10 @@ impl View {
         mut values: Vec<(Scalar, I)>,
         written: impl Fn(&I) -> Option<(Option<Author>, Timestamp)>,
     ) {
+        let is_edit = |(_, id): &(Scalar, I)| !written(id).is_some_and(is_seed);
+        if values.len() > 1 && rule != MergeRule::LargestWins && values.iter().any(is_edit) {
+            values.retain(is_edit);
+        }
         let Some(winner) = winner(rule, &values) else { return };
         let (value, id) = values.swap_remove(winner);
         let others = values.iter().any(|(other, _)| *other != value);

@@ -73,6 +73,12 @@ impl History {
             }
             overwritten.extend(node.parents.iter().copied());
         }
+        // An edit beats every seed.
+        let is_edit =
+            |(hash, _): &(ChangeHash, String)| !self.document.node(hash).is_some_and(Node::is_seed);
+        if writes.iter().any(is_edit) {
+            writes.retain(is_edit);
+        }
         Some(writes)
     }
 

@@ -18,8 +18,12 @@ pub(super) fn check(name: &str, fields: &Fields, edits: &Edits<'_>) -> Result<()
             edits.iter().filter(|(number, edit)| !edit.intents.is_seed && !is_seen(*number));
         unseen.filter_map(|(_, edit)| edit.intents.additions.get(name)).sum()
     };
+    // A reset beats every seed.
+    let is_reset =
+        edits.iter().any(|(_, edit)| !edit.intents.is_seed && reset(&edit.intents, name).is_some());
     let resets = edits
         .iter()
+        .filter(|(_, edit)| !(is_reset && edit.intents.is_seed))
         .filter_map(|(number, edit)| Some((*number, edit, reset(&edit.intents, name)?)));
     let last = resets
         .clone()

@@ -7,7 +7,7 @@ use crate::{
     clock::Timestamp,
     doc::{Document, StoredChange},
     id::{Author, Kind},
-    schema::{Edit, Entity as _, Fields, Puts, Scalar, Writer},
+    schema::{Edit, Entity as _, Fields, Puts, SEED_AUTHOR, SEED_TIME, Scalar, Writer},
 };
 
 crate::entity! {
@@ -70,11 +70,14 @@ impl Pair {
             Edit::<Thing>::new(&cell, Some(&view).filter(|view| !view.fields.is_empty()));
         write(&mut edit);
         let puts: Puts = edit.into_puts();
-        let time = Timestamp(self.oracle.requested(&[(number, DOC)], 0));
+        let is_seed = puts.intents.is_seed;
+        let time = Timestamp(self.oracle.requested(&[(number, DOC)], 1));
         self.oracle.edited(number, RequestedEdit::new(DOC, puts.clone(), Some(&view)));
         let mut puts = puts.resolve(&view.fields, &mut self.writers[at]).unwrap();
         fault(&mut puts.values, at);
-        let (author, actor) = (Author::Server(ServerId(Uuid::nil())), u8::try_from(at).unwrap());
+        let (author, time) =
+            if is_seed { (SEED_AUTHOR, SEED_TIME) } else { (Author::User(Uuid::nil()), time) };
+        let actor = u8::try_from(at).unwrap();
         let held = self.documents[at].write(puts, author, time, || [actor; 16]).unwrap().unwrap();
         self.changes.push((at, StoredChange::from(&held)));
         self.store(at, StoredChange::from(&held))
@@ -273,6 +276,24 @@ fn seeds_that_add_up() {
         edit.add(Thing::uses, 10);
     };
     notices_of_both(None, seed, separate, "is 20, and its last resets leave one of {10}");
+}
+
+#[test]
+fn a_seed_that_beats_an_edit() {
+    let judge = |read: BreakRead| {
+        let seed = |edit: &mut Edit<'_, Thing>| {
+            assert!(edit.make_seed());
+            edit.set(Thing::name, "seed".to_owned());
+        };
+        let mut pair = Pair::new();
+        pair.edit(0, |thing| thing.name = "edit".into(), |_, _| ())?;
+        pair.write(1, seed, |_, _| ())?;
+        pair.verdict(read)
+    };
+    assert_eq!(judge(|_| ()), Ok(()));
+    let failure =
+        judge(|view| drop(view.fields.insert("name".into(), Scalar::Text("seed".into()))));
+    assert!(failure.unwrap_err().to_string().contains("name was last written"));
 }
 
 #[test]

@@ -64,12 +64,19 @@ impl Oracle {
         if let Some(key) = view.fields.keys().find(|key| !keys.contains(key)) {
             return Err(format!("no edit wrote {key}"));
         }
+        let unseeded =
+            Vec::from_iter(edits.iter().copied().filter(|(_, edit)| !edit.intents.is_seed));
         for key in keys {
-            let values: BTreeSet<_> = maximal(edits, key).into_iter().collect();
+            let rule = self.schema.rule(doc.kind, key);
+            // An edit beats every seed, unless the largest value wins.
+            let mut values = BTreeSet::from_iter(maximal(&unseeded, key));
+            if values.is_empty() || rule == MergeRule::LargestWins {
+                values = BTreeSet::from_iter(maximal(edits, key));
+            }
             let shown = view.fields.get(key).unwrap_or(&Scalar::Null);
             let conflict: Option<BTreeSet<_>> =
                 view.conflicts.get(key).map(|all| all.iter().map(|one| &one.value).collect());
-            let correct = match self.schema.rule(doc.kind, key) {
+            let correct = match rule {
                 MergeRule::RemovalWins if values.contains(&Scalar::Null) => {
                     conflict.is_none() && *shown == Scalar::Null
                 }

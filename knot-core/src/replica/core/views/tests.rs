@@ -40,7 +40,7 @@ impl Server {
     fn edit(&mut self, puts: BTreeMap<String, Scalar>) {
         let touched = Touched::Keys(puts.keys().map(|key| key.as_str().into()).collect());
         let author = Author::Server(ServerId(Uuid::nil()));
-        let held = self.document.edit(puts, author, Timestamp(0), || [self.actor; 16]).unwrap();
+        let held = self.document.edit(puts, author, Timestamp(1), || [self.actor; 16]).unwrap();
         self.stored.changes.extend(held.iter().map(StoredChange::from));
         self.show(touched);
     }
