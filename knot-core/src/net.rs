@@ -23,6 +23,7 @@ pub(crate) mod observers;
 mod origin;
 mod own_keys;
 mod peer;
+pub(crate) mod reach;
 pub mod removed_servers;
 mod replaced;
 mod reusable_token;
@@ -32,6 +33,7 @@ mod service;
 mod shared;
 mod socket;
 pub mod sole_survivor;
+mod sources;
 mod strangers;
 mod swim;
 
@@ -54,6 +56,7 @@ pub use observers::{
     GrantError, MAX_OBSERVERS, ObserverGrant, ObserverTicket, ParseObserverTicketError,
 };
 pub use origin::Origin;
+pub use reach::resolve;
 pub use routes::RoutedStream;
 pub use service::{Net, Service, bind};
 pub use shared::{ClusterStatus, Terms};

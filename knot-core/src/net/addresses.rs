@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::reach::resolve;
 use crate::{agent::ServerAddress, model::Server, replica::Replica};
 
 /// Returns the address and keys of every member whose address resolves.
@@ -12,14 +13,15 @@ pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
         if keys.is_empty() {
             continue;
         }
-        let Ok(mut resolved) = tokio::net::lookup_host(&server.quic).await else {
+        let Ok(resolved) = resolve(&server.quic).await else {
             tracing::warn!(
                 server = %server.name, address = %server.quic,
                 "server address does not resolve"
             );
             continue;
         };
-        if let Some(address) = resolved.next() {
+        // Agents find the other addresses by the host name.
+        if let Some(&address) = resolved.first() {
             let (id, zone) = (server.id().uuid(), server.zone.clone());
             let host_name = host_name(&server.quic).map(str::to_owned);
             servers.push(ServerAddress { id, zone, address, keys, host_name });

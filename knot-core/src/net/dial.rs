@@ -12,8 +12,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     handshake::{handle_refusal, hello, start_link},
-    locate::{self, Unreached},
+    locate,
     peer::{self, HANDSHAKE_TIMEOUT},
+    reach::{self, Unreached},
     shared::{ClusterStatus, Shared},
     tls,
 };
@@ -153,9 +154,30 @@ enum DialError {
     Peer(#[from] peer::Error),
 }
 
-/// Links to whichever member is at an address, and returns its id.
+/// Links to whichever member is at `HOST:PORT`, and returns its id. A name may lead to several members, including
+/// this one.
 pub(super) async fn connect(shared: &Shared, address: &str) -> Result<ServerId, ConnectError> {
-    let found = locate::identify(shared, address, None).await.map_err(DialError::from)?;
+    let resolved = reach::resolve(address).await;
+    let mut addresses = resolved.map_err(|error| DialError::Unreached(error.into()))?;
+    let mut failure = None::<ConnectError>;
+    loop {
+        let (address, found) = match locate::identify(shared, &addresses).await {
+            Ok(found) => found,
+            Err(error) => return Err(failure.unwrap_or_else(|| DialError::from(error).into())),
+        };
+        match link_at(shared, found, &address.to_string()).await {
+            Ok(member) => return Ok(member),
+            Err(error) => failure = Some(error),
+        }
+        addresses.retain(|other| *other != address);
+    }
+}
+
+async fn link_at(
+    shared: &Shared,
+    found: ServerId,
+    address: &str,
+) -> Result<ServerId, ConnectError> {
     if found == shared.identity.server {
         return Err(DialError::Itself.into());
     }
@@ -179,7 +201,7 @@ async fn dial(
     id: ServerId,
     address: &str,
 ) -> Result<(Connection, peer::Established), DialError> {
-    let connected = locate::connect(shared, address, Some(id), peer::ALPN).await;
+    let connected = locate::connect(shared, address, id, peer::ALPN).await;
     // A peer that is gone rejects nothing.
     shared.refused_by.send_if_modified(|peers| connected.is_err() && peers.remove(&id));
     let connection = connected?;

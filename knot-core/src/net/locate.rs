@@ -1,14 +1,15 @@
 //! Connects to the member at an address, and checks the addresses that servers advertise.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc};
 
-use quinn::{Connection, ConnectionError};
+use quinn::{ClientConfig, Connection, ConnectionError};
 use tokio::time::timeout;
 
 use super::{
     key_registry::Role,
     liveness::CONNECT_TIMEOUT,
     peer::{self, Open, PROBE_ALPN},
+    reach::{self, Unreached},
     shared::Shared,
     tls::{self, Accept, KeyVerifier},
 };
@@ -20,30 +21,23 @@ use crate::{
 /// Number of peers that must fail to reach an address before it counts as dead.
 const WITNESSES: usize = 2;
 
-/// The expected member is not at an address.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Unreached {
-    #[error("the address does not resolve ({0}): expected HOST:PORT")]
-    Resolve(#[from] io::Error),
-    #[error("cannot dial the address from this server's socket: {0}")]
-    Connect(#[from] quinn::ConnectError),
-    #[error("no reply from {0}: check that the server runs there, and that no firewall blocks UDP")]
-    NoReply(SocketAddr),
-    #[error("the program there is not a known member of this cluster ({0}): check the address")]
-    Stranger(#[from] ConnectionError),
-    #[error("{0}")]
-    Tls(#[from] tls::Error),
-}
-
-/// Connects to the `expected` member at `HOST:PORT`, or to any member.
+/// Connects to the `expected` member at `HOST:PORT`.
 pub(super) async fn connect(
     shared: &Shared,
     address: &str,
-    expected: Option<ServerId>,
+    expected: ServerId,
     protocol: &[u8],
 ) -> Result<Connection, Unreached> {
-    let resolved = tokio::net::lookup_host(address).await?.next();
-    let address = resolved.ok_or_else(|| io::Error::other("the name has no IP address"))?;
+    let config = config(shared, Some(expected), protocol)?;
+    reach::dial(&shared.endpoint, &config, address).await
+}
+
+/// Returns settings that accept the `expected` member, or any member.
+fn config(
+    shared: &Shared,
+    expected: Option<ServerId>,
+    protocol: &[u8],
+) -> Result<ClientConfig, tls::Error> {
     let key_registry = Arc::clone(&shared.key_registry);
     let verifier: KeyVerifier = Arc::new(move |key| match key_registry.role(key) {
         Some(Role::Peer(server)) if expected.is_none_or(|id| id == server) => {
@@ -53,27 +47,20 @@ pub(super) async fn connect(
     });
     let own = shared.own_keys.for_peer(expected.unwrap_or(shared.identity.server));
     let config = tls::client_config(&own.key, own.chain, Accept::Known(verifier), protocol)?;
-    let config = knot_protocol::net::packets::dialling(config);
-    let connecting = shared.endpoint.connect_with(config, address, "knot")?;
-    Ok(timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| Unreached::NoReply(address))??)
+    Ok(knot_protocol::net::packets::dialling(config))
 }
 
-/// Returns the member at `HOST:PORT`, without linking to it.
+/// Returns the first of the addresses at which a member responds, and that member, without linking to it.
 pub(super) async fn identify(
     shared: &Shared,
-    address: &str,
-    expected: Option<ServerId>,
-) -> Result<ServerId, Unreached> {
+    addresses: &[SocketAddr],
+) -> Result<(SocketAddr, ServerId), Unreached> {
     // Older servers know only the protocol of links.
-    let protocol = if expected.is_some() { PROBE_ALPN } else { peer::ALPN };
-    let connection = connect(shared, address, expected, protocol).await?;
-    let role = tls::key_of(&connection).and_then(|key| shared.key_registry.role(&key));
-    if expected.is_some() {
-        // The other end would log a failed handshake if this one closed first.
-        tokio::spawn(async move { timeout(CONNECT_TIMEOUT, connection.closed()).await });
-    }
-    match role {
-        Some(Role::Peer(server)) => Ok(server),
+    let config = config(shared, None, peer::ALPN)?;
+    let (address, connection) =
+        reach::dial_any(&shared.endpoint, &config, addresses, CONNECT_TIMEOUT).await?;
+    match tls::key_of(&connection).and_then(|key| shared.key_registry.role(&key)) {
+        Some(Role::Peer(server)) => Ok((address, server)),
         _ => Err(ConnectionError::LocallyClosed.into()),
     }
 }
@@ -81,7 +68,12 @@ pub(super) async fn identify(
 /// Returns whether a member responds at the address in its document.
 pub(super) async fn responds(shared: &Shared, server: ServerId) -> bool {
     let Some(known) = shared.replica.get(Id::<Server>::from_uuid(server.0)) else { return false };
-    identify(shared, &known.quic, Some(server)).await.is_ok()
+    let Ok(connection) = connect(shared, &known.quic, server, PROBE_ALPN).await else {
+        return false;
+    };
+    // The other end would log a failed handshake if this one closed first.
+    tokio::spawn(async move { timeout(CONNECT_TIMEOUT, connection.closed()).await });
+    true
 }
 
 /// Returns whether this server responds at its own address; `None` if a peer gave no result. Peers

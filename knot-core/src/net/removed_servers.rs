@@ -5,8 +5,9 @@
 //! it has removed: in a partition, two servers can remove each other, and no third one may be left
 //! to report it.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use knot_protocol::net::dial_socket;
 use tokio::{task::JoinSet, time::timeout};
 
 use super::{
@@ -14,14 +15,14 @@ use super::{
     identity::Identity,
     keys::KeyFingerprint,
     own_keys::Credentials,
-    peer,
+    peer, reach,
     shared::{ClusterStatus, Shared},
     socket::Socket,
     tls::{self, Accept, KeyStatus},
 };
 use crate::{backoff::Backoff, model::Server, schema::Entity as _};
 
-/// Time limit for the connection, for the peer's verdict on this server's key, and for closing.
+/// Time limit for the peer's verdict on this server's key, and for closing.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delays between rounds of polling removed servers. They start over when another server is removed.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -107,20 +108,10 @@ async fn query_key_status(credentials: Credentials, server: &Server) -> Option<O
     let accept = Accept::Known(Arc::new(verifier));
     let config =
         tls::client_config(&credentials.key, credentials.chain, accept, peer::ALPN).ok()?;
-    let dial = async {
-        let address = tokio::net::lookup_host(&server.quic).await.ok()?.next()?;
-        let any: SocketAddr = if address.is_ipv4() {
-            SocketAddr::from(([0, 0, 0, 0], 0))
-        } else {
-            SocketAddr::from(([0_u16; 8], 0))
-        };
-        let endpoint = Socket::from(std::net::UdpSocket::bind(any).ok()?).endpoint(None).ok()?;
-        // In TLS, this side checks the peer's key before the peer checks ours. So a completed
-        // handshake counts as a response.
-        let connection = endpoint.connect_with(config, address, "knot").ok()?.await.ok()?;
-        Some((endpoint, connection))
-    };
-    let (endpoint, connection) = timeout(RESPONSE_TIMEOUT, dial).await.ok().flatten()?;
+    let endpoint = Socket::from(dial_socket().ok()?).endpoint(None).ok()?;
+    // In TLS, this side checks the peer's key before the peer checks ours. So a completed
+    // handshake counts as a response.
+    let connection = reach::dial(&endpoint, &config, &server.quic).await.ok()?;
     let refused = timeout(RESPONSE_TIMEOUT, connection.closed()).await.ok();
     connection.close(0_u32.into(), b"query done");
     timeout(RESPONSE_TIMEOUT, endpoint.wait_idle()).await.ok();

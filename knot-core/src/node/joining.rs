@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{net::lookup_host, time::timeout};
+use tokio::time::timeout;
 
 use super::{directory::of_identity, ticket::Ticket};
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
     net::{
         identity::Identity,
         join::{self, Replaces, ServerInfo},
+        resolve,
     },
 };
 
@@ -39,9 +40,13 @@ impl Joining<'_> {
     /// Asks the members at these addresses. With a reusable ticket, then asks those that still dial this node's
     /// address: the ticket may name no other member than the one that this node was.
     pub(super) async fn run(&self, addresses: &[String]) -> Result<Identity, Error> {
-        let mut resolved = Vec::new();
+        let (mut resolved, own) = (Vec::new(), self.socket.local_addr().ok());
         for address in addresses.iter().filter(|address| **address != self.info.quic) {
-            resolved.extend(lookup_host(address).await.ok().and_then(|mut all| all.next()));
+            for one in resolve(address).await.unwrap_or_default() {
+                if Some(one) != own && !resolved.contains(&one) {
+                    resolved.push(one);
+                }
+            }
         }
         let mut joined = self.ask(&resolved).await;
         // Other machines may be joining too. Their calls lead nowhere, and they do not know the ticket yet.

@@ -1,15 +1,14 @@
 //! Keeps an observer connected: tries the members in turn, and applies what they send.
 
-use std::{collections::BTreeSet, convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use quinn::{Connection, Endpoint, RecvStream};
 use rand::{RngExt as _, rngs::StdRng, seq::SliceRandom as _};
 use rustls::pki_types::CertificateDer;
 use tokio::{
-    net::lookup_host,
     sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch},
     task::spawn_blocking,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -18,9 +17,9 @@ use crate::{
     backoff::Backoff,
     id::{Kind, ServerId},
     net::{
-        KeyPair,
-        liveness::{self, CONNECT_TIMEOUT},
+        KeyPair, liveness,
         observers::{ALPN, Refusal},
+        reach::{self, Unreached},
         tls::{self, Accept, KeyStatus},
     },
     sync::observing::{Hello, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Update},
@@ -175,19 +174,11 @@ impl Follower {
         let accept = accepted(self.holdings.lock().await.state());
         let config = tls::client_config(&self.key, vec![self.certificate.clone()], accept, ALPN);
         let config = config.map_err(unavailable)?;
-        let resolved = timeout(CONNECT_TIMEOUT, lookup_host(address)).await.map_err(unavailable)?;
-        let resolved: Vec<SocketAddr> = resolved.map_err(unavailable)?.collect();
-        let mut failure = unavailable("the name has no IP address");
-        for address in resolved {
-            failure = match self.endpoint.connect_with(config.clone(), address, "knot") {
-                Ok(connecting) => match timeout(CONNECT_TIMEOUT, connecting).await {
-                    Ok(connected) => return Ok(connected?),
-                    Err(_) => no_reply(),
-                },
-                Err(error) => unavailable(error),
-            };
-        }
-        Err(failure)
+        reach::dial(&self.endpoint, &config, address).await.map_err(|error| match error {
+            Unreached::Stranger(error) => error.into(),
+            Unreached::NoReply(_) => no_reply(),
+            error => unavailable(error),
+        })
     }
 
     async fn receive(

@@ -1,11 +1,8 @@
 //! The side of a joining server: one request to one member.
 
-use std::{
-    net::{SocketAddr, UdpSocket},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use knot_protocol::net::dial_socket;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
@@ -21,6 +18,7 @@ use crate::{
         identity::Identity,
         keys::{Authority, KeyPair},
         known_peers::KnownPeer,
+        reach::{self, Unreached},
         socket::Socket,
         tls::{self, Accept},
     },
@@ -55,7 +53,7 @@ impl Applicant<'_> {
             }
             admission => admission,
         }?;
-        let Admission { cluster, first_peer, token, mut members, .. } = admission;
+        let Admission { cluster, mut first_peer, token, mut members, .. } = admission;
         let authority_key = KeyPair::from_base64(&admission.authority_key)?;
         let certificate = CertificateDer::from(admission.authority_certificate);
         let identity = Identity {
@@ -70,6 +68,10 @@ impl Applicant<'_> {
             authority: Authority::from_parts(authority_key, certificate),
             restore: Default::default(),
         };
+        if first_peer.host_name.is_some() {
+            // The member has sent the first address of its name, on which it may not listen.
+            first_peer.address = address;
+        }
         let (id, keys) = (ServerId(first_peer.id), first_peer.keys.clone());
         members.retain(|member| member.id != id);
         members.insert(0, KnownPeer { id, address: first_peer.address.to_string(), keys });
@@ -85,20 +87,13 @@ impl Applicant<'_> {
         let chain = vec![presented.self_signed("invitee")?];
         let accept = Accept::SignedBy(self.token.authority);
         let config = tls::client_config(presented, chain, accept, ALPN)?;
-        let any: SocketAddr = if address.is_ipv4() {
-            SocketAddr::from(([0, 0, 0, 0], 0))
-        } else {
-            SocketAddr::from(([0_u16; 8], 0))
-        };
+        let any = SocketAddr::from(([0, 0, 0, 0], 0));
         let socket =
-            UdpSocket::bind(any).map_err(|source| error::Error::Listen { address: any, source })?;
+            dial_socket().map_err(|source| error::Error::Listen { address: any, source })?;
         let endpoint = Socket::from(socket).endpoint(None)?;
-        let connecting = endpoint
-            .connect_with(config, address, "knot")
-            .map_err(|_| Error::NoResponse(address))?;
-        let connection = match timeout(patience, connecting).await {
-            Ok(Ok(connection)) => connection,
-            Ok(Err(error)) => return Err(not_accepted(address, error)),
+        let connection = match reach::dial_any(&endpoint, &config, &[address], patience).await {
+            Ok((_, connection)) => connection,
+            Err(Unreached::Stranger(error)) => return Err(not_accepted(address, error)),
             Err(_) => return Err(Error::NoResponse(address)),
         };
         let (key, sealing) = (self.key.public(), self.sealing.public());
