@@ -16,6 +16,7 @@ mod erase;
 pub(crate) mod erasure;
 mod error;
 mod export;
+mod health;
 mod history;
 mod import;
 mod index;
@@ -52,6 +53,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fmt,
     ops::RangeInclusive,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, OnceLock, Weak, atomic::Ordering::Relaxed},
 };
 
@@ -110,6 +112,9 @@ use crate::{record::Record, schema::View};
 /// Inputs that can be queued for the replica before callers have to wait.
 const INPUT_QUEUE_CAPACITY: usize = 1_024;
 
+/// The longest wait that a caller gets. It keeps deadlines within the range of the clock.
+pub(crate) const LONGEST_WAIT: std::time::Duration = std::time::Duration::from_secs(365 * 86_400);
+
 /// The key whose removal creates a document without values. No declaration can name it.
 const EMPTY: &str = "#empty";
 
@@ -147,6 +152,8 @@ pub struct Replica {
     inputs: mpsc::Sender<service::Command>,
     /// Set if callers may commit on their own thread.
     runner: Weak<parking_lot::Mutex<service::Runner>>,
+    /// Keeps a node or an observer running while the program has this handle.
+    owner: Option<Arc<dyn Send + Sync>>,
 }
 
 impl fmt::Debug for Replica {
@@ -170,6 +177,7 @@ impl Replica {
             values: Arc::default(),
             inputs,
             runner: Weak::new(),
+            owner: None,
         }
     }
 }
@@ -396,9 +404,11 @@ impl Replica {
     }
 
     /// Like [`Replica::watch`], for the changes that `wanted` selects. It runs during each commit, so it
-    /// must be quick, and must not use the replica.
+    /// must be quick, and must not use the replica. If it panics, the watch reports the change.
     pub fn watch_where(&self, wanted: impl Fn(Changed) -> bool + Send + Sync + 'static) -> Watch {
-        self.shown.watches.watch_where(wanted)
+        self.shown.watches.watch_where(move |changed| {
+            catch_unwind(AssertUnwindSafe(|| wanted(changed))).unwrap_or(true)
+        })
     }
 
     /// Applies an edit to a document, and returns its new heads.

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::{
-    Absence, Replica, Seen, Sight,
+    Absence, LONGEST_WAIT, Replica, Seen, Sight,
     core::{Input, Progress, Sought},
     ids,
     seen::{Entry, Holder},
@@ -114,7 +114,7 @@ impl Replica {
         }
         let open: Vec<_> = seen.0.iter_mut().filter(|entry| entry.absence.is_some()).collect();
         if !open.is_empty() {
-            let deadline = Instant::now() + bound;
+            let deadline = Instant::now() + bound.min(LONGEST_WAIT);
             // Boxed, so that callers who lack nothing need no room for it.
             let settled = Box::pin(self.settle(open, &is_reachable, deadline));
             timeout_at(deadline + GRACE, settled).await.ok();

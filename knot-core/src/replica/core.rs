@@ -152,6 +152,7 @@ impl Core {
         let gossip = Plumtree::new(rng.random());
         let mut core = Self {
             _running: shown.stopped.clone().drop_guard(),
+            outage: Outage::new(shown.failure.clone()),
             me,
             schema,
             shown,
@@ -170,7 +171,6 @@ impl Core {
             unread: BTreeSet::new(),
             unchunked: BTreeSet::new(),
             next_chunks: Duration::ZERO,
-            outage: Outage::default(),
             rng,
             writer: None,
             run: contents.run,

@@ -194,6 +194,7 @@ impl ReplicaTask {
                 values: Arc::default(),
                 inputs,
                 runner: Weak::new(),
+                owner: None,
             },
         ))
     }

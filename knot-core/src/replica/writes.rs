@@ -4,7 +4,7 @@ use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{CausalityToken, Committed, DurableError, Input, Replica};
+use super::{CausalityToken, Committed, DurableError, Input, LONGEST_WAIT, Replica};
 use crate::{
     id::{ChangeHash, DocId, Id},
     schema::Entity,
@@ -125,7 +125,7 @@ impl Replica {
     /// Servers count as for [`Replica::durable_on`]. More of them may hold the writes without having
     /// confirmed it.
     pub async fn copies(&self, writes: &Writes, servers: usize, bound: Duration) -> usize {
-        let deadline = Instant::now() + bound;
+        let deadline = Instant::now() + bound.min(LONGEST_WAIT);
         let all = writes.edits();
         let mut copies = servers;
         for (number, batch) in all.chunks(BATCH_LEN).enumerate() {

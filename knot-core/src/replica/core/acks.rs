@@ -186,7 +186,7 @@ impl Core {
         }
         let wait = self.acks.waits.entry(edit.clone()).or_default();
         wait.held_here = held_here;
-        wait.waiters.push(Waiter { servers, until: now + bound, reply });
+        wait.waiters.push(Waiter { servers, until: now.saturating_add(bound), reply });
         // The edits of one step share a request, and so their acknowledgements share a reply.
         let fits = |edits: &[DocHeads]| {
             edits.iter().chain([&edit]).map(|edit| edit.heads.len()).sum::<usize>() <= MAX_HEADS

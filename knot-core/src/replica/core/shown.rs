@@ -21,6 +21,13 @@ use crate::{
     sync::Fingerprint,
 };
 
+/// The last error of a store that fails.
+#[derive(Clone, Debug)]
+pub(in crate::replica) struct Failure {
+    pub(in crate::replica) message: String,
+    pub(in crate::replica) is_damage: bool,
+}
+
 /// The state that the core shares with readers.
 #[derive(Debug, Default)]
 pub(crate) struct Shown {
@@ -47,6 +54,8 @@ pub(crate) struct Shown {
     pub(in crate::replica) missed: RwLock<BTreeMap<ServerId, u64>>,
     /// See [`Replica::take_memos`](crate::replica::Replica::take_memos).
     pub(in crate::replica) memos: Mutex<Vec<Memo>>,
+    /// See [`Replica::store_error`](crate::replica::Replica::store_error).
+    pub(in crate::replica) failure: tokio::sync::watch::Sender<Option<Failure>>,
     /// Cancelled once nothing here can change.
     pub(in crate::replica) stopped: CancellationToken,
 }
