@@ -2,9 +2,13 @@
 
 mod backup;
 mod builder;
+mod completeness;
+mod database;
 mod directory;
 mod joining;
 mod observers;
+mod running;
+mod start;
 mod status;
 mod ticket;
 mod upkeep;
@@ -12,14 +16,10 @@ mod upkeep;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 pub use builder::NodeBuilder;
-use directory::Directory;
+use completeness::Completeness;
+use running::Owner;
 pub use ticket::Ticket;
-use tokio::{
-    runtime::Handle,
-    sync::Mutex,
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 pub use crate::net::contact::Status;
 use crate::{
@@ -34,7 +34,7 @@ use crate::{
         join::{self, JoinToken, ReusableToken},
         known_peers,
     },
-    replica::{self, DurableError, EditError, Replica, Writes, Written},
+    replica::{DurableError, EditError, LONGEST_WAIT, Replica, Writes, Written},
     schema::{Entity, Schema},
 };
 
@@ -42,8 +42,6 @@ use crate::{
 const INVITATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of addresses in a ticket.
 const MAX_ADDRESSES: usize = 5;
-/// Keeps deadlines within the range of the clock.
-const LONGEST_WAIT: Duration = Duration::from_secs(365 * 86_400);
 /// How often to look for links that are still missing.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -52,8 +50,8 @@ fn own_schema() -> Schema {
     Schema::new().with::<Server>().with::<net::ObserverGrant>().with::<ReusableToken>()
 }
 
-/// A running member of a cluster. Clones share it. Dropping the last one stops it in the background;
-/// [`Node::stop`] waits.
+/// A running member of a cluster. Clones share it. It stops in the background once you have dropped all clones,
+/// collections and handles of its replica; [`Node::stop`] stops it at once, and waits.
 ///
 /// ```
 /// use knot_core::prelude::*;
@@ -78,29 +76,8 @@ pub struct Node {
     replica: Replica,
     net: Net,
     address: String,
+    completeness: Arc<Completeness>,
     running: Arc<Owner>,
-}
-
-/// Stops a node when its last handle is dropped.
-#[derive(Debug)]
-struct Owner(Mutex<Option<Running>>);
-
-/// Everything that ends with a node.
-#[derive(Debug)]
-struct Running {
-    tasks: JoinSet<()>,
-    network: net::Service,
-    database: replica::Service,
-    directory: Directory,
-}
-
-impl Running {
-    async fn stop(mut self) {
-        self.tasks.shutdown().await;
-        self.network.stop().await;
-        self.database.stop().await;
-        drop(self.directory);
-    }
 }
 
 /// A member of the cluster, as this node knows it.
@@ -279,22 +256,14 @@ impl Node {
     }
 
     /// Closes all connections and the database, and releases the directory. Later edits fail, also through clones.
+    ///
+    /// A linked member first gets up to a second to confirm the last edit. Once begun, the stop finishes even if you
+    /// cancel the call.
     pub async fn stop(self) {
-        let mut owned = self.running.0.lock().await;
-        if let Some(running) = owned.take() {
-            running.stop().await;
-        }
+        self.running.stop().await;
     }
 
     fn author(&self) -> Author {
         Author::Server(self.id())
-    }
-}
-
-impl Drop for Owner {
-    fn drop(&mut self) {
-        if let (Some(running), Ok(runtime)) = (self.0.get_mut().take(), Handle::try_current()) {
-            runtime.spawn(running.stop());
-        }
     }
 }

@@ -69,13 +69,14 @@ use crate::{
 
 /// A read-only replica of chosen types; see the [module](self).
 ///
-/// Start one with [`Observer::at`]. It follows the cluster until it is stopped or dropped.
+/// Start one with [`Observer::at`]. It follows the cluster until it is stopped, or until it and all
+/// its [`Documents`] are dropped.
 #[derive(Debug)]
 pub struct Observer {
     replica: Replica,
     status: watch::Receiver<Status>,
-    /// Requests to start over. Closing the channel stops the task.
-    restarts: mpsc::Sender<oneshot::Sender<()>>,
+    /// Requests to start over. `None`, or closing the channel, stops the task.
+    restarts: mpsc::Sender<Option<oneshot::Sender<()>>>,
     task: JoinHandle<()>,
 }
 
@@ -127,14 +128,14 @@ impl Observer {
     /// Watches report the documents that the cluster has lost as deleted.
     pub async fn start_over(&self) {
         let (begun, has_begun) = oneshot::channel();
-        if self.restarts.send(begun).await.is_ok() {
+        if self.restarts.send(Some(begun)).await.is_ok() {
             has_begun.await.ok();
         }
     }
 
     /// Closes the connection, and releases the directory.
     pub async fn stop(self) {
-        drop(self.restarts);
+        self.restarts.send(None).await.ok();
         self.task.await.ok();
     }
 }

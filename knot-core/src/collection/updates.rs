@@ -42,6 +42,7 @@ pub struct Updates<E> {
 
 impl<E: Entity> Updates<E> {
     pub(super) fn new(replica: Replica) -> Self {
+        let replica = replica.without_owner();
         let watch = replica.watch(&[E::KIND]);
         let initial = replica.list::<E>().iter().map(Doc::id).collect();
         Self { replica, watch, reported: BTreeMap::new(), initial, ready: VecDeque::new() }

@@ -4,7 +4,8 @@ use std::fmt;
 
 use super::{Net, strangers::Caller, tls::KeyStatus};
 
-/// A node's contact with its cluster. In each state but [`Status::Removed`], it accepts edits.
+/// The state of a node, and its contact with its cluster. It accepts edits unless it was removed, has stopped, or its
+/// store fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
@@ -22,6 +23,18 @@ pub enum Status {
     OtherCluster,
     /// The node was removed.
     Removed,
+    /// The node has joined or has lost its database, and any document may still be missing. It serves no observer,
+    /// and does not count as a copy of an edit.
+    CatchingUp,
+    /// The node's data is from a backup, and another member may have newer data. It serves no observer.
+    Restored,
+    /// The node cannot store changes, so it shows none from other members either. It serves no observer.
+    /// [`Replica::store_error`](crate::replica::Replica::store_error) has the cause.
+    StoreFailing,
+    /// Members reject this node, because they are linked to another copy of it.
+    Duplicate,
+    /// The node was stopped, or its replica has ended unexpectedly. It can only be read.
+    Stopped,
 }
 
 impl fmt::Display for Status {
@@ -39,6 +52,18 @@ impl fmt::Display for Status {
                  cluster by accident, move its directory away and join theirs"
             }
             Self::Removed => "it was removed from its cluster; join again, with an empty directory",
+            Self::CatchingUp => {
+                "its first catch-up is unfinished; check that it reaches a member with all data, or \
+                 if none is left, start it with `open` and call `trust_data`"
+            }
+            Self::Restored => {
+                "its data is from a backup; start the other members, and remove those that are lost"
+            }
+            Self::StoreFailing => {
+                "its database fails; check that the disk has room, and after damage, start it again"
+            }
+            Self::Duplicate => "another node runs from a copy of its directory; stop one of the two",
+            Self::Stopped => "it has stopped; open it again",
         })
     }
 }

@@ -88,7 +88,11 @@ impl Observers {
             Refusal::Unavailable(format!("the member already serves {MAX_OBSERVERS} observers"))
         })?;
         if self.replica.is_rebuilding() {
-            return Err(Refusal::Unavailable("the member is rebuilding its database".to_owned()));
+            return Err(Refusal::Unavailable("the member is still catching up".to_owned()));
+        }
+        if self.replica.is_restored() {
+            let reason = "the member was restored from a backup, and has not caught up yet";
+            return Err(Refusal::Unavailable(reason.to_owned()));
         }
         let feed = self.feed.get_or_init(|| self.start_feed());
         let (changes, mut grants) = (feed.changes.subscribe(), feed.grants.subscribe());
@@ -107,6 +111,9 @@ impl Observers {
                 Err(Refusal::Unavailable("the server is no longer a member".to_owned()))
             }
             ended = withdrawn => ended,
+            () = self.replica.store_fails() => {
+                Err(Refusal::Unavailable("the member's database fails".to_owned()))
+            }
             // Returns when the connection ends, or when the observer opens a second stream.
             _ = connection.accept_bi() => Err(Refusal::broken()),
             ended = session.run(changes) => ended,

@@ -4,14 +4,15 @@ use std::{fs, path::Path};
 
 use super::{
     Node,
-    directory::{Directory, failed, of_identity},
+    completeness::Data,
+    database,
+    directory::{Directory, RESTORED, failed, of_identity},
 };
 use crate::{
     error::Error,
     file,
-    net::known_peers,
+    net::{contact::Status, known_peers},
     replica::{self, Cut, Delta, Replica},
-    store::sqlite::SqliteStore,
     sync::Updates,
 };
 
@@ -28,8 +29,12 @@ impl Node {
     /// Never run both.
     ///
     /// # Errors
-    /// The directory is not empty or cannot be written, or the node stops. An incomplete copy does not open.
+    /// The directory is not empty or cannot be written, or the node stops or is [catching up](Status::CatchingUp). An
+    /// incomplete copy does not open.
     pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<(), Error> {
+        if self.completeness.now() == Data::Partial {
+            return Err(Error::NotCurrent(Status::CatchingUp));
+        }
         let path = directory.as_ref();
         if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(Error::NotEmpty(path.to_owned()));
@@ -38,7 +43,7 @@ impl Node {
         let (me, schema, database) =
             (self.id(), self.replica.schema().clone(), directory.database());
         let open =
-            move || replica::Service::start(me, schema, Box::new(SqliteStore::open(&database)?));
+            move || replica::Service::start(me, schema, Box::new(database::open(&database)?));
         let opened = tokio::task::spawn_blocking(open).await;
         let (service, copy) = opened.map_err(|error| failed(path)(error.into()))??;
         copy.make_mirror();
@@ -49,6 +54,7 @@ impl Node {
         if self.is_removed() {
             file::replace(&directory.removal_marker(), &[]).map_err(failed(path))?;
         }
+        directory.mark(RESTORED)?;
         // Last, because a database without an identity does not open.
         self.identity.save(path).map_err(of_identity)
     }

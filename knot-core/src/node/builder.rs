@@ -6,35 +6,27 @@ use std::{
     net::{SocketAddr, UdpSocket},
     path::PathBuf,
     sync::Arc,
-    time::Duration,
 };
 
-use tokio::task::JoinSet;
-
 use super::{
-    Node, Owner, Running,
-    directory::{Directory, failed, once_released},
+    Node,
+    directory::{Directory, once_released},
     joining::Joining,
+    start::{Start, network},
     ticket::Ticket,
-    upkeep::{self, Announcement},
+    upkeep::Announcement,
 };
 use crate::{
     error::Error,
-    id::{Author, Id, ServerId},
-    model::Server,
     net::{
-        self, ClusterStatus,
+        self,
         identity::Identity,
         join::{Replaces, ServerInfo},
-        known_peers::{self, KnownPeer},
+        known_peers::KnownPeer,
     },
-    replica::{self, Replica},
     schema::{Entity, Schema},
-    store::{self, sqlite::SqliteStore},
+    store,
 };
-
-/// How long a new member waits for the cluster's documents before it continues in the background.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The settings of a [`Node`] that is not open yet.
 #[derive(Clone, Debug)]
@@ -100,8 +92,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Adds a possible address of another member: `HOST:PORT`. The node asks there if it joins, or if it
-    /// reaches no member.
+    /// Adds a possible address of another member: `HOST:PORT`. The node asks there if it joins, and for as long as it
+    /// reaches no member. It resolves a name each time, and tries all its addresses.
     pub fn peer(mut self, address: impl Display) -> Self {
         self.peers.push(address.to_string());
         self
@@ -119,18 +111,19 @@ impl NodeBuilder {
         if place.identity.is_none() {
             place.identity = Some(place.directory.create_identity()?);
         }
-        self.start(place, Vec::new()).await
+        self.start(place, None).await
     }
 
-    /// Opens the member in the directory. If there is none, joins the cluster of the ticket first,
-    /// and waits for its documents. After a failure or a crash, the same ticket works again.
+    /// Opens the member in the directory. If there is none, joins the cluster of the ticket first. Waits for
+    /// the end of the first catch-up, as long as data arrives. After a failure or a crash, the same ticket works again,
+    /// and the node keeps what has arrived.
     ///
     /// With a [reusable ticket](Node::invite_reusable), a node can call this at each start. A member that
     /// reaches none of the members that it knows also trusts those that the ticket names.
     ///
     /// # Errors
-    /// The ticket is invalid, used or for another cluster than the directory, no member responds, or
-    /// the directory or the address cannot be used.
+    /// The ticket is invalid, used or for another cluster than the directory, no member with all data
+    /// responds, or the directory or the address cannot be used.
     pub async fn join(mut self, ticket: impl Display) -> Result<Node, Error> {
         let ticket: Ticket = ticket.to_string().parse()?;
         self.peers.retain(|address| !ticket.addresses().contains(address));
@@ -141,10 +134,10 @@ impl NodeBuilder {
             Some(_) => return Err(Error::OtherCluster(self.directory)),
             None => {
                 place.identity = Some(self.joining(&place, &ticket).run(&self.peers).await?);
-                return self.start(place, Vec::new()).await;
+                return self.start(place, Some(Vec::new())).await;
             }
         }
-        self.start(place, ticket.members().to_vec()).await
+        self.start(place, Some(ticket.members().to_vec())).await
     }
 
     fn joining<'a>(&self, place: &'a Place, ticket: &'a Ticket) -> Joining<'a> {
@@ -163,14 +156,17 @@ impl NodeBuilder {
 
     /// Opens the member in the directory. Never creates a cluster.
     ///
+    /// If the database is empty or damaged, this waits like [`NodeBuilder::join`]. If an earlier run has not finished
+    /// that wait, it returns a node that is [catching up](super::Status::CatchingUp).
+    ///
     /// # Errors
-    /// The directory has no member, or the directory or the address cannot be used.
+    /// The directory has no member, the wait fails, or the directory or the address cannot be used.
     pub async fn open(self) -> Result<Node, Error> {
         if !self.directory.exists() {
             return Err(Error::NoMember(self.directory));
         }
         let place = self.prepare().await?;
-        self.start(place, Vec::new()).await
+        self.start(place, None).await
     }
 
     async fn prepare(&self) -> Result<Place, Error> {
@@ -194,8 +190,9 @@ impl NodeBuilder {
     async fn resolve(&self) -> Result<SocketAddr, Error> {
         let invalid =
             |address: &str, reason| Error::Address { address: address.to_owned(), reason };
-        let resolved =
-            tokio::net::lookup_host(&self.listen).await.ok().and_then(|mut all| all.next());
+        let all = net::resolve(&self.listen).await.unwrap_or_default();
+        let is_own = |one: &&SocketAddr| UdpSocket::bind((one.ip(), 0)).is_ok();
+        let resolved = all.iter().find(is_own).or(all.first()).copied();
         let listen =
             resolved.ok_or_else(|| invalid(&self.listen, "expected `listen(\"HOST:PORT\")`"))?;
         let Some(advertise) = &self.advertise else {
@@ -211,101 +208,13 @@ impl NodeBuilder {
         Ok(listen)
     }
 
-    /// Starts the member. `vouched` are the members that its ticket names.
-    async fn start(self, place: Place, vouched: Vec<KnownPeer>) -> Result<Node, Error> {
+    async fn start(self, place: Place, vouched: Option<Vec<KnownPeer>>) -> Result<Node, Error> {
         let Place { directory, identity, socket, address } = place;
-        let identity = Arc::new(identity.ok_or(Error::NoMember(self.directory))?);
-        let (me, path, schema) = (identity.server, directory.database(), self.schema);
-        let open = move || replica::Service::start(me, schema, Box::new(SqliteStore::open(&path)?));
-        let (database, replica) = tokio::task::spawn_blocking(open).await.map_err(network)??;
-        let announcement =
-            Announcement { key: identity.key.public(), address: address.clone(), name: self.name };
-        let started = async {
-            let awaited = settle(&directory, &identity, &replica, &announcement).await?;
-            let start = net::Service::start_without_agents;
-            Ok((awaited, start(Arc::clone(&identity), replica.clone(), socket).map_err(network)?))
-        };
-        let (awaited, network) = match started.await {
-            Ok(started) => started,
-            Err(error) => {
-                database.stop().await;
-                return Err(error);
-            }
-        };
-        let net = network.net();
-        if replica.is_removed() {
-            net.restore_cluster_status(ClusterStatus::Removed);
-        }
-        for peer in &awaited {
-            net.introduce_at(peer.id, peer.address.clone(), &peer.keys);
-        }
-        let ids = awaited.iter().map(|peer| peer.id).chain([me]).collect();
-        let mut tasks = JoinSet::new();
-        tasks.spawn(announcement.keep(replica.clone()));
-        tasks.spawn(upkeep::remember_peers(directory.path().to_owned(), replica.clone(), ids));
-        tasks.spawn(upkeep::notice_removal(
-            directory.removal_marker(),
-            replica.clone(),
-            net.clone(),
-        ));
-        tasks.spawn(upkeep::try_addresses(net.clone(), self.peers));
-        tasks.spawn(upkeep::try_members(replica.clone(), net.clone(), vouched));
-        let running = Arc::new(Owner(Some(Running { tasks, network, database, directory }).into()));
-        let node = Node { identity, replica, net, address, running };
-        let has_arrived = || upkeep::is_known(&node.replica, me) || node.is_removed();
-        if !has_arrived() {
-            upkeep::first_synchronisation(&node.replica, &node.net, SYNC_TIMEOUT).await;
-        }
-        if !has_arrived() {
-            node.stop().await;
-            let addresses: Vec<_> = awaited.into_iter().map(|peer| peer.address).collect();
-            return Err(Error::Unreachable(addresses.join(", ")));
-        }
-        Ok(node)
+        let Self { directory: path, schema, name, peers, .. } = self;
+        let identity = Arc::new(identity.ok_or(Error::NoMember(path))?);
+        let announcement = Announcement { key: identity.key.public(), address, name };
+        Start { directory, identity, socket, schema, announcement, peers, vouched }.run().await
     }
-}
-
-/// Brings the node's own document up to date. Returns the known peers that the database lacks.
-async fn settle(
-    directory: &Directory,
-    identity: &Identity,
-    replica: &Replica,
-    announcement: &Announcement,
-) -> Result<Vec<KnownPeer>, Error> {
-    let (me, mut peers) = (identity.server, directory.known_peers()?);
-    let own = Id::<Server>::from_uuid(me.0);
-    if directory.removal_marker().exists() || replica.tombstone(own).is_some() {
-        replica.set_removed();
-    } else if !upkeep::is_known(replica, me) && peers.iter().all(|peer| peer.id == me) {
-        if !peers.is_empty() {
-            return Err(Error::Incomplete(directory.database()));
-        }
-        describe_founder(identity, replica, announcement.clone()).await?;
-    }
-    announcement.write(replica).await?;
-    peers.retain(|peer| peer.id != me && !upkeep::is_known(replica, peer.id));
-    if peers.is_empty() && upkeep::is_known(replica, me) {
-        let path = directory.path();
-        known_peers::save(path, &known_peers::current(replica)).map_err(failed(path))?;
-    }
-    Ok(peers)
-}
-
-/// Writes the document of a cluster's first member.
-async fn describe_founder(
-    identity: &Identity,
-    replica: &Replica,
-    Announcement { key, address, name }: Announcement,
-) -> Result<(), Error> {
-    let (me @ ServerId(uuid), sealing) = (identity.server, identity.sealing.public());
-    let put = replica.put(Id::<Server>::from_uuid(uuid), Author::Server(me), move |server| {
-        server.set(Server::name, name.unwrap_or_else(|| me.to_string()));
-        server.set(Server::key, Some(key));
-        server.put(Server::sealing, &key, sealing);
-        server.set(Server::quic, address);
-        Ok(())
-    });
-    Ok(put.await.map(drop)?)
 }
 
 /// Binds the socket. For port 0, prefers the port of the `last` run, where peers look for the node.
@@ -317,8 +226,4 @@ async fn bind(listen: SocketAddr, last: Option<SocketAddr>) -> Result<UdpSocket,
         return Ok(socket);
     }
     once_released(|| net::bind(listen), in_use).await.map_err(network)
-}
-
-fn network(error: impl std::error::Error + Send + Sync + 'static) -> Error {
-    Error::Network(error.into())
 }

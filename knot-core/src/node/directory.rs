@@ -19,10 +19,14 @@ use crate::{
     },
 };
 
-const DATABASE: &str = "knot.db";
+pub(super) const DATABASE: &str = "knot.db";
 const LOCK: &str = "lock";
 /// Exists once the node has learned of its removal. No member would tell it a second time.
 const REMOVED: &str = "removed";
+/// Exists until the node has caught up after a join, or after the loss of its database.
+pub(super) const CATCHING_UP: &str = "catching-up";
+/// Exists in a backup, and until the node has caught up after its restore.
+pub(super) const RESTORED: &str = "restored";
 /// How long a node that has just ended may take to release its directory or its address.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -84,6 +88,16 @@ impl Directory {
 
     pub(super) fn known_peers(&self) -> Result<Vec<KnownPeer>, Error> {
         known_peers::load(&self.path).map_err(failed(&self.path.join(known_peers::FILE_NAME)))
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.path.join(name).exists()
+    }
+
+    /// Creates an empty file, unless it exists.
+    pub(super) fn mark(&self, name: &str) -> Result<(), Error> {
+        let path = self.path.join(name);
+        if path.exists() { Ok(()) } else { file::replace(&path, &[]).map_err(failed(&path)) }
     }
 
     pub(super) fn removal_marker(&self) -> PathBuf {

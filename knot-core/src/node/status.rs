@@ -1,46 +1,72 @@
-//! Reports and awaits the contact of a node with its cluster.
+//! Reports the state of a node, and waits until its data is current.
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::{Node, POLL_INTERVAL};
-use crate::{error::Error, net::contact::Status};
+use super::{Node, completeness::Data, directory::failed, upkeep};
+use crate::{
+    error::Error,
+    net::contact::Status,
+    replica::{CommitError, EditError},
+};
 
 impl Node {
-    /// Returns whether this node is in touch with its cluster. Callers count after a few seconds.
+    /// Returns whether this node works, has its cluster's data, and is in touch with the cluster. Of several
+    /// problems, it returns the worst. Callers count after a few seconds.
     pub fn status(&self) -> Status {
+        let data = self.completeness.now();
+        let is_linked = !self.net.links().linked().is_empty();
+        let is_refused = !self.net.refused_by().borrow().is_empty();
         match () {
+            () if self.running.is_stopping() || self.replica.is_stopped() => Status::Stopped,
             () if self.is_removed() => Status::Removed,
+            () if self.replica.store_error().is_some() => Status::StoreFailing,
+            () if is_refused => Status::Duplicate,
+            () if data == Data::Partial => Status::CatchingUp,
             () if self.net.unknown_callers() > 0 => Status::UnknownMembers,
-            () if !self.net.links().linked().is_empty() => Status::Linked,
+            () if data == Data::Restored => Status::Restored,
+            () if is_linked => Status::Linked,
             () if self.members().len() > 1 => Status::Unreachable,
             () if self.net.is_mistaken_for_another() => Status::OtherCluster,
             () => Status::OnlyMember,
         }
     }
 
-    /// Waits until this node holds everything that some other member holds now. Returns at once for the
+    /// Waits until this node holds everything that some other member holds now. A member that is
+    /// [catching up](Status::CatchingUp) or [restored](Status::Restored) does not count. Returns at once for the
     /// [only member](Status::OnlyMember).
     ///
     /// # Errors
-    /// That did not happen within `bound`. The error has the [status](Node::status).
+    /// That did not happen within `bound`, or the node has stopped or was removed. The error has the
+    /// [status](Node::status).
     pub async fn wait_until_current(&self, bound: Duration) -> Result<(), Error> {
-        let caught_up = async {
-            while !self.is_removed() {
-                for peer in self.net.links().linked() {
-                    if self.net.catch_up(peer, bound).await.is_ok() {
-                        return true;
-                    }
-                }
-                if self.status() == Status::OnlyMember {
-                    return true;
-                }
-                sleep(POLL_INTERVAL).await;
+        let caught_up = self.net.catch_up_until(|sources| match self.status() {
+            Status::Stopped | Status::Removed => Some(false),
+            Status::StoreFailing => None,
+            Status::OnlyMember => Some(true),
+            _ if sources.best().is_ok() => {
+                self.completeness.raise(Data::Complete);
+                Some(true)
             }
-            false
-        };
+            _ => None,
+        });
         let is_current = timeout(bound, caught_up).await.unwrap_or(false);
         is_current.then_some(()).ok_or_else(|| Error::NotCurrent(self.status()))
+    }
+
+    /// Declares this node's data complete, which ends [`Status::CatchingUp`] and [`Status::Restored`]. Call it on
+    /// one node, and only if no member with better data will return.
+    ///
+    /// # Errors
+    /// The node has stopped, or cannot store the decision.
+    pub async fn trust_data(&self) -> Result<(), Error> {
+        if self.status() == Status::Stopped {
+            return Err(EditError::Commit(CommitError::Stopped).into());
+        }
+        if !upkeep::is_known(&self.replica, self.id()) {
+            upkeep::describe(&self.identity, &self.replica, self.address.clone(), None).await?;
+        }
+        self.completeness.try_raise(Data::Complete).map_err(failed(self.completeness.directory()))
     }
 }

@@ -6,11 +6,13 @@ use std::{path::PathBuf, time::Duration};
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    backoff::Backoff,
     file,
     id::{Author, Id, ServerId},
     model::Server,
     net::{
         KeyFingerprint, Net,
+        identity::Identity,
         known_peers::{self, KnownPeer},
         liveness::CONNECT_TIMEOUT,
     },
@@ -20,8 +22,10 @@ use crate::{
 
 /// How often to repeat a write that failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// How often to look for a linked peer before the first synchronisation.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The head start of the members' own addresses over further ones.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// The delays between attempts at a further address.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
 
 /// A node's description of itself, for its own document.
 #[derive(Clone, Debug)]
@@ -63,6 +67,24 @@ impl Announcement {
     }
 }
 
+/// Writes the node's document, if no other member has.
+pub(super) async fn describe(
+    identity: &Identity,
+    replica: &Replica,
+    address: String,
+    name: Option<String>,
+) -> Result<(), EditError> {
+    let (me, key, sealing) = (identity.server, identity.key.public(), identity.sealing.public());
+    let put = replica.put(Id::<Server>::from_uuid(me.0), Author::Server(me), move |server| {
+        server.set(Server::name, name.unwrap_or_else(|| me.to_string()));
+        server.set(Server::key, Some(key));
+        server.put(Server::sealing, &key, sealing);
+        server.set(Server::quic, address);
+        Ok(())
+    });
+    put.await.map(drop)
+}
+
 /// Returns whether the database says that a server has joined or was removed.
 pub(super) fn is_known(replica: &Replica, server: ServerId) -> bool {
     let id = Id::<Server>::from_uuid(server.0);
@@ -90,32 +112,17 @@ pub(super) async fn notice_removal(marker: PathBuf, replica: Replica, net: Net) 
     }
 }
 
-/// Waits until the node holds its own document, and everything that some peer holds.
-pub(super) async fn first_synchronisation(replica: &Replica, net: &Net, bound: Duration) {
-    let caught_up = async {
-        while !replica.is_removed() {
-            for peer in net.links().linked() {
-                if net.catch_up(peer, bound).await.is_ok() && is_known(replica, replica.me()) {
-                    return;
-                }
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    if timeout(bound, caught_up).await.is_err() {
-        tracing::warn!("the first synchronisation has not finished");
-    }
-}
-
-/// Tries further addresses, if no member responds at the addresses that the node knows.
-pub(super) async fn try_addresses(net: Net, addresses: Vec<String>) {
-    sleep(CONNECT_TIMEOUT).await;
-    for address in addresses {
+/// Resolves and tries a further address whenever the node has no link, until it is removed.
+pub(super) async fn try_address(net: Net, address: String) {
+    let (mut backoff, removed) = (BACKOFF, net.removed());
+    sleep(HEAD_START).await;
+    while !*removed.borrow() {
         if net.links().linked().is_empty()
             && let Err(error) = net.connect(&address).await
         {
-            tracing::debug!(address, %error, "no member at an address of the ticket");
+            tracing::debug!(address, %error, "no member at a further address");
         }
+        sleep(backoff.next_delay()).await;
     }
 }
 

@@ -135,6 +135,7 @@ impl ObserverBuilder {
         };
         let (status, (restarts, requests)) = (follower.status.subscribe(), mpsc::channel(1));
         let task = tokio::spawn(run(follower, requests, release));
+        let replica = replica.with_owner(restarts.clone());
         let observer = Observer { replica, status, restarts, task };
         if !is_complete && let Err(error) = wait_for_data(&observer).await {
             observer.stop().await;
@@ -172,7 +173,7 @@ async fn wait_for_data(observer: &Observer) -> Result<(), Error> {
 /// Follows the cluster until the observer is stopped or dropped.
 async fn run(
     mut follower: Follower,
-    mut restarts: mpsc::Receiver<oneshot::Sender<()>>,
+    mut restarts: mpsc::Receiver<Option<oneshot::Sender<()>>>,
     release: CancellationToken,
 ) {
     let _release = release.drop_guard();
@@ -182,11 +183,12 @@ async fn run(
             request = restarts.recv() => request,
             () = follower.run() => restarts.recv().await,
         };
-        let Some(begun) = request else { break };
+        let Some(Some(begun)) = request else { break };
         follower.holdings.lock().await.start_over();
         follower.report(Status::Connecting);
         begun.send(()).ok();
     }
+    follower.report(Status::Stopped);
     follower.endpoint.close(0_u32.into(), b"the observer is stopping");
     let mut holdings = follower.holdings.lock_owned().await;
     spawn_blocking(move || holdings.close()).await.ok();

@@ -29,6 +29,8 @@ pub enum Status {
     Refused(String),
     /// The ticket was revoked. The observer has stopped trying.
     Revoked,
+    /// The observer has stopped.
+    Stopped,
 }
 
 impl Status {
@@ -52,6 +54,7 @@ impl fmt::Display for Status {
             Self::Disconnected(reason) => write!(f, "not connected to {reason}"),
             Self::Refused(reason) => write!(f, "refused by {reason}"),
             Self::Revoked => f.write_str("the ticket was revoked; join with a new one"),
+            Self::Stopped => f.write_str("stopped"),
         }
     }
 }

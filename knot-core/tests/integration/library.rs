@@ -1,11 +1,13 @@
 //! knot-core as a program that embeds it sees it.
 
 mod batches;
+mod completeness;
 mod declarations;
 mod edits;
 mod erasure;
 mod faults;
 pub(crate) mod fixture;
+mod health;
 mod interchange;
 mod joins;
 mod keys;
@@ -14,6 +16,7 @@ mod nodes;
 mod programs;
 mod queue;
 pub(crate) mod relay;
+pub(crate) mod slow_link;
 mod together;
 mod versions;
 mod waits;
