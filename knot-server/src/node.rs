@@ -66,7 +66,7 @@ pub use recover::{RecoverError, Recovered, recover_alone};
 pub(crate) use setup::init_all;
 pub use setup::{
     ClusterOptions, FirstServer, InitError, JoinError, NewCluster, init, init_as_told,
-    init_cluster, join_as_told, join_cluster,
+    init_cluster, join_as_told, join_cluster, join_through,
 };
 
 /// The server could not be started, or cannot continue.

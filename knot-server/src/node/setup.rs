@@ -36,7 +36,7 @@ use super::{
     samples,
 };
 
-/// How long a new server waits for its own document, and then for the rest of the data.
+/// How long a new server waits for its own document after its first catch-up.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long an engine may take to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -290,7 +290,7 @@ pub async fn join_cluster(
     host: SocketAddr,
     token: &JoinToken,
 ) -> Result<(), JoinError> {
-    join_with(Settings::All(config), host, token).await
+    join_with(Settings::All(config), &[host], token).await
 }
 
 /// Like [`join_cluster`], but stores only the settings that the operator has given.
@@ -299,12 +299,21 @@ pub async fn join_as_told(
     host: SocketAddr,
     token: &JoinToken,
 ) -> Result<(), JoinError> {
-    join_with(Settings::Told(config), host, token).await
+    join_through(config, &[host], token).await
+}
+
+/// Like [`join_as_told`], through the first of several addresses at which a member responds.
+pub async fn join_through(
+    config: &NewConfig,
+    hosts: &[SocketAddr],
+    token: &JoinToken,
+) -> Result<(), JoinError> {
+    join_with(Settings::Told(config), hosts, token).await
 }
 
 async fn join_with(
     settings: Settings<'_>,
-    host: SocketAddr,
+    hosts: &[SocketAddr],
     token: &JoinToken,
 ) -> Result<(), JoinError> {
     let config = settings.config();
@@ -318,23 +327,30 @@ async fn join_with(
         quic: config.quic_advertise.clone(),
         http: config.http_url.clone(),
     };
-    let joined = join::join_into(&config.data, &[host], token, server_info).await?;
+    let joined = join::join_into(&config.data, hosts, token, server_info).await?;
     settings.save()?;
     let identity = Arc::new(joined.identity);
+    let marker = config.data.join(data::CATCHING_UP);
+    let failed = |source| InitError::Data(data::OpenError::File { path: marker.clone(), source });
+    knot_core::file::replace(&marker, &[]).map_err(failed)?;
     let (service, replica) = data::create(config, &identity).map_err(InitError::from)?;
+    replica.set_rebuilding(true);
     let net_service = net::Service::start(identity, replica.clone(), socket)?;
     net_service.net().introduce(&joined.first_peer);
+    // A server that started without the cluster's data could create duplicates, for example a second `admin` account.
+    let caught_up = net_service.net().catch_up_with_cluster().await;
     let arrived = replica.wait_for(&joined.token, SYNC_TIMEOUT).await;
-    // Fetches the cluster's data too. A server that started without it could create duplicates, for
-    // example a second `admin` account.
-    let first = ServerId(joined.first_peer.id);
-    if arrived.is_ok() && replica.wait_until_equal(first, SYNC_TIMEOUT).await.is_err() {
-        tracing::warn!("initial synchronisation not finished: it continues when the server runs");
-    }
     net_service.stop().await;
     service.stop().await;
     wait_until_free(config.quic_listen).await;
-    arrived.map_err(|_| JoinError::NoArrival { host })
+    arrived.map_err(|_| JoinError::NoArrival { host: joined.first_peer.address })?;
+    match caught_up {
+        Ok(()) => knot_core::file::remove(&marker).map_err(failed)?,
+        Err(error) => {
+            tracing::warn!(%error, "first catch-up not finished: the server continues it before it serves");
+        }
+    }
+    Ok(())
 }
 
 /// Waits until an address is free again, so that this process can start a server on it. The

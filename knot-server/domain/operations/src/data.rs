@@ -42,6 +42,8 @@ pub use modes::protect;
 pub use monitored::StoreState;
 pub use rebuild::request_rebuild;
 
+/// Name of a file that exists while a server that has joined may lack any document.
+pub const CATCHING_UP: &str = "catching-up";
 /// Name of the database in the data directory.
 pub const DATABASE: &str = "knot.db";
 

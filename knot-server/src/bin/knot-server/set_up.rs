@@ -115,9 +115,9 @@ pub(crate) async fn token(config: &Config, host: Option<Host>) -> Result<(), Fai
 pub(crate) async fn join(server: &NewServer, address: &str, token: &str) -> Result<(), Failure> {
     let advise = |error| Failure(format!("{error}, with `knot-server token`"));
     let token = token.parse::<JoinToken>().map_err(advise)?;
-    let member = resolve(address).await?;
+    let addresses = resolve(address).await?;
     let new = server.config().await?;
-    let create = async { Ok(node::join_as_told(&new, member, &token).await?) };
+    let create = async { Ok(node::join_through(&new, &addresses, &token).await?) };
     owner::for_unit(&new.config().data, create).await?;
     println!("{} has joined the cluster", new.config().name);
     print_start(new.config());
@@ -132,10 +132,9 @@ fn print_start(config: &Config) {
     println!("Its address is {}{note}", config.http_url);
 }
 
-async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
+async fn resolve(address: &str) -> Result<Vec<SocketAddr>, Failure> {
     let complete = knot_input::address::host_port(address, QUIC_PORT)?.to_string();
-    let found = tokio::net::lookup_host(complete).await.ok().and_then(|mut all| all.next());
-    found.ok_or_else(|| {
+    knot_core::net::resolve(&complete).await.map_err(|_| {
         Failure(format!("cannot resolve `{address}`: check the name, or use an IP address"))
     })
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use knot_core::{
+    file,
     id::{Id, ServerId},
     model::{self, Server},
     net::identity::Identity,
@@ -15,7 +16,7 @@ use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 
 use super::{
-    DATABASE, Lock, OpenError, former_names, members,
+    CATCHING_UP, DATABASE, Lock, OpenError, former_names, members,
     modes::open_private,
     monitored::{Monitored, StoreState},
     notes::{Note as _, Runs},
@@ -101,7 +102,8 @@ pub fn open_or_salvage(
     }?;
     // A database server was emptied, or a join did not finish.
     let own = Id::<Server>::from_uuid(me.0);
-    if replica.get(own).is_none()
+    let marker = dir.join(CATCHING_UP);
+    if (replica.get(own).is_none() || marker.exists())
         && replica.tombstone(own).is_none()
         && Rebuild::read(dir)?.is_none()
     {
@@ -114,6 +116,7 @@ pub fn open_or_salvage(
         }
         rebuild::begin(config, Cause::Incomplete)?;
     }
+    file::remove(&marker).map_err(OpenError::file(&marker))?;
     replica.set_restored(DataFreshness::new(dir).now() == Freshness::Restored);
     replica.set_rebuilding(Rebuild::read(dir)?.is_some());
     Ok((database, replica))
@@ -168,7 +171,8 @@ fn may_recover(error: &OpenError) -> bool {
 
 /// Returns an error if only a running server may open the database.
 pub(super) fn check_is_intact(store: &StoreLocation, dir: &Path) -> Result<(), OpenError> {
-    let needs_rebuild = is_missing(store, dir) || Rebuild::read(dir)?.is_some();
+    let needs_rebuild =
+        is_missing(store, dir) || dir.join(CATCHING_UP).exists() || Rebuild::read(dir)?.is_some();
     if needs_rebuild { Err(OpenError::NeedsRebuild) } else { Ok(()) }
 }
 
