@@ -45,6 +45,7 @@ pub use edit::Edit;
 pub(crate) use edit::Puts;
 #[cfg(feature = "sim")]
 pub(crate) use intents::{Intents, Wanted};
+pub(crate) use known::PREDECESSOR;
 pub use known::UnknownRule;
 pub use layout::Portable;
 pub use list::{ItemId, Items, List};

@@ -11,7 +11,7 @@ use super::{At, Collection, Outcome, Saved};
 use crate::{
     error::Error,
     replica::{EditError, keys},
-    schema::{Edit, Editable, Scalar},
+    schema::{Edit, Editable, Scalar, Schema},
 };
 
 /// How often `upsert` starts over because the document was deleted at the same moment.
@@ -134,6 +134,7 @@ fn confirm<E: Editable>(
     seen: Option<Vec<u64>>,
 ) -> Result<(), Error> {
     let Some(conflict) = edit.conflict(&key) else { return Err(Error::NoConflict(key)) };
+    Schema::new().with::<E>().known_rule(E::KIND, &key).map_err(EditError::from)?;
     if seen.is_some_and(|seen| !conflict.iter().all(|one| seen.contains(&hash(&one.value)))) {
         return Err(Error::UnseenValue(key));
     }

@@ -6,7 +6,7 @@ use super::MAX_DOCUMENTS;
 use crate::{
     doc,
     id::{DocId, Kind},
-    schema::Unstorable,
+    schema::{UnknownRule, Unstorable},
     store::Error as StoreError,
 };
 
@@ -54,6 +54,9 @@ pub enum EditError {
     /// A value cannot be stored.
     #[error(transparent)]
     Unstorable(#[from] Unstorable),
+    /// The edit would write a key whose merge rule this version does not know.
+    #[error(transparent)]
+    UnknownRule(#[from] UnknownRule),
     /// [`Replica::merge`](super::Replica::merge) has left out an invalid change, for this reason. It has
     /// committed the rest.
     #[error("invalid change of {0}")]

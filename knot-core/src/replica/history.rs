@@ -90,8 +90,8 @@ impl Replica {
 
     /// Writes a change that restores a document to its state at the given heads.
     ///
-    /// This includes fields that this version does not know. Fields that are already equal are not
-    /// written. A revert leaves counters as they are, never lowers a field whose largest value wins,
+    /// Fields that this version does not declare stay as they are, and so do those that are already
+    /// equal. A revert leaves counters as they are, never lowers a field whose largest value wins,
     /// and only removes from sets and maps in which removals win. Lists get their earlier items.
     ///
     /// # Errors
@@ -106,8 +106,7 @@ impl Replica {
         Ok(Committed { id, heads })
     }
 
-    /// Reverts a document of any kind, including kinds unknown to the schema. Returns its new
-    /// heads.
+    /// Reverts a document of any kind that the schema declares. Returns its new heads.
     ///
     /// # Errors
     /// The same as for [`Replica::revert`].
@@ -123,15 +122,20 @@ impl Replica {
             HistoryError::Store(error) => EditError::Commit(CommitError::Store(error)),
             error => EditError::Refused(error.to_string()),
         })?;
+        if !self.schema.knows(doc.kind) {
+            return Err(EditError::Undeclared(doc.kind));
+        }
         let schema = Arc::clone(&self.schema);
         let edit = Box::new(move |now: Option<&Entry>| {
             let none = Fields::new();
             let now = now.map_or(&none, |entry| &entry.view.fields);
             let mut puts = difference(now, &then.fields);
-            puts.retain(|key, value| match schema.rule(doc.kind, key) {
-                MergeRule::Register => true,
-                MergeRule::RemovalWins => *value == Scalar::Null || is_item_key(&then.fields, key),
-                MergeRule::LargestWins => false,
+            puts.retain(|key, value| match schema.known_rule(doc.kind, key) {
+                Ok(MergeRule::Register) => true,
+                Ok(MergeRule::RemovalWins) => {
+                    *value == Scalar::Null || is_item_key(&then.fields, key)
+                }
+                Ok(MergeRule::LargestWins) | Err(_) => false,
             });
             Ok(puts.into())
         });

@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use super::index::Entry;
 use crate::{
     id::{ChangeHash, Id},
-    schema::{Conflict, Entity, Field, FieldValue, Fields, Scalar},
+    schema::{Conflict, Entity, Field, FieldValue, Fields, Scalar, Schema, UnknownRule},
 };
 
 /// The field that holds the natural key. No declaration can name it.
@@ -56,6 +56,15 @@ impl<E: Entity> Doc<E> {
         view.fields.get(field.key()).is_some_and(|value| {
             T::from_scalar(value).is_none_or(|value| value.stands_for_unknown())
         })
+    }
+
+    /// Checks that all versions of the type read the same [`Doc::fields`], so that you can copy them.
+    ///
+    /// # Errors
+    /// A key that the type does not declare has concurrent values. This version may show one that has lost.
+    pub fn check_rules(&self) -> Result<(), UnknownRule> {
+        let contested = self.entry.view.plain().filter(|view| !view.conflicts.is_empty());
+        contested.map_or(Ok(()), |view| Schema::new().with::<E>().check_rules(E::KIND, view))
     }
 
     /// Returns whether this server holds changes that its version could not apply.

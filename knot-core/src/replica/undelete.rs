@@ -8,7 +8,7 @@ use super::{Batch, Committed, Doc, EditError, Incomplete, Replica, batch::fields
 use crate::{
     doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
-    schema::{Entity, Field, Fields, Scalar, counter::with_totals},
+    schema::{Entity, Field, Fields, PREDECESSOR, Scalar, counter::with_totals},
 };
 
 /// How long to wait for the last changes of a deleted document.
@@ -34,7 +34,7 @@ pub enum UndeleteError {
 
 impl<E: Entity> Doc<E> {
     /// The field in which an undeleted document of any type can name the deleted one.
-    pub const PREDECESSOR: Field<E, Option<Id<E>>> = Field::new("undeleted_from");
+    pub const PREDECESSOR: Field<E, Option<Id<E>>> = Field::new(PREDECESSOR);
 
     /// Returns the value of [`Doc::PREDECESSOR`].
     pub fn predecessor(&self) -> Option<Id<E>> {
@@ -57,7 +57,8 @@ impl Replica {
     ///
     /// # Errors
     /// Fails if the document was not deleted, if its content has been purged or is
-    /// [incomplete](Replica::last_state), or if the copy cannot be written.
+    /// [incomplete](Replica::last_state), if this version [cannot tell a value](Doc::check_rules), or if the
+    /// copy cannot be written.
     pub async fn undelete<E: Entity>(
         &self,
         id: Id<E>,
@@ -80,13 +81,15 @@ impl Replica {
         let complete = self.wait_for_last_state(doc, WAIT).await;
         complete.map_err(|why| UndeleteError::Incomplete(doc, why))?;
         let (is_deleted, content) = self.shown.read(|index| {
-            let fields = index.deleted.get(&doc).map(|(entry, _)| with_totals(&entry.view.fields));
-            (index.tombstones.contains_key(&doc), fields)
+            let view = index.deleted.get(&doc).map(|(entry, _)| entry.view.to_arc());
+            (index.tombstones.contains_key(&doc), view)
         });
         if !is_deleted {
             return Err(UndeleteError::NotDeleted(doc));
         }
-        let fields = content.ok_or(UndeleteError::NothingLeft(doc))?;
+        let view = content.ok_or(UndeleteError::NothingLeft(doc))?;
+        self.schema.check_rules(doc.kind, &view).map_err(EditError::from)?;
+        let fields = with_totals(&view.fields);
         let by_key = fields.get(KEY).and_then(|_| self.free_in_family(doc));
         let new = DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(Uuid::now_v7) };
         let mut batch = Batch::new(author);

@@ -1,6 +1,6 @@
 //! Counters: each writer keeps its own total under `name+/<writer>`, and readers add them up.
 
-use std::marker::PhantomData;
+use std::{collections::BTreeMap, marker::PhantomData};
 
 use super::{
     Edit, Entity, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable, Writer, value::entries,
@@ -105,7 +105,10 @@ pub(crate) fn counter_of(key: &str) -> Option<&str> {
 
 /// Returns the value of the counter `name`.
 pub(crate) fn count(fields: &Fields, name: &str) -> i64 {
-    let sum = sum(fields, name);
+    limited(sum(fields, name))
+}
+
+fn limited(sum: i128) -> i64 {
     i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
 }
 
@@ -145,15 +148,16 @@ pub(crate) fn reset(
 
 /// Returns the fields for a copy of a document. Each counter has a single key, which no writer owns.
 pub(crate) fn with_totals(fields: &Fields) -> Fields {
-    let mut copy = Fields::new();
+    let (mut copy, mut sums) = (Fields::new(), BTreeMap::<&str, i128>::new());
     for (key, value) in fields {
-        match counter_of(key) {
-            Some(name) => {
-                let key = format!("{name}+/{}", Writer::shared().id());
-                copy.entry(key).or_insert_with(|| Scalar::Int(count(fields, name)));
-            }
+        // The writer comes last, after the ids of the items that contain the counter.
+        match counter_of(key).and(key.rsplit_once('/')) {
+            Some((counter, _)) => *sums.entry(counter).or_default() += amount(value),
             None => drop(copy.insert(key.clone(), value.clone())),
         }
+    }
+    for (counter, sum) in sums {
+        copy.insert(format!("{counter}/{}", Writer::shared().id()), Scalar::Int(limited(sum)));
     }
     copy
 }

@@ -16,7 +16,7 @@ use knot_core::{
     id::{ChangeHash, DocId},
     lines::merge_lines,
     replica::{CausalityToken, Committed, Doc, EditError, HistoryError, difference},
-    schema::{Edit, Entity, Fields, Scalar, View},
+    schema::{Edit, Entity, Fields, Scalar, Schema, View},
 };
 use knot_server_state::{
     access::Caller,
@@ -215,13 +215,20 @@ pub(crate) async fn commit<E: Entity + Default>(
 /// only the chosen one.
 ///
 /// # Errors
-/// The conflict was resolved with another value.
+/// The conflict was resolved with another value, or the field belongs to a later release.
 pub(crate) fn candidates<E: Entity>(
     doc: &Doc<E>,
     Resolution { field, value: wanted }: &Resolution,
 ) -> Result<Vec<Scalar>, Problem> {
     let current = value(doc.fields(), field);
     match doc.conflicts().find(|(key, _)| key == field) {
+        // By the field's own rule, a removal may have won already.
+        Some(_) if Schema::new().with::<E>().known_rule(E::KIND, field).is_err() => {
+            Err(Problem::new(
+                Code::NotSupported,
+                "nothing was saved: this server does not know the field; use an upgraded server",
+            ))
+        }
         Some((_, values)) => Ok(values.iter().map(|one| one.value.clone()).collect()),
         None if notation::text(field, current) == *wanted => Ok(vec![current.clone()]),
         None => Err(Problem::new(

@@ -59,10 +59,11 @@ fn rule(kind: Kind, key: &str, extent: Extent) -> Rule {
         | ("server" | "session-key", "retired" | "compromised")
         | ("backups", "volume_keys")
         | ("keepers", "keys") => Rule::OnlyAdd,
-        _ => match SCHEMA.rule(kind, field) {
-            MergeRule::Register => Rule::Restore,
-            MergeRule::RemovalWins => Rule::OnlyRemove,
-            MergeRule::LargestWins => Rule::Keep,
+        _ => match SCHEMA.known_rule(kind, field) {
+            Ok(MergeRule::Register) => Rule::Restore,
+            Ok(MergeRule::RemovalWins) => Rule::OnlyRemove,
+            // A field of a later release may grant access, or end it.
+            Ok(MergeRule::LargestWins) | Err(_) => Rule::Keep,
         },
     }
 }
@@ -127,6 +128,8 @@ mod tests {
             ("host-policy", "granted/build=1", "granted/registry:a=1", "granted/registry:a"),
             ("provider", "", "former_users/x=1", ""),
             ("keepers", "enabled=a keys/1=x", "enabled=b keys/2=y", "enabled=a keys/1=x"),
+            ("space", "later/anna=1 epoch=1 note=a", "later/bert=1 epoch=2 note=b", "note=a"),
+            ("later-kind", "allowed/anna=1", "locked=1", ""),
             ("role", "", "second_factor/x=1", ""),
             ("server", "", "retired/key=1 compromised=1", ""),
         ] {

@@ -8,7 +8,7 @@ use knot_core::{
     model::Space,
     names::MAX_NAME_LEN,
     replica::{Batch, Doc, EditError, HistoryError, Replica},
-    schema::{Entity, FieldValue as _, Fields, Scalar},
+    schema::{Entity, FieldValue as _, Fields, Scalar, UnknownRule},
     secrets::{Keyring, OpenError, SealError, Sealed, SecretLocation},
 };
 use knot_reconciler::secrets::parameters::{CLEARED, OwnValues};
@@ -24,6 +24,8 @@ pub(crate) enum UndeleteError {
     Needs { doc: DocId, name: String },
     #[error("{0} was created again in the meantime: delete the new one first")]
     Replaced(String),
+    #[error("`{}` has a conflict that only a later release can decide: use an upgraded server", .0.key)]
+    UnknownRule(UnknownRule),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -59,6 +61,7 @@ impl<E: Undeletable> Plan<E> {
         old: &Doc<E>,
         mut fields: Fields,
     ) -> Result<Self, UndeleteError> {
+        old.check_rules().map_err(UndeleteError::UnknownRule)?;
         if E::KIND == Space::KIND {
             let space = Id::from_uuid(old.id().uuid());
             clear_foreign_secrets(keyring.replica(), space, &mut fields).await?;
@@ -141,6 +144,7 @@ impl From<UndeleteError> for Problem {
             UndeleteError::History(error) => return unreadable(error),
             UndeleteError::Needs { .. } => Code::NotFound,
             UndeleteError::Replaced(_) => Code::NameTaken,
+            UndeleteError::UnknownRule(_) => Code::NotSupported,
             UndeleteError::Open(_) | UndeleteError::Seal(_) => Code::Behind,
         };
         Self::new(code, error.to_string())
