@@ -50,7 +50,7 @@ fn config(
     Ok(knot_protocol::net::packets::dialling(config))
 }
 
-/// Returns the first of the addresses at which a member responds, and that member, without linking to it.
+/// Returns the first member that responds at one of the addresses, and its address, without linking to it.
 pub(super) async fn identify(
     shared: &Shared,
     addresses: &[SocketAddr],

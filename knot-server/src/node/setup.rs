@@ -302,7 +302,7 @@ pub async fn join_as_told(
     join_through(config, &[host], token).await
 }
 
-/// Like [`join_as_told`], through the first of several addresses at which a member responds.
+/// Like [`join_as_told`], but tries several addresses in turn.
 pub async fn join_through(
     config: &NewConfig,
     hosts: &[SocketAddr],
