@@ -16,6 +16,7 @@
 
 mod devcontainer;
 pub mod observers;
+mod presence;
 pub mod seeds;
 pub mod targets;
 
@@ -101,6 +102,9 @@ pub fn linked_member() -> Membership {
 /// Passes a message to a server that holds some items, and checks that its replies are within the
 /// size limit.
 pub fn check_replies(message: Message) {
+    if let Message::Presence(records) = &message {
+        presence::check(records);
+    }
     let (me, peer) = (server(2), server(1));
     let mut anti_entropy = AntiEntropy::new(me);
     for n in 0..64_u8 {

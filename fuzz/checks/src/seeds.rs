@@ -186,6 +186,7 @@ fn messages() -> Vec<Vec<u8>> {
             hops: Some(1),
         }),
         Message::Presence(vec![record]),
+        crate::presence::seed(),
     ];
     with_frames(messages.iter().map(encoded).collect())
 }

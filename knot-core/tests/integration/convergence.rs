@@ -8,7 +8,10 @@ const CASES: u64 = 50;
 
 use std::time::Duration;
 
-use crate::thing::{LONG_EVERY, ListOp, Op, Thing};
+use crate::{
+    mixed::Mixed,
+    thing::{LONG_EVERY, ListOp, Op, Thing},
+};
 use knot_core::{
     entity,
     id::Id,
@@ -31,6 +34,15 @@ fn any_schedule_converges_and_keeps_acknowledged_edits() {
 #[test]
 fn any_schedule_of_a_few_steps_converges() {
     run(Search::new(CASES).long_every(LONG_EVERY));
+}
+
+#[test]
+fn any_schedule_of_mixed_operations_converges() {
+    for long_every in [1, LONG_EVERY] {
+        let search =
+            Search::new(CASES / 2).long_every(long_every).known(include_str!("../mixed-seeds.txt"));
+        search.from_environment().run::<Mixed>(|_| ()).unwrap();
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod health;
 mod interchange;
 mod joins;
 mod keys;
+mod live;
 mod machines;
 mod nodes;
 mod programs;

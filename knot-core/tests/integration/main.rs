@@ -22,6 +22,7 @@ mod library;
 mod lines;
 mod membership;
 mod mirror;
+mod mixed;
 mod observers;
 mod own_thread;
 mod pauses;

@@ -145,7 +145,7 @@ proptest! {
     fn any_loss_duplication_and_order_is_repaired(
         steps in prop::collection::vec((0..12_u8, 0..4_u128, 0..20_000_usize), 0..80),
     ) {
-        let (mut pair, mut sent) = (Pair::new(), Vec::new());
+        let (mut pair, mut sent) = (Pair::new(), Vec::<(ServerId, Message)>::new());
         for (step, subject, n) in steps {
             match step {
                 0..2 => pair.publish(subject, Some(n)),

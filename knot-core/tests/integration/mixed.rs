@@ -1,0 +1,56 @@
+//! The operations of `thing`, mixed with further ones. They are apart, so that `seeds.txt` keeps its meaning.
+
+use knot_core::{
+    live::LiveValue,
+    schema::Schema,
+    sim::{Action, Indexed, Operation},
+};
+use proptest::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use crate::thing::Op;
+
+#[derive(Serialize, Deserialize)]
+struct Load(u8, String);
+
+impl LiveValue for Load {
+    const KIND: &'static str = "load";
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Mixed {
+    Thing(Op),
+    SetLive(u8, u8),
+    EndLive(u8),
+}
+
+impl Operation for Mixed {
+    fn schema() -> Schema {
+        Op::schema()
+    }
+
+    fn indexed() -> Vec<Indexed> {
+        Op::indexed()
+    }
+
+    fn strategy() -> BoxedStrategy<Self> {
+        prop_oneof![
+            9 => Op::strategy().prop_map(Self::Thing),
+            2 => (0..2_u8, any::<u8>()).prop_map(|(key, n)| Self::SetLive(key, n)),
+            1 => (0..2_u8).prop_map(Self::EndLive),
+        ]
+        .boxed()
+    }
+
+    fn action(&self) -> Action {
+        match self {
+            Self::Thing(op) => op.action(),
+            Self::SetLive(key, n) => {
+                // Some values need a message of their own.
+                let padding = "x".repeat(if *n >= 224 { 33_000 } else { 0 });
+                Action::set_live(&key.to_string(), &Load(*n, padding))
+            }
+            Self::EndLive(key) => Action::end_live::<Load>(&key.to_string()),
+        }
+    }
+}
