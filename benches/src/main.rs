@@ -20,6 +20,7 @@ mod indexes;
 mod keepers;
 mod keys;
 mod lists;
+mod live;
 mod local;
 mod loss;
 mod machines;
@@ -64,6 +65,7 @@ const PARTS: &[&str] = &[
     "nested",
     "indexes",
     "observers",
+    "live",
     "spaces",
     "repositories",
     "editor",
@@ -98,6 +100,7 @@ const BOOK: &[&str] = &[
     "writes",
     "running",
     "catch-up",
+    "live",
 ];
 
 #[tokio::main]
@@ -184,6 +187,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "nested" => nested::measure().await?,
             "indexes" => indexes::measure().await?,
             "observers" => observers::measure(observers::COUNT).await?,
+            "live" => live::measure().await?,
             "spaces" => spaces::measure().await?,
             "repositories" => repositories::measure(repositories::FULL)?,
             "editor" => editor::measure().await?,
