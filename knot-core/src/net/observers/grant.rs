@@ -21,7 +21,7 @@ crate::entity! {
         name: Field<String>,
         /// The keys that observers may present.
         keys: Set<KeyFingerprint> [RemovalWins],
-        /// The kinds that they may read.
+        /// The kinds that they may read. Those of live entries begin with `live:`.
         kinds: Set<String> [RemovalWins],
     }
 }
@@ -62,6 +62,11 @@ const CREDENTIALS: [(Kind, &[&str]); 7] = [
 ];
 
 impl ObserverGrant {
+    /// Returns the element of `kinds` that grants live entries of a kind, but not its documents.
+    pub(in crate::net) fn live_element(kind: Kind) -> String {
+        format!("live:{kind}")
+    }
+
     /// Checks that this server may show a kind to any observer, whatever a grant says.
     pub(in crate::net) fn check_kind(replica: &Replica, kind: Kind) -> Result<(), GrantError> {
         let declared = replica.schema().declarations().find(|(other, ..)| *other == kind);
@@ -85,6 +90,8 @@ pub(super) struct Access {
     grant: Id<ObserverGrant>,
     key: KeyFingerprint,
     pub(super) kinds: BTreeSet<Kind>,
+    /// The kinds of live entries.
+    pub(super) live: BTreeSet<Kind>,
 }
 
 impl Access {
@@ -95,7 +102,12 @@ impl Access {
         key: KeyFingerprint,
         hello: &Hello,
     ) -> Result<Self, Refusal> {
-        let access = Self { grant, key, kinds: hello.kinds.keys().copied().collect() };
+        let access = Self {
+            grant,
+            key,
+            kinds: hello.kinds.keys().copied().collect(),
+            live: hello.live.clone(),
+        };
         access.check(replica)?;
         for (kind, rules) in &hello.kinds {
             ObserverGrant::check_kind(replica, *kind)
@@ -116,6 +128,12 @@ impl Access {
     pub(super) fn check(&self, replica: &Replica) -> Result<(), Refusal> {
         let grant = replica.get(self.grant).filter(|grant| grant.keys.contains(&self.key));
         let grant = grant.ok_or(Refusal::Revoked)?;
+        let is_granted = |kind: Kind| grant.kinds.contains(&ObserverGrant::live_element(kind));
+        if let Some(kind) = self.live.iter().find(|kind| !is_granted(**kind)) {
+            return Err(Refusal::Denied(format!(
+                "the ticket does not grant live entries of `{kind}`; grant them on a member"
+            )));
+        }
         match self.kinds.iter().find(|kind| !grant.kinds.contains(kind.as_str())) {
             Some(kind) => Err(Refusal::Denied(format!(
                 "the ticket does not grant the kind `{kind}`; grant it on a member"
