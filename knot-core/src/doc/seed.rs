@@ -35,3 +35,30 @@ impl Node {
         is_seed(self.written())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        clock::Timestamp,
+        id::Author,
+        schema::{Fields, Scalar},
+    };
+
+    /// Earlier releases know no seeds when they read: they choose the last of the concurrent values.
+    #[test]
+    fn an_edit_of_a_seeded_document_comes_after_any_other_seed() {
+        let fields = |keys: &str, value| {
+            Fields::from_iter(keys.chars().map(|key| (key.to_string(), Scalar::Int(value))))
+        };
+        let mut document = Document::default();
+        document.seed(&fields("z", 1).into()).unwrap();
+        document
+            .edit(fields("z", 2), Author::User(uuid::Uuid::nil()), Timestamp(1), || [1; 16])
+            .unwrap();
+        let late = Document::default().seed(&fields("abcz", 3).into()).unwrap().unwrap();
+        document.receive(vec![validate::change(&late.bytes).unwrap()]);
+        let values = document.remaining_values("z", u32::MAX).into_iter().map(|one| one.value);
+        assert_eq!(Vec::from_iter(values), [Scalar::Int(3), Scalar::Int(2)]);
+    }
+}

@@ -1,5 +1,6 @@
 //! knot-core as a program that embeds it sees it.
 
+mod backups;
 mod batches;
 mod completeness;
 mod declarations;
@@ -17,7 +18,9 @@ mod nodes;
 mod programs;
 mod queue;
 pub(crate) mod relay;
+mod seeds;
 pub(crate) mod slow_link;
 mod together;
+mod undoing;
 mod versions;
 mod waits;

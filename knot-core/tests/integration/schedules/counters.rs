@@ -161,7 +161,7 @@ async fn damage_between_increments() {
 async fn revert_keeps_counts() {
     let (_service, replica) = start(schema(), MemoryStore::new());
     let early = replica.put(ID, AUTHOR, adding(1)).await.unwrap().heads;
-    knot_core::entity! { struct Switch("flag") { on: Field<bool> } }
+    entity! { struct Switch("flag") { on: Field<bool> } }
     let (_other, unaware) = start(Schema::new().with::<Switch>(), MemoryStore::new());
     for reverting in [&replica, &unaware] {
         let before = replica.get(ID).unwrap().uses;
