@@ -18,15 +18,21 @@
 //! | `Field<T>` | Text for strings, ids, addresses and enums; otherwise a number, a boolean, bytes, a date or null |
 //! | `Field<Serde<T>>`, `Field<Vec<String>>` | Maps and lists of such values |
 //! | `Set<K>` | A map from each element to `true`. An import also accepts a list. |
-//! | `Map<K, T>`, `Nested<T>` | A map |
+//! | `Map<K, T>`, `Nested<S>` | A map |
 //! | `Counter` | A counter. An import also accepts an integer. |
 //! | `List<T>` | A list |
 //!
 //! Both directions carry the current values, without history and without the losing values of conflicts. So
 //! this is an exchange of files, and no synchronisation.
+//!
+//! Every version of a type imports the export of any other, and gets what it would read in the document itself. For that, the
+//! message of the file's first change repeats the values in their stored form. A field that another program has changed since
+//! must fit the importing type.
 
 mod export;
+mod ignored;
 mod import;
+mod note;
 
 pub use export::export;
 pub use import::{ImportError, MAX_FILE_LEN, import};

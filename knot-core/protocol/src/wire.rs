@@ -65,7 +65,12 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
 
 /// Decodes one value, which must span all of `bytes` and may borrow from them.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
-    decoder::decode(bytes).map_err(unreadable)
+    decoder::decode(bytes, item::Strings::Compact).map_err(unreadable)
+}
+
+/// Like [`decode`], and also accepts the strings that JSON has for values such as UUIDs and addresses.
+pub fn decode_readable<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
+    decoder::decode(bytes, item::Strings::Readable).map_err(unreadable)
 }
 
 fn unreadable(error: serde_cbor::Error) -> Error {

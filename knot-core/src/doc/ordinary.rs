@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, panic::catch_unwind};
 
 use automerge::{
     AutoCommit, AutomergeError, ObjId, ObjType, Prop, ROOT, ReadDoc as _, ScalarValue, Value,
-    transaction::Transactable as _,
+    transaction::{CommitOptions, Transactable as _},
 };
 
 use super::EditError;
@@ -12,13 +12,24 @@ use crate::{clock::Timestamp, schema::Plain};
 
 /// The maximum number of maps and lists around a value. It bounds the stack.
 const MAX_DEPTH: usize = 64;
+/// Begins the message of the change that [`save`] writes.
+const MARK: &str = "knot-export-1 ";
 
-/// Returns a file with these members, in one change.
-pub(crate) fn save(members: &BTreeMap<String, Plain>) -> Result<Vec<u8>, EditError> {
+/// The first change of a file.
+pub(crate) struct Origin {
+    /// Its message, without the mark.
+    pub(crate) note: String,
+    /// The members that it has written.
+    pub(crate) members: BTreeMap<String, Plain>,
+}
+
+/// Returns a file with these members, in one change. The note goes into its message.
+pub(crate) fn save(members: &BTreeMap<String, Plain>, note: &str) -> Result<Vec<u8>, EditError> {
     let mut document = AutoCommit::new();
     for (key, value) in members {
         write(&mut document, &ROOT, key.into(), value)?;
     }
+    document.commit_with(CommitOptions::default().with_message(format!("{MARK}{note}")));
     Ok(document.save())
 }
 
@@ -63,13 +74,23 @@ fn write(
     }
 }
 
-/// Returns the current members of a file, or why it cannot be read.
-pub(crate) fn load(file: &[u8]) -> Result<BTreeMap<String, Plain>, String> {
+/// Returns the current members of a file, and its origin if [`save`] has created it. Fails with the reason.
+pub(crate) fn load(file: &[u8]) -> Result<(BTreeMap<String, Plain>, Option<Origin>), String> {
     if file.is_empty() {
         return Err("it is empty".to_owned());
     }
-    let load = || members(&AutoCommit::load(file).map_err(|error| error.to_string())?, &ROOT, 0);
+    let load = || -> Result<_, String> {
+        let mut document = AutoCommit::load(file).map_err(|error| error.to_string())?;
+        Ok((members(&document, &ROOT, 0)?, origin(&mut document)))
+    };
     catch_unwind(load).unwrap_or_else(|_| Err("automerge has failed on it".to_owned()))
+}
+
+fn origin(document: &mut AutoCommit) -> Option<Origin> {
+    let (hash, note) = document.get_changes_meta(&[]).iter().find_map(|change| {
+        Some((change.hash, change.message.as_deref()?.strip_prefix(MARK)?.to_owned()))
+    })?;
+    Some(Origin { note, members: members(&document.fork_at(&[hash]).ok()?, &ROOT, 0).ok()? })
 }
 
 fn members(

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::{
+    export::{form_of, name_of, take},
+    ignored, note,
+};
 use crate::{
     doc,
     schema::{
-        Fields, Plain, Portable, Scalar, counter,
+        Fields, Plain, Portable, Scalar, counter, item_keys,
         layout::{Codec, Form, KeyCodec, Layout},
         list,
     },
@@ -38,6 +42,10 @@ pub enum ImportError {
 
 /// Reads an automerge file as a value of a type. A field that the file lacks gets its default.
 ///
+/// From an export of any version of the type, it returns what this version would read in the document. Only the fields that
+/// were changed after the export must fit the type. To store a large result, use
+/// [`upsert_large`](crate::collection::Collection::upsert_large).
+///
 /// **Import only files that you trust.** A crafted one can make automerge use much time and memory.
 ///
 /// # Errors
@@ -46,41 +54,80 @@ pub fn import<E: Portable>(file: &[u8]) -> Result<E, ImportError> {
     if file.len() > MAX_FILE_LEN {
         return Err(ImportError::TooLarge(file.len()));
     }
-    let (members, mut fields) =
-        (doc::ordinary::load(file).map_err(ImportError::Invalid)?, Fields::new());
-    put_members(&mut fields, "", &E::layout(), &members)?;
+    let (members, origin) = doc::ordinary::load(file).map_err(ImportError::Invalid)?;
+    let export =
+        origin.and_then(|origin| Some((note::read(E::KIND, &origin.note)?, origin.members)));
+    let (mut fields, exported) = export.unwrap_or_default();
+    put_members(&mut fields, &Place::default(), &E::layout(), &members, &exported)?;
     Ok(E::read(&fields))
+}
+
+type Members = BTreeMap<String, Plain>;
+
+/// The place of a field, or the prefix for the members of a struct.
+#[derive(Default)]
+struct Place {
+    /// In the document.
+    name: String,
+    /// In the file.
+    path: String,
+}
+
+impl Place {
+    fn join(&self, name: &str, path: &str) -> Self {
+        Self { name: format!("{}{name}", self.name), path: format!("{}{path}", self.path) }
+    }
 }
 
 fn misfit(path: &str, reason: &'static str) -> ImportError {
     ImportError::Misfit { path: path.escape_debug().to_string(), reason }
 }
 
+/// Writes the members that differ from the `exported` ones, whose keys `fields` has already.
 fn put_members(
     fields: &mut Fields,
-    prefix: &str,
+    prefix: &Place,
     declared: &[Layout],
-    members: &BTreeMap<String, Plain>,
+    members: &Members,
+    exported: &Members,
 ) -> Result<(), ImportError> {
-    members.iter().try_for_each(|(key, value)| {
-        let (name, layout) = (format!("{prefix}{key}"), declared.iter().find(|one| one.key == key));
-        let layout = layout.ok_or_else(|| misfit(&name, "the type has no such field"))?;
-        put(fields, &name, &layout.form, value)
-    })
+    let removed = exported.keys().filter(|key| !members.contains_key(*key));
+    for key in removed.chain(members.keys()) {
+        let layout =
+            declared.iter().find(|one| one.key == key || name_of(one.key, declared) == key);
+        let place = prefix.join(layout.map_or(key.as_str(), |layout| layout.key), key);
+        match (layout.map(|layout| &layout.form), members.get(key), exported.get(key)) {
+            (_, now, then) if now == then => {}
+            (Some(Form::Nested(declared)), Some(Plain::Map(now)), Some(Plain::Map(then))) => {
+                put_members(fields, &place.join(".", "."), declared, now, then)?;
+            }
+            (Some(form), now, then) => {
+                if then.is_some() {
+                    take(fields, &place.name, form);
+                }
+                now.map_or(Ok(()), |value| put(fields, &place, form, value))?;
+            }
+            (None, Some(_), _) => return Err(misfit(&place.path, "the type has no such field")),
+            // This can be `limits.cpus`, from a version that does not know `limits`.
+            (None, None, _) => {
+                let form = form_of(fields, &place.name);
+                take(fields, &place.name, &form);
+            }
+        }
+    }
+    Ok(())
 }
 
-fn put(fields: &mut Fields, name: &str, form: &Form, value: &Plain) -> Result<(), ImportError> {
-    let unstorable = |_| misfit(name, "the value cannot be stored");
+fn put(fields: &mut Fields, place: &Place, form: &Form, value: &Plain) -> Result<(), ImportError> {
+    let Place { name, path } = place;
     match (form, value) {
-        (Form::Field(codec), value) => {
-            _ = fields.insert(name.to_owned(), scalar(name, codec, value)?)
-        }
+        (Form::Field(codec), value) => _ = fields.insert(name.clone(), scalar(path, codec, value)?),
         (Form::Set(keys), Plain::Map(elements)) => {
             for (element, value) in elements {
                 if *value != Plain::Bool(true) {
-                    return Err(misfit(&format!("{name}.{element}"), "expected `true`"));
+                    return Err(misfit(&format!("{path}.{element}"), "expected `true`"));
                 }
-                fields.insert(key(name, *keys, element)?, Scalar::Bool(true));
+                fields.insert(format!("{name}/{}", key(path, *keys, element)?), Scalar::Bool(true));
             }
         }
         (Form::Set(keys), Plain::List(elements)) => {
@@ -88,65 +135,116 @@ fn put(fields: &mut Fields, name: &str, form: &Form, value: &Plain) -> Result<()
                 let element = match element {
                     Plain::Text(text) => text.clone(),
                     Plain::Int(number) => number.to_string(),
-                    _ => return Err(misfit(name, "expected strings or integers")),
+                    _ => return Err(misfit(path, "expected strings or integers")),
                 };
-                fields.insert(key(name, *keys, &element)?, Scalar::Bool(true));
+                fields
+                    .insert(format!("{name}/{}", key(path, *keys, &element)?), Scalar::Bool(true));
             }
         }
         (Form::Map(keys, codec), Plain::Map(entries)) => {
             for (entry, value) in entries {
-                let path = format!("{name}.{entry}");
-                if fields.insert(key(name, *keys, entry)?, scalar(&path, codec, value)?).is_some() {
-                    return Err(misfit(&path, "another entry has the same key"));
-                }
+                put_entry(
+                    fields,
+                    place,
+                    *keys,
+                    entry,
+                    scalar(&format!("{path}.{entry}"), codec, value)?,
+                )?;
+            }
+        }
+        (Form::StructMap(keys, declared), Plain::Map(entries)) => {
+            for (entry, value) in entries {
+                let id = item_keys::entry_id(
+                    &put_entry(fields, place, *keys, entry, Scalar::Int(1))?,
+                    1,
+                );
+                put_item(fields, &place.join("@", &format!(".{entry}")), &id, declared, value)?;
             }
         }
         (Form::Counter, Plain::Counter(count) | Plain::Int(count)) => {
-            fields.extend([counter::reset(&Fields::new(), name, *count).map_err(unstorable)?]);
+            let total = counter::reset(&Fields::new(), name, *count);
+            fields.extend([total.map_err(|_| misfit(path, "the value cannot be stored"))?]);
         }
         (Form::List(codec), Plain::List(items)) => {
-            let value = |(at, item)| scalar(&format!("{name}[{at}]"), codec, item);
-            let values = items.iter().enumerate().map(value).collect::<Result<_, _>>()?;
-            fields.extend(list::reset(&Fields::new(), name, values).map_err(unstorable)?);
+            for (at, item) in items.iter().enumerate() {
+                let id = put_position(fields, name, at);
+                fields.insert(
+                    list::value_key(name, &id),
+                    scalar(&format!("{path}[{at}]"), codec, item)?,
+                );
+            }
         }
-        (Form::Nested(declared), Plain::Map(members)) => {
-            put_members(fields, &format!("{name}."), declared, members)?;
+        (Form::StructList(declared), Plain::List(items)) => {
+            for (at, item) in items.iter().enumerate() {
+                let id = put_position(fields, name, at);
+                put_item(fields, &place.join("@", &format!("[{at}]")), &id, declared, item)?;
+            }
         }
-        (Form::Counter, _) => return Err(misfit(name, "expected a counter")),
-        (Form::List(_), _) => return Err(misfit(name, "expected a list")),
-        (Form::Set(_) | Form::Map(..) | Form::Nested(_), _) => {
-            return Err(misfit(name, "expected a map"));
+        (Form::Nested(declared), value) => put_struct(fields, place, declared, value)?,
+        (Form::Counter, _) => return Err(misfit(path, "expected a counter")),
+        (Form::List(_) | Form::StructList(_), _) => return Err(misfit(path, "expected a list")),
+        (Form::Set(_) | Form::Map(..) | Form::StructMap(..), _) => {
+            return Err(misfit(path, "expected a map"));
         }
     }
     Ok(())
 }
 
-fn key(name: &str, keys: KeyCodec, element: &str) -> Result<String, ImportError> {
-    let invalid = || misfit(&format!("{name}.{element}"), "the type has no such key");
-    Ok(format!("{name}/{}", keys(element).ok_or_else(invalid)?))
+fn put_struct(
+    fields: &mut Fields,
+    place: &Place,
+    declared: &[Layout],
+    value: &Plain,
+) -> Result<(), ImportError> {
+    let Plain::Map(members) = value else { return Err(misfit(&place.path, "expected a map")) };
+    put_members(fields, &place.join(".", "."), declared, members, &Members::new())
+}
+
+/// Writes the members of a struct in a list or a map.
+fn put_item(
+    fields: &mut Fields,
+    place: &Place,
+    id: &str,
+    declared: &[Layout],
+    value: &Plain,
+) -> Result<(), ImportError> {
+    let mut item = Fields::new();
+    put_struct(&mut item, place, declared, value)?;
+    fields.extend(item.into_iter().map(|(key, value)| (item_keys::with_id(&key, id), value)));
+    Ok(())
+}
+
+/// Adds an item to a list, and returns its id. No stored item has such an id, and no edit stores it.
+fn put_position(fields: &mut Fields, name: &str, at: usize) -> String {
+    let id = format!("imported-{at:020}");
+    fields.insert(list::position_key(name, &id), Scalar::Text(id.clone()));
+    id
+}
+
+/// Adds an entry to a map, and returns its key as the type writes it.
+fn put_entry(
+    fields: &mut Fields,
+    place: &Place,
+    keys: KeyCodec,
+    entry: &str,
+    value: Scalar,
+) -> Result<String, ImportError> {
+    let Place { name, path } = place;
+    let key = key(path, keys, entry)?;
+    match fields.insert(format!("{name}/{key}"), value) {
+        Some(_) => Err(misfit(&format!("{path}.{entry}"), "another entry has the same key")),
+        None => Ok(key),
+    }
+}
+
+fn key(path: &str, keys: KeyCodec, element: &str) -> Result<String, ImportError> {
+    keys(element).ok_or_else(|| misfit(&format!("{path}.{element}"), "the type has no such key"))
 }
 
 fn scalar(path: &str, codec: &Codec, value: &Plain) -> Result<Scalar, ImportError> {
     let scalar = (codec.import)(value).ok_or_else(|| misfit(path, "the type has no such value"))?;
-    match dropped(value, &(codec.export)(&scalar)) {
+    match ignored::member(codec, value, &scalar) {
         Some(member) => Err(misfit(&format!("{path}{member}"), "the type has no such field")),
         None => Ok(scalar),
-    }
-}
-
-/// Returns the path of a member that `given` has, and that its type has not `kept`.
-fn dropped(given: &Plain, kept: &Plain) -> Option<String> {
-    match (given, kept) {
-        (Plain::Map(given), Plain::Map(kept)) => given.iter().find_map(|(key, given)| {
-            // serde can leave out a member that is `None`.
-            let missing = || (*given != Plain::Null).then(String::new);
-            let rest = kept.get(key).map_or_else(missing, |kept| dropped(given, kept))?;
-            Some(format!(".{key}{rest}"))
-        }),
-        (Plain::List(given), Plain::List(kept)) => {
-            let mut items = given.iter().zip(kept).enumerate();
-            items.find_map(|(at, (given, kept))| Some(format!("[{at}]{}", dropped(given, kept)?)))
-        }
-        _ => None,
     }
 }

@@ -2,10 +2,11 @@
 
 use std::ops::{Deref, DerefMut};
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     FieldValue, Plain, Scalar,
+    in_order::InOrder,
     ordinary::{decode, encode},
 };
 use crate::wire::{self, versions};
@@ -19,10 +20,14 @@ use crate::wire::{self, versions};
 ///
 /// - A member that the stored value lacks is taken from `T::default()`. Inside a list, a map, an option or an
 ///   enum, it needs `#[serde(default)]`.
-/// - An edit keeps the members that `T` does not know. In a list, it must then change only one item, or only
-///   add, remove or move items. Otherwise it fails.
+/// - An edit keeps the members that `T` does not know, under their names and keys.
+/// - Items of a list, a set or a tuple have no names. If one has unknown members, an edit that changes that collection
+///   fails. Use `List<Nested<S>>` or `Map<K, Nested<S>>` for such items.
 /// - A value that `T` cannot read, such as an unknown variant, reads as the default. An edit of it fails.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct Serde<T>(pub T);
 
 impl<T: Serialize + DeserializeOwned + Default> FieldValue for Serde<T> {
@@ -31,7 +36,7 @@ impl<T: Serialize + DeserializeOwned + Default> FieldValue for Serde<T> {
 
     /// If the value cannot be serialized, returns a scalar that no type can read.
     fn to_scalar(&self) -> Scalar {
-        encode(&wire::encode(&self.0).unwrap_or_default())
+        encode(&wire::encode(&InOrder(&self.0)).unwrap_or_default())
     }
 
     fn from_scalar(scalar: &Scalar) -> Option<Self> {
@@ -44,8 +49,8 @@ impl<T: Serialize + DeserializeOwned + Default> FieldValue for Serde<T> {
     }
 
     fn to_scalar_over(&self, stored: &Scalar) -> Option<Scalar> {
-        let Ok(after) = wire::encode(&self.0) else { return Some(self.to_scalar()) };
-        let before = wire::encode(&Self::from_scalar(stored)?.0).ok()?;
+        let Ok(after) = wire::encode(&InOrder(&self.0)) else { return Some(self.to_scalar()) };
+        let before = wire::encode(&InOrder(&Self::from_scalar(stored)?.0)).ok()?;
         Some(encode(&versions::keep_unknown(&decode(stored)?, &before, &after, reread::<T>)?))
     }
 
@@ -56,12 +61,23 @@ impl<T: Serialize + DeserializeOwned + Default> FieldValue for Serde<T> {
     }
 
     fn from_plain(plain: &Plain) -> Option<Scalar> {
-        let scalar = encode(&wire::encode(plain).ok()?);
+        let given = wire::encode(plain).ok()?;
+        let scalar = encode(&given);
         match plain {
-            Plain::Bytes(cbor) if Self::from_scalar(&scalar).is_none() => Some(encode(cbor)),
-            _ => Some(scalar),
+            _ if Self::from_scalar(&scalar).is_some() => Some(scalar),
+            Plain::Bytes(cbor) => Some(encode(cbor)),
+            _ => {
+                let default = wire::encode(&T::default()).ok()?;
+                let complete = versions::complete(&given, &default, compact::<T>)?;
+                Some(encode(&compact::<T>(&complete).ok()?))
+            }
         }
     }
+}
+
+/// Replaces the strings that other programs write for UUIDs and addresses.
+fn compact<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Vec<u8>, wire::Error> {
+    wire::encode(&wire::decode_readable::<T>(bytes)?)
 }
 
 fn reread<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Vec<u8>, wire::Error> {

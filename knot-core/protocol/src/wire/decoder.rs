@@ -11,11 +11,14 @@ use serde::de::{
 };
 use serde_cbor::Error;
 
-use super::item::{Contents, Input, Item, Width, cut_off};
+use super::item::{Contents, Input, Item, Strings, Width, cut_off};
 
 /// Decodes one value, which must span all of `bytes`.
-pub(super) fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
-    let mut input = Input(bytes);
+pub(super) fn decode<'de, T: Deserialize<'de>>(
+    bytes: &'de [u8],
+    strings: Strings,
+) -> Result<T, Error> {
+    let mut input = Input(bytes, strings);
     let value = T::deserialize(Decoder { input: &mut input, depth: 0 })?;
     input.end()?;
     Ok(value)
@@ -69,7 +72,8 @@ impl<'de> Deserializer<'de> for Decoder<'_, 'de> {
     type Error = Error;
 
     fn is_human_readable(&self) -> bool {
-        false
+        // Text strings begin with these bytes.
+        self.input.1 == Strings::Readable && matches!(self.input.0.first(), Some(0x60..=0x7f))
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -64,7 +64,14 @@ pub(super) struct Contents {
 }
 
 /// The bytes that have not been read yet.
-pub(super) struct Input<'de>(pub(super) &'de [u8]);
+pub(super) struct Input<'de>(pub(super) &'de [u8], pub(super) Strings);
+
+/// The meaning of a string where a type has both a compact and a readable form.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Strings {
+    Compact,
+    Readable,
+}
 
 impl<'de> Input<'de> {
     /// Reads an item that lies inside `depth` others. Skips its tags.

@@ -1,6 +1,6 @@
 //! Reads and edits a value that another version of its type has encoded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_cbor::Value;
 
@@ -8,6 +8,8 @@ use super::{Error, decode, encode};
 
 /// The maximum number of members to add to a value, or to try one by one.
 const MAX_MEMBERS: usize = 64;
+
+type Members = BTreeMap<Value, Value>;
 
 /// Decodes bytes as some type, and encodes the result again.
 pub type Reread = fn(&[u8]) -> Result<Vec<u8>, Error>;
@@ -42,6 +44,8 @@ fn add_member(value: &mut Value, default: &Value, name: &Value) -> bool {
 
 /// Returns `after` with the members of `stored` that a type does not know. `before` is `stored` as that type
 /// has read it. Returns `None` if it is unclear where these members belong.
+///
+/// Items have no ids, so an array with unknown members must be equal in `before` and `after`.
 pub fn keep_unknown(stored: &[u8], before: &[u8], after: &[u8], reread: Reread) -> Option<Vec<u8>> {
     if stored == before {
         return Some(after.to_vec());
@@ -52,33 +56,72 @@ pub fn keep_unknown(stored: &[u8], before: &[u8], after: &[u8], reread: Reread) 
         return Some(after.to_vec());
     }
     let merge = |keeps: &dyn Fn(usize) -> bool| {
-        let mut merger = Merger { keeps, count: 0 };
+        let mut merger = Merger { keeps, count: 0, has_lost: false };
         let bytes = encode(&merger.merge(&stored, &before, &wanted)?).ok()?;
         let read = reread(&bytes).ok().and_then(|bytes| decode(&bytes).ok());
         let is_right = read.is_some_and(|read| unordered(read) == unordered(wanted.clone()));
-        Some((is_right.then_some(bytes), merger.count))
+        Some((is_right.then_some(bytes), merger.count, merger.has_lost))
     };
     let count = match merge(&|_| true)? {
-        (Some(bytes), _) => return Some(bytes),
-        (None, count) => Some(count).filter(|count| *count <= MAX_MEMBERS)?,
+        (Some(bytes), ..) => return Some(bytes),
+        (None, count, _) => Some(count).filter(|count| *count <= MAX_MEMBERS)?,
     };
     // A member that changes the result is known after all, by another name.
-    let is_ignored = |one: &usize| matches!(merge(&|other| other == *one), Some((Some(_), _)));
+    let is_ignored = |one: &usize| matches!(merge(&|other| other == *one), Some((Some(_), ..)));
     let ignored = Vec::from_iter((0..count).filter(is_ignored));
-    merge(&|one| ignored.contains(&one))?.0
+    let (bytes, _, has_lost) = merge(&|one| ignored.contains(&one))?;
+    bytes.filter(|_| !has_lost)
 }
 
-/// Returns whether a map in `stored` has a member that the same map in `read` lacks.
+/// Returns whether `stored` has a member, an item or a value that `read` lacks.
 fn has_unknown(stored: &Value, read: &Value) -> bool {
     match (stored, read) {
         (Value::Map(stored), Value::Map(read)) => {
-            stored.iter().any(|(key, one)| read.get(key).is_none_or(|read| has_unknown(one, read)))
+            stored.iter().any(|(key, one)| match read.get(key) {
+                Some(read) => has_unknown(one, read),
+                // A key that is a struct may only have gained members.
+                None if is_compound(key) => read
+                    .iter()
+                    .all(|(other, read)| has_unknown(key, other) || has_unknown(one, read)),
+                None => true,
+            })
         }
+        // A type can sort, filter or merge items while it reads them. So the index only says where to search first.
         (Value::Array(stored), Value::Array(read)) => {
-            stored.iter().zip(read).any(|(one, read)| has_unknown(one, read))
+            let is_lost = |(at, one): (usize, &Value)| {
+                read.iter().skip(at).chain(read.iter().take(at)).all(|read| has_unknown(one, read))
+            };
+            let exact = BTreeSet::from_iter(read);
+            let mut others = stored.iter().enumerate().filter(|(_, one)| !exact.contains(one));
+            stored.len() > read.len() || others.any(is_lost)
         }
-        _ => false,
+        _ => stored != read,
     }
+}
+
+/// Returns whether an edit has renamed the key of a value with unknown members, or swapped it with another value.
+fn moves_unknown(stored: &Members, before: &Members, after: &Members) -> bool {
+    fn changed<'a>(one: &'a Members, other: &Members) -> BTreeSet<&'a Value> {
+        one.iter()
+            .filter(|&(key, value)| other.get(key) != Some(value))
+            .map(|(_, value)| value)
+            .collect()
+    }
+    let (gone, arrived) = (changed(before, after), changed(after, before));
+    before.iter().any(|(key, old)| {
+        arrived.contains(old)
+            && after.get(key).is_none_or(|new| new != old && gone.contains(new))
+            && stored.get(key).is_some_and(|one| has_unknown(one, old))
+    })
+}
+
+/// Returns whether a map has structs of another version as keys. Such keys have no ids either.
+fn has_unknown_keys(stored: &Members, read: &Members) -> bool {
+    stored.keys().any(|key| is_compound(key) && !read.contains_key(key))
+}
+
+fn is_compound(value: &Value) -> bool {
+    matches!(value, Value::Map(_) | Value::Array(_))
 }
 
 /// Sorts all arrays, because a hash set has another order each time.
@@ -100,71 +143,44 @@ struct Merger<'a> {
     /// Decides on each unknown member, by its number.
     keeps: &'a dyn Fn(usize) -> bool,
     count: usize,
+    /// Whether a member was left out that the type has not read completely by another name.
+    has_lost: bool,
 }
 
 impl Merger<'_> {
     fn merge(&mut self, stored: &Value, before: &Value, after: &Value) -> Option<Value> {
         match (stored, before, after) {
             _ if !has_unknown(stored, before) => Some(after.clone()),
-            (Value::Map(stored), Value::Map(before), Value::Map(after)) => {
+            (Value::Map(stored), Value::Map(before), Value::Map(after))
+                if !has_unknown_keys(stored, before) =>
+            {
                 self.members(stored, before, after).map(Value::Map)
             }
-            (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
-                self.items(stored, before, after).map(Value::Array)
-            }
+            _ if before == after => Some(stored.clone()),
+            _ if is_compound(stored) && is_compound(after) => None,
             _ => Some(after.clone()),
         }
     }
 
-    fn members(
-        &mut self,
-        stored: &BTreeMap<Value, Value>,
-        before: &BTreeMap<Value, Value>,
-        after: &BTreeMap<Value, Value>,
-    ) -> Option<BTreeMap<Value, Value>> {
+    fn members(&mut self, stored: &Members, before: &Members, after: &Members) -> Option<Members> {
+        if moves_unknown(stored, before, after) {
+            return None;
+        }
         let mut merged = after.clone();
         for (key, one) in stored {
             let kept = match (before.get(key), after.get(key)) {
                 (Some(before), Some(after)) => Some(self.merge(one, before, after)?),
                 (None, None) => {
+                    let is_kept = (self.keeps)(self.count);
+                    let mut renamed = before.iter().filter(|&(key, _)| !stored.contains_key(key));
+                    self.has_lost |= !is_kept && renamed.all(|(_, read)| has_unknown(one, read));
                     self.count += 1;
-                    (self.keeps)(self.count - 1).then(|| one.clone())
+                    is_kept.then(|| one.clone())
                 }
                 _ => None,
             };
             merged.extend(kept.map(|kept| (key.clone(), kept)));
         }
         Some(merged)
-    }
-
-    /// Items have no ids. So an item is the old one if it is equal, or if nothing else has changed.
-    fn items(&mut self, stored: &[Value], before: &[Value], after: &[Value]) -> Option<Vec<Value>> {
-        let mut unused = Vec::from_iter(0..before.len());
-        let mut find = |item: &Value| {
-            let found = unused.iter().position(|at| before.get(*at) == Some(item))?;
-            Some(unused.remove(found))
-        };
-        let mut origins = Vec::from_iter(after.iter().map(&mut find));
-        let new = Vec::from_iter((0..after.len()).filter(|at| origins.get(*at) == Some(&None)));
-        let pair = |at: usize| stored.get(at).zip(before.get(at));
-        let loses = |at: &usize| pair(*at).is_some_and(|(one, read)| has_unknown(one, read));
-        let has_twin = |gone: &usize| {
-            let mut kept = origins.iter().flatten();
-            kept.any(|at| {
-                before.get(*at) == before.get(*gone) && stored.get(*at) != stored.get(*gone)
-            })
-        };
-        match new[..] {
-            // Two items look equal to this version, so either may be the one that is gone.
-            [] if unused.iter().any(has_twin) => return None,
-            [at] if unused == new => *origins.get_mut(at)? = Some(at),
-            [_, ..] if unused.iter().any(loses) => return None,
-            _ => {}
-        }
-        let merge = |(item, origin): (&Value, Option<usize>)| match origin.and_then(pair) {
-            Some((stored, before)) => self.merge(stored, before, item),
-            None => Some(item.clone()),
-        };
-        after.iter().zip(origins).map(merge).collect()
     }
 }
