@@ -61,7 +61,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
         table::times(
             "5,000 live entries reach three nodes",
             ours.median(),
-            (&peer, times.median()),
+            (peer.as_str(), times.median()),
             Aim::AtMost(0.5),
         );
     }

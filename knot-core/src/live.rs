@@ -19,10 +19,7 @@ pub(crate) use value::kind;
 pub use value::{LiveEntry, LiveValue};
 pub(crate) use value::{encode, subject};
 
-use crate::{
-    error::Error,
-    replica::{LiveWriter, Replica},
-};
+use crate::replica::{EditError, LiveWriter, Replica};
 
 /// The live entries of a type on a member. It also has the methods of [`LiveEntries`].
 #[derive(Debug)]
@@ -42,7 +39,7 @@ impl<T: LiveValue> Live<T> {
     ///
     /// # Errors
     /// The value cannot be encoded, or takes more than 64 KiB with its key. Or the node has stopped or was removed.
-    pub fn set(&self, key: impl Into<String>, value: &T) -> Result<LiveGuard<T>, Error> {
+    pub fn set(&self, key: impl Into<String>, value: &T) -> Result<LiveGuard<T>, EditError> {
         let writer = self.0.replica.live_writer();
         let mut guard = LiveGuard { writer, key: key.into(), write: None, value: PhantomData };
         guard.update(value)?;
@@ -84,7 +81,7 @@ impl<T: LiveValue> LiveGuard<T> {
     ///
     /// # Errors
     /// The same as for [`Live::set`]. The entry is then unchanged.
-    pub fn update(&mut self, value: &T) -> Result<(), Error> {
+    pub fn update(&mut self, value: &T) -> Result<(), EditError> {
         self.write = Some(self.writer.set(subject::<T>(&self.key), encode(&self.key, value)?)?);
         Ok(())
     }

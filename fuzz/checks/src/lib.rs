@@ -40,7 +40,7 @@ use knot_core::{
     membership::{self, Membership},
     sync::{AntiEntropy, Input, ItemKey, Message, Output, plumtree::Plumtree},
 };
-// For the source file that `observers` includes.
+// For the source files that `observers` and `presence` include.
 use knot_core::{KeyFingerprint, id, record, schema};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};

@@ -12,7 +12,7 @@ use crate::{
     record::Record,
 };
 
-/// The number of unconfirmed messages, and their [`weight`], at which a sender waits.
+/// A sender waits once its unconfirmed messages reach this number or this [`weight`].
 pub(super) const WINDOW_LEN: usize = 64;
 pub(super) const WINDOW_BYTES: usize = 1 << 20;
 /// How long a receipt may wait for further messages.

@@ -100,7 +100,7 @@ async fn large_values_arrive_on_a_new_link_or_are_refused() {
     assert!(a.publish_record(subject(0), &too_large).await.is_err_and(is_refused));
     assert!(a.publish_presence(subject(0), Some(&too_large)).await.is_err_and(is_refused));
     let set = a.live::<Text>().set("web", &Text("x".repeat(64 << 10)));
-    assert!(matches!(set, Err(Error::Edit(EditError::ValueTooLarge { .. }))));
+    assert!(set.is_err_and(is_refused));
 
     a.publish_record(subject(0), &largest).await.unwrap();
     exchange(&a, &b).await;
