@@ -81,6 +81,20 @@ impl<E: Editable> Collection<E> {
         self.write(Target::Key(key.into()), Purpose::Edit, change).await
     }
 
+    /// Like [`Collection::upsert`], for up to 8 MiB in any number of keys, as from an [import](crate::interchange::import).
+    ///
+    /// This node stores all of it or nothing. Above the limits of an ordinary edit, **other nodes may see a part of it for a while.**
+    ///
+    /// # Errors
+    /// The closure returns an error, or the change cannot be stored. Each value must still fit into an ordinary edit.
+    pub async fn upsert_large<O: Outcome>(
+        &self,
+        key: impl Into<String>,
+        change: impl FnOnce(&mut E) -> O + Send + 'static,
+    ) -> Result<Saved<E, O::Value>, O::Error> {
+        self.write(Target::Key(key.into()), Purpose::Large, change).await
+    }
+
     /// Edits an existing document.
     ///
     /// # Errors

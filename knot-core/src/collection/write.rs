@@ -29,6 +29,8 @@ pub(super) enum Target<E> {
 pub(super) enum Purpose {
     Edit,
     Seed,
+    /// The edit may become several changes.
+    Large,
     /// Resolves the conflict of a key. With `seen`, all its values must have one of these hashes.
     Resolve {
         key: String,
@@ -107,6 +109,7 @@ impl<F, O: Outcome> Call<F, O> {
                 return Ok(());
             }
             Purpose::Edit | Purpose::Seed => {}
+            Purpose::Large => edit.make_large(),
             Purpose::Resolve { key, seen } => {
                 if let Err(refusal) = confirm(edit, key, seen) {
                     self.refusal = Some(refusal);

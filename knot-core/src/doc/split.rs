@@ -1,9 +1,34 @@
-//! Splits an edit that removes more keys than fit into one change.
+//! Splits an edit that removes or writes more keys than fit into one change.
 
 use std::{collections::BTreeMap, mem};
 
 use super::{MAX_EDIT, MAX_PUTS, size};
 use crate::schema::{Puts, Scalar};
+
+/// The maximum size of all keys and values of an edit that [`split_large`] splits, in bytes: 8 MiB.
+const MAX_LARGE_EDIT: usize = 32 * MAX_EDIT;
+
+/// Returns edits with the same effect that each fit into one change. Returns the edit alone if it exceeds
+/// [`MAX_LARGE_EDIT`], or if one value is too large.
+pub(crate) fn split_large(mut puts: Puts) -> Vec<Puts> {
+    let sizes = || puts.values.iter().map(|(key, value)| key.len() + size(value));
+    if fits(puts.values.iter())
+        || sizes().any(|bytes| bytes > MAX_EDIT)
+        || sizes().sum::<usize>() > MAX_LARGE_EDIT
+    {
+        return vec![puts];
+    }
+    let mut values = Vec::from_iter(mem::take(&mut puts.values));
+    // The natural key comes first. An item appears after its content, and disappears before it.
+    values.sort_by_key(|(key, value)| {
+        let head = key.split_once('/').map_or(key.as_str(), |(head, _)| head);
+        let outward =
+            isize::from(head.ends_with('@')) - 2 * head.matches("@.").count().cast_signed();
+        let is_written = *value != Scalar::Null;
+        (!key.starts_with('#'), is_written, if is_written { outward } else { -outward })
+    });
+    into_parts(values, &puts)
+}
 
 /// Returns edits with the same effect: some that only remove keys, and then the rest. Returns the edit alone if it
 /// fits into one change, or if it would not fit even without its removals.
@@ -20,8 +45,15 @@ pub(crate) fn split_removals(mut puts: Puts) -> Vec<Puts> {
     let mut removals = Vec::from_iter(puts.values.extract_if(.., |_, value| is_removal(value)));
     // An item of a list must lose its position before its value.
     removals.sort_by_key(|(key, _)| !key.contains("@/"));
+    let mut all = into_parts(removals, &puts);
+    all.push(puts);
+    all
+}
+
+/// Spreads values that were taken from `puts` over changes, in their order.
+fn into_parts(values: Vec<(String, Scalar)>, puts: &Puts) -> Vec<Puts> {
     let (mut parts, mut part, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-    for (key, value) in removals {
+    for (key, value) in values {
         bytes += key.len() + size(&value);
         if bytes > MAX_EDIT || part.len() == MAX_PUTS {
             parts.push(mem::take(&mut part));
@@ -31,9 +63,7 @@ pub(crate) fn split_removals(mut puts: Puts) -> Vec<Puts> {
     }
     parts.push(part);
     let with_forced = |values| Puts { forced: puts.forced.clone(), ..Puts::from(values) };
-    let mut all = Vec::from_iter(parts.into_iter().map(with_forced));
-    all.push(puts);
-    all
+    parts.into_iter().map(with_forced).collect()
 }
 
 fn fits<'a>(values: impl Iterator<Item = (&'a String, &'a Scalar)> + Clone) -> bool {

@@ -65,6 +65,11 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.intents.is_seed
     }
 
+    /// Lets the edit become several changes, if it does not fit into one.
+    pub(crate) fn make_large(&mut self) {
+        self.intents.is_large = true;
+    }
+
     /// Returns the concurrent values of a key before the edit.
     pub(crate) fn conflict(&self, key: &str) -> Option<&'a Conflict> {
         self.view?.conflicts.get(key)

@@ -16,7 +16,7 @@ use foldhash::HashMap;
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, Document, Held, Touched, split_removals, validate},
+    doc::{Compaction, Document, Held, Touched, split_large, split_removals, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::{
@@ -205,10 +205,11 @@ impl Core {
             self.cache.restore_history_if(is_needed, &mut *self.store, doc, &batch.changes);
         restored.map_err(|error| EditError::Commit(error.into()))?;
         let is_seed = puts.intents.is_seed;
+        let split = if puts.intents.is_large { split_large } else { split_removals };
         let puts = self.resolve(doc, entry.as_ref(), puts)?;
         let origin = if is_seed { None } else { Some((author, time)) };
         let (mut entry, mut heads) = (entry, Vec::new());
-        for part in split_removals(puts) {
+        for part in split(puts) {
             let entry = entry.take().or_else(|| self.entry(batch, doc));
             heads = self.change(batch, doc, entry, part, origin)?;
         }

@@ -86,6 +86,14 @@ fn invalid_keys_and_rules_do_not_compile() {
             "`[LargestWins]` does not fit field `load`",
         ),
         (
+            r#"entity! { pub struct F("f") { new as "old": Field<u8> } retired { old: Set<u8> } }"#,
+            "field `new` has the same key as another field",
+        ),
+        (
+            r#"entity! { pub struct G("g") { port: Field<Option<u8>> = Some(1) } }"#,
+            "field `port` cannot have the default",
+        ),
+        (
             r#"field_enum! { pub enum E { #[default] A, B as "A" } }"#,
             "variant `A` has the same name",
         ),
@@ -96,6 +104,10 @@ fn invalid_keys_and_rules_do_not_compile() {
 fn types_that_cannot_be_stored_do_not_compile() {
     check_rejected(&[
         (r#"entity! { pub struct A("a") { on: bool } }"#, "`bool` is not a field type"),
+        (
+            r#"entity! { pub struct C("c") { n: Counter = 1 } }"#,
+            "a `Counter` cannot have a default",
+        ),
         (r#"entity! { pub struct B { on: Field<bool> } }"#, "expected one declaration, as in"),
     ]);
     check_rejected(&[

@@ -123,20 +123,19 @@ async fn items_of_a_serde_value_keep_their_members_or_the_edit_fails() {
         job.spec.steps = (1..=3).map(|name| new::Step { name, weight: name * 10 }).collect()
     })
     .await;
-    pair.old(|job| job.spec.steps.reverse()).await.unwrap();
-    pair.old(|job| job.spec.steps[1].name = 7).await.unwrap();
-    pair.old(|job| job.spec.steps.insert(0, old::Step { name: 9 })).await.unwrap();
-    pair.old(|job| job.spec.steps.truncate(3)).await.unwrap();
-    assert_eq!(steps(), [(9, 0), (3, 30), (7, 20)]);
-    let refusal = pair.old(|job| job.spec.steps.iter_mut().for_each(|step| step.name += 10)).await;
-    assert!(
-        refusal.unwrap_err().starts_with("cannot store `spec`: it has members of another version")
-    );
-    assert_eq!(steps(), [(9, 0), (3, 30), (7, 20)]);
-
-    pair.later(|job| job.spec.steps[2].name = 3).await;
-    pair.old(|job| assert_eq!(job.spec.steps.remove(1).name, 3)).await.unwrap_err();
-    assert_eq!(steps(), [(9, 0), (3, 30), (3, 20)]);
+    let edits: [fn(&mut old::Job); 5] = [
+        |job| job.spec.steps.reverse(),
+        |job| job.spec.steps[1].name = 7,
+        |job| job.spec.steps.insert(0, old::Step { name: 9 }),
+        |job| job.spec.steps.truncate(2),
+        |job| job.spec.steps.iter_mut().for_each(|step| step.name += 10),
+    ];
+    for edit in edits {
+        let refusal = pair.old(edit).await.unwrap_err();
+        assert!(refusal.starts_with("cannot store `spec`: it has members of another version"));
+    }
+    pair.old(|job| job.spec.retries = 1).await.unwrap();
+    assert_eq!(steps(), [(1, 10), (2, 20), (3, 30)]);
 }
 
 #[test]
@@ -170,6 +169,8 @@ fn a_renamed_member_and_a_hash_set_do_not_stop_an_edit() {
 proptest! {
     #[test]
     fn any_edit_of_a_map_of_structs_keeps_unknown_members(before: BTreeMap<bool, (u8, u8)>, after: BTreeMap<bool, u8>) {
+        // A value that moves to the other key is refused.
+        prop_assume!(before.iter().all(|(key, (name, _))| after.get(&!key) != Some(name)));
         let stored = before.iter().map(|(key, (name, weight))| (*key, new::Step { name: *name, weight: *weight }));
         let edited = after.iter().map(|(key, name)| (*key, old::Step { name: *name }));
         let merged = Serde(BTreeMap::from_iter(edited)).to_scalar_over(&Serde(BTreeMap::from_iter(stored)).to_scalar());

@@ -96,6 +96,20 @@ fn a_member_serves_only_kinds_whose_merge_rules_it_knows() {
 }
 
 #[test]
+fn a_member_that_has_retired_a_field_serves_the_observers_that_have_it() {
+    entity! { struct Later("flag") { level: Field<u64> } retired { users: Set<String> [RemovalWins] } }
+    quic::run(async {
+        let schema = knot_core::schema::Schema::new().with::<Later>().with::<ObserverGrant>();
+        let (site, directory) =
+            (Site::with(schema, vec![Storage::Memory]).await, tempdir().unwrap());
+        let observer = site.observe(directory.path(), &site.invite().await).await;
+        let flags = site.0.replica(0).unwrap().all::<Later>();
+        flags.upsert("dark", |flag| flag.level = 1).await.unwrap();
+        shows(&observer, &[("dark", 1)]).await;
+    });
+}
+
+#[test]
 fn knots_users_are_never_granted_but_those_of_other_programs_are() {
     entity! { struct Own("user") { name: Field<String> } }
     quic::run(async {
