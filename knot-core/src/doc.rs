@@ -32,6 +32,7 @@ mod shorten;
 mod snapshot;
 mod split;
 mod stored;
+mod suspend;
 pub mod validate;
 
 use std::{
@@ -181,6 +182,15 @@ impl Document {
     /// Marks a document that was not in memory when it was needed, as it may not be the next time.
     pub(crate) fn reloaded(self) -> Self {
         Self { is_reloaded: true, ..self }
+    }
+
+    /// Lets the next edit of the highest layer continue an actor, which `actor` returns for the layer's number.
+    /// The document must hold every change that this actor has written.
+    pub(crate) fn continuing(mut self, actor: impl FnOnce(u32) -> [u8; 16]) -> Self {
+        if let Some((number, layer)) = self.layers.iter_mut().next_back() {
+            layer.continue_actor(actor(*number));
+        }
+        self
     }
 
     /// Estimates the memory that the document uses, in bytes.
@@ -410,7 +420,9 @@ impl Document {
 
     /// Returns whether a change is known to be held, without loading cold layers.
     fn has(&self, hash: &ChangeHash) -> bool {
-        self.layer_of(hash).is_some() || self.base.heads.contains(hash)
+        self.layer_of(hash).is_some()
+            || self.base.heads.contains(hash)
+            || self.layers.values().any(|layer| layer.has_just_forgotten(hash))
     }
 
     fn layer_of(&self, hash: &ChangeHash) -> Option<u32> {

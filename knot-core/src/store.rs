@@ -6,6 +6,8 @@ pub mod sqlite;
 
 use std::{error::Error as StdError, sync::Arc};
 
+use bytes::Bytes;
+
 use crate::{
     clock::Timestamp,
     doc::{Compaction, Stored, StoredChange},
@@ -193,6 +195,20 @@ pub trait Store: Send {
     /// needed, or of all layers if `all_layers` is set. Damaged rows are left out.
     fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error>;
 
+    /// Returns the bytes of the document's last [`Compaction::base`], unless they are damaged.
+    ///
+    /// Implement this and [`Store::has_changes_from`], so that an edit of a document that is not in
+    /// memory need not load its changes.
+    fn load_base(&mut self, _doc: DocId) -> Result<Option<Bytes>, Error> {
+        Ok(None)
+    }
+
+    /// Returns whether the document may have a stored change with this row number or a higher one.
+    /// Damaged rows count, and rows that a chunk has replaced do not.
+    fn has_changes_from(&mut self, _doc: DocId, _number: u32) -> Result<bool, Error> {
+        Ok(true)
+    }
+
     /// Returns whether the document's tombstone is durable.
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error>;
 
@@ -254,6 +270,14 @@ impl<S: Store + ?Sized> Store for Box<S> {
 
     fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error> {
         (**self).load(doc, all_layers)
+    }
+
+    fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
+        (**self).load_base(doc)
+    }
+
+    fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
+        (**self).has_changes_from(doc, number)
     }
 
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -36,4 +37,20 @@ pub(super) struct ColdLayers {
     pub(super) unapplied: usize,
     /// The values of each key, in the order of [`super::Document::values`].
     pub(super) written: BTreeMap<String, Vec<RemainingValue>>,
+    /// The layer above, when the document last left memory. Only the stored form has it; see `suspend.rs`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) suspended: Option<SuspendedLayer>,
+}
+
+/// The stored form of a shortened layer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SuspendedLayer {
+    /// The kept changes, each with the counters of its overwritten values. The head comes last.
+    pub(super) changes: Vec<(Bytes, Vec<u64>)>,
+    /// Number of other changes in the layer.
+    pub(super) forgotten: u32,
+    /// Number of stored rows outside the layer's chunk.
+    pub(super) unchunked: u32,
+    /// The number of the document's next stored row.
+    pub(super) next_row: u32,
 }

@@ -7,6 +7,7 @@ mod chunk;
 mod full;
 mod registers;
 mod shorten;
+mod suspend;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -105,6 +106,8 @@ pub(super) struct Layer {
     unchunked: usize,
     /// Number of held changes that are no longer in `nodes`; see `shorten.rs`.
     forgotten: usize,
+    /// The hashes of the last of these changes.
+    just_forgotten: Vec<ChangeHash>,
     /// Number of changes that could not be forgotten at the last attempt.
     kept: usize,
 }
@@ -318,6 +321,13 @@ impl Layer {
     fn set_applied(&mut self, place: usize) {
         if let Some(node) = self.nodes.get_mut(place) {
             node.applied = true;
+        }
+    }
+
+    /// Sets the actor of the next write, unless the layer may have a fork or an unapplied change.
+    pub(super) fn continue_actor(&mut self, actor: [u8; 16]) {
+        if self.is_plain() {
+            self.actor = Some(ActorId::from(actor));
         }
     }
 

@@ -11,16 +11,19 @@ impl Document {
     /// Forgets the history if that saves enough memory. The store must have all changes.
     pub(crate) fn shorten(&mut self) {
         let least = MIN_FORGOTTEN.min(self.layering.max_unchunked).max(1);
-        let is_settled = !self.grown && !self.damaged && self.stored_first == self.base.first;
-        let is_linear = self.layers.len() == 1 && self.heads.len() == 1;
-        if is_settled
-            && is_linear
+        if self.may_shorten()
             && self.next >= self.shorten_from
             && let Some(layer) = self.layers.values_mut().next()
         {
             layer.shorten(least);
             self.is_reloaded &= !layer.is_shortened();
         }
+    }
+
+    /// Returns whether the document has one loaded layer and one head, and the store has its base.
+    pub(super) fn may_shorten(&self) -> bool {
+        let is_settled = !self.grown && !self.damaged && self.stored_first == self.base.first;
+        is_settled && self.layers.len() == 1 && self.heads.len() == 1
     }
 
     /// Marks a document whose history was needed, as it may be again soon.
@@ -135,6 +138,18 @@ mod tests {
         }
         for Twins { short, reloads, .. } in servers {
             assert_eq!((short.layers[&0].nodes().len(), reloads), (3, 0));
+        }
+    }
+
+    #[test]
+    fn questions_about_the_last_changes_and_their_repetition_need_no_history() {
+        let (mut author, mut peer) = (Twins::new(), Twins::new());
+        let burst = Vec::from_iter((0..64).map(|n| author.edit(0, 0, n).unwrap()));
+        peer.receive(&burst);
+        peer.receive(&burst);
+        assert_eq!((peer.short.layers[&0].nodes().len(), peer.reloads), (1, 0));
+        for held in &burst {
+            assert_eq!(peer.short.holds(&validate::change(&held.bytes).unwrap().hash), Ok(true));
         }
     }
 

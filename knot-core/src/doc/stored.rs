@@ -87,7 +87,7 @@ impl Document {
         let mut document = Self { layering, stored_first: stored.first, ..Self::default() };
         if let Some(base) = &stored.base {
             match wire::decode::<ColdLayers>(base) {
-                Ok(base) => document.base = base,
+                Ok(base) => document.base = ColdLayers { suspended: None, ..base },
                 Err(_) => damaged = true,
             }
         }
@@ -267,6 +267,7 @@ impl Document {
             changes: self.base.changes + changes.sum::<u64>(),
             unapplied: self.base.unapplied + lower().map(Layer::unapplied).sum::<usize>(),
             written: written.filter(|(_, values)| !values.is_empty()).collect(),
+            suspended: None,
         }
     }
 }

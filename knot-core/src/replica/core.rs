@@ -5,6 +5,7 @@
 //! returned. So the simulator runs exactly the code that a server runs.
 
 mod acks;
+mod actors;
 mod batch;
 mod chunks;
 mod deleted;
@@ -24,6 +25,7 @@ mod searches;
 mod shown;
 #[cfg(feature = "sim")]
 mod snapshot;
+mod suspended;
 mod views;
 
 use std::{
@@ -157,7 +159,7 @@ impl Core {
             schema,
             shown,
             store,
-            cache: DocumentCache::new(layering),
+            cache: DocumentCache::new(layering, seed),
             views: Views::default(),
             anti_entropy: AntiEntropy::new(me),
             gossip,
@@ -323,6 +325,9 @@ impl Core {
         }
         if idle {
             self.rewrite_chunks_slowly(now, &mut batch);
+        }
+        if self.cache.suspended.is_due() {
+            self.store_suspended(&mut batch);
         }
         self.show_damaged(&mut batch);
         self.witness_deletions(&mut batch);

@@ -98,6 +98,14 @@ impl Store for Disk {
         Ok(stored)
     }
 
+    fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
+        self.state().store.load_base(doc)
+    }
+
+    fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
+        self.state().store.has_changes_from(doc, number)
+    }
+
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
         self.state().store.has_tombstone(doc)
     }

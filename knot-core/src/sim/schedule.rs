@@ -139,6 +139,9 @@ fn step<O: Clone + Debug + 'static>(operation: BoxedStrategy<O>) -> impl Strateg
     ]
 }
 
+/// In one of this many schedules, all documents leave memory before each step.
+const COLD_SHARE: u64 = 3;
+
 /// The result of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
@@ -176,6 +179,9 @@ pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<
     }
     let mut backups = vec![None; count];
     for step in &schedule.steps {
+        if seed.is_multiple_of(COLD_SHARE) {
+            simulation.empty_caches();
+        }
         match step {
             Step::Ask(at, operation) => {
                 simulation.ask(at % count, (workload.action)(operation));

@@ -88,6 +88,19 @@ impl Store for MemoryStore {
         })
     }
 
+    fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
+        Ok(self
+            .histories
+            .get(&doc)
+            .and_then(|history| history.base.clone())
+            .map(|(_, bytes)| bytes))
+    }
+
+    fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
+        let history = self.histories.get(&doc);
+        Ok(history.is_some_and(|history| history.changes.range(number..).next().is_some()))
+    }
+
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
         Ok(self.tombstones.contains_key(&doc))
     }

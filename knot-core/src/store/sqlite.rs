@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use memos::Memos;
 pub(crate) use rewrite::Rewrite;
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
@@ -285,6 +286,18 @@ impl Store for SqliteStore {
             read::stored(&self.connection, doc, all_layers).map_err(failed("reading changes"))?;
         self.tail.add_to(doc, &mut stored);
         Ok(stored)
+    }
+
+    fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
+        self.ensure_migrated()?;
+        read::base_of(&self.connection, doc).map_err(failed("reading changes"))
+    }
+
+    fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
+        self.ensure_migrated()?;
+        self.resolve_in_doubt()?;
+        let merged = read::has_changes_from(&self.connection, doc, number);
+        Ok(merged.map_err(failed("reading changes"))? || self.tail.has_changes_from(doc, number))
     }
 
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {

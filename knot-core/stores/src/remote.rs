@@ -89,6 +89,20 @@ impl Store for RemoteStore {
         })
     }
 
+    fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
+        let key = Part::Base.of(doc);
+        let row = self.read("reading changes", move |session| session.row(&key))?;
+        Ok(row.and_then(|row| row.decode::<(u32, Bytes)>()).map(|(_, bytes)| bytes))
+    }
+
+    fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
+        // Changes sort last.
+        let key = Part::Change(number).of(doc);
+        let rows =
+            self.read("reading changes", move |session| session.history(&key.doc, &key.part))?;
+        Ok(!rows.is_empty())
+    }
+
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
         let key = Part::Tombstone.of(doc);
         let row = self.read("reading a tombstone", move |session| session.row(&key))?;

@@ -2,6 +2,7 @@
 
 mod backups;
 mod batches;
+mod cold;
 mod completeness;
 mod declarations;
 mod edits;

@@ -16,10 +16,20 @@ use crate::{
 
 /// Maximum number of changes that a shortened layer checks at once. That takes quadratic time.
 const MAX_APPENDED: usize = 256;
+/// Maximum number of hashes that a layer keeps of its forgotten changes.
+const MAX_JUST_FORGOTTEN: usize = 256;
+/// A layer keeps the hashes of about this many shortenings.
+const REMEMBERED_SHORTENINGS: usize = 4;
 
 impl Layer {
     pub(in crate::doc) fn is_shortened(&self) -> bool {
         self.forgotten > 0
+    }
+
+    /// Returns whether this is one of the last forgotten changes. Under load, requests for
+    /// acknowledgements name such changes, and peers send them twice.
+    pub(in crate::doc) fn has_just_forgotten(&self, hash: &ChangeHash) -> bool {
+        self.just_forgotten.contains(hash)
     }
 
     /// Forgets all changes that it can, if there are at least `least` of them.
@@ -36,7 +46,8 @@ impl Layer {
         }
         self.forgotten += self.nodes.len() - kept.len();
         let mut is_kept = (0..).map(|place| kept.binary_search(&place).is_ok());
-        self.nodes.retain(|_| is_kept.next().unwrap_or(true));
+        let forgotten = self.nodes.extract_if(.., |_| !is_kept.next().unwrap_or(true));
+        remember(&mut self.just_forgotten, forgotten.map(|node| node.hash));
         let keep = |place: &mut usize| kept.binary_search(place).map(|new| *place = new).is_ok();
         for place in registers.places_mut() {
             keep(place);
@@ -70,7 +81,7 @@ impl Layer {
             let is_known = |hash: &ChangeHash| {
                 self.places.contains_key(hash) || added.iter().any(|one| one.hash == *hash)
             };
-            if is_known(&new.hash) {
+            if is_known(&new.hash) || self.has_just_forgotten(&new.hash) {
                 continue;
             }
             let ValidChange { change, operations, deps, below, .. } = new;
@@ -102,6 +113,18 @@ impl Layer {
         }
         true
     }
+}
+
+/// Appends hashes, and drops the oldest. After a burst of changes, the list shrinks gradually.
+fn remember(hashes: &mut Vec<ChangeHash>, new: impl Iterator<Item = ChangeHash>) {
+    let before = hashes.len();
+    hashes.extend(new);
+    let added = hashes.len() - before;
+    let wanted = before.saturating_sub(added).max(REMEMBERED_SHORTENINGS * added);
+    let limit = wanted.min(MAX_JUST_FORGOTTEN);
+    let excess = hashes.len().saturating_sub(limit);
+    hashes.drain(..excess);
+    hashes.shrink_to(2 * limit);
 }
 
 /// Returns whether an operation of this change has this id, and writes a value to this key.

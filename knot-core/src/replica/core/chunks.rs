@@ -1,9 +1,10 @@
 //! Rewrites chunks while the replica is idle. That only saves disk space, and would take a quarter
-//! of the time of a burst of edits.
+//! of the time of a burst of edits. Stores suspended documents too.
 
 use std::time::Duration;
 
 use super::{Batch, Core, Effects};
+use crate::doc::Compaction;
 
 /// Maximum number of documents in one step, during which edits must wait.
 const MAX_DOCUMENTS: usize = 2;
@@ -15,15 +16,29 @@ impl Core {
     pub(crate) fn tidy_up(&mut self, now: Duration) {
         let mut batch = Batch::default();
         self.rewrite_chunks(&mut batch);
+        self.store_suspended(&mut batch);
         self.commit(now, batch, &mut Effects::default());
         self.maintain();
     }
 
     /// Adds chunks to the batch of an idle replica, unless it has just done so.
     pub(super) fn rewrite_chunks_slowly(&mut self, now: Duration, batch: &mut Batch) {
-        if now >= self.next_chunks && !self.unchunked.is_empty() {
+        let has_work = !self.unchunked.is_empty() || !self.cache.suspended.is_empty();
+        if now >= self.next_chunks && has_work {
             self.next_chunks = now + INTERVAL;
             self.rewrite_chunks(batch);
+            self.store_suspended(batch);
+        }
+    }
+
+    /// Adds the suspended documents to a batch, except those that it changes.
+    pub(super) fn store_suspended(&mut self, batch: &mut Batch) {
+        for (doc, base) in self.cache.suspended.take() {
+            let is_changed =
+                batch.entries.contains_key(&doc) || batch.compactions.contains_key(&doc);
+            if !is_changed && !self.is_deleted(batch, doc) {
+                batch.compact(doc, Compaction { chunks: Vec::new(), base: Some(base) });
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use foldhash::HashMap;
 
-use super::{Core, into_messages, loaded::Loaded, wire_size};
+use super::{Core, actors::Actors, into_messages, loaded::Loaded, suspended::Suspended, wire_size};
 use crate::{
     doc::{
         Document, Held, LayerPolicy, LayersNotLoaded, Stored, StoredChange, validate,
@@ -36,6 +36,8 @@ impl Item {
 pub(super) struct DocumentCache {
     layering: LayerPolicy,
     documents: Loaded,
+    pub(super) suspended: Suspended,
+    actors: Actors,
     /// Documents whose stored changes are damaged, so that readers see wrong data.
     damaged: BTreeSet<DocId>,
     /// Items by key. Keys are hashes, and peers request items by key.
@@ -44,9 +46,10 @@ pub(super) struct DocumentCache {
 }
 
 impl DocumentCache {
-    pub(super) fn new(layering: LayerPolicy) -> Self {
-        let (documents, damaged, document_keys, record_keys) = Default::default();
-        Self { layering, documents, damaged, document_keys, record_keys }
+    pub(super) fn new(layering: LayerPolicy, seed: [u8; 32]) -> Self {
+        let actors = Actors::new(seed);
+        let (documents, suspended, damaged, document_keys, record_keys) = Default::default();
+        Self { layering, documents, suspended, actors, damaged, document_keys, record_keys }
     }
 
     /// Returns the key of an item, and remembers which item it stands for.
@@ -73,6 +76,45 @@ impl DocumentCache {
         doc: DocId,
         shown: Option<&[ChangeHash]>,
     ) -> Result<&mut Document, StoreError> {
+        self.resume_unless(Document::needs_history_to_write, store, doc, shown)?;
+        self.get_or_replay(store, doc, shown)
+    }
+
+    /// Brings a suspended document back into memory, unless it is outdated or needs its history.
+    fn resume_unless(
+        &mut self,
+        needs_history: impl FnOnce(&Document) -> bool,
+        store: &mut dyn Store,
+        doc: DocId,
+        shown: Option<&[ChangeHash]>,
+    ) -> Result<(), StoreError> {
+        let Some(heads @ [_]) = shown else { return Ok(()) };
+        if self.documents.peek(doc).is_some() || self.is_damaged(doc) {
+            return Ok(());
+        }
+        let waiting = self.suspended.get(doc);
+        let is_stored = waiting.is_none();
+        let base = if is_stored { store.load_base(doc)? } else { waiting };
+        let resumed = base.and_then(|base| Document::resume(&base, heads, self.layering));
+        let Some(document) = resumed else { return Ok(()) };
+        // A repair, or a commit in doubt, can add rows without changing the heads that readers see.
+        if needs_history(&document)
+            || (is_stored && store.has_changes_from(doc, document.next_row())?)
+        {
+            return Ok(());
+        }
+        let document = document.continuing(|layer| self.actors.of(doc, layer));
+        self.documents.insert(doc, document);
+        Ok(())
+    }
+
+    /// Like [`Self::get`], but loads the history of a document that is not in memory.
+    fn get_or_replay(
+        &mut self,
+        store: &mut dyn Store,
+        doc: DocId,
+        shown: Option<&[ChangeHash]>,
+    ) -> Result<&mut Document, StoreError> {
         if self.documents.peek(doc).is_none() {
             // A document that readers cannot see is not stored either.
             let document = match shown {
@@ -94,7 +136,7 @@ impl DocumentCache {
         // One message can ask for the histories of a thousand documents.
         self.documents.forget_histories();
         self.restore_history_if(Document::is_shortened, store, doc, &[])?;
-        self.get(store, doc, shown)
+        self.get_or_replay(store, doc, shown)
     }
 
     /// Loads a shortened document again if it needs its history. `unstored` are the changes of the
@@ -124,11 +166,12 @@ impl DocumentCache {
         shown: Option<&[ChangeHash]>,
         changes: &[ValidChange],
     ) -> Result<&mut Document, StoreError> {
-        if !self.get(store, doc, shown)?.can_receive(changes) {
+        self.resume_unless(|document| document.needs_history_for(changes), store, doc, shown)?;
+        if !self.get_or_replay(store, doc, shown)?.can_receive(changes) {
             let document = self.read(store, doc, shown, true)?;
             self.documents.insert(doc, document);
         }
-        self.get(store, doc, shown)
+        self.get_or_replay(store, doc, shown)
     }
 
     /// Returns whether a document can receive these changes without loading more layers.
@@ -144,6 +187,10 @@ impl DocumentCache {
         shown: Option<&[ChangeHash]>,
         all_layers: bool,
     ) -> Result<Document, StoreError> {
+        if shown.is_none() {
+            // Nothing tells whether a change is missing.
+            self.actors.renew();
+        }
         Ok(self.load(doc, &store.load(doc, all_layers)?, shown))
     }
 
@@ -153,8 +200,10 @@ impl DocumentCache {
         if damaged || lost {
             tracing::error!(%doc, "stored changes are damaged: requesting them from peers");
             self.damaged.insert(doc);
+            self.suspended.remove(doc);
+            self.actors.renew();
         }
-        document
+        document.continuing(|layer| self.actors.of(doc, layer))
     }
 
     /// Checks a document for damage. If recent layers are damaged, readers will see what remains.
@@ -179,9 +228,10 @@ impl DocumentCache {
         self.documents.peek(doc)
     }
 
-    /// Lets a document forget its history. The store must have all of its changes.
+    /// Lets a document forget its history. Call it after each commit of the document.
     pub(super) fn shorten(&mut self, doc: DocId) {
-        self.documents.shorten(doc);
+        self.suspended.remove(doc);
+        self.documents.committed(doc);
     }
 
     /// Puts a document into the cache.
@@ -201,12 +251,19 @@ impl DocumentCache {
 
     /// Removes a document from the cache.
     pub(super) fn evict(&mut self, doc: DocId) {
+        self.suspended.remove(doc);
         self.documents.remove(doc);
+    }
+
+    /// Removes a document as [`Self::trim`] would.
+    #[cfg(any(test, feature = "sim"))]
+    pub(super) fn displace(&mut self, doc: DocId) {
+        self.documents.suspend(doc, &mut self.suspended);
     }
 
     /// Removes the documents that are beyond the cache's limits, and returns them.
     pub(super) fn trim(&mut self) -> Vec<DocId> {
-        self.documents.trim()
+        self.documents.trim(&mut self.suspended)
     }
 
     /// Returns the item with a key.
@@ -361,3 +418,6 @@ fn single_changes(stored: Stored) -> Option<Vec<Bytes>> {
     }
     Some(stored.changes.into_iter().map(|change| change.bytes).collect())
 }
+
+#[cfg(test)]
+mod tests;

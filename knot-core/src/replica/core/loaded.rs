@@ -13,6 +13,7 @@ use std::{
 
 use foldhash::{HashMap, HashSet};
 
+use super::suspended::Suspended;
 use crate::{doc::Document, id::DocId};
 
 /// The number of documents that stay whatever their size.
@@ -43,6 +44,8 @@ struct Slot {
     used: u64,
     /// Its size when it was last loaded or committed, if it was needed again.
     reused_bytes: Option<usize>,
+    /// Whether it was committed since it came into memory.
+    is_changed: bool,
 }
 
 impl Loaded {
@@ -51,8 +54,16 @@ impl Loaded {
         self.documents.get(&doc).map(|slot| &slot.document)
     }
 
-    /// Lets a document forget its history after a commit, and measures it.
-    pub(super) fn shorten(&mut self, doc: DocId) {
+    /// Notes that the store has all changes of a document, and shortens it.
+    pub(super) fn committed(&mut self, doc: DocId) {
+        if let Some(slot) = self.documents.get_mut(&doc) {
+            slot.is_changed = true;
+        }
+        self.shorten(doc);
+    }
+
+    /// Lets a document forget its history, and measures it.
+    fn shorten(&mut self, doc: DocId) {
         let Some(Slot { document, .. }) = self.documents.get_mut(&doc) else { return };
         document.shorten();
         if document.is_shortened() {
@@ -108,6 +119,14 @@ impl Loaded {
         }
     }
 
+    /// Removes a document, and suspends it if it has changed. The store must have all its changes.
+    pub(super) fn suspend(&mut self, doc: DocId, suspended: &mut Suspended) {
+        if let Some(slot) = self.documents.get_mut(&doc).filter(|slot| slot.is_changed) {
+            suspended.insert(doc, std::mem::take(&mut slot.document));
+        }
+        self.remove(doc);
+    }
+
     /// Lets documents forget the histories that exceed the limit. The store must have all changes.
     ///
     /// If they went instead, their next edit would load them again and open a layer, for which each
@@ -124,11 +143,11 @@ impl Loaded {
     }
 
     /// Removes the documents that are beyond the limits, and returns them.
-    pub(super) fn trim(&mut self) -> Vec<DocId> {
+    pub(super) fn trim(&mut self, suspended: &mut Suspended) -> Vec<DocId> {
         self.forget_histories();
         let mut removed = Vec::new();
         while let Some(doc) = self.next_to_go() {
-            self.remove(doc);
+            self.suspend(doc, suspended);
             removed.push(doc);
             if self.is_dropped.insert(doc) {
                 self.dropped.push_back(doc);
@@ -196,7 +215,7 @@ mod tests {
             }
             loaded.get(*doc);
             loaded.shorten(*doc);
-            loaded.trim();
+            loaded.trim(&mut Suspended::default());
             is_missing
         };
         documents.map(note).filter(is_missing).count()
@@ -219,7 +238,10 @@ mod tests {
             loaded.insert_whole(note(n), whole.clone());
         }
         assert!(loaded.reused_bytes > MAX_REUSED_BYTES);
-        assert_eq!((loaded.trim(), loaded.reused_bytes <= MAX_REUSED_BYTES), (Vec::new(), true));
+        assert_eq!(
+            (loaded.trim(&mut Suspended::default()), loaded.reused_bytes <= MAX_REUSED_BYTES),
+            (Vec::new(), true)
+        );
         assert_eq!(pass(&mut loaded, 0..1_000, &long), 0);
     }
 }

@@ -82,6 +82,13 @@ impl Core {
         self.holds(doc, heads)
     }
 
+    /// Removes all live documents from the cache, as edits of many others would.
+    pub(crate) fn empty_cache(&mut self) {
+        for doc in self.read(|index| Vec::from_iter(index.documents.keys().copied())) {
+            self.cache.displace(doc);
+        }
+    }
+
     /// Returns the fingerprint of everything held.
     pub(crate) fn root(&self) -> Fingerprint {
         self.anti_entropy.root()

@@ -104,6 +104,14 @@ impl Simulation {
         self.start(at)
     }
 
+    /// Lets the documents of all servers leave memory, as in a cluster with many documents.
+    pub(in crate::sim) fn empty_caches(&mut self) {
+        self.servers
+            .iter_mut()
+            .filter_map(|server| server.core.as_mut())
+            .for_each(Core::empty_cache);
+    }
+
     /// Makes a server's next commit fail.
     pub fn fail_next_commit(&mut self, at: usize, fault: Fault) {
         if let Some(server) = self.servers.get(at) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 use serde::de::DeserializeOwned;
 
-use super::checksum;
+use super::{checksum, write::key};
 use crate::{
     doc::{Stored, StoredChange},
     id::DocId,
@@ -58,11 +58,7 @@ pub(super) fn stored(
     all_layers: bool,
 ) -> Result<Stored, rusqlite::Error> {
     let mut stored = Stored::default();
-    let key: Option<i64> = connection
-        .prepare_cached("SELECT key FROM documents WHERE kind = ?1 AND uuid = ?2")?
-        .query_row(params![doc.kind.as_str(), doc.uuid.as_bytes()], |row| row.get(0))
-        .optional()?;
-    let Some(key) = key else { return Ok(stored) };
+    let Some(key) = key(connection, &doc)? else { return Ok(stored) };
     let base = base(connection, doc, key)?;
     stored.first = base.as_ref().map_or(0, |(first, _)| *first);
     let base = base.filter(|_| !all_layers);
@@ -84,6 +80,26 @@ pub(super) fn stored(
     })?;
     stored.changes = rows.collect::<Result<_, _>>()?;
     Ok(stored)
+}
+
+/// Returns whether a change outside the tail has this row number or a higher one.
+pub(super) fn has_changes_from(
+    connection: &Connection,
+    doc: DocId,
+    number: u32,
+) -> Result<bool, rusqlite::Error> {
+    let Some(key) = key(connection, &doc)? else { return Ok(false) };
+    connection
+        .prepare_cached("SELECT 1 FROM changes WHERE document = ?1 AND number >= ?2")?
+        .exists(params![key, number])
+}
+
+pub(super) fn base_of(
+    connection: &Connection,
+    doc: DocId,
+) -> Result<Option<Bytes>, rusqlite::Error> {
+    let Some(key) = key(connection, &doc)? else { return Ok(None) };
+    Ok(base(connection, doc, key)?.map(|(_, bytes)| bytes))
 }
 
 /// Returns the summary of the cold layers. If it is missing or damaged, all layers must be read.

@@ -119,6 +119,11 @@ impl Tail {
         self.changes.contains_key(doc)
     }
 
+    /// Returns whether a change of the document has this row number or a higher one.
+    pub(super) fn has_changes_from(&self, doc: DocId, number: u32) -> bool {
+        self.changes.get(&doc).into_iter().flatten().any(|(change, _)| change.number >= number)
+    }
+
     pub(super) fn documents(&self) -> impl Iterator<Item = DocId> {
         self.changes.keys().copied()
     }

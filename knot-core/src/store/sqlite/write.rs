@@ -88,7 +88,7 @@ pub(super) fn recent(tx: &Connection, docs: &[DocId]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn key(tx: &Connection, doc: &DocId) -> Result<Option<i64>, rusqlite::Error> {
+pub(super) fn key(tx: &Connection, doc: &DocId) -> Result<Option<i64>, rusqlite::Error> {
     tx.prepare_cached("SELECT key FROM documents WHERE kind = ?1 AND uuid = ?2")?
         .query_row(params![doc.kind.as_str(), doc.uuid.as_bytes()], |row| row.get(0))
         .optional()

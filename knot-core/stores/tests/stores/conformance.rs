@@ -144,4 +144,8 @@ fn cold_layers_are_not_loaded<S: Store>(mut store: S, reopen: impl Fn(S) -> S) {
     assert_eq!(all.chunks, [(0, Bytes::from_static(b"aced"))].into());
     let numbers: Vec<_> = all.changes.iter().map(|change| change.number).collect();
     assert_eq!(numbers, [2, 4, 5]);
+    assert_eq!([1, 2].map(|n| store.load_base(doc(n)).unwrap()), [expected.base, None]);
+    assert!(store.has_changes_from(doc(1), 5).unwrap());
+    store.maintain().unwrap();
+    assert_eq!([5, 6].map(|row| store.has_changes_from(doc(1), row).unwrap()), [true, false]);
 }

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Instant};
 
+use bytes::Bytes;
 use knot_core::{
     doc::Stored,
     id::{ChangeHash, DocId},
@@ -98,6 +99,14 @@ impl Store for Monitored {
             METRICS.store_damaged_rows.add([], 1);
         }
         Ok(stored)
+    }
+
+    fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
+        self.observe(|store| store.load_base(doc))
+    }
+
+    fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
+        self.observe(|store| store.has_changes_from(doc, number))
     }
 
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
