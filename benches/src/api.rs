@@ -1,9 +1,11 @@
 //! The HTTP API under load: three servers beside three members of etcd, both loaded by `wrk`; and how
 //! the cost of requests grows with the number of spaces.
 
+pub(crate) mod distant;
 pub(crate) mod growth;
 mod population;
 pub(crate) mod routes;
+pub(crate) mod steady;
 pub(crate) mod writes;
 mod wrk;
 

@@ -22,6 +22,7 @@ use tokio::{
 use crate::{
     BenchResult,
     machines::{HOSTS, command_on},
+    relays::Relays,
 };
 
 /// How long the servers may take to start and elect a leader.
@@ -31,6 +32,8 @@ pub(crate) struct Etcd {
     _servers: Servers,
     _directory: TempDir,
     gateway: Gateway,
+    /// The URL for clients of each member.
+    pub(crate) urls: Vec<String>,
 }
 
 /// A persistent connection to the JSON gateway of a server.
@@ -56,6 +59,14 @@ impl Etcd {
 
     /// Like [`Self::start`], with a server on each machine of a switch.
     pub(crate) async fn start_on(switch: Option<&Switch>) -> BenchResult<Option<Self>> {
+        Self::start_behind(switch, None).await
+    }
+
+    /// Like [`Self::start_on`], with servers that reach each other through relays.
+    pub(crate) async fn start_behind(
+        switch: Option<&Switch>,
+        relays: Option<&Relays>,
+    ) -> BenchResult<Option<Self>> {
         if Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_err() {
             println!("SKIPPED etcd: not installed (Debian: etcd-server)");
             return Ok(None);
@@ -66,17 +77,21 @@ impl Etcd {
             hosts.iter().cycle().zip(free_ports(6)?).map(|(host, port)| format!("{host}:{port}"));
         let addresses = Vec::from_iter(addresses);
         let (clients, peers) = addresses.split_at(3);
+        let public = peers
+            .iter()
+            .map(|peer| relays.map_or_else(|| Ok(peer.clone()), |relays| relays.tcp(peer)));
+        let public = public.collect::<BenchResult<Vec<String>>>()?;
         let cluster: Vec<_> =
-            (0..).zip(peers).map(|(n, peer): (usize, _)| format!("s{n}=http://{peer}")).collect();
+            (0..).zip(&public).map(|(n, peer): (usize, _)| format!("s{n}=http://{peer}")).collect();
         let mut servers = Servers(Vec::new());
-        for (n, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
+        for (n, ((client, peer), public)) in clients.iter().zip(peers).zip(&public).enumerate() {
+            let [client, peer, public] = [client, peer, public].map(|one| format!("http://{one}"));
             let server = switch
                 .map_or_else(|| Command::new("etcd"), |switch| command_on(switch, n, "etcd"))
                 .args(["--name", &format!("s{n}"), "--initial-cluster", &cluster.join(",")])
                 .args(["--data-dir", &directory.path().join(n.to_string()).display().to_string()])
                 .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-                .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+                .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &public])
                 .args(["--log-level", "error"])
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
@@ -89,7 +104,13 @@ impl Etcd {
                 if is_leader(address).await.unwrap_or(false) {
                     let mut gateway = Gateway::connect(address).await?;
                     gateway.put(0, "ready").await?;
-                    return Ok(Some(Self { _servers: servers, _directory: directory, gateway }));
+                    let urls = clients.iter().map(|client| format!("http://{client}")).collect();
+                    return Ok(Some(Self {
+                        _servers: servers,
+                        _directory: directory,
+                        gateway,
+                        urls,
+                    }));
                 }
             }
             sleep(Duration::from_millis(100)).await;

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use crate::{
     BenchResult,
     dev::{Cluster, Servers, program, run},
+    relays::Relays,
 };
 
 /// The address of each machine.
@@ -58,6 +59,15 @@ struct Machines {
 
 /// Starts a server on each of the first `count` machines.
 pub(crate) fn start(switch: &Switch, count: usize) -> BenchResult<Cluster> {
+    start_behind(switch, count, None)
+}
+
+/// Like [`start`], with servers that reach each other through relays.
+pub(crate) fn start_behind(
+    switch: &Switch,
+    count: usize,
+    relays: Option<&Relays>,
+) -> BenchResult<Cluster> {
     let mut machines = Machines {
         directory: tempfile::tempdir()?,
         program: program("knot-server")?,
@@ -70,18 +80,21 @@ pub(crate) fn start(switch: &Switch, count: usize) -> BenchResult<Cluster> {
     for (n, host) in (1..=count).zip(HOSTS) {
         let (name, data) = (format!("knot-{n}"), machines.directory().join(n.to_string()));
         fs::create_dir(&data)?;
+        let direct = format!("{host}:7300");
+        let quic = relays.map(|relays| relays.udp(&direct)).transpose()?.unwrap_or(direct);
         let config = format!(
             "name = '{name}'\n[http]\nlisten = '{host}:3000'\nallow_plain = true\n\
-             [quic]\nadvertise = '{host}:7300'\n[docker]\nenabled = false\n"
+             [quic]\nadvertise = '{quic}'\n[docker]\nenabled = false\n"
         );
         fs::write(data.join("knot.toml"), config)?;
         let (http, ssh) = (format!("http://{host}:3000"), format!("{host}:2222"));
-        machines.fields.push(json!({"name": name, "data": data, "http": http, "ssh": ssh}));
+        let fields = json!({"name": name, "data": data, "http": http, "ssh": ssh, "quic": quic});
+        machines.fields.push(fields);
         match n {
             1 => run(machines.server(n, &["init"]).env("KNOT_NO_KEEPERS", "true"))?,
             _ => {
-                run(&mut machines
-                    .server(n, &["join", "10.0.0.1:7300", &machines.printed(&["token"])]))?
+                let token = machines.printed(&["token"]);
+                run(&mut machines.server(n, &["join", machines.field(1, "quic"), &token]))?;
             }
         }
         let server = machines.server(n, &["run"]).stderr(Stdio::null()).spawn()?;

@@ -7,6 +7,7 @@ mod backups;
 mod catch_up;
 mod chromium;
 mod cluster;
+mod cold;
 mod dev;
 mod editor;
 mod etcd;
@@ -30,6 +31,7 @@ mod nested;
 mod observers;
 mod outages;
 mod partitions;
+mod relays;
 mod repositories;
 mod restores;
 mod running;
@@ -58,6 +60,7 @@ const PARTS: &[&str] = &[
     "stores",
     "cluster",
     "history",
+    "cold",
     "keys",
     "catch-up",
     "many",
@@ -73,6 +76,8 @@ const PARTS: &[&str] = &[
     "sandboxes",
     "api",
     "writes",
+    "steady",
+    "distant",
     "growth",
     "routes",
     "running",
@@ -98,6 +103,8 @@ const BOOK: &[&str] = &[
     "ssh",
     "loss",
     "writes",
+    "steady",
+    "distant",
     "running",
     "catch-up",
     "live",
@@ -180,6 +187,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "stores" => stores::measure().await?,
             "cluster" => cluster::measure().await?,
             "history" => history::measure().await?,
+            "cold" => cold::measure().await?,
             "keys" => keys::measure().await?,
             "catch-up" => catch_up::measure().await?,
             "many" => many::measure().await?,
@@ -196,6 +204,12 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "api" => api::measure(api::Sizes::FULL).await?,
             "writes" => machines::on_switch(async |switch| {
                 api::writes::measure(switch, api::Sizes::FULL).await
+            })?,
+            "steady" => machines::on_switch(async |switch| {
+                api::steady::measure(switch, api::Sizes::FULL).await
+            })?,
+            "distant" => machines::on_switch(async |switch| {
+                api::distant::measure(switch, api::Sizes::FULL).await
             })?,
             "starts" => drop(spaces::starts()?),
             "systems" => systems::measure(systems::DEFAULT, Rows::All).await?,

@@ -25,7 +25,6 @@ const LONG_LOAD: usize = 6;
 const AFTERMATH: Duration = Duration::from_secs(5);
 /// The number of edits whose median counts.
 const EDITS: usize = 1_000;
-const PER_SECOND: &str = "a second";
 
 pub(crate) async fn measure(switch: &Switch, sizes: Sizes) -> BenchResult<()> {
     println!("The API of three servers with {} spaces, beside three members of etcd", sizes.spaces);
@@ -47,20 +46,14 @@ pub(crate) async fn measure(switch: &Switch, sizes: Sizes) -> BenchResult<()> {
     population.grow_to(sizes.spaces).await?;
     population.settle().await?;
     let idle = cores(&population).await?;
-    let wait = |edit: Request| edit.with_header("prefer", "knot-copies=2");
-    let writes = Vec::from_iter(population.edits(Credential::Token).into_iter().map(wait));
+    let writes = with_two_copies(population.edits(Credential::Token));
     let ours = loads(population.url(), &writes, &population.reads(Credential::Token))?;
     sleep(AFTERMATH).await;
     let afterwards = cores(&population).await?;
     println!("  each {} s: knot {:.0?}, etcd {:.0?}", sizes.seconds, ours.2, theirs.2);
 
     let rates = |label: &str, ours: f64, (peer, theirs): (&str, f64), aim| {
-        table::row(
-            label,
-            Figure::Amount(ours, PER_SECOND),
-            (peer, Figure::Amount(theirs, PER_SECOND)),
-            aim,
-        );
+        table::row(label, per_second(ours), (peer, per_second(theirs)), aim);
     };
     let mean = |rates: &[f64]| rates.iter().sum::<f64>() / rates.len() as f64;
     let (first, last) = ours.2.split_at(LONG_LOAD / 2);
@@ -112,6 +105,15 @@ pub(crate) async fn measure(switch: &Switch, sizes: Sizes) -> BenchResult<()> {
         population.memory()?
     );
     Ok(())
+}
+
+pub(super) fn per_second(rate: f64) -> Figure {
+    Figure::Amount(rate, "a second")
+}
+
+/// Lets each request wait until a second server has its edit.
+pub(super) fn with_two_copies(edits: Vec<Request>) -> Vec<Request> {
+    edits.into_iter().map(|edit| edit.with_header("prefer", "knot-copies=2")).collect()
 }
 
 /// Returns the CPU time of all servers in the next seconds, in cores.

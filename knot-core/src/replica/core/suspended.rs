@@ -14,7 +14,7 @@ const DUE_DOCUMENTS: usize = 1_000;
 /// The same as a size, in bytes.
 const DUE_BYTES: usize = 2 << 20;
 /// Maximum size of one document, and of all, in bytes.
-const MAX_DOCUMENT_BYTES: usize = 512 << 10;
+const MAX_DOCUMENT_BYTES: usize = 128 << 10;
 const MAX_BYTES: usize = 8 << 20;
 
 #[derive(Default)]
