@@ -19,7 +19,7 @@ use crate::{
     error::Error,
     id::{Author, Id},
     replica::{Batch, Committed, Doc, Precondition, Replica},
-    schema::{Editable, Elements, Entity, Resettable, Scalar},
+    schema::{Editable, Elements, Entity, Resettable},
 };
 
 /// The documents of type `E`, with edits. It dereferences to [`Documents`], which reads them.
@@ -169,7 +169,7 @@ impl<E: Editable> Collection<E> {
     ) -> Result<Committed<E>, Error> {
         let (at, key) = (at.into(), field.key_of(&element.into()));
         let revoke = self.replica().edit(self.find(&at)?, self.author, |edit| {
-            edit.force_key(key, Scalar::Null);
+            edit.revoke_key(key);
             Ok(())
         });
         revoke.await.map_err(|error| at.explain(error))

@@ -5,6 +5,7 @@
 //! [`Field`] (one key), a [`Set`] (keys `name/<element>`, true or null), a [`Map`] (keys
 //! `name/<key>`), a [`Counter`] (keys `name+/<writer>`) or a [`List`] (keys `name/<id>` and
 //! `name@/<id>`). The members of a [`Nested`] struct are such fields, named `name.member`.
+//! Those of a struct in a list or a map have the keys `name@.member/<id>`.
 //!
 //! Keys that a type does not declare stay in the document: they are fields of a later version.
 //!
@@ -17,7 +18,10 @@ mod entity;
 mod enums;
 mod fraction;
 mod in_order;
+mod inspect;
 mod intents;
+pub(crate) mod item_keys;
+mod knowledge;
 mod known;
 pub(crate) mod layout;
 pub(crate) mod list;
@@ -28,6 +32,8 @@ mod position;
 mod resolve;
 mod serde_value;
 mod shape;
+mod structs;
+mod update;
 mod value;
 mod view;
 mod writer;
@@ -43,6 +49,7 @@ use std::{
 pub use counter::Counter;
 pub use edit::Edit;
 pub(crate) use edit::Puts;
+pub use inspect::Inspect;
 #[cfg(feature = "sim")]
 pub(crate) use intents::{Intents, Wanted};
 pub(crate) use known::PREDECESSOR;
@@ -53,6 +60,7 @@ pub use nested::{Member, Members, Nested};
 pub use plain::Plain;
 pub use serde_value::Serde;
 pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
+pub(crate) use structs::revert_items;
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
@@ -68,8 +76,10 @@ use crate::id::{DocId, Id, Kind};
 pub mod checks {
     pub use super::{
         entity::{allows, allows_default, count, is_valid_key, version_of},
+        knowledge::Knowledge,
         layout::{Layout, Part},
         nested::{JoinedKeys, Outer},
+        structs::Item,
     };
 }
 
@@ -138,6 +148,8 @@ pub struct Set<E, K> {
 }
 
 /// A field that holds a map. Each entry is a key of its own, `name/<key>`.
+///
+/// The entries of a `Map<K, Nested<S>>` are structs that merge by member; see [`Nested`].
 pub struct Map<E, K, T> {
     name: &'static str,
     entity: PhantomData<fn() -> E>,

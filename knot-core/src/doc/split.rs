@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, mem};
 
 use super::{MAX_EDIT, MAX_PUTS, size};
-use crate::schema::{Puts, Scalar};
+use crate::schema::{
+    Puts, Scalar,
+    item_keys::{counts_resets, depth},
+};
 
 /// The maximum size of all keys and values of an edit that [`split_large`] splits, in bytes: 8 MiB.
 const MAX_LARGE_EDIT: usize = 32 * MAX_EDIT;
@@ -33,18 +36,20 @@ pub(crate) fn split_large(mut puts: Puts) -> Vec<Puts> {
 /// Returns edits with the same effect: some that only remove keys, and then the rest. Returns the edit alone if it
 /// fits into one change, or if it would not fit even without its removals.
 pub(crate) fn split_removals(mut puts: Puts) -> Vec<Puts> {
-    let is_removal = |value: &Scalar| *value == Scalar::Null;
+    // The number of a reset goes with the removals, which leaves a whole change for the new items.
+    let is_removal = |key: &str, value: &Scalar| *value == Scalar::Null || counts_resets(key);
     let values = puts.values.iter();
     let is_too_long = |key: &String| key.len() + size(&Scalar::Null) > MAX_EDIT;
     if fits(values.clone())
-        || !fits(values.filter(|(_, value)| !is_removal(value)))
+        || !fits(values.filter(|(key, value)| !is_removal(key, value)))
         || puts.values.keys().any(is_too_long)
     {
         return vec![puts];
     }
-    let mut removals = Vec::from_iter(puts.values.extract_if(.., |_, value| is_removal(value)));
-    // An item of a list must lose its position before its value.
-    removals.sort_by_key(|(key, _)| !key.contains("@/"));
+    let mut removals =
+        Vec::from_iter(puts.values.extract_if(.., |key, value| is_removal(key, value)));
+    // An item must cease to exist before it loses its value or its members.
+    removals.sort_by_key(|(key, _)| (depth(key), !key.contains("@/")));
     let mut all = into_parts(removals, &puts);
     all.push(puts);
     all

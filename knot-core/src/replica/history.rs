@@ -11,6 +11,7 @@ use crate::{
     replica::index::Entry,
     schema::{
         Entity, Field, Fields, MergeRule, Scalar, View, counter::counter_of, list::is_item_key,
+        revert_items,
     },
     store::Error as StoreError,
 };
@@ -93,6 +94,7 @@ impl Replica {
     /// Fields that this version does not declare stay as they are, and so do those that are already
     /// equal. A revert leaves counters as they are, never lowers a field whose largest value wins,
     /// and only removes from sets and maps in which removals win. Lists get their earlier items.
+    /// The revert fails if a removed struct would return without members that this version does not declare.
     ///
     /// # Errors
     /// Fails if the heads are not held here, and for the same reasons as [`Replica::edit`].
@@ -137,6 +139,7 @@ impl Replica {
                 }
                 Ok(MergeRule::LargestWins) | Err(_) => false,
             });
+            revert_items(now, &then.fields, &mut puts, |key| schema.known_rule(doc.kind, key))?;
             Ok(puts.into())
         });
         self.ask_edit(doc, true, author, edit).await

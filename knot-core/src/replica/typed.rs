@@ -7,7 +7,9 @@ use serde::{Serialize, Serializer};
 use super::index::Entry;
 use crate::{
     id::{ChangeHash, Id},
-    schema::{Conflict, Entity, Field, FieldValue, Fields, Scalar, Schema, UnknownRule},
+    schema::{
+        Conflict, Entity, Fields, Inspect, Scalar, Schema, UnknownRule, item_keys::is_left_over,
+    },
 };
 
 /// The field that holds the natural key. No declaration can name it.
@@ -46,16 +48,16 @@ impl<E: Entity> Doc<E> {
     /// first.
     pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Conflict)> {
         let conflicts = self.entry.view.plain().into_iter().flat_map(|view| &view.conflicts);
+        let conflicts = conflicts.filter(|(key, _)| !is_left_over(self.fields(), key));
         conflicts.map(|(key, conflict)| (key.as_str(), conflict))
     }
 
     /// Returns whether a field has a value that this version does not know. It reads as its default, or
     /// as the variant for unknown ones.
-    pub fn is_unknown<T: FieldValue>(&self, field: Field<E, T>) -> bool {
-        let view = self.entry.view.to_arc();
-        view.fields.get(field.key()).is_some_and(|value| {
-            T::from_scalar(value).is_none_or(|value| value.stands_for_unknown())
-        })
+    ///
+    /// For a list, a map, a set or a nested struct, unknown keys and members count too.
+    pub fn is_unknown<T>(&self, field: impl Inspect<E, Value = T>) -> bool {
+        field.is_unknown(&self.entry.view.to_arc().fields)
     }
 
     /// Checks that all versions of the type read the same [`Doc::fields`], so that you can copy them.

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
-    intents::Intents, value::UNPLACED,
+    intents::Intents, item_keys::members_of_entry, value::UNPLACED,
 };
 
 static NO_FIELDS: Fields = Fields::new();
@@ -57,6 +57,18 @@ impl<'a, E: Entity> Edit<'a, E> {
     pub(crate) fn force_key(&mut self, key: String, value: Scalar) {
         self.forced.insert(key.clone());
         self.puts.insert(key, value);
+    }
+
+    /// Removes an element or an entry, even if it has not arrived.
+    pub(crate) fn revoke_key(&mut self, key: String) {
+        self.forced.insert(key.clone());
+        self.remove_key(key);
+    }
+
+    /// Removes an element or an entry, with the members of its struct.
+    fn remove_key(&mut self, key: String) {
+        let keys = members_of_entry(self.fields(), &key).into_iter().chain([key]);
+        self.puts.extend(keys.map(|key| (key, Scalar::Null)));
     }
 
     /// Makes the edit a seed: the same first change on every server. Returns `false` if the document exists.
@@ -165,7 +177,7 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
     pub fn remove_entry<K: MapKey, T>(&mut self, map: Map<E, K, T>, key: &K) {
-        self.puts.insert(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
+        self.remove_key(format!("{}/{}", map.name, key.to_key()));
     }
 
     /// Makes a map equal to `desired`, entry by entry.

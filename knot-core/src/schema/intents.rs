@@ -1,9 +1,9 @@
 //! An edit's changes to counters and lists. The keys for this depend on the run that commits the
 //! edit, so `resolve.rs` derives them later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Scalar;
+use super::{Fields, Scalar, knowledge::Transfers};
 
 /// The changes to counters and lists, by the key of each field.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +16,11 @@ pub(crate) struct Intents {
     pub(crate) counts: BTreeMap<&'static str, i64>,
     /// The values of each list that is reset.
     pub(crate) new_lists: BTreeMap<&'static str, Vec<Scalar>>,
+    /// The changed entries of each map of structs, with their ids.
+    pub(crate) entries: BTreeMap<&'static str, Vec<(String, ItemEdit)>>,
+    /// The lists and maps of structs that the edit has changed or reset.
+    pub(super) changed: BTreeSet<&'static str>,
+    pub(super) transfers: Transfers,
     /// Whether the edit creates its document with a change that is the same on every server.
     pub(crate) is_seed: bool,
     /// A key that a setter could not write, and the reason. It fails the edit.
@@ -23,19 +28,41 @@ pub(crate) struct Intents {
 }
 
 /// An item of a list after an edit.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     /// `None` for a new item.
     pub(crate) id: Option<String>,
     /// `None` if the item keeps its value.
     pub(crate) value: Option<Scalar>,
     pub(crate) moved: bool,
+    /// Empty unless the item is a struct.
+    pub(crate) members: ItemEdit,
+}
+
+/// The changes to the members of a struct in a list or a map. Their keys lack the item's id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ItemEdit {
+    pub(crate) values: Fields,
+    pub(crate) intents: Intents,
+}
+
+impl From<Fields> for ItemEdit {
+    fn from(values: Fields) -> Self {
+        Self { values, intents: Intents::default() }
+    }
+}
+
+impl ItemEdit {
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.intents.is_empty()
+    }
 }
 
 impl Intents {
     pub(crate) fn is_empty(&self) -> bool {
         self.refusal.is_none()
             && self.lists.is_empty()
+            && self.entries.is_empty()
             && self.counts.is_empty()
             && self.new_lists.is_empty()
             && self.additions.values().all(|amount| *amount == 0)

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::{
     MergeRule, Schema, View,
     counter::counter_of,
+    item_keys::is_left_over,
     layout::{Form, Layout},
 };
 use crate::id::Kind;
@@ -43,8 +44,11 @@ impl Schema {
 
     /// Checks that all versions read the values of this view. Rules differ only for a key with concurrent values.
     pub(crate) fn check_rules(&self, kind: Kind, view: &View) -> Result<(), UnknownRule> {
-        let can_have_rule =
-            |key: &&String| counter_of(key).is_none() && key.as_str() != PREDECESSOR;
+        let can_have_rule = |key: &&String| {
+            counter_of(key).is_none()
+                && key.as_str() != PREDECESSOR
+                && !is_left_over(&view.fields, key)
+        };
         let mut contested = view.conflicts.keys().filter(can_have_rule);
         contested.try_for_each(|key| self.known_rule(kind, key).map(drop))
     }

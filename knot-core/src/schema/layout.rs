@@ -1,7 +1,8 @@
 //! A declaration as data, from which [`crate::interchange`] converts documents.
 
 use super::{
-    Counter, Entity, Field, FieldValue, List, Map, MapKey, Plain, Scalar, Set, value::empty_entry,
+    Counter, Entity, Field, FieldValue, List, Map, MapKey, Plain, Scalar, Set, knowledge::stand_in,
+    value::empty_entry,
 };
 
 /// A document type that can be [exported and imported](crate::interchange). [`entity!`](crate::entity)
@@ -27,6 +28,8 @@ pub(crate) enum Form {
     Counter,
     List(Codec),
     Nested(Vec<Layout>),
+    StructList(Vec<Layout>),
+    StructMap(KeyCodec, Vec<Layout>),
 }
 
 /// Returns an element or a key as its type writes it, if the type can read it.
@@ -41,15 +44,21 @@ pub(crate) struct Codec {
     pub(crate) import: fn(&Plain) -> Option<Scalar>,
     /// The default that the field declares, or null.
     pub(crate) default: Scalar,
+    /// Returns the default that an edit sees in place of an unreadable entry of a map.
+    pub(crate) stand_in: fn(&Scalar) -> Option<Scalar>,
 }
 
 impl Codec {
     /// For a field that no declaration describes.
-    pub(crate) const UNKNOWN: Self =
-        Self { export: |scalar| scalar.into(), import: |_| None, default: Scalar::Null };
+    pub(crate) const UNKNOWN: Self = Self {
+        export: |scalar| scalar.into(),
+        import: |_| None,
+        default: Scalar::Null,
+        stand_in: |_| None,
+    };
 
     fn of<T: FieldValue>() -> Self {
-        Self { export: export::<T>, import: import::<T>, default: Scalar::Null }
+        Self { export: export::<T>, import: import::<T>, ..Self::UNKNOWN }
     }
 
     fn of_entries<T: FieldValue>() -> Self {
@@ -61,7 +70,7 @@ impl Codec {
             Scalar::Null => Some(empty_entry::<T>()),
             scalar => Some(scalar),
         };
-        Self { export, import, default: Scalar::Null }
+        Self { export, import, default: Scalar::Null, stand_in: stand_in::<T> }
     }
 }
 
@@ -75,12 +84,15 @@ fn import<T: FieldValue>(plain: &Plain) -> Option<Scalar> {
     (!value.stands_for_unknown()).then(|| value.to_scalar())
 }
 
-fn key<K: MapKey>(text: &str) -> Option<String> {
+pub(super) fn key<K: MapKey>(text: &str) -> Option<String> {
     K::from_key(text).map(|key| key.to_key())
 }
 
 /// The descriptor of a field, which can describe it as data.
 pub trait Part {
+    /// Refers to the same constant of the field's struct. A struct that contains itself then does not compile.
+    const CANNOT_CONTAIN_ITSELF: () = ();
+
     /// Describes the field.
     fn layout(&self) -> Layout;
 }

@@ -3,19 +3,25 @@
 //! An item exists while it has a position. A removal wins on both keys.
 
 mod arrange;
+mod derived;
+pub(super) mod guard;
 mod items;
 
 use std::marker::PhantomData;
 
 pub(super) use arrange::arrange;
-pub(crate) use arrange::reset;
+#[cfg(feature = "sim")]
+pub(crate) use derived::last_reset;
+pub(crate) use derived::reset;
+pub(super) use derived::{reset_items, seed};
 use items::Slot;
 pub use items::{ItemId, Items};
 
 use super::{
     Edit, Entity, FieldValue, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable,
     intents::Wanted,
-    value::{UNREADABLE, edited, entries},
+    knowledge::{Knowledge, Transfers},
+    value::{edited, entries},
 };
 
 /// A field that holds an ordered list, in which items can be edited and moved.
@@ -50,6 +56,8 @@ use super::{
 /// # }
 /// ```
 ///
+/// The items of a `List<Nested<S>>` are structs that merge by member; see [`Nested`](super::Nested).
+///
 /// # Limits
 ///
 /// - If three servers each insert `a` into an empty list, it has three items. To give it the same items on
@@ -75,10 +83,7 @@ impl<E, T> List<E, T> {
 impl<E, T: FieldValue> List<E, T> {
     /// Returns the items in their order. An unreadable value gets the default.
     pub fn read(&self, fields: &Fields) -> Items<T> {
-        let item = |(id, _): (&str, &str)| {
-            (Slot { id: Some(id.into()), moved: false }, self.value(fields, id))
-        };
-        Items::of(positions(fields, self.name).into_iter().map(item))
+        read_with(fields, self.name, |id| self.value(fields, id))
     }
 
     fn value(&self, fields: &Fields, id: &str) -> T {
@@ -87,7 +92,7 @@ impl<E, T: FieldValue> List<E, T> {
 
     /// Returns the items that an earlier part of an edit has left.
     fn planned(&self, fields: &Fields, wanted: Vec<Wanted>) -> Items<T> {
-        Items::of(wanted.into_iter().map(|Wanted { id, value, moved }| {
+        Items::of(wanted.into_iter().map(|Wanted { id, value, moved, .. }| {
             let value = match (value, &id) {
                 (None, Some(id)) => self.value(fields, id),
                 (value, _) => value.as_ref().and_then(T::from_scalar).unwrap_or_default(),
@@ -102,27 +107,28 @@ impl<E, T: FieldValue> List<E, T> {
         fields: &Fields,
         before: &Items<T>,
         after: &Items<T>,
+        transfers: &mut Transfers,
     ) -> Result<Option<Vec<Wanted>>, Unstorable> {
-        let (origins, removed) = after.origins(before, T::to_scalar);
-        let stored = |id: &ItemId| fields.get(&value_key(self.name, &id.to_string()));
+        let origins = after.origins(before, |value| Some(value.to_scalar()));
+        let stored = |id: &str| fields.get(&value_key(self.name, id));
         let refused = |why| Unstorable::new(self.name, why);
-        // The new list may have been computed from a default that stood for such a value.
-        let mut replaced = removed.into_iter().filter(|_| after.is_assigned()).filter_map(stored);
-        if replaced.any(|value| T::from_scalar(value).is_none()) {
-            return Err(refused(UNREADABLE));
+        let mut wanted = Vec::new();
+        for ((slot, value), origin) in after.slots().zip(&origins) {
+            let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
+            let is_new = old.is_none_or(|old| old.to_scalar() != value.to_scalar());
+            let value = is_new.then(|| edited(value, id.and_then(stored)));
+            let (id, value) = (id.map(str::to_owned), value.transpose().map_err(refused)?);
+            wanted.push(Wanted { id, value, moved: slot.moved, ..Wanted::default() });
         }
-        let want = |((slot, value), old): ((&Slot, &T), Option<(&ItemId, &T)>)| {
-            let is_new = old.is_none_or(|(_, old)| old.to_scalar() != value.to_scalar());
-            let value = is_new.then(|| edited(value, old.and_then(|(id, _)| stored(id))));
-            let value = value.transpose().map_err(refused)?;
-            Ok(Wanted { id: old.map(|(id, _)| id.to_string()), value, moved: slot.moved })
-        };
-        let ids = origins.iter().map(|old| old.map(|(id, _)| id));
-        let has_same_items = before.slots().map(|(slot, _)| slot.id.as_ref()).eq(ids);
-        let wanted: Vec<_> = after.slots().zip(origins).map(want).collect::<Result<_, _>>()?;
-        let is_same =
-            has_same_items && wanted.iter().all(|item| item.value.is_none() && !item.moved);
-        Ok((!is_same).then_some(wanted))
+        if is_unchanged(before, &wanted) {
+            return Ok(None);
+        }
+        let knowledge = |id: &str| stored(id).map(Knowledge::of::<T>).unwrap_or_default();
+        let mut own = Transfers::default();
+        let transfers = if T::HAS_MEMBERS { transfers } else { &mut own };
+        guard::check([before, after], &origins, T::to_scalar, knowledge, transfers)
+            .map_err(refused)?;
+        Ok(Some(wanted))
     }
 }
 
@@ -140,7 +146,8 @@ impl<E: Entity, T: FieldValue> Shape<E> for List<E, T> {
         after: &Items<T>,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable> {
-        let Some(wanted) = self.wanted(edit.fields(), before, after)? else { return Ok(()) };
+        let wanted = self.wanted(edit.fields(), before, after, &mut edit.intents.transfers)?;
+        let Some(wanted) = wanted else { return Ok(()) };
         if edit.intents.lists.contains_key(self.name) {
             let reason = "this edit has changed the list already; make all changes in one `update`";
             return Err(Unstorable::new(self.name, reason));
@@ -178,12 +185,25 @@ impl<E: Entity> Edit<'_, E> {
             None => list.read(fields),
         };
         let result = change(&mut items);
-        match list.wanted(fields, &list.read(fields), &items)? {
+        match list.wanted(fields, &list.read(fields), &items, &mut self.intents.transfers)? {
             Some(wanted) => self.intents.lists.insert(list.name, wanted),
             None => self.intents.lists.remove(list.name),
         };
         Ok(result)
     }
+}
+
+/// Returns the items of the list `name`. `value` reads an item by its id.
+pub(super) fn read_with<T>(fields: &Fields, name: &str, value: impl Fn(&str) -> T) -> Items<T> {
+    let item = |(id, _): (&str, &str)| (Slot { id: Some(id.into()), moved: false }, value(id));
+    Items::of(positions(fields, name).into_iter().map(item))
+}
+
+/// Returns whether an edit leaves all items of a list as they are.
+pub(super) fn is_unchanged<T>(before: &Items<T>, wanted: &[Wanted]) -> bool {
+    let ids = before.slots().map(|(slot, _)| slot.id.as_ref().map(ItemId::as_str));
+    ids.eq(wanted.iter().map(|item| item.id.as_deref()))
+        && wanted.iter().all(|item| item.value.is_none() && item.members.is_empty() && !item.moved)
 }
 
 /// Returns the id and position of each item of the list `name`, in their order.

@@ -4,6 +4,7 @@ use std::{marker::PhantomData, sync::OnceLock};
 
 use super::{
     Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Set, Shape, Unstorable, entity,
+    knowledge::Knowledge,
     layout::{Form, Layout, Part},
 };
 
@@ -68,7 +69,33 @@ macro_rules! nested {
             $(= $default:expr)?
         })+
     ) => {
+        const _: () = <$name as $crate::schema::Members>::CANNOT_CONTAIN_ITSELF;
+
         impl $crate::schema::Members for $name {
+            const CANNOT_CONTAIN_ITSELF: () = {
+                $(
+                    $(#[cfg $cfg])*
+                    let () = <
+                        $crate::schema::$shape<$name $($(, $part)+)?> as $crate::schema::checks::Part
+                    >::CANNOT_CONTAIN_ITSELF;
+                )+
+            };
+
+            fn take_members(
+                prefix: &'static str,
+                fields: &mut $crate::schema::Fields,
+            ) -> $crate::schema::checks::Knowledge {
+                let all = $crate::schema::checks::Knowledge::Full;
+                $(
+                    $(#[cfg $when])*
+                    let all = ::std::cmp::max(all, $crate::schema::Inspect::<()>::take(
+                        &$crate::nested!(@member (), prefix, Self::$member),
+                        fields,
+                    ));
+                )+
+                all
+            }
+
             #[allow(unused_mut, unused_variables, clippy::vec_init_then_push)]
             fn rules(prefix: &'static str) -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
                 let mut rules = ::std::vec::Vec::new();
@@ -143,6 +170,14 @@ macro_rules! nested {
     note = "declare it with `nested!`, or store it as one value: `Field<Serde<{Self}>>`"
 )]
 pub trait Members: Sized {
+    /// Refers to the same constant of each member. A struct that contains itself would have endless rules.
+    #[doc(hidden)]
+    const CANNOT_CONTAIN_ITSELF: () = ();
+    /// Takes the keys of the members out of `fields`, and returns how much of them this version knows.
+    #[doc(hidden)]
+    fn take_members(_prefix: &'static str, _fields: &mut Fields) -> Knowledge {
+        Knowledge::Full
+    }
     /// Returns the keys of the members whose rule is not [`MergeRule::Register`].
     #[doc(hidden)]
     fn rules(prefix: &'static str) -> Vec<(&'static str, MergeRule)>;
@@ -163,7 +198,11 @@ pub trait Members: Sized {
 }
 
 /// A field that holds a struct from [`nested!`](crate::nested).
-pub struct Nested<E, T> {
+///
+/// In a declaration, `Nested<S>` can also be the item of a [`List`] or the value of a [`Map`]. For that, import the
+/// name, or the prelude. Such items merge by member, and keep the members that a version does not know. A removal beats
+/// concurrent edits of the members, and an entry that is created again starts with defaults.
+pub struct Nested<E, T = ()> {
     pub(super) name: &'static str,
     types: PhantomData<fn() -> (E, T)>,
 }
@@ -257,7 +296,7 @@ pub struct JoinedKeys(OnceLock<Box<Joined>>);
 
 #[derive(Debug)]
 struct Joined {
-    parts: [&'static str; 2],
+    parts: [&'static str; 3],
     key: String,
     next: JoinedKeys,
 }
@@ -270,8 +309,12 @@ impl JoinedKeys {
 
     /// Returns `prefix.member`.
     pub fn join(&'static self, prefix: &'static str, member: &'static str) -> &'static str {
-        let (mut keys, parts) = (self, [prefix, member]);
-        let new = || Box::new(Joined { parts, key: parts.join("."), next: Self::new() });
+        self.concat([prefix, ".", member])
+    }
+
+    pub(super) fn concat(&'static self, parts: [&'static str; 3]) -> &'static str {
+        let mut keys = self;
+        let new = || Box::new(Joined { parts, key: parts.concat(), next: Self::new() });
         loop {
             let joined = keys.0.get_or_init(new);
             if joined.parts == parts {
@@ -291,6 +334,8 @@ pub(super) fn version_of(rules: &[(&str, MergeRule)]) -> u32 {
 }
 
 impl<E, T: Members> Part for Nested<E, T> {
+    const CANNOT_CONTAIN_ITSELF: () = T::CANNOT_CONTAIN_ITSELF;
+
     fn layout(&self) -> Layout {
         Layout { key: self.name, form: Form::Nested(T::layout()) }
     }

@@ -1,6 +1,11 @@
 //! Turns the changes to counters and lists into values of keys.
 
-use super::{Fields, Puts, Unstorable, Writer, counter, list};
+use super::{
+    Fields, Puts, Unstorable, Writer, counter,
+    intents::ItemEdit,
+    item_keys::{split, with_id},
+    list,
+};
 
 impl Puts {
     /// Returns the same edit with values only, as `writer` makes it on a document with these fields.
@@ -30,9 +35,39 @@ impl Puts {
             let (key, total) = counter::add(fields, name, amount, writer)?;
             self.values.insert(key, total);
         }
-        for (name, wanted) in intents.lists {
-            self.values.extend(list::arrange(fields, name, wanted, writer)?);
+        for (name, changed) in intents.entries {
+            let items = split(fields, name);
+            for (id, edit) in changed {
+                let members = edit.resolve(items.get(id.as_str()), intents.is_seed, writer)?;
+                self.values.extend(members.into_iter().map(|(key, new)| (with_id(&key, &id), new)));
+            }
+        }
+        for (name, mut wanted) in intents.lists {
+            let items = split(fields, name);
+            for item in wanted.iter_mut().filter(|item| !item.members.is_empty()) {
+                let stored = item.id.as_deref().and_then(|id| items.get(id));
+                let edit = std::mem::take(&mut item.members);
+                item.members.values = edit.resolve(stored, intents.is_seed, writer)?;
+            }
+            self.values.extend(match intents.is_seed {
+                true => list::seed(name, wanted)?,
+                false => list::arrange(fields, name, wanted, writer)?,
+            });
         }
         Ok(self)
+    }
+}
+
+impl ItemEdit {
+    /// Returns the values that `writer` gives an item with these members.
+    pub(super) fn resolve(
+        self,
+        members: Option<&Fields>,
+        is_seed: bool,
+        writer: &mut Writer,
+    ) -> Result<Fields, Unstorable> {
+        let mut puts = Puts { intents: self.intents, ..Puts::from(self.values) };
+        puts.intents.is_seed = is_seed;
+        Ok(puts.resolve(members.unwrap_or(&Fields::new()), writer)?.values)
     }
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set,
-    value::{edited, empty_entry},
+    knowledge::{Knowledge, UNREADABLE_ENTRY, stand_in},
+    value::{edited, empty_entry, entries},
 };
 
 const ALL_RULES: &[MergeRule] =
     &[MergeRule::Register, MergeRule::RemovalWins, MergeRule::LargestWins];
-const UNORDERED_RULES: &[MergeRule] = &[MergeRule::Register, MergeRule::RemovalWins];
+pub(super) const UNORDERED_RULES: &[MergeRule] = &[MergeRule::Register, MergeRule::RemovalWins];
 
 /// A type of field in [`entity!`](crate::entity), implemented by the field's descriptor.
 pub trait Shape<E> {
@@ -55,24 +56,6 @@ impl Unstorable {
     }
 }
 
-impl<E: Editable> Edit<'_, E> {
-    /// Lets `change` modify a copy of the document as it was before the edit, and writes the
-    /// differences. Returns the result of `change`.
-    ///
-    /// Values that this version cannot read appear as defaults, and stay as they are. Assigning the current
-    /// value writes nothing, and so resolves no conflict.
-    ///
-    /// # Errors
-    /// A new value cannot be stored, or `change` has modified a value that this version cannot read.
-    pub fn update<R>(&mut self, change: impl FnOnce(&mut E) -> R) -> Result<R, Unstorable> {
-        let before = self.current();
-        let mut after = before.clone();
-        let result = change(&mut after);
-        Editable::write(before, &after, self)?;
-        Ok(result)
-    }
-}
-
 impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
     type Value = T;
     const RULES: &'static [MergeRule] = if T::IS_ORDERED { ALL_RULES } else { UNORDERED_RULES };
@@ -107,6 +90,9 @@ impl<E: Entity, K: MapKey> Shape<E> for Set<E, K> {
         after: &BTreeSet<K>,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable> {
+        if after.is_empty() && !before.is_empty() {
+            check_emptied::<E, K>(edit.fields(), self.name)?;
+        }
         before.difference(after).for_each(|element| edit.remove(*self, element));
         for element in after.difference(before) {
             check_key(self, element)?;
@@ -130,17 +116,34 @@ impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> 
         after: &BTreeMap<K, T>,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable> {
+        if after.is_empty() && !before.is_empty() {
+            check_emptied::<E, K>(edit.fields(), self.name)?;
+        }
         for key in before.keys().filter(|key| !after.contains_key(key)) {
-            edit.set_key(self.key_of(key), Scalar::Null);
+            let key = self.key_of(key);
+            let allowed = match edit.stored(&key).map(Knowledge::of_entry::<T>) {
+                Some(Knowledge::Unreadable) => Err(UNREADABLE_ENTRY),
+                Some(knowledge) if T::HAS_MEMBERS => edit.intents.transfers.remove(knowledge),
+                _ => Ok(()),
+            };
+            allowed.map_err(|why| Unstorable::new(&key, why))?;
+            edit.set_key(key, Scalar::Null);
         }
         for (key, value) in after {
             if before.get(key).is_some_and(|before| !is_changed(before, value)) {
                 continue;
             }
             let (stored_key, empty) = (check_key(self, key)?, empty_entry::<T>());
-            let stored = edit.stored(&stored_key);
-            let stored = stored.filter(|stored| **stored != empty || !before.contains_key(key));
-            let value = edited(value, stored).map_err(|why| Unstorable::new(&stored_key, why))?;
+            let refused = |why| Unstorable::new(&stored_key, why);
+            let stored = edit.fields().get(&stored_key);
+            if stored.and_then(stand_in::<T>).is_some() {
+                return Err(refused(UNREADABLE_ENTRY));
+            }
+            if stored.is_none() && T::HAS_MEMBERS {
+                edit.intents.transfers.insert().map_err(refused)?;
+            }
+            let value =
+                edited(value, stored.filter(|stored| **stored != empty)).map_err(refused)?;
             edit.set_key(stored_key, if value == Scalar::Null { empty } else { value });
         }
         Ok(())
@@ -175,7 +178,7 @@ impl<E: Entity> Edit<'_, E> {
     /// Removes an element from a set or a map, even if it has not arrived on this server. Under
     /// [`MergeRule::RemovalWins`], the removal then beats a concurrent addition.
     pub fn revoke<S: Elements<E>>(&mut self, field: S, element: &S::Key) {
-        self.force_key(field.key_of(element), Scalar::Null);
+        self.revoke_key(field.key_of(element));
     }
 }
 
@@ -219,8 +222,22 @@ fn is_changed<T: FieldValue + PartialEq>(before: &T, after: &T) -> bool {
     before != after && before.to_scalar() != after.to_scalar()
 }
 
+/// Checks an edit that empties a set or a map. If removals win, no right may remain that this version cannot see.
+pub(super) fn check_emptied<E: Entity, K: MapKey>(
+    fields: &Fields,
+    name: &'static str,
+) -> Result<(), Unstorable> {
+    let reason = "this version cannot read all its keys, so it would not become empty; \
+        edit it with the version that wrote them, or `revoke` single keys";
+    let has_hidden = entries(fields, name).any(|(key, _)| K::from_key(key).is_none());
+    if has_hidden && E::rules().contains(&(name, MergeRule::RemovalWins)) {
+        return Err(Unstorable::new(name, reason));
+    }
+    Ok(())
+}
+
 /// Returns the key under which an element is stored, if its type can read it again.
-fn check_key<E, S: Elements<E, Key: MapKey>>(
+pub(super) fn check_key<E, S: Elements<E, Key: MapKey>>(
     field: &S,
     element: &S::Key,
 ) -> Result<String, Unstorable> {

@@ -31,7 +31,8 @@ pub type Fields = BTreeMap<String, Scalar>;
 /// A Rust type that is stored as one scalar.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be stored in a field",
-    note = "declare a struct with `nested!`, and an enum with `field_enum!`",
+    note = "a struct from `nested!` needs `Nested<S>`, `List<Nested<S>>` or `Map<K, Nested<S>>`",
+    note = "declare an enum with `field_enum!`",
     note = "an address or a time has no default, and needs an option: `Field<Option<SocketAddr>>`",
     note = "any other serde type with a default fits into `Field<Serde<T>>`"
 )]

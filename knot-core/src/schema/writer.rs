@@ -1,13 +1,16 @@
 //! The writer: the random id under which one run of a server writes counters and lists.
 
+use serde::Serialize;
+
 use super::fraction::{DIGITS, Fraction};
+use crate::{digest, wire};
 
 /// Length of a writer's id. It has 65 random bits.
 const ID_LEN: usize = 11;
 
 /// A writer must know everything that it has ever written. So a server takes a new one at each
 /// start, after a failed commit, and after it has found damage.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Writer {
     id: String,
     last_item: Option<Fraction>,
@@ -20,9 +23,15 @@ impl Writer {
         Self { id, last_item: None }
     }
 
-    /// Returns the writer that belongs to no server. It writes seeds, resets of counters, and undeleted counts.
+    /// Returns the writer that belongs to no server. It writes the counts of seeds, resets and undeleted copies.
     pub(super) fn shared() -> Self {
         Self::new([0; 16])
+    }
+
+    /// Returns a writer whose id follows from `content`, and so is the same on every server.
+    pub(super) fn derived<T: Serialize>(content: &T) -> Self {
+        let hash = digest::of(&wire::encode(content).unwrap_or_default());
+        Self::new(hash.first_chunk().copied().unwrap_or_default())
     }
 
     pub(super) fn id(&self) -> &str {

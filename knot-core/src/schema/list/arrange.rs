@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{position_key, positions, value_key};
-use crate::{
-    digest,
-    schema::{Fields, Scalar, Unstorable, Writer, intents::Wanted, position::Position},
-    wire,
+use crate::schema::{
+    Fields, Scalar, Unstorable, Writer,
+    intents::Wanted,
+    item_keys::{keys_of, split, with_id},
+    position::Position,
 };
 
 /// Maximum length of a position, in bytes.
 const MAX_POSITION_LEN: usize = 1_024;
 
-/// Returns the keys and values to write.
+/// Returns the keys and values to write. The members of the wanted items must be resolved.
 pub(in crate::schema) fn arrange(
     fields: &Fields,
     name: &str,
@@ -26,12 +27,16 @@ pub(in crate::schema) fn arrange(
     let mut staying =
         ascending(unmoved.filter_map(|(at, (item, old))| Some((at, (old.as_ref()?, &item.id)))));
 
-    let gone = removed.keys().flat_map(|id| [position_key(name, id), value_key(name, id)]);
+    let structs = split(fields, name);
+    let gone = removed.keys().flat_map(|id| {
+        keys_of(&structs, id).into_iter().chain([position_key(name, id), value_key(name, id)])
+    });
     let mut puts: Vec<_> = gone.map(|key| (key, Scalar::Null)).collect();
     let mut left = None;
     for (at, (item, current)) in wanted.into_iter().zip(&old).enumerate() {
         let id = item.id.unwrap_or_else(|| writer.next_item());
         puts.extend(item.value.map(|value| (value_key(name, &id), value)));
+        puts.extend(item.members.values.into_iter().map(|(key, new)| (with_id(&key, &id), new)));
         if staying.contains(&at) {
             left.clone_from(current);
             continue;
@@ -61,22 +66,6 @@ pub(in crate::schema) fn arrange(
         left = Some(position);
     }
     Ok(puts)
-}
-
-/// Returns the keys and values that replace all items. The new ids and positions follow from the values, so
-/// servers that reset a list to equal values write the same items.
-pub(crate) fn reset(
-    fields: &Fields,
-    name: &str,
-    values: Vec<Scalar>,
-) -> Result<Vec<(String, Scalar)>, Unstorable> {
-    let hash = digest::of(&wire::encode(&values).unwrap_or_default());
-    let mut writer = Writer::new(hash.first_chunk().copied().unwrap_or_default());
-    let wanted =
-        values.into_iter().map(|value| Wanted { id: None, value: Some(value), moved: false });
-    // An item that stays is removed first, and then written again.
-    let puts = arrange(fields, name, wanted.collect(), &mut writer)?;
-    Ok(BTreeMap::from_iter(puts).into_iter().collect())
 }
 
 /// Returns the indexes of a longest subsequence that ascends.

@@ -14,6 +14,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ItemId(String);
 
+impl ItemId {
+    pub(in crate::schema) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
 impl From<&str> for ItemId {
     fn from(id: &str) -> Self {
         Self(id.to_owned())
@@ -28,10 +34,10 @@ impl fmt::Display for ItemId {
 
 /// The identity of an item.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Slot {
+pub(in crate::schema) struct Slot {
     /// `None` until the item is stored.
     pub(super) id: Option<ItemId>,
-    pub(super) moved: bool,
+    pub(in crate::schema) moved: bool,
 }
 
 /// The items of a [`List`](crate::schema::List). It dereferences to a slice of their values.
@@ -56,32 +62,29 @@ impl<T> Items<T> {
         Self { values, slots, is_assigned: false }
     }
 
-    pub(super) fn is_assigned(&self) -> bool {
-        self.is_assigned
-    }
-
-    /// Finds each item in an earlier state of the list: by its id, or else by the `key` of its value. Also
-    /// returns the earlier items that are gone.
-    pub(super) fn origins<'a, K: Ord>(
+    /// Finds each item in an earlier state of the list: by its id, or else by the `key` of its value, if it has one.
+    pub(in crate::schema) fn origins<'a, K: Ord>(
         &self,
         before: &'a Self,
-        key: fn(&T) -> K,
-    ) -> (Origins<'a, T>, Vec<&'a ItemId>) {
+        key: impl Fn(&T) -> Option<K>,
+    ) -> Origins<'a, T> {
         let all = || before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)));
         let mut unused = BTreeMap::from_iter(all());
         let by_id = |slot: &Slot| unused.remove_entry(slot.id.as_ref()?);
         let mut origins = Vec::from_iter(self.slots.iter().map(by_id));
         let mut by_value = BTreeMap::<K, VecDeque<_>>::new();
         for (id, value) in all().filter(|(id, _)| unused.contains_key(id)) {
-            by_value.entry(key(value)).or_default().push_back((id, value));
+            if let Some(key) = key(value) {
+                by_value.entry(key).or_default().push_back((id, value));
+            }
         }
         for ((slot, value), origin) in self.slots().zip(&mut origins) {
             // An id that is unknown here comes from another document, or from an earlier state.
             if origin.is_none() && (self.is_assigned || slot.id.is_some()) {
-                *origin = by_value.get_mut(&key(value)).and_then(VecDeque::pop_front);
+                *origin = key(value).and_then(|key| by_value.get_mut(&key)?.pop_front());
             }
         }
-        (origins, by_value.into_values().flatten().map(|(id, _)| id).collect())
+        origins
     }
 
     /// Replaces the items with some of them.
@@ -89,7 +92,7 @@ impl<T> Items<T> {
         (self.slots, self.values) = items.unzip();
     }
 
-    pub(super) fn slots(&self) -> impl Iterator<Item = (&Slot, &T)> {
+    pub(in crate::schema) fn slots(&self) -> impl Iterator<Item = (&Slot, &T)> {
         self.slots.iter().zip(&self.values)
     }
 

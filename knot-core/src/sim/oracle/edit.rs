@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{RequestNumber, lists::ListEdit};
 use crate::{
     id::DocId,
-    schema::{Fields, Intents, Puts, Scalar, View, Writer, counter, list},
+    schema::{Fields, Intents, Puts, Scalar, View, Writer, counter, item_keys, list},
 };
 
 /// Edits of one document.
@@ -29,6 +29,8 @@ pub(in crate::sim) struct RequestedEdit {
     pub(super) bypassed: BTreeSet<String>,
     /// The ids and positions of the items of each changed list, before the edit.
     before: BTreeMap<&'static str, Vec<(String, String)>>,
+    /// The number of the last reset of each list that the edit resets.
+    last_resets: BTreeMap<&'static str, u64>,
     /// What the edit did to each list. Set once it is durable.
     pub(super) lists: BTreeMap<&'static str, ListEdit>,
     /// Whether the document was like that already, as far as the server showed.
@@ -54,13 +56,15 @@ impl RequestedEdit {
         let before: BTreeMap<_, _> = (intents.lists.keys().chain(intents.new_lists.keys()))
             .map(|name| (*name, owned_positions(fields, name)))
             .collect();
+        let last_resets =
+            intents.new_lists.keys().map(|name| (*name, list::last_reset(fields, name))).collect();
         let is_set = |(key, value): (&String, &Scalar)| {
             fields.get(key).unwrap_or(&Scalar::Null) == value && !conflicts.contains_key(key)
         };
         let lists_stay = intents.lists.iter().all(|(name, wanted)| {
             let old = before.get(name).unwrap_or(&none).iter().map(|(id, _)| Some(id));
             wanted.iter().map(|item| item.id.as_ref()).eq(old)
-                && wanted.iter().all(|item| item.value.is_none())
+                && wanted.iter().all(|item| item.value.is_none() && item.members.values.is_empty())
         });
         let counts_stay = intents.additions.values().all(|amount| *amount == 0);
         let resets_nothing = intents.counts.is_empty()
@@ -70,6 +74,7 @@ impl RequestedEdit {
                 .all(|(name, values)| values.is_empty() && before.get(name) == Some(&none));
         let changes_nothing = forced.is_empty()
             && values.iter().all(is_set)
+            && intents.entries.values().flatten().all(|(_, entry)| entry.values.is_empty())
             && lists_stay
             && counts_stay
             && resets_nothing;
@@ -85,6 +90,7 @@ impl RequestedEdit {
             forced,
             intents,
             before,
+            last_resets,
             lists: BTreeMap::new(),
             seen: None,
             acknowledged: false,
@@ -109,6 +115,7 @@ impl RequestedEdit {
             self.puts.get(key) == Some(value)
                 || self.intents.additions.contains_key(name)
                 || self.intents.lists.contains_key(name)
+                || self.intents.entries.contains_key(name)
                 || self.intents.counts.contains_key(name)
                 || self.intents.new_lists.contains_key(name)
         })
@@ -128,15 +135,36 @@ impl RequestedEdit {
         }
         for (name, values) in &self.intents.new_lists {
             let before = self.before.remove(name).unwrap_or_default();
-            let edit = ListEdit::learn_reset(name, &before, values, written, &mut of_resets);
+            let last = self.last_resets.remove(name).unwrap_or_default();
+            let edit = ListEdit::learn_reset(name, &before, values, last, written, &mut of_resets);
             self.lists.insert(name, edit.map_err(|why| format!("list `{name}`: {why}"))?);
         }
         self.forced.extend(of_resets.keys().cloned());
         self.puts.extend(of_resets);
         for (name, wanted) in &self.intents.lists {
             let before = self.before.remove(name).unwrap_or_default();
-            let edit = ListEdit::learn(name, &before, wanted, written, &mut self.puts);
+            let edit = ListEdit::learn(
+                name,
+                &before,
+                wanted,
+                self.intents.is_seed,
+                written,
+                &mut self.puts,
+            );
             self.lists.insert(name, edit.map_err(|why| format!("list `{name}`: {why}"))?);
+        }
+        for (id, entry) in self.intents.entries.values().flatten() {
+            let members = entry.values.iter();
+            self.puts.extend(members.map(|(key, new)| (item_keys::with_id(key, id), new.clone())));
+        }
+        // Of counters and lists inside an item, the oracle checks only how each key merges.
+        for (key, value) in written {
+            if (item_keys::depth(key) > 0 || item_keys::is_bookkeeping(key))
+                && !self.puts.contains_key(key)
+            {
+                self.forced.insert(key.clone());
+                self.puts.insert(key.clone(), value.clone());
+            }
         }
         Ok(())
     }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::schema::{
     Fields, Scalar, Wanted,
-    list::{position_key, positions, value_key},
+    item_keys::with_id,
+    list::{last_reset, position_key, positions, value_key},
 };
 
 /// An item at one of its places.
@@ -26,6 +27,8 @@ pub(super) struct ListEdit {
     removed: Vec<String>,
     /// The values, if the edit has reset the list.
     reset: Option<Vec<Scalar>>,
+    /// For a reset: the number of the last reset that it has seen, and whether it only repeats that reset.
+    follows: (u64, bool),
 }
 
 impl ListEdit {
@@ -34,12 +37,17 @@ impl ListEdit {
         name: &str,
         before: &[(String, String)],
         wanted: &[Wanted],
+        is_seed: bool,
         written: &Fields,
         puts: &mut Fields,
     ) -> Result<Self, String> {
         let mut old: BTreeMap<_, _> = before.iter().map(|(id, at)| (&**id, &**at)).collect();
         let new: BTreeMap<_, _> = positions(written, name).into_iter().collect();
-        let new_ids: Vec<_> = new.keys().copied().filter(|id| !old.contains_key(id)).collect();
+        let mut new_ids: Vec<_> = new.keys().copied().filter(|id| !old.contains_key(id)).collect();
+        if is_seed {
+            // These ids are hashes. The values still show whether the order is right.
+            new_ids.sort_by_key(|id| new.get(id).copied());
+        }
         let unmoved =
             || wanted.iter().filter(|item| !item.moved).filter_map(|item| item.id.as_ref());
         let mut earlier = before.iter();
@@ -56,6 +64,8 @@ impl ListEdit {
             let (was, now) = (old.remove(id), new.get(id).copied());
             let position = now.or(was).unwrap_or_default().to_owned();
             puts.extend(item.value.clone().map(|value| (value_key(name, id), value)));
+            let members = item.members.values.iter();
+            puts.extend(members.map(|(key, value)| (with_id(key, id), value.clone())));
             puts.extend(now.map(|now| (position_key(name, id), Scalar::Text(now.to_owned()))));
             items.push(Placed { id: id.to_owned(), position, is_new: now.is_some() && now != was });
         }
@@ -64,7 +74,12 @@ impl ListEdit {
                 [position_key(name, id), value_key(name, id)].map(|key| (key, Scalar::Null)),
             );
         }
-        Ok(Self { items, removed: old.into_keys().map(str::to_owned).collect(), reset: None })
+        Ok(Self {
+            items,
+            removed: old.into_keys().map(str::to_owned).collect(),
+            reset: None,
+            follows: (0, false),
+        })
     }
 
     /// Like [`ListEdit::learn`], for a reset. Its change must place one item for each value.
@@ -72,6 +87,7 @@ impl ListEdit {
         name: &str,
         before: &[(String, String)],
         values: &[Scalar],
+        last: u64,
         written: &Fields,
         puts: &mut Fields,
     ) -> Result<Self, String> {
@@ -90,7 +106,8 @@ impl ListEdit {
             );
             items.push(Placed { id: id.to_owned(), position: position.to_owned(), is_new: true });
         }
-        Ok(Self { items, removed, reset: Some(values.to_vec()) })
+        let follows = (last, last_reset(written, name) == 0);
+        Ok(Self { items, removed, reset: Some(values.to_vec()), follows })
     }
 
     fn ids(&self) -> impl Iterator<Item = &String> {
@@ -121,7 +138,8 @@ pub(super) fn check(
     let shown = positions(fields, name);
     let resets = || edits.iter().enumerate().filter(|(_, edit)| edit.reset.is_some());
     for (_, one) in resets() {
-        if resets().any(|(_, other)| one.reset == other.reset && !one.ids().eq(other.ids())) {
+        let is_equal = |other: &ListEdit| one.reset == other.reset && one.follows == other.follows;
+        if resets().any(|(_, other)| is_equal(other) && !one.ids().eq(other.ids())) {
             return Err(format!("list `{name}` has got different items from equal resets"));
         }
     }

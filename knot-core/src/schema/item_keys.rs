@@ -1,0 +1,119 @@
+//! The keys of structs in lists and maps. Their form needs no declaration.
+//!
+//! An item is a nested struct `name@` whose keys have the item's id as their first element: `hosts@.port/<id>`,
+//! or `hosts@.tags/<id>/<element>`. So the part before the first `/` names the merge rule, as for any other key.
+//!
+//! An item of a list exists while `name@/<id>` has a position. An entry of a map exists while `name/<key>` has a
+//! number, which is a part of its id.
+
+use std::collections::BTreeMap;
+
+use super::{Fields, Scalar};
+
+/// Separates the name of a list or a map from that of a member. No declared key contains it.
+const MEMBER: &str = "@.";
+
+/// Returns the members of each item of the list or map `name`, by its id. Their keys lack the id.
+pub(crate) fn split<'a>(fields: &'a Fields, name: &str) -> BTreeMap<&'a str, Fields> {
+    let mut items = BTreeMap::<_, Fields>::new();
+    // `/` is the character after `.`.
+    for (key, value) in fields.range(format!("{name}@.")..format!("{name}@/")) {
+        let Some((head, path)) = key.split_once('/') else { continue };
+        let (id, key) = match path.split_once('/') {
+            Some((id, rest)) => (id, format!("{head}/{rest}")),
+            None => (path, head.to_owned()),
+        };
+        items.entry(id).or_default().insert(key, value.clone());
+    }
+    items
+}
+
+/// Returns the key that a member has in the item `id`. Reverses [`split`].
+pub(crate) fn with_id(key: &str, id: &str) -> String {
+    match key.split_once('/') {
+        Some((head, rest)) => format!("{head}/{id}/{rest}"),
+        None => format!("{key}/{id}"),
+    }
+}
+
+/// Returns the keys of all members of one of the `items` from [`split`].
+pub(super) fn keys_of(items: &BTreeMap<&str, Fields>, id: &str) -> Vec<String> {
+    items.get(id).into_iter().flat_map(Fields::keys).map(|key| with_id(key, id)).collect()
+}
+
+/// Returns the id of the entry of a map that has this key and this number.
+pub(crate) fn entry_id(key: &str, number: i64) -> String {
+    format!("{}:{number}", key.replace('%', "%25").replace('/', "%2F"))
+}
+
+/// Returns the keys of all members of the entry `name/<key>`. An entry without a struct has none.
+pub(super) fn members_of_entry(fields: &Fields, entry: &str) -> Vec<String> {
+    match (entry.split_once('/'), fields.get(entry)) {
+        (Some((name, key)), Some(Scalar::Int(number))) => {
+            keys_of(&split(fields, name), &entry_id(key, *number))
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the number of items that contain a key, each inside the previous one.
+pub(crate) fn depth(key: &str) -> usize {
+    key.split_once('/').map_or(0, |(head, _)| head.matches(MEMBER).count())
+}
+
+/// Returns for each item that contains a key whether it exists, from the outermost one on.
+pub(super) fn owners_exist(fields: &Fields, key: &str) -> Vec<bool> {
+    let (head, path) = key.split_once('/').unwrap_or_default();
+    let (mut outer, mut all) = (String::new(), Vec::new());
+    for ((end, _), id) in head.match_indices(MEMBER).zip(path.split('/')) {
+        let name = head.get(..end).unwrap_or_default();
+        all.push(match id.rsplit_once(':') {
+            Some((entry, number)) => {
+                let entry = entry.replace("%2F", "/").replace("%25", "%");
+                let stored = fields.get(&format!("{name}/{outer}{entry}"));
+                number.parse::<i64>().is_ok_and(|number| stored == Some(&Scalar::Int(number)))
+            }
+            None => fields.contains_key(&format!("{name}@/{outer}{id}")),
+        });
+        outer.extend([id, "/"]);
+    }
+    all
+}
+
+/// Returns whether a key is a member of a removed item. An edit that is concurrent with the removal leaves such keys.
+pub(crate) fn is_left_over(fields: &Fields, key: &str) -> bool {
+    owners_exist(fields, key).contains(&false)
+}
+
+/// Returns whether a key counts the resets of a list.
+pub(crate) fn counts_resets(key: &str) -> bool {
+    key.split_once('/').is_some_and(|(head, _)| head.ends_with('@'))
+        && key.rsplit_once('/').is_some_and(|(_, last)| last.starts_with('#'))
+}
+
+/// Returns whether a key only keeps ids from being used again.
+pub(crate) fn is_bookkeeping(key: &str) -> bool {
+    counts_resets(key) || key.split_once('/').is_some_and(|(head, _)| head.ends_with("@#"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_belongs_to_its_entry_whatever_the_key() {
+        for entry in ["", "a", "a/b", "a%2Fb", "%25", "a:1", "#1", "x@.y"] {
+            let id = entry_id(entry, 2);
+            for member in ["m@.port", "m@.tags/", "m@.tags/a/b"] {
+                let key = with_id(member, &id);
+                let with = |number| {
+                    let exists = (format!("m/{entry}"), Scalar::Int(number));
+                    Fields::from([exists, (key.clone(), Scalar::Bool(true))])
+                };
+                assert_eq!(members_of_entry(&with(2), &format!("m/{entry}")), [key.as_str()]);
+                assert!(!is_left_over(&with(2), &key) && is_left_over(&with(3), &key), "{key}");
+                assert!(!is_bookkeeping(&key), "{key}");
+            }
+        }
+    }
+}

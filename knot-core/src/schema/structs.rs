@@ -1,0 +1,103 @@
+//! Structs in lists and maps: `List<Nested<S>>` and `Map<K, Nested<S>>`.
+//!
+//! Each item is read and edited like a small document that has one nested struct. `item_keys.rs` describes the keys.
+
+mod list;
+mod map;
+mod revert;
+
+use std::sync::OnceLock;
+
+pub(crate) use revert::revert_items;
+
+use super::{
+    Edit, Entity, FieldValue, Fields, Inspect, Members, MergeRule, Nested, Puts, Unstorable, View,
+    intents::ItemEdit,
+    knowledge::{Knowledge, Transfers},
+    nested::JoinedKeys,
+};
+
+/// A type of the items of a list, or of the values of a map.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be stored in a list or a map",
+    label = "for a struct from `nested!`, write `Nested<{Self}>`",
+    note = "declare an enum with `field_enum!`; any other serde type with a default fits into `Serde<{Self}>`",
+    note = "an address or a time has no default, and needs an option: `List<Option<SocketAddr>>`"
+)]
+pub trait Item {
+    /// The type that the list or map holds.
+    type Value;
+
+    /// Returns the rules that the items add to those of the list `name`.
+    fn list_rules(_name: &'static str) -> Vec<(&'static str, MergeRule)> {
+        Vec::new()
+    }
+
+    /// Returns the rules that the entries add to that of the map `name`.
+    fn map_rules(_name: &'static str) -> Vec<(&'static str, MergeRule)> {
+        Vec::new()
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: FieldValue> Item for T {
+    type Value = T;
+}
+
+impl<S: Members> Item for Nested<S> {
+    type Value = S;
+
+    fn list_rules(name: &'static str) -> Vec<(&'static str, MergeRule)> {
+        S::rules(prefix(name))
+    }
+
+    fn map_rules(name: &'static str) -> Vec<(&'static str, MergeRule)> {
+        static KEYS: JoinedKeys = JoinedKeys::new();
+        let mut rules = S::rules(prefix(name));
+        rules.push((KEYS.concat([name, "@", "#"]), MergeRule::LargestWins));
+        rules
+    }
+}
+
+/// Returns the name of the nested struct in each item of the list or map `name`.
+fn prefix(name: &'static str) -> &'static str {
+    static KEYS: JoinedKeys = JoinedKeys::new();
+    KEYS.concat([name, "@", ""])
+}
+
+/// Reads an item from its members. An item that has only defaults has none.
+fn read_item<S: Members>(name: &'static str, members: Option<&Fields>) -> S {
+    S::read(prefix(name), members.unwrap_or(&Fields::new()))
+}
+
+/// Returns how much of an item this version knows. Retired members count as unknown.
+fn inspect_item<S: Members>(name: &'static str, members: Option<&Fields>) -> Knowledge {
+    Nested::<(), S>::new(prefix(name)).take(&mut members.cloned().unwrap_or_default())
+}
+
+/// Returns the differences between two states of an item. A new item has no members and no earlier state.
+fn edit_item<E: Entity, S: Members>(
+    name: &'static str,
+    members: Option<&Fields>,
+    before: Option<&S>,
+    after: &S,
+    transfers: &mut Transfers,
+) -> Result<ItemEdit, Unstorable> {
+    let view = View { fields: members.cloned().unwrap_or_default(), ..View::default() };
+    let document = OnceLock::new();
+    let mut edit = Edit::<E>::new(&document, Some(&view));
+    edit.intents.transfers = *transfers;
+    match before {
+        Some(before) => before.write(prefix(name), after, &mut edit)?,
+        None => read_item::<S>(name, None).write(prefix(name), after, &mut edit)?,
+    }
+    let Puts { values, intents, .. } = edit.into_puts();
+    *transfers = intents.transfers;
+    Ok(ItemEdit { values, intents })
+}
+
+/// Records that an edit changes a list or a map. A second change would not see the first one.
+fn change_once<E>(edit: &mut Edit<'_, E>, name: &'static str) -> Result<(), Unstorable> {
+    let reason = "this edit has changed it already; make all changes in one `update`";
+    if edit.intents.changed.insert(name) { Ok(()) } else { Err(Unstorable::new(name, reason)) }
+}

@@ -1,0 +1,42 @@
+//! Makes a revert treat each item as a whole.
+
+use crate::schema::{
+    Fields, MergeRule, Scalar, UnknownRule,
+    counter::counter_of,
+    item_keys::{is_bookkeeping, is_left_over, owners_exist},
+};
+
+/// Corrects the writes of a revert from `now` to `then`, which the rules have allowed key by key.
+///
+/// Fails if an item would return without members whose rule this version does not know.
+pub(crate) fn revert_items(
+    now: &Fields,
+    then: &Fields,
+    puts: &mut Fields,
+    rule: impl Fn(&str) -> Result<MergeRule, UnknownRule>,
+) -> Result<(), UnknownRule> {
+    let mut after = now.clone();
+    after.extend(puts.clone());
+    after.retain(|_, value| *value != Scalar::Null);
+    puts.retain(|key, value| {
+        // In a map where removals win, an earlier entry stays removed, and its successor stays as it is.
+        let mut owners = owners_exist(&after, key).into_iter().zip(owners_exist(then, key));
+        let is_successor = owners.any(|(exists, existed)| exists && !existed);
+        let stays_removed = *value != Scalar::Null && is_left_over(&after, key);
+        !(is_successor || stays_removed || is_bookkeeping(key))
+    });
+    for (key, value) in then {
+        let returns = is_left_over(now, key) && !is_left_over(&after, key);
+        if !returns || now.get(key) == Some(value) {
+            continue;
+        }
+        // A revert leaves these keys alone, but the removal has cleared them.
+        let is_exempt = counter_of(key).is_some()
+            || is_bookkeeping(key)
+            || rule(key)? == MergeRule::LargestWins;
+        if is_exempt && !now.contains_key(key) {
+            puts.insert(key.clone(), value.clone());
+        }
+    }
+    Ok(())
+}
