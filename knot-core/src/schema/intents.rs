@@ -23,6 +23,8 @@ pub(crate) struct Intents {
     pub(super) transfers: Transfers,
     /// Whether the edit creates its document with a change that is the same on every server.
     pub(crate) is_seed: bool,
+    /// Whether the edit may become several changes.
+    pub(crate) is_large: bool,
     /// A key that a setter could not write, and the reason. It fails the edit.
     pub(crate) refusal: Option<(String, &'static str)>,
 }
