@@ -25,8 +25,7 @@ pub(crate) fn split_large(mut puts: Puts) -> Vec<Puts> {
     // The natural key comes first. An item appears after its content, and disappears before it.
     values.sort_by_key(|(key, value)| {
         let head = key.split_once('/').map_or(key.as_str(), |(head, _)| head);
-        let outward =
-            isize::from(head.ends_with('@')) - 2 * head.matches("@.").count().cast_signed();
+        let outward = isize::from(head.ends_with('@')) - 2 * depth(key).cast_signed();
         let is_written = *value != Scalar::Null;
         (!key.starts_with('#'), is_written, if is_written { outward } else { -outward })
     });
