@@ -117,6 +117,14 @@ fn types_that_cannot_be_stored_do_not_compile() {
 }
 
 #[test]
+fn a_struct_in_a_map_needs_nested_and_cannot_contain_itself() {
+    let bare = r#"nested! { pub struct S { x: Field<u8> } } entity! { pub struct A("a") { all: Map<u8, S> } }"#;
+    check_rejected(&[(bare, "write `Nested<S>`")]);
+    let tree = "nested! { pub struct Tree { below: List<Nested<Tree>> } }";
+    check_rejected(&[(tree, "CANNOT_CONTAIN_ITSELF")]);
+}
+
+#[test]
 fn a_node_with_a_reserved_kind_does_not_compile() {
     let source = r#"
         entity! { struct Host("server") { on: Field<bool> } }
