@@ -19,7 +19,7 @@ use crate::{
     error::Error,
     id::{Author, Id},
     replica::{Batch, Committed, Doc, Precondition, Replica},
-    schema::{Editable, Elements, Entity, Resettable, Scalar},
+    schema::{Editable, Elements, Entity, Resettable},
 };
 
 /// The documents of type `E`, with edits. It dereferences to [`Documents`], which reads them.
@@ -81,6 +81,20 @@ impl<E: Editable> Collection<E> {
         self.write(Target::Key(key.into()), Purpose::Edit, change).await
     }
 
+    /// Like [`Collection::upsert`], for up to 8 MiB in any number of keys, as from an [import](crate::interchange::import).
+    ///
+    /// This node stores all of it or nothing. Above the limits of an ordinary edit, **other nodes may see a part of it for a while.**
+    ///
+    /// # Errors
+    /// The closure returns an error, or the change cannot be stored. Each value must still fit into an ordinary edit.
+    pub async fn upsert_large<O: Outcome>(
+        &self,
+        key: impl Into<String>,
+        change: impl FnOnce(&mut E) -> O + Send + 'static,
+    ) -> Result<Saved<E, O::Value>, O::Error> {
+        self.write(Target::Key(key.into()), Purpose::Large, change).await
+    }
+
     /// Edits an existing document.
     ///
     /// # Errors
@@ -108,8 +122,8 @@ impl<E: Editable> Collection<E> {
     }
 
     /// Creates the document with a natural key, unless this node has it. Every node can do that at each start:
-    /// seeds with equal values are one and the same change, also with counters and lists. So a late one undoes no
-    /// edit.
+    /// seeds with equal values are one and the same change, also with counters and lists. An edit beats any seed,
+    /// also a late one with other values. Of different seeds of a counter, one counts.
     ///
     /// The history shows a seed without an author and a time.
     ///
@@ -155,7 +169,7 @@ impl<E: Editable> Collection<E> {
     ) -> Result<Committed<E>, Error> {
         let (at, key) = (at.into(), field.key_of(&element.into()));
         let revoke = self.replica().edit(self.find(&at)?, self.author, |edit| {
-            edit.force_key(key, Scalar::Null);
+            edit.revoke_key(key);
             Ok(())
         });
         revoke.await.map_err(|error| at.explain(error))
@@ -183,8 +197,8 @@ impl<E: Editable> Collection<E> {
     }
 
     /// Deletes a document, and removes its content and history from every node and observer that learns of this;
-    /// see [`Replica::erase`]. The document can have been deleted already. For a natural key, this erases all
-    /// documents of the key that this node knows of.
+    /// see [`Replica::erase`]. The document can have been deleted already. This also erases all earlier
+    /// documents of its natural key that this node knows of, however you name the document.
     ///
     /// # Errors
     /// This node has never known such a document, or the erasure cannot be stored.

@@ -32,6 +32,7 @@ mod shorten;
 mod snapshot;
 mod split;
 mod stored;
+mod suspend;
 pub mod validate;
 
 use std::{
@@ -44,7 +45,7 @@ use bytes::Bytes;
 pub use commit_message::MAX_BELOW;
 use layer::{HoldOptions, Layer};
 pub(crate) use snapshot::snapshot;
-pub(crate) use split::split_removals;
+pub(crate) use split::{split_large, split_removals};
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
 
@@ -110,6 +111,9 @@ pub enum EditError {
     /// automerge panicked, or created a change that fails validation.
     #[error("automerge failed on the edit")]
     Failed,
+    /// The document cannot be exported by this version.
+    #[error(transparent)]
+    UnknownRule(#[from] crate::schema::UnknownRule),
 }
 
 /// A change that was just added to the held ones.
@@ -178,6 +182,15 @@ impl Document {
     /// Marks a document that was not in memory when it was needed, as it may not be the next time.
     pub(crate) fn reloaded(self) -> Self {
         Self { is_reloaded: true, ..self }
+    }
+
+    /// Lets the next edit of the highest layer continue an actor, which `actor` returns for the layer's number.
+    /// The document must hold every change that this actor has written.
+    pub(crate) fn continuing(mut self, actor: impl FnOnce(u32) -> [u8; 16]) -> Self {
+        if let Some((number, layer)) = self.layers.iter_mut().next_back() {
+            layer.continue_actor(actor(*number));
+        }
+        self
     }
 
     /// Estimates the memory that the document uses, in bytes.
@@ -310,6 +323,7 @@ impl Document {
             && layer.len() >= MIN_LAYER_CHANGES.min(self.layering.max_changes);
         let wide = layer.heads().len() > validate::MAX_DEPS;
         let full = layer.len() >= self.layering.max_changes
+            || layer.begins_with_seed()
             || (self.is_reloaded && layer.len() >= MIN_RELOADED_CHANGES);
         if (full || deep || wide || !layer.is_fully_applied()) && !layer.is_shortened() {
             number.saturating_add(1)
@@ -406,7 +420,9 @@ impl Document {
 
     /// Returns whether a change is known to be held, without loading cold layers.
     fn has(&self, hash: &ChangeHash) -> bool {
-        self.layer_of(hash).is_some() || self.base.heads.contains(hash)
+        self.layer_of(hash).is_some()
+            || self.base.heads.contains(hash)
+            || self.layers.values().any(|layer| layer.has_just_forgotten(hash))
     }
 
     fn layer_of(&self, hash: &ChangeHash) -> Option<u32> {

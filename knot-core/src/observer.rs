@@ -45,6 +45,7 @@ mod builder;
 mod database;
 mod follow;
 mod holdings;
+mod listing;
 mod status;
 
 use std::time::Duration;
@@ -61,19 +62,21 @@ use tokio::{
 use crate::{
     collection::Documents,
     id::{DocId, ServerId},
+    live::{LiveEntries, LiveValue},
     replica::Replica,
     schema::Entity,
 };
 
 /// A read-only replica of chosen types; see the [module](self).
 ///
-/// Start one with [`Observer::at`]. It follows the cluster until it is stopped or dropped.
+/// Start one with [`Observer::at`]. It follows the cluster until it is stopped, or until it and all
+/// its [`Documents`] are dropped.
 #[derive(Debug)]
 pub struct Observer {
     replica: Replica,
     status: watch::Receiver<Status>,
-    /// Requests to start over. Closing the channel stops the task.
-    restarts: mpsc::Sender<oneshot::Sender<()>>,
+    /// Requests to start over. `None`, or closing the channel, stops the task.
+    restarts: mpsc::Sender<Option<oneshot::Sender<()>>>,
     task: JoinHandle<()>,
 }
 
@@ -81,6 +84,12 @@ impl Observer {
     /// Returns the documents of a type, to read, watch and index them.
     pub fn all<E: Entity>(&self) -> Documents<E> {
         Documents::new(self.replica.clone())
+    }
+
+    /// Returns the live entries of a type that [`ObserverBuilder::with_live`] has named. They stay while the observer
+    /// moves to another member, and end once it has tried all members without success.
+    pub fn live<T: LiveValue>(&self) -> LiveEntries<T> {
+        LiveEntries::new(self.replica.clone())
     }
 
     /// Returns the latest record of each server about a document; see [`Replica::all_records`].
@@ -119,14 +128,14 @@ impl Observer {
     /// Watches report the documents that the cluster has lost as deleted.
     pub async fn start_over(&self) {
         let (begun, has_begun) = oneshot::channel();
-        if self.restarts.send(begun).await.is_ok() {
+        if self.restarts.send(Some(begun)).await.is_ok() {
             has_begun.await.ok();
         }
     }
 
     /// Closes the connection, and releases the directory.
     pub async fn stop(self) {
-        drop(self.restarts);
+        self.restarts.send(None).await.ok();
         self.task.await.ok();
     }
 }

@@ -6,9 +6,10 @@ pub use crate::{
     error::Error,
     field_enum,
     id::Id,
+    live::{Live, LiveEntries, LiveEntry, LiveGuard, LiveUpdate, LiveValue},
     nested,
     replica::{Doc, Index},
-    schema::{Items, Serde},
+    schema::{Items, Nested, Serde},
 };
 #[cfg(feature = "net")]
 pub use crate::{

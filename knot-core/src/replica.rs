@@ -16,12 +16,15 @@ mod erase;
 pub(crate) mod erasure;
 mod error;
 mod export;
+mod health;
 mod history;
 mod import;
 mod index;
 mod indexes;
 mod inventory;
 pub(crate) mod keys;
+mod live_table;
+mod live_writer;
 mod marks;
 mod memo;
 #[cfg(feature = "net")]
@@ -50,6 +53,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fmt,
     ops::RangeInclusive,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, OnceLock, Weak, atomic::Ordering::Relaxed},
 };
 
@@ -65,6 +69,8 @@ pub use history::{HistoryError, difference};
 pub use import::{ImportError, Imported};
 pub use indexes::{Cursor, Index, Page, Query};
 pub use inventory::InventoryItem;
+pub(crate) use live_table::{LiveTable, Owners};
+pub(crate) use live_writer::LiveWriter;
 pub use memo::{Memo, StoredMemo};
 #[cfg(feature = "sim")]
 pub(crate) use observed::Comparison;
@@ -72,6 +78,7 @@ pub(crate) use observed::Comparison;
 pub(crate) use observed::Observed;
 pub use precondition::Precondition;
 pub use records::UnreadableRecord;
+pub(crate) use records::encode_within;
 pub use seen::{Absence, Seen, Sight};
 pub use service::{Link, Outbox, ReplicaTask, Service};
 pub use statistics::Statistics;
@@ -104,6 +111,9 @@ use crate::{record::Record, schema::View};
 
 /// Inputs that can be queued for the replica before callers have to wait.
 const INPUT_QUEUE_CAPACITY: usize = 1_024;
+
+/// The longest wait that a caller gets. It keeps deadlines within the range of the clock.
+pub(crate) const LONGEST_WAIT: std::time::Duration = std::time::Duration::from_secs(365 * 86_400);
 
 /// The key whose removal creates a document without values. No declaration can name it.
 const EMPTY: &str = "#empty";
@@ -142,6 +152,8 @@ pub struct Replica {
     inputs: mpsc::Sender<service::Command>,
     /// Set if callers may commit on their own thread.
     runner: Weak<parking_lot::Mutex<service::Runner>>,
+    /// Keeps a node or an observer running while the program has this handle.
+    owner: Option<Arc<dyn Send + Sync>>,
 }
 
 impl fmt::Debug for Replica {
@@ -165,6 +177,7 @@ impl Replica {
             values: Arc::default(),
             inputs,
             runner: Weak::new(),
+            owner: None,
         }
     }
 }
@@ -391,9 +404,11 @@ impl Replica {
     }
 
     /// Like [`Replica::watch`], for the changes that `wanted` selects. It runs during each commit, so it
-    /// must be quick, and must not use the replica.
+    /// must be quick, and must not use the replica. If it panics, the watch reports the change.
     pub fn watch_where(&self, wanted: impl Fn(Changed) -> bool + Send + Sync + 'static) -> Watch {
-        self.shown.watches.watch_where(wanted)
+        self.shown.watches.watch_where(move |changed| {
+            catch_unwind(AssertUnwindSafe(|| wanted(changed))).unwrap_or(true)
+        })
     }
 
     /// Applies an edit to a document, and returns its new heads.

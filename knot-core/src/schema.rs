@@ -5,17 +5,24 @@
 //! [`Field`] (one key), a [`Set`] (keys `name/<element>`, true or null), a [`Map`] (keys
 //! `name/<key>`), a [`Counter`] (keys `name+/<writer>`) or a [`List`] (keys `name/<id>` and
 //! `name@/<id>`). The members of a [`Nested`] struct are such fields, named `name.member`.
+//! Those of a struct in a list or a map have the keys `name@.member/<id>`.
 //!
 //! Keys that a type does not declare stay in the document: they are fields of a later version.
 //!
 //! A [`View`] holds the merged values of a document, and the conflicts between them.
 
 pub(crate) mod counter;
+mod declare;
 mod edit;
 mod entity;
 mod enums;
 mod fraction;
+mod in_order;
+mod inspect;
 mod intents;
+pub(crate) mod item_keys;
+mod knowledge;
+mod known;
 pub(crate) mod layout;
 pub(crate) mod list;
 mod nested;
@@ -25,6 +32,8 @@ mod position;
 mod resolve;
 mod serde_value;
 mod shape;
+mod structs;
+mod update;
 mod value;
 mod view;
 mod writer;
@@ -40,17 +49,22 @@ use std::{
 pub use counter::Counter;
 pub use edit::Edit;
 pub(crate) use edit::Puts;
+pub use inspect::Inspect;
 #[cfg(feature = "sim")]
 pub(crate) use intents::{Intents, Wanted};
+pub(crate) use known::PREDECESSOR;
+pub use known::UnknownRule;
 pub use layout::Portable;
 pub use list::{ItemId, Items, List};
 pub use nested::{Member, Members, Nested};
 pub use plain::Plain;
 pub use serde_value::Serde;
 pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
+pub(crate) use structs::revert_items;
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
+pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed};
 pub(crate) use writer::Writer;
 
 #[doc(hidden)]
@@ -61,9 +75,11 @@ use crate::id::{DocId, Id, Kind};
 #[doc(hidden)]
 pub mod checks {
     pub use super::{
-        entity::{allows, count, is_valid_key, version_of},
+        entity::{allows, allows_default, count, is_valid_key, version_of},
+        knowledge::Knowledge,
         layout::{Layout, Part},
         nested::{JoinedKeys, Outer},
+        structs::Item,
     };
 }
 
@@ -105,6 +121,11 @@ pub trait Entity: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     fn rules() -> Vec<(&'static str, MergeRule)>;
     /// Reads the declared fields. A field that is missing or has another type gets its default.
     fn read(fields: &Fields) -> Self;
+    /// Describes all fields, including retired ones. With `None`, every key counts as declared.
+    #[doc(hidden)]
+    fn declared() -> Option<Vec<layout::Layout>> {
+        None
+    }
 }
 
 impl<E: Entity> From<Id<E>> for DocId {
@@ -116,6 +137,7 @@ impl<E: Entity> From<Id<E>> for DocId {
 /// A field that holds one value, stored under one key.
 pub struct Field<E, T> {
     name: &'static str,
+    default: Option<fn() -> T>,
     types: PhantomData<fn() -> (E, T)>,
 }
 
@@ -126,6 +148,8 @@ pub struct Set<E, K> {
 }
 
 /// A field that holds a map. Each entry is a key of its own, `name/<key>`.
+///
+/// The entries of a `Map<K, Nested<S>>` are structs that merge by member; see [`Nested`].
 pub struct Map<E, K, T> {
     name: &'static str,
     entity: PhantomData<fn() -> E>,
@@ -143,7 +167,14 @@ impl<E, K> Copy for Set<E, K> {}
 impl<E, T> Field<E, T> {
     /// Describes the field `name`.
     pub const fn new(name: &'static str) -> Self {
-        Self { name, types: PhantomData }
+        Self { name, default: None, types: PhantomData }
+    }
+
+    /// Gives the field the default of its declaration.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_default(self, default: fn() -> T) -> Self {
+        Self { default: Some(default), ..self }
     }
 
     /// Returns the key under which the field is stored.
@@ -181,6 +212,8 @@ struct KindSchema {
     fields: &'static [&'static str],
     rules: Vec<(&'static str, MergeRule)>,
     retention: Duration,
+    /// The declared keys, each up to its first `/`; `None` if the type does not list them.
+    names: Option<BTreeSet<String>>,
 }
 
 impl Schema {
@@ -195,8 +228,14 @@ impl Schema {
     pub fn with<E: Entity>(mut self) -> Self {
         let (entity, rules) = (Some(TypeId::of::<E>()), E::rules());
         let version = E::VERSION ^ nested::version_of(&rules);
-        let kind =
-            KindSchema { entity, version, fields: E::FIELDS, rules, retention: E::RETENTION };
+        let kind = KindSchema {
+            entity,
+            version,
+            fields: E::FIELDS,
+            rules,
+            retention: E::RETENTION,
+            names: E::declared().as_deref().map(known::names),
+        };
         if self.kinds.insert(E::KIND, kind).is_some_and(|earlier| earlier.entity != entity) {
             self.redeclared.insert(E::KIND);
         }
@@ -211,6 +250,7 @@ impl Schema {
             fields: &[],
             rules,
             retention: DEFAULT_RETENTION,
+            names: None,
         };
         Self { kinds: [(kind, schema)].into(), ..Self::default() }
     }
@@ -253,7 +293,8 @@ impl Schema {
         self.kinds.get(&E::KIND).is_some_and(|kind| kind.entity == Some(TypeId::of::<E>()))
     }
 
-    /// Returns the merge rule of a key, which is that of its field.
+    /// Returns the merge rule of a key, which is that of its field. An [undeclared](Schema::known_rule) key is read as
+    /// a register.
     pub fn rule(&self, kind: Kind, key: &str) -> MergeRule {
         let name = key.split_once('/').map_or(key, |(name, _)| name);
         self.kinds

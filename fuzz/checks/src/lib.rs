@@ -16,6 +16,7 @@
 
 mod devcontainer;
 pub mod observers;
+mod presence;
 pub mod seeds;
 pub mod targets;
 
@@ -39,7 +40,7 @@ use knot_core::{
     membership::{self, Membership},
     sync::{AntiEntropy, Input, ItemKey, Message, Output, plumtree::Plumtree},
 };
-// For the source file that `observers` includes.
+// For the source files that `observers` and `presence` include.
 use knot_core::{KeyFingerprint, id, record, schema};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
@@ -101,6 +102,9 @@ pub fn linked_member() -> Membership {
 /// Passes a message to a server that holds some items, and checks that its replies are within the
 /// size limit.
 pub fn check_replies(message: Message) {
+    if let Message::Presence(records) = &message {
+        presence::check(records);
+    }
     let (me, peer) = (server(2), server(1));
     let mut anti_entropy = AntiEntropy::new(me);
     for n in 0..64_u8 {

@@ -11,7 +11,7 @@ use super::{At, Collection, Outcome, Saved};
 use crate::{
     error::Error,
     replica::{EditError, keys},
-    schema::{Edit, Editable, Scalar},
+    schema::{Edit, Editable, Scalar, Schema},
 };
 
 /// How often `upsert` starts over because the document was deleted at the same moment.
@@ -29,6 +29,8 @@ pub(super) enum Target<E> {
 pub(super) enum Purpose {
     Edit,
     Seed,
+    /// The edit may become several changes.
+    Large,
     /// Resolves the conflict of a key. With `seen`, all its values must have one of these hashes.
     Resolve {
         key: String,
@@ -107,6 +109,7 @@ impl<F, O: Outcome> Call<F, O> {
                 return Ok(());
             }
             Purpose::Edit | Purpose::Seed => {}
+            Purpose::Large => edit.make_large(),
             Purpose::Resolve { key, seen } => {
                 if let Err(refusal) = confirm(edit, key, seen) {
                     self.refusal = Some(refusal);
@@ -134,6 +137,7 @@ fn confirm<E: Editable>(
     seen: Option<Vec<u64>>,
 ) -> Result<(), Error> {
     let Some(conflict) = edit.conflict(&key) else { return Err(Error::NoConflict(key)) };
+    Schema::new().with::<E>().known_rule(E::KIND, &key).map_err(EditError::from)?;
     if seen.is_some_and(|seen| !conflict.iter().all(|one| seen.contains(&hash(&one.value)))) {
         return Err(Error::UnseenValue(key));
     }

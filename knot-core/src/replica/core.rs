@@ -5,6 +5,7 @@
 //! returned. So the simulator runs exactly the code that a server runs.
 
 mod acks;
+mod actors;
 mod batch;
 mod chunks;
 mod deleted;
@@ -24,6 +25,7 @@ mod searches;
 mod shown;
 #[cfg(feature = "sim")]
 mod snapshot;
+mod suspended;
 mod views;
 
 use std::{
@@ -67,7 +69,7 @@ use crate::{
     store::{DeletedDocument, Error as StoreError, Store, StoredDocument, Transaction},
     sync::{
         AntiEntropy, Input as SyncInput, Message, Output as SyncOutput, Updates, heads_digest,
-        plumtree::Plumtree, record_digest, tombstone_digest,
+        plumtree::Plumtree, presence::Presence, record_digest, tombstone_digest,
     },
     wire,
 };
@@ -82,6 +84,7 @@ pub(crate) struct Core {
     views: Views,
     anti_entropy: AntiEntropy,
     gossip: Plumtree,
+    presence: Presence,
     pending: Pending,
     acks: Acks,
     searches: Searches,
@@ -151,14 +154,16 @@ impl Core {
         let gossip = Plumtree::new(rng.random());
         let mut core = Self {
             _running: shown.stopped.clone().drop_guard(),
+            outage: Outage::new(shown.failure.clone()),
             me,
             schema,
             shown,
             store,
-            cache: DocumentCache::new(layering),
+            cache: DocumentCache::new(layering, seed),
             views: Views::default(),
             anti_entropy: AntiEntropy::new(me),
             gossip,
+            presence: Presence::new(me, contents.run),
             pending: Pending::default(),
             acks: Acks::default(),
             searches: Searches::default(),
@@ -168,7 +173,6 @@ impl Core {
             unread: BTreeSet::new(),
             unchunked: BTreeSet::new(),
             next_chunks: Duration::ZERO,
-            outage: Outage::default(),
             rng,
             writer: None,
             run: contents.run,
@@ -322,6 +326,9 @@ impl Core {
         if idle {
             self.rewrite_chunks_slowly(now, &mut batch);
         }
+        if self.cache.suspended.is_due() {
+            self.store_suspended(&mut batch);
+        }
         self.show_damaged(&mut batch);
         self.witness_deletions(&mut batch);
         self.sweep(now, &mut batch);
@@ -333,6 +340,7 @@ impl Core {
             self.handle(now, input, &mut effects);
         }
         self.answer_deferred(&mut effects);
+        self.send_presence(now, &mut effects);
         self.trim_cache();
         if idle {
             self.maintain();
@@ -375,10 +383,9 @@ impl Core {
 
     fn handle(&mut self, now: Duration, input: Input, effects: &mut Effects) {
         match input {
-            Input::PublishPresence { subject, value } => {
-                self.publish_presence(subject, value, effects)
-            }
+            Input::PublishPresence { subject, value } => self.publish_presence(subject, value),
             Input::Load { doc, reply } => reply(self.store.load(doc, true)),
+            Input::Read(read) => read(&mut *self.store),
             Input::Holds { doc, heads, reply } => reply(self.holds(doc, &heads)),
             Input::Search { sought, reply } => reply(self.search(now, &sought, effects)),
             Input::DurableOn { edit, servers, bound, reply } => {
@@ -396,13 +403,14 @@ impl Core {
                 effects.sends.extend(replies.map(|message| (vec![peer], message)));
             }
             Input::Message(peer, Message::Presence(records)) => {
-                self.receive_presence(peer, records)
+                self.receive_presence(now, peer, records)
             }
             Input::Message(peer, Message::IHave(ids)) => self.gossip.i_have(now, peer, &ids),
             Input::Message(peer, Message::Graft(wants)) => self.receive_graft(peer, wants, effects),
             Input::Message(peer, Message::Prune) => self.gossip.prune(now, peer),
             Input::RoundTrip(peer, time) => self.gossip.round_trip(now, peer, time),
             Input::Missed(peer) => {
+                self.presence.missed(now, peer);
                 *self.shown.missed.write().entry(peer).or_default() += 1;
                 self.sync_input(now, SyncInput::Missed(peer), effects);
             }
@@ -437,6 +445,7 @@ impl Core {
             | Input::WithMemo(..)
             | Input::Provided(..)
             | Input::PublishRecord { .. }
+            | Input::LiveChanged
             | Input::Import { .. } => {}
         }
     }
@@ -495,6 +504,8 @@ fn current_entry(schema: &Schema, stored: StoredDocument) -> Option<Entry> {
     let kind = stored.doc.kind;
     let view =
         stored.view.filter(|view| stored.schema == schema.version(kind) && view.unapplied == 0);
+    // In the views of 0.2.0, a seed can have beaten an edit.
+    let view = view.filter(|view| !view.has_seed_in_conflict());
     Some(Entry::new(kind, schema, stored.heads, view?).packed())
 }
 

@@ -6,7 +6,7 @@ use super::MAX_DOCUMENTS;
 use crate::{
     doc,
     id::{DocId, Kind},
-    schema::Unstorable,
+    schema::{UnknownRule, Unstorable},
     store::Error as StoreError,
 };
 
@@ -54,6 +54,9 @@ pub enum EditError {
     /// A value cannot be stored.
     #[error(transparent)]
     Unstorable(#[from] Unstorable),
+    /// The edit would write a key whose merge rule this version does not know.
+    #[error(transparent)]
+    UnknownRule(#[from] UnknownRule),
     /// [`Replica::merge`](super::Replica::merge) has left out an invalid change, for this reason. It has
     /// committed the rest.
     #[error("invalid change of {0}")]
@@ -67,6 +70,14 @@ pub enum EditError {
     /// A [`Batch`](super::Batch) has this many documents, which are too many.
     #[error("batch too large: it has {0} documents, and the limit is {MAX_DOCUMENTS}; split it")]
     TooManyDocuments(usize),
+    /// A record, presence or a live entry is too large to be sent.
+    #[error("value too large: it has {size} bytes, and the limit is {limit}; split it")]
+    ValueTooLarge {
+        /// The encoded size, in bytes.
+        size: usize,
+        /// The limit, in bytes.
+        limit: usize,
+    },
     /// A [`Precondition`](super::Precondition) on this document does not hold.
     #[error("document `{0}` is not the one to change, or has changed since: read it again")]
     Outdated(DocId),

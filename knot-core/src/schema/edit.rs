@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
-    intents::Intents,
+    intents::Intents, item_keys::members_of_entry, value::UNPLACED,
 };
 
 static NO_FIELDS: Fields = Fields::new();
@@ -59,10 +59,27 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(key, value);
     }
 
+    /// Removes an element or an entry, even if it has not arrived.
+    pub(crate) fn revoke_key(&mut self, key: String) {
+        self.forced.insert(key.clone());
+        self.remove_key(key);
+    }
+
+    /// Removes an element or an entry, with the members of its struct.
+    fn remove_key(&mut self, key: String) {
+        let keys = members_of_entry(self.fields(), &key).into_iter().chain([key]);
+        self.puts.extend(keys.map(|key| (key, Scalar::Null)));
+    }
+
     /// Makes the edit a seed: the same first change on every server. Returns `false` if the document exists.
     pub(crate) fn make_seed(&mut self) -> bool {
         self.intents.is_seed = self.view.is_none();
         self.intents.is_seed
+    }
+
+    /// Lets the edit become several changes, if it does not fit into one.
+    pub(crate) fn make_large(&mut self) {
+        self.intents.is_large = true;
     }
 
     /// Returns the concurrent values of a key before the edit.
@@ -103,15 +120,23 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.puts.insert(key, value);
     }
 
-    /// Sets a field, also if this version cannot read its stored value.
+    /// Sets a field, also if this version cannot read its stored value. The edit fails if it would lose unknown
+    /// members of a readable [`Serde`](super::Serde) value.
     pub fn set<T: FieldValue>(&mut self, field: Field<E, T>, value: T) {
         self.set_value(field.name.to_owned(), &value);
     }
 
     fn set_value<T: FieldValue>(&mut self, key: String, value: &T) {
         let stored = if T::HAS_MEMBERS { self.stored(&key) } else { None };
-        let with_unknown = stored.and_then(|stored| value.to_scalar_over(stored));
-        self.puts.insert(key, with_unknown.unwrap_or_else(|| value.to_scalar()));
+        let readable = stored.filter(|stored| T::from_scalar(stored).is_some());
+        let scalar = match readable {
+            Some(stored) => value.to_scalar_over(stored),
+            None => Some(value.to_scalar()),
+        };
+        match scalar {
+            Some(scalar) => self.set_key(key, scalar),
+            None => self.intents.refusal = Some((key, UNPLACED)),
+        }
     }
 
     /// Sets a field, unless it was never written and `value` is the default.
@@ -121,7 +146,7 @@ impl<'a, E: Entity> Edit<'a, E> {
         let written = self.view.is_some_and(|view| {
             view.fields.contains_key(field.name) || view.conflicts.contains_key(field.name)
         });
-        if written || value.to_scalar() != T::default().to_scalar() {
+        if written || value.to_scalar() != field.missing().to_scalar() {
             self.set(field, value);
         }
     }
@@ -152,7 +177,7 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
     pub fn remove_entry<K: MapKey, T>(&mut self, map: Map<E, K, T>, key: &K) {
-        self.puts.insert(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
+        self.remove_key(format!("{}/{}", map.name, key.to_key()));
     }
 
     /// Makes a map equal to `desired`, entry by entry.

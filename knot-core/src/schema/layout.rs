@@ -1,7 +1,8 @@
 //! A declaration as data, from which [`crate::interchange`] converts documents.
 
 use super::{
-    Counter, Entity, Field, FieldValue, List, Map, MapKey, Plain, Scalar, Set, value::empty_entry,
+    Counter, Entity, Field, FieldValue, List, Map, MapKey, Plain, Scalar, Set, knowledge::stand_in,
+    value::empty_entry,
 };
 
 /// A document type that can be [exported and imported](crate::interchange). [`entity!`](crate::entity)
@@ -27,26 +28,37 @@ pub(crate) enum Form {
     Counter,
     List(Codec),
     Nested(Vec<Layout>),
+    StructList(Vec<Layout>),
+    StructMap(KeyCodec, Vec<Layout>),
 }
 
 /// Returns an element or a key as its type writes it, if the type can read it.
 pub(crate) type KeyCodec = fn(&str) -> Option<String>;
 
 /// Converts the values of one type.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Codec {
     /// Takes null for a missing value. A value that the type cannot read stays as it is.
     pub(crate) export: fn(&Scalar) -> Plain,
     /// Returns `None` if the type cannot hold the value.
     pub(crate) import: fn(&Plain) -> Option<Scalar>,
+    /// The default that the field declares, or null.
+    pub(crate) default: Scalar,
+    /// Returns the default that an edit sees in place of an unreadable entry of a map.
+    pub(crate) stand_in: fn(&Scalar) -> Option<Scalar>,
 }
 
 impl Codec {
     /// For a field that no declaration describes.
-    pub(crate) const UNKNOWN: Self = Self { export: |scalar| scalar.into(), import: |_| None };
+    pub(crate) const UNKNOWN: Self = Self {
+        export: |scalar| scalar.into(),
+        import: |_| None,
+        default: Scalar::Null,
+        stand_in: |_| None,
+    };
 
     fn of<T: FieldValue>() -> Self {
-        Self { export: export::<T>, import: import::<T> }
+        Self { export: export::<T>, import: import::<T>, ..Self::UNKNOWN }
     }
 
     fn of_entries<T: FieldValue>() -> Self {
@@ -58,7 +70,7 @@ impl Codec {
             Scalar::Null => Some(empty_entry::<T>()),
             scalar => Some(scalar),
         };
-        Self { export, import }
+        Self { export, import, default: Scalar::Null, stand_in: stand_in::<T> }
     }
 }
 
@@ -72,19 +84,23 @@ fn import<T: FieldValue>(plain: &Plain) -> Option<Scalar> {
     (!value.stands_for_unknown()).then(|| value.to_scalar())
 }
 
-fn key<K: MapKey>(text: &str) -> Option<String> {
+pub(super) fn key<K: MapKey>(text: &str) -> Option<String> {
     K::from_key(text).map(|key| key.to_key())
 }
 
 /// The descriptor of a field, which can describe it as data.
 pub trait Part {
+    /// Refers to the same constant of the field's struct. A struct that contains itself then does not compile.
+    const CANNOT_CONTAIN_ITSELF: () = ();
+
     /// Describes the field.
     fn layout(&self) -> Layout;
 }
 
 impl<E, T: FieldValue> Part for Field<E, T> {
     fn layout(&self) -> Layout {
-        Layout { key: self.name, form: Form::Field(Codec::of::<T>()) }
+        let default = self.default.map_or(Scalar::Null, |default| default().to_scalar());
+        Layout { key: self.name, form: Form::Field(Codec { default, ..Codec::of::<T>() }) }
     }
 }
 

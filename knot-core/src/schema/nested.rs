@@ -4,6 +4,7 @@ use std::{marker::PhantomData, sync::OnceLock};
 
 use super::{
     Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Set, Shape, Unstorable, entity,
+    knowledge::Knowledge,
     layout::{Form, Layout, Part},
 };
 
@@ -23,29 +24,83 @@ use super::{
 /// }
 /// ```
 ///
-/// Each member merges by itself, and a later version can add and drop members.
+/// Each member merges by itself, and a later version can add and retire members.
 #[macro_export]
 macro_rules! nested {
     (
         $(#[$doc:meta])*
         $vis:vis struct $name:ident {
             $(
-                $(#[$field_doc:meta])*
+                $(#[$($attribute:tt)+])*
                 $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+                $(= $default:expr)?
             ),+ $(,)?
         }
+        $(retired {
+            $(
+                $(#[doc = $old_doc:expr])*
+                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident])?
+                $(= $old_default:expr)?
+            ),* $(,)?
+        })?
     ) => {
-        $crate::entity! {
-            @struct $(#[$doc])* $vis $name {
-                $( $(#[$field_doc])* $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? ),+
+        $crate::__declare! {
+            @sort {
+                nested [] $(#[$doc])* $vis struct $name
+                [$($({
+                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule])? $(= $old_default)?
+                })*)?]
             }
+            [] []
+            $([$(#[$($attribute)+])*] {
+                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)?
+            })+
         }
+    };
+
+    (
+        @impls {
+            $name:ident []
+            [$( [$($when:tt)*] $member:ident )+]
+        }
+        $({
+            [$($cfg:tt)*]
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $(= $default:expr)?
+        })+
+    ) => {
+        const _: () = <$name as $crate::schema::Members>::CANNOT_CONTAIN_ITSELF;
 
         impl $crate::schema::Members for $name {
+            const CANNOT_CONTAIN_ITSELF: () = {
+                $(
+                    $(#[cfg $cfg])*
+                    let () = <
+                        $crate::schema::$shape<$name $($(, $part)+)?> as $crate::schema::checks::Part
+                    >::CANNOT_CONTAIN_ITSELF;
+                )+
+            };
+
+            fn take_members(
+                prefix: &'static str,
+                fields: &mut $crate::schema::Fields,
+            ) -> $crate::schema::checks::Knowledge {
+                let all = $crate::schema::checks::Knowledge::Full;
+                $(
+                    $(#[cfg $when])*
+                    let all = ::std::cmp::max(all, $crate::schema::Inspect::<()>::take(
+                        &$crate::nested!(@member (), prefix, Self::$member),
+                        fields,
+                    ));
+                )+
+                all
+            }
+
             #[allow(unused_mut, unused_variables, clippy::vec_init_then_push)]
             fn rules(prefix: &'static str) -> ::std::vec::Vec<(&'static str, $crate::schema::MergeRule)> {
                 let mut rules = ::std::vec::Vec::new();
                 $(
+                    $(#[cfg $cfg])*
                     $crate::entity!(
                         @rules rules, [prefix], $crate::entity!(@key $field $($key)?),
                         [$($($part),+)?], $shape $($rule)?
@@ -56,10 +111,9 @@ macro_rules! nested {
 
             fn read(prefix: &'static str, fields: &$crate::schema::Fields) -> Self {
                 Self { $(
-                    $field: $crate::schema::Shape::read(
-                        &$crate::schema::$shape::<$crate::schema::checks::Outer $($(, $part)+)?>::new(
-                            $crate::entity!(@below [prefix], $crate::entity!(@key $field $($key)?))
-                        ),
+                    $(#[cfg $when])*
+                    $member: $crate::schema::Shape::read(
+                        &$crate::nested!(@member $crate::schema::checks::Outer, prefix, Self::$member),
                         fields,
                     ),
                 )+ }
@@ -72,17 +126,34 @@ macro_rules! nested {
                 edit: &mut $crate::schema::Edit<'_, OuterEntity>,
             ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
                 $(
-                    let key = $crate::entity!(@below [prefix], $crate::entity!(@key $field $($key)?));
-                    let field = $crate::schema::$shape::<OuterEntity $($(, $part)+)?>::new(key);
-                    $crate::schema::Shape::write(&field, &self.$field, &after.$field, edit)?;
+                    $(#[cfg $when])*
+                    $crate::schema::Shape::write(
+                        &$crate::nested!(@member OuterEntity, prefix, Self::$member),
+                        &self.$member,
+                        &after.$member,
+                        edit,
+                    )?;
                 )+
                 ::std::result::Result::Ok(())
             }
 
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
-                ::std::vec![$( $crate::schema::checks::Part::layout(&Self::$field) ),+]
+                ::std::vec![$(
+                    $(#[cfg $cfg])*
+                    $crate::schema::checks::Part::layout(
+                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                            $(.with_default(|| $default))?
+                    )
+                ),+]
             }
         }
+    };
+
+    (@member $entity:ty, $prefix:ident, $member:expr) => {
+        $crate::schema::Member::moved::<$entity>(
+            &$member,
+            $crate::entity!(@below [$prefix], $crate::schema::Member::key(&$member)),
+        )
     };
 
     ($($other:tt)*) => {
@@ -99,6 +170,14 @@ macro_rules! nested {
     note = "declare it with `nested!`, or store it as one value: `Field<Serde<{Self}>>`"
 )]
 pub trait Members: Sized {
+    /// Refers to the same constant of each member. A struct that contains itself would have endless rules.
+    #[doc(hidden)]
+    const CANNOT_CONTAIN_ITSELF: () = ();
+    /// Takes the keys of the members out of `fields`, and returns how much of them this version knows.
+    #[doc(hidden)]
+    fn take_members(_prefix: &'static str, _fields: &mut Fields) -> Knowledge {
+        Knowledge::Full
+    }
     /// Returns the keys of the members whose rule is not [`MergeRule::Register`].
     #[doc(hidden)]
     fn rules(prefix: &'static str) -> Vec<(&'static str, MergeRule)>;
@@ -119,7 +198,11 @@ pub trait Members: Sized {
 }
 
 /// A field that holds a struct from [`nested!`](crate::nested).
-pub struct Nested<E, T> {
+///
+/// In a declaration, `Nested<S>` can also be the item of a [`List`] or the value of a [`Map`]. For that, import the
+/// name, or the prelude. Such items merge by member, and keep the members that a version does not know. A removal beats
+/// concurrent edits of the members, and an entry that is created again starts with defaults.
+pub struct Nested<E, T = ()> {
     pub(super) name: &'static str,
     types: PhantomData<fn() -> (E, T)>,
 }
@@ -133,7 +216,7 @@ impl<E, T> Nested<E, T> {
     /// Describes a member as a field of the document, as in `Job::limits.member(Limits::hosts)`.
     pub fn member<M: Member<T>>(&self, member: M) -> M::Of<E> {
         static KEYS: JoinedKeys = JoinedKeys::new();
-        M::under(KEYS.join(self.name, member.key()))
+        member.moved(KEYS.join(self.name, member.key()))
     }
 }
 
@@ -158,6 +241,11 @@ pub trait Member<S> {
     fn key(&self) -> &'static str;
     /// Describes the field with this key.
     fn under<E>(key: &'static str) -> Self::Of<E>;
+    /// Describes the field with this key, and with the member's default.
+    #[doc(hidden)]
+    fn moved<E>(&self, key: &'static str) -> Self::Of<E> {
+        Self::under(key)
+    }
 }
 
 macro_rules! members {
@@ -176,7 +264,23 @@ macro_rules! members {
     )+};
 }
 
-members!(Field<T>, Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
+impl<S, T> Member<S> for Field<S, T> {
+    type Of<E> = Field<E, T>;
+
+    fn key(&self) -> &'static str {
+        self.name
+    }
+
+    fn under<E>(key: &'static str) -> Field<E, T> {
+        Field::new(key)
+    }
+
+    fn moved<E>(&self, key: &'static str) -> Field<E, T> {
+        Field { name: key, default: self.default, types: PhantomData }
+    }
+}
+
+members!(Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
 
 crate::entity! {
     /// Stands for the document around a nested struct, where its type does not matter.
@@ -192,7 +296,7 @@ pub struct JoinedKeys(OnceLock<Box<Joined>>);
 
 #[derive(Debug)]
 struct Joined {
-    parts: [&'static str; 2],
+    parts: [&'static str; 3],
     key: String,
     next: JoinedKeys,
 }
@@ -205,8 +309,12 @@ impl JoinedKeys {
 
     /// Returns `prefix.member`.
     pub fn join(&'static self, prefix: &'static str, member: &'static str) -> &'static str {
-        let (mut keys, parts) = (self, [prefix, member]);
-        let new = || Box::new(Joined { parts, key: parts.join("."), next: Self::new() });
+        self.concat([prefix, ".", member])
+    }
+
+    pub(super) fn concat(&'static self, parts: [&'static str; 3]) -> &'static str {
+        let mut keys = self;
+        let new = || Box::new(Joined { parts, key: parts.concat(), next: Self::new() });
         loop {
             let joined = keys.0.get_or_init(new);
             if joined.parts == parts {
@@ -226,6 +334,8 @@ pub(super) fn version_of(rules: &[(&str, MergeRule)]) -> u32 {
 }
 
 impl<E, T: Members> Part for Nested<E, T> {
+    const CANNOT_CONTAIN_ITSELF: () = T::CANNOT_CONTAIN_ITSELF;
+
     fn layout(&self) -> Layout {
         Layout { key: self.name, form: Form::Nested(T::layout()) }
     }

@@ -13,12 +13,20 @@ use crate::{
     replica::{
         Memo,
         index::Index,
+        live_table::LiveTable,
         marks::AllMarks,
         steady::SteadyClock,
         watch::{Watch, Watches},
     },
     sync::Fingerprint,
 };
+
+/// The last error of a store that fails.
+#[derive(Clone, Debug)]
+pub(in crate::replica) struct Failure {
+    pub(in crate::replica) message: String,
+    pub(in crate::replica) is_damage: bool,
+}
 
 /// The state that the core shares with readers.
 #[derive(Debug, Default)]
@@ -27,6 +35,7 @@ pub(crate) struct Shown {
     /// The documents that each index has yet to read again.
     pub(in crate::replica) marks: AllMarks,
     pub(in crate::replica) watches: Watches,
+    pub(in crate::replica) live: LiveTable,
     pub(in crate::replica) clock: Mutex<SteadyClock>,
     pub(super) root: RwLock<Fingerprint>,
     /// See [`Replica::set_rebuilding`](crate::replica::Replica::set_rebuilding).
@@ -45,6 +54,8 @@ pub(crate) struct Shown {
     pub(in crate::replica) missed: RwLock<BTreeMap<ServerId, u64>>,
     /// See [`Replica::take_memos`](crate::replica::Replica::take_memos).
     pub(in crate::replica) memos: Mutex<Vec<Memo>>,
+    /// See [`Replica::store_error`](crate::replica::Replica::store_error).
+    pub(in crate::replica) failure: tokio::sync::watch::Sender<Option<Failure>>,
     /// Cancelled once nothing here can change.
     pub(in crate::replica) stopped: CancellationToken,
 }

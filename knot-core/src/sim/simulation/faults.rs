@@ -52,6 +52,7 @@ impl Simulation {
         server.batches.clear();
         server.durable.clear();
         server.disk.mend();
+        self.live.crashed(server.id);
         self.links.reset_server(at);
         for peer in (0..self.servers.len()).filter(|peer| *peer != at) {
             self.drop_link(pair(at, peer));
@@ -101,6 +102,14 @@ impl Simulation {
             server.schema = Arc::new(schema);
         }
         self.start(at)
+    }
+
+    /// Lets the documents of all servers leave memory, as in a cluster with many documents.
+    pub(in crate::sim) fn empty_caches(&mut self) {
+        self.servers
+            .iter_mut()
+            .filter_map(|server| server.core.as_mut())
+            .for_each(Core::empty_cache);
     }
 
     /// Makes a server's next commit fail.

@@ -86,6 +86,14 @@ fn invalid_keys_and_rules_do_not_compile() {
             "`[LargestWins]` does not fit field `load`",
         ),
         (
+            r#"entity! { pub struct F("f") { new as "old": Field<u8> } retired { old: Set<u8> } }"#,
+            "field `new` has the same key as another field",
+        ),
+        (
+            r#"entity! { pub struct G("g") { port: Field<Option<u8>> = Some(1) } }"#,
+            "field `port` cannot have the default",
+        ),
+        (
             r#"field_enum! { pub enum E { #[default] A, B as "A" } }"#,
             "variant `A` has the same name",
         ),
@@ -96,12 +104,24 @@ fn invalid_keys_and_rules_do_not_compile() {
 fn types_that_cannot_be_stored_do_not_compile() {
     check_rejected(&[
         (r#"entity! { pub struct A("a") { on: bool } }"#, "`bool` is not a field type"),
+        (
+            r#"entity! { pub struct C("c") { n: Counter = 1 } }"#,
+            "a `Counter` cannot have a default",
+        ),
         (r#"entity! { pub struct B { on: Field<bool> } }"#, "expected one declaration, as in"),
     ]);
     check_rejected(&[
         (r#"entity! { pub struct A("a") { x: Field<Vec<i8>> } }"#, "cannot be stored in a field"),
         (r#"entity! { pub struct B("b") { x: Set<Vec<i8>> } }"#, "cannot be an element of a set"),
     ]);
+}
+
+#[test]
+fn a_struct_in_a_map_needs_nested_and_cannot_contain_itself() {
+    let bare = r#"nested! { pub struct S { x: Field<u8> } } entity! { pub struct A("a") { all: Map<u8, S> } }"#;
+    check_rejected(&[(bare, "write `Nested<S>`")]);
+    let tree = "nested! { pub struct Tree { below: List<Nested<Tree>> } }";
+    check_rejected(&[(tree, "CANNOT_CONTAIN_ITSELF")]);
 }
 
 #[test]
