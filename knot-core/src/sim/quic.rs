@@ -289,6 +289,13 @@ impl Cluster {
             ActionKind::PublishRecord(subject, value) => {
                 replica.ask(|reply| Input::PublishRecord { subject, value, reply }).await
             }
+            ActionKind::Live(subject, Some(value)) => {
+                replica.live_writer().set(subject, value).map(|_| Vec::new())
+            }
+            ActionKind::Live(subject, None) => {
+                replica.live_writer().end(subject, None);
+                Ok(Vec::new())
+            }
             ActionKind::Batch(actions) => {
                 let writes = action::writes(actions, replica)
                     .map_err(|why| EditError::Refused(why.into()))?;
