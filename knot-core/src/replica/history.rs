@@ -94,6 +94,7 @@ impl Replica {
     /// Fields that this version does not declare stay as they are, and so do those that are already
     /// equal. A revert leaves counters as they are, never lowers a field whose largest value wins,
     /// and only removes from sets and maps in which removals win. Lists get their earlier items.
+    /// A struct that the revert removes loses all its members, as in any other removal.
     /// The revert fails if a removed struct would return without members that this version does not declare.
     ///
     /// # Errors

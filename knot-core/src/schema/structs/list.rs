@@ -30,17 +30,20 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
         let (name, items) = (self.name, split(edit.fields(), self.name));
         let key = |item: &S| content::<E, S>(name, item).ok();
         let (origins, transfers) = (after.origins(before, key), &mut edit.intents.transfers);
-        let mut wanted = Vec::new();
+        let (mut wanted, mut keyless) = (Vec::new(), Vec::new());
         for ((slot, item), origin) in after.slots().zip(&origins) {
             let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
             let stored = id.and_then(|id| items.get(id));
             let members = edit_item::<E, S>(name, stored, old, item, transfers)?;
+            let changed = old.filter(|old| !members.is_empty() && key(*old).is_none());
+            keyless.extend(changed.map(|old| (stored, old, item)));
             let id = id.map(str::to_owned);
             wanted.push(Wanted { id, value: None, moved: slot.moved, members });
         }
         if is_unchanged(before, &wanted) {
             return Ok(());
         }
+        check_swaps::<E, S>(name, &keyless)?;
         let knowledge = |id: &str| inspect_item::<S>(name, items.get(id));
         guard::check([before, after], &origins, key, knowledge, transfers)
             .map_err(|why| Unstorable::new(name, why))?;
@@ -48,6 +51,28 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
         edit.intents.lists.insert(name, wanted);
         Ok(())
     }
+}
+
+/// Refuses to give an item the earlier value of another one. Each of the `changed` items has its stored members, and its
+/// values before and after the edit.
+///
+/// This is for items with an unknown variant. They have no [`content`], so the guard cannot compare them.
+fn check_swaps<E: Entity, S: Members>(
+    name: &'static str,
+    changed: &[(Option<&Fields>, &S, &S)],
+) -> Result<(), Unstorable> {
+    for &(stored, old, _) in changed {
+        for &(.., new) in changed {
+            let difference =
+                edit_item::<E, S>(name, stored, Some(old), new, &mut Transfers::default());
+            if difference.is_ok_and(|difference| difference.is_empty()) {
+                let reason =
+                    "this edit swaps items with variants of another version; use `move_item`";
+                return Err(Unstorable::new(name, reason));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the members that a seed would store for an item. They are the same for equal items.

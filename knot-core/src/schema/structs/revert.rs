@@ -15,9 +15,7 @@ pub(crate) fn revert_items(
     puts: &mut Fields,
     rule: impl Fn(&str) -> Result<MergeRule, UnknownRule>,
 ) -> Result<(), UnknownRule> {
-    let mut after = now.clone();
-    after.extend(puts.clone());
-    after.retain(|_, value| *value != Scalar::Null);
+    let after = applied(now, puts);
     puts.retain(|key, value| {
         // In a map where removals win, an earlier entry stays removed, and its successor stays as it is.
         let mut owners = owners_exist(&after, key).into_iter().zip(owners_exist(then, key));
@@ -25,6 +23,14 @@ pub(crate) fn revert_items(
         let stays_removed = *value != Scalar::Null && is_left_over(&after, key);
         !(is_successor || stays_removed || is_bookkeeping(key))
     });
+    // A removal clears all members, also undeclared ones. Otherwise a later revert would return their rights.
+    let after = applied(now, puts);
+    let is_cleared = |key: &&String| match (is_left_over(now, key), is_left_over(&after, key)) {
+        (false, true) => true,
+        (true, false) => !then.contains_key(*key) && !is_bookkeeping(key),
+        _ => false,
+    };
+    puts.extend(now.keys().filter(is_cleared).map(|key| (key.clone(), Scalar::Null)));
     for (key, value) in then {
         let returns = is_left_over(now, key) && !is_left_over(&after, key);
         if !returns || now.get(key) == Some(value) {
@@ -39,4 +45,11 @@ pub(crate) fn revert_items(
         }
     }
     Ok(())
+}
+
+fn applied(fields: &Fields, puts: &Fields) -> Fields {
+    let mut after = fields.clone();
+    after.extend(puts.clone());
+    after.retain(|_, value| *value != Scalar::Null);
+    after
 }
