@@ -8,6 +8,8 @@
 //! `tests/mixed-seeds.txt`, which the tests run first. `KNOT_SIM_SEED=N` runs only that seed, here and in the
 //! tests.
 
+#[path = "../tests/integration/fleet.rs"]
+mod fleet;
 #[path = "../tests/integration/mixed.rs"]
 mod mixed;
 #[path = "../tests/integration/thing.rs"]

@@ -8,6 +8,7 @@
 mod counters;
 mod edit;
 mod erasures;
+mod items;
 mod lists;
 mod messages;
 mod values;

@@ -16,6 +16,7 @@ mod corpus;
 mod damage;
 mod durable;
 mod examples;
+mod fleet;
 mod gossip;
 mod indexes;
 mod library;

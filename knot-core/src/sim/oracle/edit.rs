@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{RequestNumber, lists::ListEdit};
 use crate::{
     id::DocId,
-    schema::{Fields, Intents, Puts, Scalar, View, Writer, counter, item_keys, list},
+    schema::{Fields, Intents, Puts, Scalar, View, Wanted, Writer, counter, item_keys, list},
 };
 
 /// Edits of one document.
@@ -64,7 +64,9 @@ impl RequestedEdit {
         let lists_stay = intents.lists.iter().all(|(name, wanted)| {
             let old = before.get(name).unwrap_or(&none).iter().map(|(id, _)| Some(id));
             wanted.iter().map(|item| item.id.as_ref()).eq(old)
-                && wanted.iter().all(|item| item.value.is_none() && item.members.values.is_empty())
+                && wanted.iter().all(|item| {
+                    item.value.is_none() && may_stay(&item.members.values, &item.members.intents)
+                })
         });
         let counts_stay = intents.additions.values().all(|amount| *amount == 0);
         let resets_nothing = intents.counts.is_empty()
@@ -74,7 +76,11 @@ impl RequestedEdit {
                 .all(|(name, values)| values.is_empty() && before.get(name) == Some(&none));
         let changes_nothing = forced.is_empty()
             && values.iter().all(is_set)
-            && intents.entries.values().flatten().all(|(_, entry)| entry.values.is_empty())
+            && intents
+                .entries
+                .values()
+                .flatten()
+                .all(|(_, entry)| may_stay(&entry.values, &entry.intents))
             && lists_stay
             && counts_stay
             && resets_nothing;
@@ -157,17 +163,51 @@ impl RequestedEdit {
             let members = entry.values.iter();
             self.puts.extend(members.map(|(key, new)| (item_keys::with_id(key, id), new.clone())));
         }
-        // Of counters and lists inside an item, the oracle checks only how each key merges.
+        // Of lists and maps inside an item, the oracle checks only how each key merges.
         for (key, value) in written {
             if (item_keys::depth(key) > 0 || item_keys::is_bookkeeping(key))
                 && !self.puts.contains_key(key)
             {
+                if item_keys::depth(key) > 0 && !self.may_derive(key, value) {
+                    return Err(format!("member `{key}` was written, although it did not change"));
+                }
                 self.forced.insert(key.clone());
                 self.puts.insert(key.clone(), value.clone());
             }
         }
         Ok(())
     }
+
+    /// Returns the id of each item in a changed list or map, with the changes to the counters and lists in it.
+    pub(super) fn items(&self) -> Vec<(&String, &Intents)> {
+        let entries = self.intents.entries.values().flatten();
+        let mut all = Vec::from_iter(entries.map(|(id, entry)| (id, &entry.intents)));
+        for (name, list) in &self.lists {
+            let wanted = self.intents.lists.get(name).into_iter().flatten();
+            all.extend(list.ids().zip(wanted.map(|item| &item.members.intents)));
+        }
+        all
+    }
+
+    /// Returns whether the server has a reason to write a member to which the client has given no value.
+    fn may_derive(&self, key: &str, value: &Scalar) -> bool {
+        let id = key.split('/').nth(1).unwrap_or_default();
+        let mut removed = self.lists.values().flat_map(|list| &list.removed);
+        (*value == Scalar::Null && removed.any(|other| other == id))
+            || self.items().into_iter().any(|(other, inner)| other == id && !inner.is_empty())
+    }
+}
+
+/// Returns whether these changes to the members of an item may write nothing. A move can end where it began.
+fn may_stay(values: &Fields, intents: &Intents) -> bool {
+    let may_have_moved = |item: &Wanted| {
+        let members = &item.members;
+        item.moved || (!members.intents.is_empty() && may_stay(&members.values, &members.intents))
+    };
+    values.is_empty()
+        && intents.additions.is_empty()
+        && intents.lists.values().all(|wanted| wanted.iter().any(may_have_moved))
+        && intents.entries.values().flatten().all(|(_, one)| may_stay(&one.values, &one.intents))
 }
 
 fn owned_positions(fields: &Fields, name: &str) -> Vec<(String, String)> {

@@ -24,7 +24,7 @@ struct Placed {
 pub(super) struct ListEdit {
     /// The items that the client wanted, in their order.
     items: Vec<Placed>,
-    removed: Vec<String>,
+    pub(super) removed: Vec<String>,
     /// The values, if the edit has reset the list.
     reset: Option<Vec<Scalar>>,
     /// For a reset: the number of the last reset that it has seen, and whether it only repeats that reset.
@@ -110,7 +110,7 @@ impl ListEdit {
         Ok(Self { items, removed, reset: Some(values.to_vec()), follows })
     }
 
-    fn ids(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = &String> {
         self.items.iter().map(|item| &item.id)
     }
 
@@ -142,6 +142,10 @@ pub(super) fn check(
         if resets().any(|(_, other)| is_equal(other) && !one.ids().eq(other.ids())) {
             return Err(format!("list `{name}` has got different items from equal resets"));
         }
+    }
+    let is_replaced = |id: &String| resets().any(|(_, other)| other.removed.contains(id));
+    if resets().next().is_some() && resets().all(|(_, one)| one.ids().any(is_replaced)) {
+        return Err(format!("list `{name}` has resets that remove each other's items"));
     }
     // Only a reset that has seen a removal brings the item back.
     let returns = |at: usize, id: &String| {

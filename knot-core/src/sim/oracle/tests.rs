@@ -7,8 +7,10 @@ use crate::{
     clock::Timestamp,
     doc::{Document, StoredChange},
     id::{Author, Kind},
-    schema::{Edit, Entity as _, Fields, Puts, SEED_AUTHOR, SEED_TIME, Scalar, Writer},
+    schema::{Edit, Entity as _, Fields, Nested, Puts, SEED_AUTHOR, SEED_TIME, Scalar, Writer},
 };
+
+crate::nested! { struct Host { port: Field<u8>, calls: Counter } }
 
 crate::entity! {
     struct Thing("thing") {
@@ -17,6 +19,8 @@ crate::entity! {
         largest: Field<u64> [LargestWins],
         uses: Counter,
         steps: List<String>,
+        hosts: List<Nested<Host>>,
+        named: Map<u8, Nested<Host>>,
     }
 }
 
@@ -267,6 +271,38 @@ fn a_reset_that_leaves_an_old_item() {
     let reset = |edit: &mut Edit<'_, Thing>| edit.reset(Thing::steps, vec!["x".into()]).unwrap();
     let keep = |puts: &mut Fields, _| puts.retain(|_, value| *value != Scalar::Null);
     notices_of_both(Some(|t| t.steps.push("a".into())), reset, keep, "must have the items");
+}
+
+#[test]
+fn a_counter_in_an_item_that_loses_an_addition() {
+    let add = |edit: &mut Edit<'_, Thing>| edit.update(|t| t.hosts[0].calls += 5).unwrap();
+    let share = |puts: &mut Fields, _| {
+        *puts = [(format!("hosts@.calls+/{FIRST}/all"), Scalar::Int(5))].into();
+    };
+    notices_of_both(Some(|t| t.hosts.push(Host::default())), add, share, "has gained 5");
+}
+
+#[test]
+fn an_insertion_that_rewrites_another_item() {
+    let push = |edit: &mut Edit<'_, Thing>| edit.update(|t| t.hosts.push(Host::default())).unwrap();
+    let rewrite =
+        |puts: &mut Fields, _| puts.extend([(format!("hosts@.port/{FIRST}"), Scalar::Int(0))]);
+    notices_of_both(Some(|t| t.hosts.push(Host::default())), push, rewrite, "did not change");
+}
+
+#[test]
+fn an_entry_that_returns_with_its_earlier_id() {
+    let judge = |fault: BreakWrite| {
+        let create = |thing: &mut Thing| thing.named = [(1, Host::default())].into();
+        let mut pair = Pair::new();
+        pair.edit(0, create, fault)?;
+        pair.edit(0, |thing| thing.named.clear(), fault)?;
+        pair.edit(0, create, fault)?;
+        pair.verdict(|_| ())
+    };
+    assert_eq!(judge(|_, _| ()), Ok(()));
+    let failure = judge(|puts, _| puts.retain(|key, _| !key.contains('#'))).unwrap_err();
+    assert!(failure.to_string().contains("its earlier id"), "{failure}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     Oracle, RequestNumber, RequestedEdit, counters,
     edit::{Edits, has_seen},
-    lists,
+    items, lists,
 };
 use crate::{
     id::DocId,
@@ -56,6 +56,7 @@ impl Oracle {
             let list_edits: Vec<_> = changed.iter().map(|(_, _, list)| *list).collect();
             lists::check(name, &view.fields, &list_edits, saw)?;
         }
+        items::check(&view.fields, &edits)?;
         self.check_keys(doc, &edits, view)
     }
 
