@@ -1,0 +1,48 @@
+//! The results that a revert may have, whichever version makes it.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+/// The values of a document by path. An item has its name in the path, in place of its index or key.
+type Facts<'a> = BTreeMap<String, &'a Value>;
+
+fn facts(path: String, value: &Value) -> Facts<'_> {
+    let children: Vec<(String, &Value)> = match value {
+        Value::Object(members) => members.iter().map(|(key, one)| (key.clone(), one)).collect(),
+        Value::Array(items) if !path.ends_with("/notes") => {
+            items.iter().map(|one| (one.to_string(), one)).collect()
+        }
+        _ => return Facts::from([(path, value)]),
+    };
+    let mut all = Facts::new();
+    for (key, child) in children {
+        let key = child.get("name").map_or(key, Value::to_string);
+        all.extend(facts(format!("{path}/{key}"), child));
+    }
+    all
+}
+
+fn names(doc: &Value) -> Vec<&Value> {
+    doc["list"].as_array().unwrap().iter().map(|item| &item["name"]).collect()
+}
+
+/// Checks a revert to the state `then`.
+pub(super) fn check(then: &Value, before: &Value, after: &Value) {
+    assert_eq!(names(after), names(then), "the list lacks its earlier items");
+    let [then, before, after] = [then, before, after].map(|doc| facts(String::new(), doc));
+    for (path, value) in &after {
+        let last = before.get(path);
+        assert!(last == Some(value) || then.get(path) == Some(value), "{path} has become {value}");
+        // Only the keys of the map `rights` are rights. The other members of its entries can return.
+        let is_right = path.contains("/extra/rights/")
+            || (path.starts_with("/rights/") && path.ends_with("/name"));
+        assert!(!is_right || last.is_some(), "the removed right {path} has returned");
+        if path.ends_with("/mark") {
+            assert!(value.as_u64() >= last.and_then(|last| last.as_u64()), "{path} was lowered");
+        }
+    }
+    for path in before.keys().filter(|path| then.contains_key(*path)) {
+        assert!(after.contains_key(path), "{path} was lost");
+    }
+}

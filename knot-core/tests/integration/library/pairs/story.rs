@@ -1,0 +1,266 @@
+//! Plays steps on two versions, and judges each by what the wide version then reads.
+
+use std::sync::Arc;
+
+use knot_core::{id::ChangeHash, sync::Updates};
+use serde_json::Value;
+
+use super::{
+    changes::{Change, Op, Place},
+    declarations::Difference,
+    program::{AUTHOR, Program, Way, wait},
+    reverts,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Side {
+    Narrow,
+    Wide,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    Edit(Side, Way, (Op, Place, u8)),
+    /// The narrow version edits while the wide one enriches the items.
+    EditConcurrently((Op, Place, u8)),
+    Enrich,
+    /// Two nodes grant and revoke the same rights at once.
+    Race,
+    SeedLate(Side),
+    /// Reverts to an earlier state, modulo their number.
+    Revert(Side, usize),
+    Undelete(Side),
+    /// Exports the document, and imports the file with both versions.
+    Export(Side),
+}
+
+pub(super) struct Story {
+    difference: Difference,
+    narrow: Box<dyn Program>,
+    wide: Box<dyn Program>,
+    /// The states to revert to. Within them, a name always stands for the same item.
+    history: Vec<(Vec<ChangeHash>, Value)>,
+    last_number: u32,
+    has_raced: bool,
+}
+
+/// Gives one replica the changes and tombstones of another.
+fn send(from: &dyn Program, to: &dyn Program) {
+    let mut delta = from.replica().cut().since(&to.replica().cut());
+    // The sender may lack the receiver's heads.
+    delta.documents.iter_mut().for_each(|advance| advance.from = Arc::default());
+    let changes = wait(from.replica().export(&delta.documents)).unwrap();
+    let updates = Updates { changes, tombstones: delta.tombstones, ..Updates::default() };
+    wait(to.replica().merge(updates)).unwrap();
+}
+
+impl Story {
+    pub(super) fn begin(difference: Difference) -> Self {
+        let (narrow, wide) = (difference.start_narrow(), difference.start_wide());
+        let (older, newer) = match difference {
+            Difference::RetireField | Difference::RetireMember => (wide.rules(), narrow.rules()),
+            _ => (narrow.rules(), wide.rules()),
+        };
+        for rule in older {
+            assert!(newer.contains(&rule), "upgraded members would refuse observers with {rule:?}");
+        }
+        let mut story = Self {
+            difference,
+            narrow,
+            wide,
+            history: Vec::new(),
+            last_number: 100,
+            has_raced: false,
+        };
+        story.prepare(Side::Wide, Op::Title);
+        story.prepare(Side::Wide, Op::Fill);
+        story.remember();
+        story.play(Step::Enrich);
+        story
+    }
+
+    pub(super) fn play(&mut self, step: Step) {
+        match step {
+            Step::Edit(side, way, change) => self.edit(side, way, change),
+            Step::EditConcurrently(change) => {
+                // A `Serde` value conflicts as a whole, and a copy is another item.
+                if !self.difference.is_in_serde() && !change.0.copies() {
+                    self.prepare(Side::Wide, Op::Enrich);
+                    self.history.clear();
+                }
+                self.edit(Side::Narrow, Way::Edit, change);
+            }
+            Step::Enrich => self.edit(Side::Wide, Way::Edit, (Op::Enrich, Place::One, 0)),
+            Step::Race => self.race(),
+            Step::SeedLate(side) => self.seed_late(side),
+            Step::Revert(side, to) => self.revert(side, to),
+            Step::Undelete(side) => self.undelete(side),
+            Step::Export(side) => self.export(side),
+        }
+        assert_eq!(self.narrow.read()["title"], self.wide.read()["title"]);
+        self.remember();
+    }
+
+    fn on(&self, side: Side) -> &dyn Program {
+        match side {
+            Side::Narrow => &*self.narrow,
+            Side::Wide => &*self.wide,
+        }
+    }
+
+    fn remember(&mut self) {
+        self.history.push((self.wide.heads().1, self.wide.read()));
+    }
+
+    fn change(&mut self, (op, place, at): (Op, Place, u8)) -> Change {
+        self.last_number += 1;
+        let place =
+            if matches!(op, Op::Reset | Op::Revoke | Op::Promote) { Place::List } else { place };
+        Change { op, place, at, number: self.last_number }
+    }
+
+    /// Makes an edit that the other side does not receive yet.
+    fn prepare(&mut self, side: Side, op: Op) {
+        let change = self.change((op, Place::One, 0));
+        self.on(side).edit(Way::Upsert, change).unwrap();
+    }
+
+    /// Makes both replicas equal, after a step of one side.
+    fn exchange(&self, first: Side) {
+        let second = if first == Side::Wide { Side::Narrow } else { Side::Wide };
+        send(self.on(first), self.on(second));
+        send(self.on(second), self.on(first));
+    }
+
+    fn edit(&mut self, side: Side, way: Way, change: (Op, Place, u8)) {
+        if way == Way::Resolve {
+            self.prepare(Side::Narrow, Op::Title);
+            self.prepare(Side::Wide, Op::Title);
+            self.exchange(side);
+        }
+        let change = self.change(change);
+        let (before, expected) = (self.wide.read(), self.wide.preview(change));
+        let may_do_nothing = side == Side::Narrow && self.sees_no_change(change);
+        let outcome = self.on(side).edit(way, change);
+        self.exchange(side);
+        let after = self.wide.read();
+        if let Err(error) = outcome {
+            assert!(side == Side::Narrow && self.may_refuse(change.op), "{change:?}: {error}");
+            assert_eq!(after, before, "{change:?} has failed, but changed the document");
+            return;
+        }
+        assert!(
+            after == expected || (may_do_nothing && after == before),
+            "{change:?} has turned\n{before}\ninto\n{after}\ninstead of\n{expected}"
+        );
+        if change.op.copies() {
+            self.history.clear();
+        }
+    }
+
+    /// Returns whether a change leaves the defaults that stand in for unreadable values as they are.
+    /// That is no excuse for keeping a right.
+    fn sees_no_change(&self, change: Change) -> bool {
+        let revokes =
+            change.op == Op::Revoke || (change.place == Place::Rights && change.op != Op::Set);
+        self.difference == Difference::AddSerdeVariant
+            && !revokes
+            && self.narrow.preview(change) == self.narrow.read()
+    }
+
+    /// Limits the failures of the narrow version. Otherwise a library that refuses everything would pass.
+    fn may_refuse(&self, op: Op) -> bool {
+        match self.difference {
+            Difference::AddField | Difference::RetireField | Difference::RenameField => false,
+            Difference::AddMember | Difference::RetireMember | Difference::AddVariant => {
+                op.copies()
+            }
+            Difference::AddSerdeMember | Difference::AddSerdeVariant => {
+                !matches!(op, Op::Title | Op::Reset | Op::Revoke)
+            }
+        }
+    }
+
+    fn lacks_rules(&self, side: Side) -> bool {
+        side == Side::Narrow
+            && matches!(self.difference, Difference::AddField | Difference::AddMember)
+    }
+
+    fn race(&mut self) {
+        let (other, change) =
+            (self.difference.start_wide(), self.change((Op::Enrich, Place::One, 0)));
+        send(&*self.wide, &*other);
+        // The second edit on a node reverses the grants and revocations of the first.
+        for node in [&self.wide, &other, &other] {
+            node.edit(Way::Edit, change).unwrap();
+        }
+        send(&*other, &*self.wide);
+        self.exchange(Side::Wide);
+        self.has_raced = true;
+    }
+
+    fn seed_late(&mut self, side: Side) {
+        let (before, change) = (self.wide.read(), self.change((Op::Title, Place::One, 0)));
+        let late = match side {
+            Side::Narrow => self.difference.start_narrow(),
+            Side::Wide => self.difference.start_wide(),
+        };
+        late.edit(Way::Seed, change).unwrap();
+        send(&*late, self.on(side));
+        self.exchange(side);
+        assert_eq!(self.wide.read(), before, "a late seed has changed the document");
+    }
+
+    fn revert(&self, side: Side, to: usize) {
+        let (heads, then) = &self.history[to % self.history.len()];
+        let (before, doc) = (self.wide.read(), self.wide.heads().0);
+        let outcome = wait(self.on(side).replica().revert_document(doc, heads, AUTHOR));
+        self.exchange(side);
+        match outcome {
+            Ok(_) => reverts::check(then, &before, &self.wide.read()),
+            Err(error) => {
+                assert!(
+                    side == Side::Narrow && self.difference == Difference::AddMember,
+                    "{error}"
+                );
+                assert_eq!(self.wide.read(), before, "a failed revert has changed the document");
+            }
+        }
+    }
+
+    fn undelete(&mut self, side: Side) {
+        let (before, doc) = (self.wide.read(), self.wide.heads().0);
+        self.on(side).delete();
+        self.exchange(side);
+        if let Err(error) = wait(self.on(side).replica().undelete_document(doc, AUTHOR)) {
+            assert!(self.has_raced && self.lacks_rules(side), "{error}");
+            wait(self.wide.replica().undelete_document(doc, AUTHOR)).unwrap();
+        }
+        self.exchange(side);
+        assert_eq!(self.wide.read(), before, "the undeleted copy differs");
+        self.history.clear();
+        self.has_raced = false;
+    }
+
+    fn export(&self, side: Side) {
+        let before = self.wide.read();
+        let Some(file) = self.on(side).export() else {
+            assert!(self.has_raced && self.lacks_rules(side), "the export has failed");
+            return;
+        };
+        for importer in [Side::Narrow, Side::Wide] {
+            let read = self.on(importer).read();
+            let (imported, stored) = self.on(importer).import(&file);
+            assert_eq!(imported, read, "the import of {importer:?} differs from its document");
+            let may_fail =
+                importer == Side::Narrow && self.difference == Difference::AddSerdeVariant;
+            assert!(stored.is_ok() || may_fail, "{stored:?}");
+            self.exchange(importer);
+            assert_eq!(
+                self.wide.read(),
+                before,
+                "the import of {importer:?} has changed the document"
+            );
+        }
+    }
+}
