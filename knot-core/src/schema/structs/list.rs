@@ -35,7 +35,7 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
             let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
             let stored = id.and_then(|id| items.get(id));
             let members = edit_item::<E, S>(name, stored, old, item, transfers)?;
-            let changed = old.filter(|old| !members.is_empty() && key(*old).is_none());
+            let changed = old.filter(|old| !members.is_empty() && key(old).is_none());
             keyless.extend(changed.map(|old| (stored, old, item)));
             let id = id.map(str::to_owned);
             wanted.push(Wanted { id, value: None, moved: slot.moved, members });

@@ -159,7 +159,7 @@ impl Story {
     }
 
     /// Returns whether a change leaves the defaults that stand in for unreadable values as they are.
-    /// That is no excuse for keeping a right.
+    /// A removal of rights must still take effect, or fail.
     fn sees_no_change(&self, change: Change) -> bool {
         let revokes =
             change.op == Op::Revoke || (change.place == Place::Rights && change.op != Op::Set);
