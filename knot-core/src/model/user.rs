@@ -160,9 +160,8 @@ impl User {
 
     /// Removes the authenticator app and the recovery codes from a user.
     pub fn remove_second_factor(edit: &mut Edit<'_, Self>) {
-        let (apps, codes) = (edit.totp.clone(), edit.recovery_codes.clone());
-        apps.keys().for_each(|basis| edit.remove_entry(Self::totp, basis));
-        codes.keys().for_each(|hash| edit.remove_entry(Self::recovery_codes, hash));
+        edit.retain_keys(Self::totp, |_| false);
+        edit.retain_keys(Self::recovery_codes, |_| false);
     }
 
     /// Returns an SSH key that no reset has ended. It may have expired.

@@ -8,7 +8,10 @@ use std::{
 
 use super::{
     Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
-    intents::Intents, item_keys::members_of_entry, value::UNPLACED,
+    intents::Intents,
+    item_keys::members_of_entry,
+    knowledge::Knowledge,
+    value::{UNPLACED, entries},
 };
 
 static NO_FIELDS: Fields = Fields::new();
@@ -123,7 +126,17 @@ impl<'a, E: Entity> Edit<'a, E> {
     /// Sets a field, also if this version cannot read its stored value. The edit fails if it would lose unknown
     /// members of a readable [`Serde`](super::Serde) value.
     pub fn set<T: FieldValue>(&mut self, field: Field<E, T>, value: T) {
+        if T::HAS_MEMBERS && field.read(self.fields()).to_scalar() != value.to_scalar() {
+            self.record_insertion(field.name);
+        }
         self.set_value(field.name.to_owned(), &value);
+    }
+
+    /// Fails the edit if the struct under `key` may be one that it has removed with unknown members.
+    fn record_insertion(&mut self, key: &str) {
+        if let Err(why) = self.intents.transfers.insert() {
+            self.intents.refusal = Some((key.to_owned(), why));
+        }
     }
 
     fn set_value<T: FieldValue>(&mut self, key: String, value: &T) {
@@ -172,7 +185,14 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Sets an entry of a map. `None` removes it.
     pub fn put<K: MapKey, T: FieldValue>(&mut self, map: Map<E, K, T>, key: &K, value: T) {
-        self.set_value(format!("{}/{}", map.name, key.to_key()), &value);
+        self.set_entry(format!("{}/{}", map.name, key.to_key()), &value);
+    }
+
+    fn set_entry<T: FieldValue>(&mut self, key: String, value: &T) {
+        if T::HAS_MEMBERS && self.stored(&key).is_none() {
+            self.record_insertion(&key);
+        }
+        self.set_value(key, value);
     }
 
     /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
@@ -180,7 +200,18 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.remove_key(format!("{}/{}", map.name, key.to_key()));
     }
 
-    /// Makes a map equal to `desired`, entry by entry.
+    /// Removes each stored entry of a map unless `keep` accepts its key. That includes entries with an unreadable value,
+    /// and all entries with an unreadable key.
+    pub fn retain_keys<K: MapKey, T>(&mut self, map: Map<E, K, T>, keep: impl Fn(&K) -> bool) {
+        for (key, _) in entries(self.fields(), map.name) {
+            if K::from_key(key).is_none_or(|key| !keep(&key)) {
+                self.remove_key(format!("{}/{key}", map.name));
+            }
+        }
+    }
+
+    /// Makes a map equal to `desired`, entry by entry. The edit fails if it removes an entry with unknown members and
+    /// adds another one.
     pub fn replace<K, T>(
         &mut self,
         map: Map<E, K, T>,
@@ -191,10 +222,16 @@ impl<'a, E: Entity> Edit<'a, E> {
         T: FieldValue + PartialEq + Clone,
     {
         for key in current.keys().filter(|key| !desired.contains_key(key)) {
-            self.puts.insert(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
+            let key = format!("{}/{}", map.name, key.to_key());
+            let stored = self.stored(&key).filter(|_| T::HAS_MEMBERS);
+            let knowledge = stored.map(Knowledge::of_entry::<T>).unwrap_or_default();
+            match self.intents.transfers.remove(knowledge) {
+                Ok(()) => self.set_key(key, Scalar::Null),
+                Err(why) => self.intents.refusal = Some((key, why)),
+            }
         }
         for (key, value) in desired {
-            self.set_value(format!("{}/{}", map.name, key.to_key()), value);
+            self.set_entry(format!("{}/{}", map.name, key.to_key()), value);
         }
     }
 }

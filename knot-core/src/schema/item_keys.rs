@@ -61,6 +61,11 @@ pub(crate) fn depth(key: &str) -> usize {
     key.split_once('/').map_or(0, |(head, _)| head.matches(MEMBER).count())
 }
 
+/// Returns whether a key is a member of an entry of a map, at any depth.
+pub(crate) fn is_in_entry(key: &str) -> bool {
+    key.split('/').skip(1).take(depth(key)).any(|id| id.contains(':'))
+}
+
 /// Returns for each item that contains a key whether it exists, from the outermost one on.
 pub(super) fn owners_exist(fields: &Fields, key: &str) -> Vec<bool> {
     let (head, path) = key.split_once('/').unwrap_or_default();

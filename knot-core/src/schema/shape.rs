@@ -66,6 +66,9 @@ impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
 
     fn write(&self, before: &T, after: &T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
         if is_changed(before, after) {
+            if T::HAS_MEMBERS {
+                edit.intents.transfers.insert().map_err(|why| Unstorable::new(self.name, why))?;
+            }
             let value = edited(after, edit.stored(self.name));
             edit.set_key(
                 self.name.to_owned(),
@@ -182,7 +185,7 @@ impl<E: Entity> Edit<'_, E> {
     }
 }
 
-/// A field that [`Edit::reset`] can give a value: a [`Field`], a [`Counter`](super::Counter) or a
+/// A field that [`Edit::reset`] can give a value: a [`Field`], a [`Set`], a [`Counter`](super::Counter) or a
 /// [`List`](super::List).
 pub trait Resettable<E> {
     /// The value of the field, the count, or the values of the items.
@@ -204,8 +207,22 @@ impl<E: Entity, T: FieldValue> Resettable<E> for Field<E, T> {
     }
 }
 
+impl<E: Entity, K: MapKey> Resettable<E> for Set<E, K> {
+    type Value = BTreeSet<K>;
+
+    fn reset(&self, elements: BTreeSet<K>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        for (element, _) in entries(edit.fields(), self.name) {
+            edit.set_key(format!("{}/{element}", self.name), Scalar::Null);
+        }
+        for element in &elements {
+            edit.force_key(check_key(self, element)?, Scalar::Bool(true));
+        }
+        Ok(())
+    }
+}
+
 impl<E: Entity> Edit<'_, E> {
-    /// Gives a field, a counter or a list a value, even over an unreadable one. If several servers do that at once
+    /// Gives a field, a set, a counter or a list a value, even over an unreadable one. If several servers do that at once
     /// with equal values, the result is that of one of them.
     ///
     /// Additions and items that this server has not received yet are kept.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Fields, MergeRule, Scalar};
+use super::{Fields, MergeRule, Scalar, item_keys::is_in_entry};
 use crate::{
     clock::Timestamp,
     id::{Author, ServerId},
@@ -64,6 +64,10 @@ impl View {
         let is_edit = |(_, id): &(Scalar, I)| !written(id).is_some_and(is_seed);
         if values.len() > 1 && rule != MergeRule::LargestWins && values.iter().any(is_edit) {
             values.retain(is_edit);
+        }
+        if values.len() > 1 && rule == MergeRule::Register && is_in_entry(key) {
+            // A removal clears the members. If a concurrent creation keeps the entry, it must keep its members too.
+            values.sort_by_key(|(value, _)| *value != Scalar::Null);
         }
         let Some(winner) = winner(rule, &values) else { return };
         let (value, id) = values.swap_remove(winner);

@@ -137,11 +137,9 @@ fn map_of(fleet: &mut Fleet, key: u8) -> &mut BTreeMap<u8, Host> {
 }
 
 /// Checks that each host is complete, and has only its own members.
-///
-/// That leaves out the maps, where a removal and a concurrent creation conflict in each member.
 pub(crate) fn check(replica: &Replica) -> Result<(), String> {
     for fleet in replica.list::<Fleet>() {
-        for host in &fleet.hosts {
+        for host in fleet.hosts.iter().chain(fleet.spares.values()).chain(fleet.trusted.values()) {
             let mut members = host.tags.iter().chain(&host.paths).chain([&host.port]);
             if host.name == 0 || members.any(|member| member / 10 != host.name) {
                 return Err(format!("{host:?} lacks a member, or has one of another host"));

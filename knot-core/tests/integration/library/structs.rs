@@ -5,7 +5,7 @@ use knot_core::{
     interchange,
     prelude::*,
     replica::{EditError, Replica},
-    schema::Schema,
+    schema::{Edit, Scalar, Schema, View},
     sim::{Action, Search, Test},
 };
 
@@ -210,4 +210,63 @@ fn a_simulation_accepts_edits_of_items() {
         .operation("clear", pool(|pool| *pool = Pool::default()))
         .search(&Search::new(10).threads(1))
         .unwrap();
+}
+
+#[tokio::test]
+async fn an_entry_that_outlasts_a_concurrent_removal_has_its_members() {
+    // Earlier edits decide which of the concurrent writes is the last one.
+    for earlier in 0..30 {
+        let [one, other] = &filled().await;
+        for _ in 0..earlier {
+            edit(one, |pool| entry(pool).calls += 1).await;
+        }
+        let create: fn(&mut Pool) = |pool| drop(pool.trusted.insert(2, host("new")));
+        edit(one, create).await;
+        edit(other, create).await;
+        edit(other, |pool| drop(pool.trusted.remove(&2))).await;
+        edit(other, create).await;
+        exchange(one, other).await;
+        let pool = read(one);
+        assert_eq!((pool.trusted[&2].name.as_str(), pool.trusted[&2].weight), ("new", 0));
+        assert!(pool.fields().contains_key("trusted@.weight/2:1"), "{earlier}");
+    }
+}
+
+#[test]
+fn reset_and_retain_keys_remove_unreadable_rights() {
+    entity! { struct Door("door") { users: Set<u8>, codes: Map<u8, u8> } }
+    let keys = ["codes/1", "codes/2", "codes/x", "users/x"];
+    let fields = keys.map(|key| (key.to_owned(), Scalar::Bool(true))).into();
+    let puts = Edit::<Door>::preview(&View { fields, ..View::default() }, |edit| {
+        edit.reset(Door::users, [].into()).unwrap();
+        edit.retain_keys(Door::codes, |key| *key == 1);
+    });
+    assert_eq!(Vec::from_iter(puts.keys()), ["codes/2", "codes/x", "users/x"]);
+    assert!(puts.values().all(|value| *value == Scalar::Null));
+}
+
+#[tokio::test]
+async fn a_value_with_unknown_members_moves_to_no_other_key() {
+    #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct Size {
+        width: u8,
+    }
+    entity! { struct Shelf("shelf") { all: Map<u8, Serde<Size>>, best: Field<Serde<Size>> } }
+    let old = replica(Schema::new().with::<Shelf>());
+    let (id, author) = (Id::<Shelf>::from_uuid(uuid::Uuid::nil()), Author::Server(old.me()));
+    let wide = [("width".to_owned(), 1_u8), ("depth".to_owned(), 2)];
+    let wide = Serde(std::collections::BTreeMap::from(wide));
+    let store = old.put(id, author, move |edit| {
+        edit.set_key("all/1".into(), knot_core::schema::FieldValue::to_scalar(&wide));
+        Ok(())
+    });
+    store.await.unwrap();
+    let rename = old.edit(id, author, |edit| {
+        let before = edit.all.clone();
+        edit.replace(Shelf::all, &before, &[(2, before[&1].clone())].into());
+        Ok(())
+    });
+    assert!(rename.await.is_err());
+    let promote = |shelf: &mut Shelf| shelf.best = shelf.all.remove(&1).unwrap();
+    assert!(old.all::<Shelf>().edit(id, promote).await.is_err());
 }

@@ -142,6 +142,8 @@ macro_rules! structs {
             fn store(self, change: Change, edit: &mut Edit<'_, Self>) -> Result<(), Unstorable> {
                 match (change.op, change.place) {
                     (Op::Reset, _) => edit.reset(Self::list, self.list.to_vec())?,
+                    (Op::Revoke, _) if change.at == 0 => edit.remove_entry(Self::rights, &0),
+                    (Op::Revoke, _) if change.at == 1 => edit.retain_keys(Self::rights, |key| *key != 1),
                     (Op::Revoke, _) => edit.revoke(Self::rights, &change.at),
                     (_, Place::One) => edit.set(Self::one.member($part::size), self.one.size),
                     _ => edit.update(|doc| *doc = self)?,
@@ -247,6 +249,12 @@ macro_rules! values {
                     (Op::Reset, _) => edit.reset(Self::list, self.list.to_vec())?,
                     (Op::Revoke, _) => edit.revoke(Self::rights, &change.at),
                     _ if self == before => {}
+                    (_, Place::One) if change.at < 2 => edit.set_sparse(Self::one, self.one),
+                    (_, Place::Rights) if change.at < 2 => {
+                        self.rights
+                            .into_iter()
+                            .for_each(|(key, host)| edit.put(Self::rights, &key, host));
+                    }
                     (_, Place::One) => edit.set(Self::one, self.one),
                     (_, Place::List) => edit.list(Self::list, |list| *list = self.list)?,
                     (_, Place::Map) => edit.set(Self::map, self.map),

@@ -217,10 +217,7 @@ impl Reset {
         if let Some(hash) = self.password {
             edit.put(User::passwords, &after, hash);
         }
-        let old = edit.passwords.keys().filter(|basis| **basis != after).copied();
-        for basis in old.collect::<Vec<_>>() {
-            edit.remove_entry(User::passwords, &basis);
-        }
+        edit.retain_keys(User::passwords, |basis| *basis == after);
         let kept = edit.keys.clone().into_iter().filter(|(_, key)| key.basis == before);
         for (fingerprint, key) in kept.filter(|_| self.keep_keys) {
             edit.put(User::keys, &fingerprint, UserKey { basis: after, ..key });
@@ -229,10 +226,7 @@ impl Reset {
         for (id, passkey) in kept.filter(|_| self.keep_second_factor) {
             edit.put(User::passkeys, &id, Passkey { basis: after, ..passkey });
         }
-        let old = edit.totp.keys().filter(|basis| **basis != after).copied();
-        for basis in old.collect::<Vec<_>>() {
-            edit.remove_entry(User::totp, &basis);
-        }
+        edit.retain_keys(User::totp, |basis| *basis == after);
         if let Some(secret) = edit.totp_secret().cloned().filter(|_| self.keep_second_factor) {
             edit.put(User::totp, &after, secret);
             for hash in edit.valid_recovery_codes().cloned().collect::<Vec<_>>() {

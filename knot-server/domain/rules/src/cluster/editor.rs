@@ -68,9 +68,7 @@ pub async fn fetch(app: &App, caller: &Caller, url: &str, checksum: &str) -> Res
 pub async fn remove(app: &App, caller: &Caller) -> Result<(), Problem> {
     check(caller)?;
     let edit = app.replica.put::<Editor, _>(Editor::id(), caller.author(), |editor| {
-        for architecture in Vec::from_iter(editor.releases.keys().cloned()) {
-            editor.remove_entry(Editor::releases, &architecture);
-        }
+        editor.retain_keys(Editor::releases, |_| false);
         Ok(())
     });
     Ok(edit.await.map(drop)?)
