@@ -3,6 +3,7 @@
 use knot_core::{
     id::Author,
     interchange,
+    model::User,
     prelude::*,
     replica::{EditError, Replica},
     schema::{Edit, Scalar, Schema, View},
@@ -269,4 +270,13 @@ async fn a_value_with_unknown_members_moves_to_no_other_key() {
     assert!(rename.await.is_err());
     let promote = |shelf: &mut Shelf| shelf.best = shelf.all.remove(&1).unwrap();
     assert!(old.all::<Shelf>().edit(id, promote).await.is_err());
+}
+
+#[test]
+fn removing_a_second_factor_removes_unreadable_entries() {
+    let keys = ["recovery_codes/later", "totp/later"].map(String::from);
+    let fields = keys.clone().map(|key| (key, Scalar::Bool(true))).into();
+    let puts =
+        Edit::<User>::preview(&View { fields, ..View::default() }, User::remove_second_factor);
+    assert_eq!(Vec::from_iter(puts), keys.map(|key| (key, Scalar::Null)));
 }

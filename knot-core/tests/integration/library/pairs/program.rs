@@ -34,6 +34,7 @@ pub(super) enum Way {
     IfUnchanged,
     Batch,
     Resolve,
+    ResolveUnseen,
     Seed,
 }
 
@@ -46,6 +47,7 @@ impl Way {
         Self::IfUnchanged,
         Self::Batch,
         Self::Resolve,
+        Self::ResolveUnseen,
     ];
 }
 
@@ -57,6 +59,8 @@ pub(super) trait Program {
     /// Returns the result of a change on a copy of the plain struct.
     fn preview(&self, change: Change) -> Value;
     fn edit(&self, way: Way, change: Change) -> Result<(), Error>;
+    /// Inserts a copy of the document on another replica, and returns its value.
+    fn insert_copy(&self) -> Result<Value, Error>;
     fn delete(&self);
     fn export(&self) -> Option<Vec<u8>>;
     /// Returns the value of a file, and the outcome of assigning it to the document.
@@ -97,6 +101,8 @@ impl<E: Version> Running<E> {
             Way::IfUnchanged => all.edit_if_unchanged(&self.doc(), change).await.map(drop),
             Way::Batch => self.0.batch(|batch| batch.edit::<E, ()>(KEY, change)).await.map(drop),
             Way::Resolve => all.resolve_seen(&self.doc(), "title", change).await.map(drop),
+            #[allow(deprecated)]
+            Way::ResolveUnseen => all.resolve(KEY, "title", change).await.map(drop),
             Way::Seed => all.seed(KEY, change).await.map(drop),
         }
     }
@@ -139,6 +145,13 @@ impl<E: Version> Program for Running<E> {
             Op::Set | Op::Reset | Op::Revoke => wait(self.set(change)),
             _ => wait(self.write(way, Box::new(move |doc: &mut E| doc.apply(change)))),
         }
+    }
+
+    fn insert_copy(&self) -> Result<Value, Error> {
+        let (other, copy) = (replica(Schema::new().with::<E>()), (*self.doc()).clone());
+        let change: Closure<E> = Box::new(move |doc: &mut E| *doc = copy);
+        wait(async { other.all::<E>().insert(change).await.map(drop) })?;
+        Ok(to_value(other.list::<E>().into_iter().next()).unwrap())
     }
 
     fn delete(&self) {

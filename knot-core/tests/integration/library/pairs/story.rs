@@ -23,6 +23,9 @@ pub(super) enum Step {
     Edit(Side, Way, (Op, Place, u8)),
     /// The narrow version edits while the wide one enriches the items.
     EditConcurrently((Op, Place, u8)),
+    InsertCopy(Side),
+    /// The narrow version imports a file from before the wide one has enriched the items.
+    ImportStale,
     Enrich,
     /// Two nodes grant and revoke the same rights at once.
     Race,
@@ -91,6 +94,8 @@ impl Story {
                 self.edit(Side::Narrow, Way::Edit, change);
             }
             Step::Enrich => self.edit(Side::Wide, Way::Edit, (Op::Enrich, Place::One, 0)),
+            Step::InsertCopy(side) => self.insert_copy(side),
+            Step::ImportStale => self.import_stale(),
             Step::Race => self.race(),
             Step::SeedLate(side) => self.seed_late(side),
             Step::Revert(side, to) => self.revert(side, to),
@@ -133,7 +138,7 @@ impl Story {
     }
 
     fn edit(&mut self, side: Side, way: Way, change: (Op, Place, u8)) {
-        if way == Way::Resolve {
+        if matches!(way, Way::Resolve | Way::ResolveUnseen) {
             self.prepare(Side::Narrow, Op::Title);
             self.prepare(Side::Wide, Op::Title);
             self.exchange(side);
@@ -240,6 +245,39 @@ impl Story {
         assert_eq!(self.wide.read(), before, "the undeleted copy differs");
         self.history.clear();
         self.has_raced = false;
+    }
+
+    fn insert_copy(&self, side: Side) {
+        let may_fail = side == Side::Narrow && self.difference == Difference::AddVariant;
+        match self.on(side).insert_copy() {
+            Ok(copy) => assert_eq!(copy, self.on(side).read()),
+            Err(error) => assert!(may_fail, "{error}"),
+        }
+    }
+
+    fn import_stale(&mut self) {
+        let file = self.wide.export().unwrap();
+        self.play(Step::Enrich);
+        let before = self.wide.read();
+        let (_, outcome) = self.narrow.import(&file);
+        self.exchange(Side::Narrow);
+        self.history.clear();
+        let after = self.wide.read();
+        if let Err(error) = outcome {
+            assert!(self.may_refuse(Op::Rebuild), "{error}");
+            assert_eq!(after, before, "a failed import has changed the document");
+        }
+        let unknown: &[&str] = match self.difference {
+            Difference::AddField | Difference::RetireField => &["/extra"],
+            Difference::AddMember | Difference::RetireMember => {
+                &["/one/extra", "/list/0/extra", "/rights/0/extra"]
+            }
+            Difference::AddSerdeMember => &["/one/zone", "/list/0/zone", "/rights/0/zone"],
+            _ => &[],
+        };
+        for path in unknown {
+            assert_eq!(after.pointer(path), before.pointer(path), "the import has changed {path}");
+        }
     }
 
     fn export(&self, side: Side) {
