@@ -10,6 +10,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::relay::{Relay, free_address};
 
+/// As on Ethernet. Otherwise the probes for larger packets would use up the allowed bytes.
+const MAX_DATAGRAM: usize = 1_472;
+
 pub(crate) struct SlowLink {
     listen: SocketAddr,
     advertise: SocketAddr,
@@ -24,6 +27,9 @@ impl SlowLink {
         let allowed = Arc::new(Mutex::new(u64::MAX));
         let left = Arc::clone(&allowed);
         let task = relay.forward_at(listen, Some(bytes_per_second), move |datagram| {
+            if datagram.length > MAX_DATAGRAM {
+                return false;
+            }
             let mut left = left.lock();
             *left = left.saturating_sub(datagram.length as u64);
             *left > 0
