@@ -11,6 +11,7 @@
 //!
 //! A [`View`] holds the merged values of a document, and the conflicts between them.
 
+mod assignment;
 pub(crate) mod counter;
 mod declare;
 mod edit;
@@ -18,6 +19,7 @@ mod entity;
 mod enums;
 mod fraction;
 mod in_order;
+mod incarnation;
 mod inspect;
 mod intents;
 pub(crate) mod item_keys;
@@ -64,7 +66,7 @@ pub(crate) use structs::revert_items;
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};
-pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed};
+pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed, is_seeded_order};
 pub(crate) use writer::Writer;
 
 #[doc(hidden)]

@@ -101,12 +101,13 @@ pub(super) fn take(fields: &mut Fields, name: &str, form: &Form) -> Plain {
             Plain::List(take_items(fields, name, &ids, members))
         }
         Form::StructMap(_, members) => {
-            let with_id = |(key, number): (String, Scalar)| match number {
-                Scalar::Int(number) => Some((item_keys::entry_id(&key, number), key)),
-                _ => None,
+            let prefix = format!("{name}/");
+            let with_id = |entry: &String| {
+                let key = entry.strip_prefix(&prefix)?;
+                Some((item_keys::current_id(fields, name, key)?, key.to_owned()))
             };
-            let (ids, keys): (Vec<_>, Vec<_>) =
-                take_entries(fields, name).into_iter().filter_map(with_id).unzip();
+            let (ids, keys): (Vec<_>, Vec<_>) = fields.keys().filter_map(with_id).unzip();
+            take_entries(fields, name);
             Plain::Map(keys.into_iter().zip(take_items(fields, name, &ids, members)).collect())
         }
     }

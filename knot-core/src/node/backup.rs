@@ -2,16 +2,18 @@
 
 use std::{fs, path::Path};
 
+use tokio::sync::oneshot;
+
 use super::{
     Node,
     completeness::Data,
     database,
-    directory::{Directory, RESTORED, failed, of_identity},
+    directory::{DATABASE, Directory, LOCK, RESTORED, failed, of_identity},
 };
 use crate::{
     error::Error,
     file,
-    net::{contact::Status, known_peers},
+    net::{contact::Status, identity, known_peers},
     replica::{self, Cut, Delta, Replica},
     sync::Updates,
 };
@@ -22,6 +24,8 @@ const DOCUMENTS_PER_STEP: usize = 64;
 const ITEMS_PER_STEP: usize = 4_096;
 /// The number of cuts to copy while edits continue. Each has less to copy than the one before.
 const MAX_CUTS: usize = 3;
+/// Exists while a backup is incomplete, so that the next one may replace its files.
+const UNFINISHED: &str = "unfinished-backup";
 
 impl Node {
     /// Copies this node into a new or empty directory, while edits continue. The copy has a state that this node
@@ -30,34 +34,62 @@ impl Node {
     ///
     /// # Errors
     /// The directory is not empty or cannot be written, or the node stops or is [catching up](Status::CatchingUp). An
-    /// incomplete copy does not open.
+    /// incomplete copy does not open, and the next call replaces it.
     pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<(), Error> {
         if self.completeness.now() == Data::Partial {
             return Err(Error::NotCurrent(Status::CatchingUp));
         }
         let path = directory.as_ref();
-        if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
-            return Err(Error::NotEmpty(path.to_owned()));
-        }
+        check_free(path)?;
         let directory = Directory::lock(path.to_owned()).await?;
-        let (me, schema, database) =
-            (self.id(), self.replica.schema().clone(), directory.database());
-        let open =
-            move || replica::Service::start(me, schema, Box::new(database::open(&database)?));
-        let opened = tokio::task::spawn_blocking(open).await;
-        let (service, copy) = opened.map_err(|error| failed(path)(error.into()))??;
-        copy.make_mirror();
-        let copied = copy_all(&self.replica, &copy).await;
-        service.stop().await;
-        copied?;
+        // Another backup may have finished during the wait for the lock.
+        check_free(path)?;
+        fs::write(path.join(UNFINISHED), b"").map_err(failed(path))?;
+        for suffix in ["-wal", "-shm", "-journal", ""] {
+            file::remove(&path.join(format!("{DATABASE}{suffix}"))).map_err(failed(path))?;
+        }
+        file::remove(&directory.removal_marker()).map_err(failed(path))?;
+        // If this call is cancelled, the task keeps the lock until it has closed the database.
+        let (_running, cancelled) = oneshot::channel();
+        let task = tokio::spawn(copy_database(self.replica.clone(), directory, cancelled));
+        let directory = task.await.map_err(|error| failed(path)(error.into()))??;
         known_peers::save(path, &known_peers::current(&self.replica)).map_err(failed(path))?;
         if self.is_removed() {
             file::replace(&directory.removal_marker(), &[]).map_err(failed(path))?;
         }
         directory.mark(RESTORED)?;
         // Last, because a database without an identity does not open.
-        self.identity.save(path).map_err(of_identity)
+        self.identity.save(path).map_err(of_identity)?;
+        file::remove(&path.join(UNFINISHED)).map_err(failed(path))?;
+        Ok(())
     }
+}
+
+/// Checks that a directory is missing or empty, or has an incomplete backup.
+fn check_free(path: &Path) -> Result<(), Error> {
+    let is_unfinished = path.join(UNFINISHED).exists() && !path.join(identity::FILE_NAME).exists();
+    let has_files = fs::read_dir(path)
+        .is_ok_and(|mut all| !all.all(|one| one.is_ok_and(|one| one.file_name() == LOCK)));
+    if has_files && !is_unfinished { Err(Error::NotEmpty(path.to_owned())) } else { Ok(()) }
+}
+
+/// Fills and closes the database of a backup. Ends early if the sender of `cancelled` is dropped.
+async fn copy_database(
+    from: Replica,
+    directory: Directory,
+    cancelled: oneshot::Receiver<()>,
+) -> Result<Directory, Error> {
+    let (me, schema, database) = (from.me(), from.schema().clone(), directory.database());
+    let open = move || replica::Service::start(me, schema, Box::new(database::open(&database)?));
+    let opened = tokio::task::spawn_blocking(open).await;
+    let (service, copy) = opened.map_err(|error| failed(directory.path())(error.into()))??;
+    copy.make_mirror();
+    let copied = tokio::select! {
+        copied = copy_all(&from, &copy) => copied,
+        _ = cancelled => Ok(()),
+    };
+    service.stop().await;
+    copied.map(|()| directory)
 }
 
 /// Copies one state. If an erasure removes a document before it is read, only a later state can be complete.

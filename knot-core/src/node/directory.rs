@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub(super) const DATABASE: &str = "knot.db";
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 /// Exists once the node has learned of its removal. No member would tell it a second time.
 const REMOVED: &str = "removed";
 /// Exists until the node has caught up after a join, or after the loss of its database.

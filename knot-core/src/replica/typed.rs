@@ -48,7 +48,9 @@ impl<E: Entity> Doc<E> {
     /// first.
     pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Conflict)> {
         let conflicts = self.entry.view.plain().into_iter().flat_map(|view| &view.conflicts);
-        let conflicts = conflicts.filter(|(key, _)| !is_left_over(self.fields(), key));
+        let conflicts = conflicts.filter(|(key, all)| {
+            !is_left_over(self.fields(), key) && !crate::schema::is_seeded_order(key, all)
+        });
         conflicts.map(|(key, conflict)| (key.as_str(), conflict))
     }
 

@@ -8,6 +8,7 @@ use std::{
 
 use super::{
     Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
+    assignment::{self, Touched},
     intents::Intents,
     item_keys::members_of_entry,
     knowledge::Knowledge,
@@ -70,6 +71,12 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Removes an element or an entry, with the members of its struct.
     fn remove_key(&mut self, key: String) {
+        let name = key.split_once('/').unwrap_or_default().0;
+        if (self.forced.contains(&key) || matches!(self.stored(&key), Some(Scalar::Int(_))))
+            && E::rules().iter().any(|(head, _)| head.strip_suffix("@#") == Some(name))
+        {
+            self.intents.removals.insert(key.clone());
+        }
         let keys = members_of_entry(self.fields(), &key).into_iter().chain([key]);
         self.puts.extend(keys.map(|key| (key, Scalar::Null)));
     }
@@ -221,6 +228,17 @@ impl<'a, E: Entity> Edit<'a, E> {
         K: MapKey,
         T: FieldValue + PartialEq + Clone,
     {
+        let touched = |(key, old): (&K, &T)| {
+            Touched::of_value(
+                self.stored(&format!("{}/{}", map.name, key.to_key())),
+                old,
+                desired.get(key),
+            )
+        };
+        let touched = Vec::from_iter(current.iter().filter_map(touched));
+        if let Err(why) = assignment::check(&touched) {
+            self.intents.refusal = Some((map.name.to_owned(), why));
+        }
         for key in current.keys().filter(|key| !desired.contains_key(key)) {
             let key = format!("{}/{}", map.name, key.to_key());
             let stored = self.stored(&key).filter(|_| T::HAS_MEMBERS);

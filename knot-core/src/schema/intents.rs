@@ -18,6 +18,8 @@ pub(crate) struct Intents {
     pub(crate) new_lists: BTreeMap<&'static str, Vec<Scalar>>,
     /// The changed entries of each map of structs, with their ids.
     pub(crate) entries: BTreeMap<&'static str, Vec<(String, ItemEdit)>>,
+    /// The keys `name/<key>` of the entries with structs that the edit removes or revokes.
+    pub(crate) removals: BTreeSet<String>,
     /// The lists and maps of structs that the edit has changed or reset.
     pub(super) changed: BTreeSet<&'static str>,
     pub(super) transfers: Transfers,
@@ -65,6 +67,7 @@ impl Intents {
         self.refusal.is_none()
             && self.lists.is_empty()
             && self.entries.is_empty()
+            && self.removals.is_empty()
             && self.counts.is_empty()
             && self.new_lists.is_empty()
             && self.additions.values().all(|amount| *amount == 0)

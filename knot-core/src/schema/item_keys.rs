@@ -4,11 +4,11 @@
 //! or `hosts@.tags/<id>/<element>`. So the part before the first `/` names the merge rule, as for any other key.
 //!
 //! An item of a list exists while `name@/<id>` has a position. An entry of a map exists while `name/<key>` has a
-//! number, which is a part of its id.
+//! number. `incarnation.rs` describes the number in its id.
 
 use std::collections::BTreeMap;
 
-use super::{Fields, Scalar};
+use super::{Fields, incarnation};
 
 /// Separates the name of a list or a map from that of a member. No declared key contains it.
 const MEMBER: &str = "@.";
@@ -48,12 +48,8 @@ pub(crate) fn entry_id(key: &str, number: i64) -> String {
 
 /// Returns the keys of all members of the entry `name/<key>`. An entry without a struct has none.
 pub(super) fn members_of_entry(fields: &Fields, entry: &str) -> Vec<String> {
-    match (entry.split_once('/'), fields.get(entry)) {
-        (Some((name, key)), Some(Scalar::Int(number))) => {
-            keys_of(&split(fields, name), &entry_id(key, *number))
-        }
-        _ => Vec::new(),
-    }
+    let (name, key) = entry.split_once('/').unwrap_or_default();
+    current_id(fields, name, key).map(|id| keys_of(&split(fields, name), &id)).unwrap_or_default()
 }
 
 /// Returns the number of items that contain a key, each inside the previous one.
@@ -61,9 +57,9 @@ pub(crate) fn depth(key: &str) -> usize {
     key.split_once('/').map_or(0, |(head, _)| head.matches(MEMBER).count())
 }
 
-/// Returns whether a key is a member of an entry of a map, at any depth.
-pub(crate) fn is_in_entry(key: &str) -> bool {
-    key.split('/').skip(1).take(depth(key)).any(|id| id.contains(':'))
+/// Returns the id of the entry that a key of the map `name` has now.
+pub(crate) fn current_id(fields: &Fields, name: &str, key: &str) -> Option<String> {
+    incarnation::current(fields, name, "", key).map(|number| entry_id(key, number))
 }
 
 /// Returns for each item that contains a key whether it exists, from the outermost one on.
@@ -75,8 +71,8 @@ pub(super) fn owners_exist(fields: &Fields, key: &str) -> Vec<bool> {
         all.push(match id.rsplit_once(':') {
             Some((entry, number)) => {
                 let entry = entry.replace("%2F", "/").replace("%25", "%");
-                let stored = fields.get(&format!("{name}/{outer}{entry}"));
-                number.parse::<i64>().is_ok_and(|number| stored == Some(&Scalar::Int(number)))
+                let stored = incarnation::current(fields, name, &outer, &entry);
+                number.parse::<i64>().is_ok_and(|number| stored == Some(number))
             }
             None => fields.contains_key(&format!("{name}@/{outer}{id}")),
         });
@@ -104,6 +100,7 @@ pub(crate) fn is_bookkeeping(key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::schema::Scalar;
 
     #[test]
     fn a_member_belongs_to_its_entry_whatever_the_key() {

@@ -19,6 +19,7 @@ pub use items::{ItemId, Items};
 
 use super::{
     Edit, Entity, FieldValue, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable,
+    assignment::{self, Touched},
     intents::Wanted,
     knowledge::{Knowledge, Transfers},
     value::{edited, entries},
@@ -128,6 +129,9 @@ impl<E, T: FieldValue> List<E, T> {
         let transfers = if T::HAS_MEMBERS { transfers } else { &mut own };
         guard::check([before, after], &origins, T::to_scalar, knowledge, transfers)
             .map_err(refused)?;
+        let outcomes = guard::outcomes([before, after], &origins).into_iter();
+        let touched = outcomes.filter_map(|(id, old, new)| Touched::of_value(stored(id), old, new));
+        assignment::check(&Vec::from_iter(touched)).map_err(refused)?;
         Ok(Some(wanted))
     }
 }

@@ -1,7 +1,7 @@
 //! Turns the changes to counters and lists into values of keys.
 
 use super::{
-    Fields, Puts, Unstorable, Writer, counter,
+    Fields, Puts, Scalar, Unstorable, Writer, counter, incarnation,
     intents::ItemEdit,
     item_keys::{split, with_id},
     list,
@@ -19,6 +19,15 @@ impl Puts {
             return Err(Unstorable::new(key, reason));
         }
         let writer = if intents.is_seed { &mut Writer::shared() } else { writer };
+        for entry in intents.removals {
+            if self.values.get(&entry) != Some(&Scalar::Null) {
+                return Err(Unstorable::new(
+                    entry,
+                    "an edit cannot both revoke and create an entry; use two edits",
+                ));
+            }
+            self.values.extend([incarnation::removal(fields, &entry, writer)]);
+        }
         let mut resets = Vec::new();
         for (name, count) in intents.counts {
             resets.push(counter::reset(fields, name, count)?);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set,
+    assignment::{self, Touched},
     knowledge::{Knowledge, UNREADABLE_ENTRY, stand_in},
     value::{edited, empty_entry, entries},
 };
@@ -149,7 +150,14 @@ impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> 
                 edited(value, stored.filter(|stored| **stored != empty)).map_err(refused)?;
             edit.set_key(stored_key, if value == Scalar::Null { empty } else { value });
         }
-        Ok(())
+        if !T::HAS_MEMBERS {
+            return Ok(());
+        }
+        let touched = |(key, old): (&K, &T)| {
+            Touched::of_value(edit.stored(&self.key_of(key)), old, after.get(key))
+        };
+        assignment::check(&Vec::from_iter(before.iter().filter_map(touched)))
+            .map_err(|why| Unstorable::new(self.name, why))
     }
 }
 

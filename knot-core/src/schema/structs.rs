@@ -12,6 +12,8 @@ pub(crate) use revert::revert_items;
 
 use super::{
     Edit, Entity, FieldValue, Fields, Inspect, Members, MergeRule, Nested, Puts, Unstorable, View,
+    Writer,
+    assignment::{self, Touched},
     intents::ItemEdit,
     knowledge::{Knowledge, Transfers},
     nested::JoinedKeys,
@@ -100,4 +102,44 @@ fn edit_item<E: Entity, S: Members>(
 fn change_once<E>(edit: &mut Edit<'_, E>, name: &'static str) -> Result<(), Unstorable> {
     let reason = "this edit has changed it already; make all changes in one `update`";
     if edit.intents.changed.insert(name) { Ok(()) } else { Err(Unstorable::new(name, reason)) }
+}
+
+/// Returns the members that a seed would store for an item. They are the same for equal items.
+fn content<E: Entity, S: Members>(name: &'static str, item: &S) -> Result<Fields, Unstorable> {
+    let new = edit_item::<E, S>(name, None, None, item, &mut Transfers::default())?;
+    new.resolve(None, true, &mut Writer::shared())
+}
+
+/// Refuses to move values between items whose unknown members differ. Each item has its stored members, its earlier
+/// value, and its new value unless it is removed.
+fn check_assignments<E: Entity, S: Members>(
+    name: &'static str,
+    items: &[(Option<&Fields>, &S, Option<&S>)],
+) -> Result<(), Unstorable> {
+    let mut touched = Vec::new();
+    for &(stored, old, new) in items {
+        let edit = new
+            .map(|new| edit_item::<E, S>(name, stored, Some(old), new, &mut Transfers::default()))
+            .transpose()?;
+        if edit.as_ref().is_some_and(ItemEdit::is_empty) {
+            continue;
+        }
+        let stored = stored.cloned().unwrap_or_default();
+        let knowledge = inspect_item::<S>(name, Some(&stored));
+        // An item with an unknown variant has no content.
+        let before = content::<E, S>(name, old).unwrap_or_else(|_| stored.clone());
+        let unknown = if knowledge == Knowledge::Full {
+            Some(Fields::new())
+        } else {
+            let mut others = stored.clone();
+            others.retain(|key, _| !before.contains_key(key));
+            Some(others).filter(|others| knowledge == Knowledge::Partial && !others.is_empty())
+        };
+        let after = new.zip(edit).map(|(new, edit)| {
+            content::<E, S>(name, new)
+                .unwrap_or_else(|_| stored.into_iter().chain(edit.values).collect())
+        });
+        touched.push(Touched { unknown, before, after });
+    }
+    assignment::check(&touched).map_err(|why| Unstorable::new(name, why))
 }

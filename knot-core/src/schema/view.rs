@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Fields, MergeRule, Scalar, item_keys::is_in_entry};
+use super::{Fields, MergeRule, Scalar};
 use crate::{
     clock::Timestamp,
     id::{Author, ServerId},
@@ -65,10 +65,6 @@ impl View {
         if values.len() > 1 && rule != MergeRule::LargestWins && values.iter().any(is_edit) {
             values.retain(is_edit);
         }
-        if values.len() > 1 && rule == MergeRule::Register && is_in_entry(key) {
-            // A removal clears the members. If a concurrent creation keeps the entry, it must keep its members too.
-            values.sort_by_key(|(value, _)| *value != Scalar::Null);
-        }
         let Some(winner) = winner(rule, &values) else { return };
         let (value, id) = values.swap_remove(winner);
         let others = values.iter().any(|(other, _)| *other != value);
@@ -108,4 +104,10 @@ fn winner<I>(rule: MergeRule, values: &[(Scalar, I)]) -> Option<usize> {
             largest.map_or(last, |(at, _)| at)
         }
     })
+}
+
+/// Returns whether a conflict only consists of the positions that different seeds give an item of a list.
+pub(crate) fn is_seeded_order(key: &str, conflict: &[ConflictingValue]) -> bool {
+    key.split_once('/').is_some_and(|(head, _)| head.ends_with('@'))
+        && conflict.iter().all(|one| is_seed((one.author, one.time)))
 }

@@ -72,3 +72,16 @@ pub(in crate::schema) fn check<T, K: Ord>(
     }
     Ok(())
 }
+
+/// Returns the id and the value of each earlier item, and its new value unless it is removed.
+pub(in crate::schema) fn outcomes<'a, T>(
+    [before, after]: [&'a Items<T>; 2],
+    origins: &[Option<(&ItemId, &T)>],
+) -> Vec<(&'a str, &'a T, Option<&'a T>)> {
+    let pairs = after.slots().zip(origins);
+    let kept = BTreeMap::from_iter(
+        pairs.filter_map(|((_, new), origin)| origin.map(|(id, _)| (id.as_str(), new))),
+    );
+    let earlier = before.slots().filter_map(|(slot, old)| Some((slot.id.as_ref()?.as_str(), old)));
+    earlier.map(|(id, old)| (id, old, kept.get(id).copied())).collect()
+}

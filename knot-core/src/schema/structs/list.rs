@@ -1,6 +1,6 @@
 //! Lists of structs.
 
-use super::{change_once, edit_item, inspect_item, read_item};
+use super::{change_once, check_assignments, content, edit_item, inspect_item, read_item};
 use crate::schema::{
     Edit, Entity, Fields, Inspect, Items, List, Members, MergeRule, Nested, Resettable, Shape,
     Unstorable, Writer,
@@ -47,6 +47,11 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
         let knowledge = |id: &str| inspect_item::<S>(name, items.get(id));
         guard::check([before, after], &origins, key, knowledge, transfers)
             .map_err(|why| Unstorable::new(name, why))?;
+        let outcomes = guard::outcomes([before, after], &origins).into_iter();
+        check_assignments::<E, S>(
+            name,
+            &Vec::from_iter(outcomes.map(|(id, old, new)| (items.get(id), old, new))),
+        )?;
         change_once(edit, name)?;
         edit.intents.lists.insert(name, wanted);
         Ok(())
@@ -73,12 +78,6 @@ fn check_swaps<E: Entity, S: Members>(
         }
     }
     Ok(())
-}
-
-/// Returns the members that a seed would store for an item. They are the same for equal items.
-fn content<E: Entity, S: Members>(name: &'static str, item: &S) -> Result<Fields, Unstorable> {
-    let new = edit_item::<E, S>(name, None, None, item, &mut Transfers::default())?;
-    new.resolve(None, true, &mut Writer::shared())
 }
 
 impl<E: Entity, S: Members> Resettable<E> for List<E, Nested<S>> {

@@ -119,6 +119,7 @@ impl RequestedEdit {
         written.iter().all(|(key, value)| {
             let name = key.split(['+', '@', '/']).next().unwrap_or_default();
             self.puts.get(key) == Some(value)
+                || (item_keys::is_bookkeeping(key) && !self.intents.removals.is_empty())
                 || self.intents.additions.contains_key(name)
                 || self.intents.lists.contains_key(name)
                 || self.intents.entries.contains_key(name)

@@ -59,3 +59,17 @@ async fn a_backup_has_whole_batches_even_if_they_erase() {
     assert_eq!(total(restored.replica()), 1_000);
     restored.stop().await;
 }
+
+#[tokio::test]
+async fn a_cancelled_backup_can_be_repeated() {
+    let [data, backup] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let node = at(&data).with::<Purse>().create().await.unwrap();
+    tokio::select! {
+        biased;
+        _ = node.backup(&backup) => panic!("the backup did not wait"),
+        () = std::future::ready(()) => {}
+    }
+    node.backup(&backup).await.unwrap();
+    assert!(matches!(node.backup(&backup).await, Err(Error::NotEmpty(_))));
+    node.stop().await;
+}

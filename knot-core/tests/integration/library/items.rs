@@ -133,4 +133,15 @@ async fn the_removal_of_a_seeded_item_hits_no_other_one() {
     late.all::<Shelf>().seed("one", |shelf| shelf.order.extend("asbb".chars())).await.unwrap();
     exchange(one, late).await;
     assert_eq!(['a', 's', 'b'].map(|item| order(one).matches(item).count()), [1, 0, 2]);
+    assert_eq!(one.all::<Shelf>().get("one").unwrap().conflicts().count(), 0);
+}
+
+#[tokio::test]
+async fn a_serde_value_takes_no_unknown_members_of_another_entry() {
+    let ([new, _], old) = (shelves(), replica(Schema::new().with::<OldShelf>()));
+    let disks = [1_u8, 2].map(|rack| (rack, Serde(Disk { size: rack.into(), rack })));
+    new.all::<Shelf>().upsert("one", move |shelf| shelf.lent.extend(disks)).await.unwrap();
+    exchange(&new, &old).await;
+    let rename: fn(&mut OldShelf) = |shelf| shelf.lent = [(1, shelf.lent[&2].clone())].into();
+    check_refused(&old.all(), &[rename], "members of another version").await;
 }

@@ -229,7 +229,7 @@ async fn an_entry_that_outlasts_a_concurrent_removal_has_its_members() {
         exchange(one, other).await;
         let pool = read(one);
         assert_eq!((pool.trusted[&2].name.as_str(), pool.trusted[&2].weight), ("new", 0));
-        assert!(pool.fields().contains_key("trusted@.weight/2:1"), "{earlier}");
+        assert_eq!(pool.trusted[&2], host("new"), "{earlier}");
     }
 }
 
@@ -279,4 +279,48 @@ fn removing_a_second_factor_removes_unreadable_entries() {
     let puts =
         Edit::<User>::preview(&View { fields, ..View::default() }, User::remove_second_factor);
     assert_eq!(Vec::from_iter(puts), keys.map(|key| (key, Scalar::Null)));
+}
+
+#[tokio::test]
+async fn an_entry_after_a_revocation_beats_a_concurrent_one() {
+    for earlier in [0, 30] {
+        let [one, other] = &filled().await;
+        for _ in 0..earlier {
+            edit(one, |pool| entry(pool).calls += 1).await;
+        }
+        edit(one, |pool| drop(pool.trusted.insert(2, host("admin")))).await;
+        other.all::<Pool>().revoke("web", Pool::trusted, 2_u8).await.unwrap();
+        edit(other, |pool| drop(pool.trusted.insert(2, Host::default()))).await;
+        exchange(one, other).await;
+        assert_eq!(read(one).trusted[&2], Host::default());
+    }
+}
+
+#[tokio::test]
+async fn an_assignment_moves_no_right() {
+    nested! { struct Light { name: Field<String>, weight: Field<u8> = 1 } }
+    entity! { struct Narrow("pool") { hosts: List<Nested<Light>>, trusted: Map<u8, Nested<Light>> [RemovalWins] } }
+    let ([new, _], old) = (&filled().await, replica(Schema::new().with::<Narrow>()));
+    edit(new, |pool| {
+        pool.hosts[1] = Host::default();
+        pool.trusted.insert(2, Host::default());
+    })
+    .await;
+    exchange(new, &old).await;
+    let moves: [fn(&mut Narrow); 3] = [
+        |pool| pool.hosts[0] = Light { weight: 9, ..pool.hosts.pop().unwrap() },
+        |pool| {
+            [pool.hosts[0], pool.hosts[1]] =
+                [1, 0].map(|at: usize| Light { weight: 9, ..pool.hosts[at].clone() })
+        },
+        |pool| pool.trusted = [(1, pool.trusted[&2].clone())].into(),
+    ];
+    let pools = old.all::<Narrow>();
+    for change in moves {
+        assert!(pools.edit("web", change).await.is_err());
+    }
+    pools
+        .edit("web", |pool| pool.hosts.iter_mut().for_each(|host| host.weight += 1))
+        .await
+        .unwrap();
 }
