@@ -40,7 +40,7 @@ const SEND_WINDOW: u64 = 256 << 10;
 const FLUSH_SIZE: usize = 32 << 10;
 /// Maximum total [weight](Version::weight) of the items that the member withholds.
 const MAX_AWAITED: usize = 4_096;
-/// Number of keys of live entries by which an observer may fall behind.
+/// Maximum number of keys of live entries that wait for an observer.
 const MAX_LIVE_BACKLOG: usize = 1 << 18;
 /// Number of keys or changes that are handled at a time.
 const STEP: usize = 256;
