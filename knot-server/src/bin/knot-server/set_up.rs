@@ -48,7 +48,7 @@ impl NewServer {
         if is_name
             && !new.has_advertise()
             && quic_listen.ip().is_unspecified()
-            && resolve(&name).await.is_ok_and(|address| address.ip().is_loopback())
+            && resolve(&name).await.is_ok_and(|all| all.iter().all(|one| one.ip().is_loopback()))
             && let Some(address) = first_address()
         {
             new.advertise(address)?;
