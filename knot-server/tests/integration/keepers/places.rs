@@ -12,13 +12,12 @@ use crate::three::fixture::path;
 fn a_store_takes_over() {
     let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
     let keeper = site.save("echo kept > note");
-    let kept = site.backups()[0]["id"].as_str().unwrap().to_owned();
     site.shell("dev", "echo stored > note");
     site.cluster.begin_backups();
     site.knot("backup now dev");
     site.wait_for_files("also in the backup store");
     assert!(!site.has(keeper, &site.backups()[0]));
-    assert_eq!(site.knot(&format!("backup get dev -b {kept} home/note -")), "kept\n");
+    assert_eq!(site.knot("backup get dev home/note -"), "stored\n");
 
     site.wait_for_lists();
     site.lose(0);
