@@ -71,8 +71,9 @@ fn a_broken_image_stops_nothing_and_no_rebuild_stays_pending() {
 fn only_a_new_container_needs_room_and_holes_need_none() {
     let Some(scene) = as_root(small_engine::site(), "") else { return };
     let space = running(&scene);
-    scene.shell(&space, "head -c 100000000 /dev/urandom > /large; truncate -s 1G /sparse");
-    small_engine::leave_free(&scene.site, 60_000_000);
+    scene.shell(&space, "head -c 200000000 /dev/urandom > /large; truncate -s 1G /sparse");
+    // Each helper that runs meanwhile needs room for an unoptimised agent.
+    small_engine::leave_free(&scene.site, 120_000_000);
 
     scene.apply(&format!("{ALL}volumes: {{data: /data}}\n")).unwrap();
     for verb in ["restart", "rebuild"] {
