@@ -49,8 +49,7 @@ impl Schema {
                 && key.as_str() != PREDECESSOR
                 && !is_left_over(&view.fields, key)
         };
-        let is_read = |key: &&String| !is_left_over(&view.fields, key);
-        let mut contested = view.conflicts.keys().filter(can_have_rule).filter(is_read);
+        let mut contested = view.conflicts.keys().filter(can_have_rule);
         contested.try_for_each(|key| self.known_rule(kind, key).map(drop))
     }
 }
