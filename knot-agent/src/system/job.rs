@@ -13,7 +13,7 @@ use bytes::Bytes;
 use knot_protocol::agent::{
     files::Problem,
     system::{
-        ASIDE_PATH, Job, Layout, MOUNTED_ROOT, NEXT_ROOT, ORIGIN_PATH, PACKED_PATH, Report,
+        ASIDE_PATH, Job, LINK, Layout, MOUNTED_ROOT, NEXT_ROOT, ORIGIN_PATH, PACKED_PATH, Report,
         volume_path,
     },
 };
@@ -34,8 +34,6 @@ use crate::tree::{directory, read::join};
 const DIRECTORY_SIZE: u64 = 4 << 10;
 /// The room that a copy leaves for the engine and for the start, in bytes.
 const MARGIN: u64 = 16 << 20;
-/// The driver's name for the job that links a packed system into an upper directory. Both paths follow.
-const LINK: &str = "link";
 
 /// Carries out the [`Job`] in the first argument, with the [`Layout`] in the second.
 pub fn carry_out(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {

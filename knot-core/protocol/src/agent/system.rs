@@ -16,6 +16,8 @@ pub const ENTER: &str = "--enter";
 /// The argument with which the agent's program carries out the [`Job`] that follows, with a [`Layout`]. Both are
 /// JSON, like the [`Report`] that it prints.
 pub const JOB: &str = "--system-job";
+/// In place of a [`Job`]: link a packed system into an upper directory. Both paths follow.
+pub const LINK: &str = "link";
 /// The argument with which the agent's program prints the size of the changes, in bytes.
 pub const MEASURE: &str = "--measure-system";
 /// File with a [`Boot`] as JSON. The start removes it.

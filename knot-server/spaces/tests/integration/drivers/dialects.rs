@@ -164,6 +164,24 @@ fn name_and_labels(fixture: &Fixture) -> (String, Value) {
 }
 
 #[test]
+fn a_container_that_ends_while_the_engine_reads_it_keeps_its_status() {
+    check(Platform::Manual, async |fixture| {
+        let engine = Scripted::start();
+        engine.install("1.24", "1.41", "linux");
+        let (name, labels) = name_and_labels(fixture);
+        let listed = json!([{"Id": "a", "Names": [name], "State": "exited", "Labels": labels}]);
+        let details = json!({"Id": "a", "State": {"Status": "exited", "ExitCode": 3}});
+        for (path, body) in [("json", listed), ("a/json", details)] {
+            let path = format!("/v1.41/containers/{path}");
+            engine.answer(&path, 500, json!({"message": "read /proc/7/cgroup: no such process"}));
+            engine.answer(&path, 200, body);
+        }
+        let found = engine.driver(fixture).list().await.unwrap();
+        assert_eq!(found[0].state, State::Ended(Ended { status: Some(3), ..Ended::default() }));
+    });
+}
+
+#[test]
 fn no_state_of_one_container_fails_the_list() {
     check(Platform::Manual, async |fixture| {
         let engine = Scripted::start();

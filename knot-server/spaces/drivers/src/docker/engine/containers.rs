@@ -22,13 +22,26 @@ use tracing::warn;
 
 use super::{
     Client, EngineResult, OPERATION_TIMEOUT, POLL_INTERVAL, by_labels, change,
-    failure::{is_conflict, is_internal, is_missing, refusal},
+    failure::{is_conflict, is_internal, is_missing, lost_a_process, refusal},
     lenient::{details, read_again, summary},
     optional, query, within,
 };
 
 /// How long a removal by something else may take.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a request is repeated if a container has ended during it.
+const MAX_REPETITIONS: usize = 3;
+
+/// Sends a request that reads containers, and repeats it if one of them has ended meanwhile.
+async fn settled<T, F: Future<Output = EngineResult<T>>>(request: impl Fn() -> F) -> F::Output {
+    for _ in 0..MAX_REPETITIONS {
+        match request().await {
+            Err(failure) if lost_a_process(&failure) => {}
+            result => return result,
+        }
+    }
+    request().await
+}
 
 impl Client {
     /// Returns the containers that match all label filters. A state that the driver does not know is `None`.
@@ -48,21 +61,24 @@ impl Client {
         &self,
         options: ListContainersOptionsBuilder,
     ) -> EngineResult<Vec<ContainerSummary>> {
-        query(self.api.list_containers(Some(options.build()))).await.or_else(|failure| {
+        let options = options.build();
+        let found = settled(|| query(self.api.list_containers(Some(options.clone())))).await;
+        found.or_else(|failure| {
             read_again(failure, |all| Some(all.as_array()?.iter().map(summary).collect()))
         })
     }
 
     /// Returns what the engine knows of a container; `None` if it does not exist.
     pub(crate) async fn inspect(&self, id: &str) -> EngineResult<Option<ContainerInspectResponse>> {
-        let found = query(self.api.inspect_container(id, None)).await;
+        let found = settled(|| query(self.api.inspect_container(id, None))).await;
         optional(found.or_else(|failure| read_again(failure, details)))
     }
 
     /// Returns the size of a container's own layer in bytes, as the engine counts it.
     pub(crate) async fn layer_size(&self, id: &str) -> EngineResult<u64> {
         let options = InspectContainerOptionsBuilder::new().size(true).build();
-        let found = change(self.api.inspect_container(id, Some(options))).await?;
+        let found =
+            settled(|| change(self.api.inspect_container(id, Some(options.clone())))).await?;
         Ok(found.size_rw.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0))
     }
 

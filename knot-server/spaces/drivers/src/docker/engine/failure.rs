@@ -56,6 +56,11 @@ pub(crate) fn lost_an_interface(failure: &Failure) -> bool {
     engine_message(failure).contains("no such network interface")
 }
 
+/// Returns whether a container's process ended while Podman 4.3 was reading its cgroup.
+pub(crate) fn lost_a_process(failure: &Failure) -> bool {
+    engine_message(failure).contains("/cgroup: no such process")
+}
+
 /// Returns whether a registry has asked for credentials.
 pub(crate) fn needs_login(cause: &str) -> bool {
     const REFUSALS: [&str; 4] =

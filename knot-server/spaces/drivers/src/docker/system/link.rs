@@ -1,7 +1,7 @@
 //! Describes the job that gives a new container the files of a packed system as hard links.
 
 use bollard::models::{Mount, MountBindOptions};
-use knot_core::agent::system::JOB;
+use knot_core::agent::system::{JOB, LINK};
 use uuid::Uuid;
 
 use super::root::bind;
@@ -15,8 +15,6 @@ use crate::docker::{
     volume,
 };
 
-/// The agent's name for the job. The paths of the packed system and of the upper directory follow.
-const LINK: &str = "link";
 /// Mount point of the engine's directory. A link needs both of its ends in one mount.
 const STORAGE: &str = "/.knot-storage";
 
