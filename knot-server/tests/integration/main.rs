@@ -15,6 +15,7 @@ mod activity;
 mod api;
 mod availability;
 mod causality;
+mod company;
 mod compat;
 mod data;
 mod e2e;

@@ -1,0 +1,3 @@
+//! knot among the real programs of a company's network.
+
+mod gitea;
