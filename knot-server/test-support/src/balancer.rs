@@ -76,7 +76,8 @@ impl Product {
             }
             Self::Caddy => {
                 let config = include_str!("../../../docs/examples/Caddyfile")
-                    .replace("knot.example.org", &format!("http://{address}"))
+                    .replace("knot.example.org, *.spaces.example.org", &format!("http://{address}"))
+                    .replace("tls ", "#")
                     .replace("ip_hash", "round_robin");
                 (
                     &["caddy", "run", "--adapter", "caddyfile", "--config"],

@@ -20,12 +20,12 @@ pub(crate) const SERVERS: [&str; 3] = ["knot1", "knot2", "knot3"];
 pub(crate) const PASSWORD: &str = "correct horse";
 
 /// A command of a page: its machine, its text, and a part of its output.
-type Step = (&'static str, &'static str, &'static str);
+type Step<'a> = (&'a str, &'a str, &'a str);
 
 /// Returns the commands in a section of a page.
-fn steps(page: &'static str, heading: &str) -> Vec<Step> {
+fn steps<'a>(page: &'a str, heading: &str) -> Vec<Step<'a>> {
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
-    let mut steps: Vec<Step> = Vec::new();
+    let mut steps: Vec<Step<'a>> = Vec::new();
     for block in section.split("```console\n").skip(1) {
         for line in block.lines().take_while(|line| *line != "```") {
             match line.split_once("$ ") {
@@ -41,16 +41,19 @@ pub(crate) struct Reader {
     pub(crate) machines: BTreeMap<&'static str, Machine>,
     /// All that the commands have printed to stdout.
     pub(crate) printed: String,
+    /// Flags of the page, and those that replace them.
+    pub(crate) variation: Option<(&'static str, String)>,
 }
 
 impl Reader {
-    /// Starts the servers' machines and a laptop, and gives each the certificate.
+    /// Starts the servers' machines and a laptop, and gives each the certificate. The servers drop packets by default.
     pub(crate) fn start(switch: &Switch) -> Self {
         let servers = SERVERS.into_iter().enumerate();
         let machines =
             servers.map(|(n, name)| (name, switch.prefix(n))).chain([("laptop", Vec::new())]);
         let machines = machines.map(|(name, prefix)| (name, Machine::start(name, prefix)));
-        let mut reader = Self { machines: machines.collect(), printed: String::new() };
+        let mut reader =
+            Self { machines: machines.collect(), printed: String::new(), variation: None };
 
         reader.follow(NETWORK, "Getting a certificate");
         let laptop = reader.machines["laptop"].home();
@@ -58,18 +61,35 @@ impl Reader {
             let copy = format!("mkdir -p /etc/knot && cp {}/*.pem /etc/knot", laptop.display());
             assert!(machine.run(&copy).status.success());
         }
+        for name in SERVERS {
+            reader.run((name, r#"nft -f "$EXAMPLES/firewall.nft""#, ""));
+        }
         reader
     }
 
-    fn run(&mut self, (machine, command, shown): Step) {
+    /// Returns the link from `init` that signs in the admin.
+    pub(crate) fn link(&self) -> &str {
+        self.printed.lines().find(|line| line.contains("/sign-in/link?")).unwrap()
+    }
+
+    pub(crate) fn run(&mut self, (machine, command, shown): Step<'_>) {
+        let command = match &self.variation {
+            Some((flags, others)) => command.replace(*flags, others),
+            None => command.to_owned(),
+        };
         // The page has a placeholder for the token. The rest must be what the server has printed.
         let command = match command.split_once("TOKEN") {
             Some((start, end)) => {
+                // A variation does not give the order of flags.
+                let has_end = |line: &str| match self.variation {
+                    Some(_) => end.split(' ').all(|word| line.contains(word)),
+                    None => line.ends_with(end),
+                };
                 let mut lines = self.printed.lines();
-                let line = lines.find(|line| line.starts_with(start) && line.ends_with(end));
+                let line = lines.find(|line| line.starts_with(start) && has_end(line));
                 line.unwrap_or_else(|| panic!("`token` did not print: {command}")).to_owned()
             }
-            None => command.to_owned(),
+            None => command,
         };
         let output = self.machines[machine].run(&command);
         println!("{machine}$ {command}\n{}", describe(&output));
@@ -78,7 +98,7 @@ impl Reader {
         self.printed += &text;
     }
 
-    pub(crate) fn follow(&mut self, page: &'static str, heading: &str) {
+    pub(crate) fn follow(&mut self, page: &str, heading: &str) {
         steps(page, heading).into_iter().for_each(|step| self.run(step));
     }
 }
@@ -106,6 +126,36 @@ pub(crate) async fn accept_invitation(browser: &mut Browser, invitation: &str) {
     browser.loaded("#starters").await;
 }
 
+/// Follows the section "First user", in a browser that has opened [`Reader::link`].
+pub(crate) async fn add_first_user(reader: &mut Reader, browser: &mut Browser) {
+    let laptop = reader.machines["laptop"].home();
+    choose(browser, "Users").await;
+    choose(browser, "Invite user").await;
+    browser.fill("#invite [name=name]", "anna").await;
+    choose(browser, "Create link").await;
+    let invitation = text(browser, "#reveal[open] code").await;
+    browser.clear_cookies().await;
+    accept_invitation(browser, &invitation).await;
+    assert!(browser.value("document.querySelector('#checklist')").await.is_null());
+    choose(browser, "Start debian").await;
+    browser.loaded("[data-state=connected]").await;
+
+    let [install, login, exec] = steps(PAGE, "First user").try_into().unwrap();
+    browser.open("https://knot.example.org/account").await;
+    assert_eq!(text(browser, "#install-command").await, install.1);
+    assert_eq!(text(browser, "#login-command").await, login.1);
+    reader.run(install);
+    let command = reader.machines["laptop"].spawn(login.1);
+    let opened = eventually("the browser to open", || fs::read_to_string(laptop.join("url")).ok());
+    browser.clear_cookies().await;
+    browser.sign_in_as(opened.trim(), "anna", PASSWORD).await;
+    choose(browser, "Sign in command").await;
+    browser.until("document.body.innerText.includes('is signed in')").await;
+    let output = bounded(command.id(), || command.wait_with_output().unwrap());
+    assert!(describe(&output).contains(login.2), "{}", describe(&output));
+    reader.run(exec);
+}
+
 /// Clicks the link or button with a label that the page names.
 async fn choose(browser: &mut Browser, label: &str) {
     assert!(PAGE.contains(&format!("*{label}*")), "{label}");
@@ -126,6 +176,7 @@ fn the_first_machine_needs_five_commands_and_each_further_one_two() {
     let all = [steps(PAGE, "First server"), steps(PAGE, "More servers")].concat();
     let count = |name| all.iter().filter(|(machine, ..)| *machine == name).count();
     assert_eq!(["knot1", "knot2", "knot3"].map(count), [5, 2, 2]);
+    assert!(all.iter().all(|(_, command, _)| !command.contains(" | ")), "no output needs editing");
 }
 
 #[test]
@@ -152,10 +203,8 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     let Some(switch) = enter_network() else { return };
     let Some(mut browser) = browser_at(0).await else { return };
     let mut reader = Reader::start(&switch);
-    let laptop = reader.machines["laptop"].home();
     reader.follow(PAGE, "First server");
-    let link = reader.printed.lines().find(|line| line.contains("/sign-in/link?")).unwrap();
-    browser.open(link).await;
+    browser.open(reader.link()).await;
     let list = text(&mut browser, "#checklist[open]").await;
     let left: Vec<_> = reader.printed.lines().filter_map(|line| line.strip_prefix("- ")).collect();
     assert_eq!(
@@ -172,31 +221,7 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     browser.screenshot("install.checklist.png").await;
     reader.follow(PAGE, "More servers");
 
-    choose(&mut browser, "Users").await;
-    choose(&mut browser, "Invite user").await;
-    browser.fill("#invite [name=name]", "anna").await;
-    choose(&mut browser, "Create link").await;
-    let invitation = text(&mut browser, "#reveal[open] code").await;
-    browser.clear_cookies().await;
-    accept_invitation(&mut browser, &invitation).await;
-    assert!(browser.value("document.querySelector('#checklist')").await.is_null());
-    choose(&mut browser, "Start debian").await;
-    browser.loaded("[data-state=connected]").await;
-
-    let [install, login, exec] = steps(PAGE, "First user").try_into().unwrap();
-    browser.open("https://knot.example.org/account").await;
-    assert_eq!(text(&mut browser, "#install-command").await, install.1);
-    assert_eq!(text(&mut browser, "#login-command").await, login.1);
-    reader.run(install);
-    let command = reader.machines["laptop"].spawn(login.1);
-    let opened = eventually("the browser to open", || fs::read_to_string(laptop.join("url")).ok());
-    browser.clear_cookies().await;
-    browser.sign_in_as(opened.trim(), "anna", PASSWORD).await;
-    choose(&mut browser, "Sign in command").await;
-    browser.until("document.body.innerText.includes('is signed in')").await;
-    let output = bounded(command.id(), || command.wait_with_output().unwrap());
-    assert!(describe(&output).contains(login.2), "{}", describe(&output));
-    reader.run(exec);
+    add_first_user(&mut reader, &mut browser).await;
     reader.run(("laptop", "knot space exec debian -- cat /proc/mounts", " /root "));
     reader.run(("laptop", "knot ssh-config", "HostName knot.example.org"));
 

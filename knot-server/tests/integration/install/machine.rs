@@ -18,9 +18,9 @@ use knot_test_support::{
 use tempfile::TempDir;
 
 /// The programs that the recipe needs.
-pub(super) const PROGRAMS: [&str; 4] = ["busybox", "curl", "dockerd", "openssl"];
+pub(super) const PROGRAMS: [&str; 5] = ["busybox", "curl", "dockerd", "nft", "openssl"];
 
-const UNIT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/knot.service");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples");
 
 /// The first process. Like Debian, the machine resolves its own name to loopback.
 const BOOT: &str = r#"
@@ -47,7 +47,7 @@ read -r _"#;
 const APT_GET: &str = r#"
 ln -s "$SERVER" /usr/local/bin/knot-server
 mkdir -p /etc/systemd/system
-cp "$UNIT" /etc/systemd/system
+cp "$EXAMPLES/knot.service" /etc/systemd/system
 case "$ENGINE $*" in dockerd*--no-remove*) ;; *) exit ;; esac
 $ENGINE >"$ROOT/dockerd.log" 2>&1 </dev/null &
 until docker info >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
@@ -124,7 +124,7 @@ impl Machine {
             ("NAME", self.name),
             ("ENGINE", self.engine),
             ("SERVER", crate::SERVER),
-            ("UNIT", UNIT),
+            ("EXAMPLES", EXAMPLES),
         ]);
         shell.envs([("BROWSER", "browser"), ("SSL_CERT_FILE", "/etc/knot/cert.pem")]);
         shell.env("ROOT", root).env("HOME", self.home());

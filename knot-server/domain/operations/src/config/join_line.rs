@@ -4,7 +4,7 @@
 use knot_server_state::host::{Host, url_of};
 use url::Url;
 
-use super::{Config, HTTPS_LISTEN, values};
+use super::{Config, HTTPS_LISTEN, host_name, values};
 
 /// Stands for the host of the new machine if the operator has named none.
 const OWN_HOST: &str = "$(hostname -f)";
@@ -69,6 +69,9 @@ impl Config {
                 flag(name, quote(&listen.to_string()));
             }
         }
+        for (name, value) in self.drivers.outbound().shared_flags() {
+            flag(name, quote(&value));
+        }
         format!("{line} && {start}")
     }
 
@@ -77,15 +80,22 @@ impl Config {
     fn url_for(&self, own: &Host, new: &str) -> Option<String> {
         let url = Url::parse(&self.http_url).ok()?;
         let (is_https, port) = (url.scheme() == "https", url.port_or_known_default()?);
-        let is_balanced = is_https
-            && self.https.is_none()
+        let is_balanced = is_https && self.https.is_none();
+        let is_shared = (is_balanced || self.is_foreign_name(own))
             && !self.http_listen.ip().is_loopback()
             && Host::of_address(&self.quic_advertise).as_ref() != Some(own);
-        if is_balanced {
+        if is_shared {
             return Some(quote(&self.http_url));
         }
         let is_direct = is_https == self.https.is_some() && port == self.http_listen.port();
         (!is_direct).then(|| url_of(&new, is_https, port))
+    }
+
+    /// Returns whether a host is a name, but neither that of this server nor that of its machine.
+    fn is_foreign_name(&self, host: &Host) -> bool {
+        let names = [self.name.to_lowercase(), host_name().to_lowercase()];
+        host.first_label()
+            .is_some_and(|label| names.iter().all(|name| name.split('.').next() != Some(label)))
     }
 }
 
@@ -118,6 +128,26 @@ mod tests {
                 format!("{TLS}http.listen = '10.0.0.1:8443'\nhttp.url = 'https://a.org:8443'"),
                 Some("b.org"),
                 " --host b.org --http 0.0.0.0:8443 --http-certificate '/my cert' --http-key /key",
+            ),
+            (
+                format!("{TLS}http.listen = '0.0.0.0:443'\nhttp.url = 'https://all.org'"),
+                Some("b.org"),
+                " --host b.org --http-url https://all.org --http-certificate '/my cert' --http-key /key",
+            ),
+            (
+                format!("{PLAIN}http.url = 'http://all.org:3000'"),
+                Some("b.org"),
+                " --host b.org --http 0.0.0.0:3000 --http-url http://all.org:3000 --http-allow-plain",
+            ),
+            (
+                format!("{PLAIN}name = 'One'\nhttp.url = 'http://one.org:3000'"),
+                Some("b.org"),
+                " --host b.org --http 0.0.0.0:3000 --http-allow-plain",
+            ),
+            (
+                format!("{PLAIN}http.url = 'http://10.0.0.1:3000'"),
+                Some("b.org"),
+                " --host b.org --http 0.0.0.0:3000 --http-allow-plain",
             ),
             (
                 format!("{PLAIN}http.url = 'https://all.org'\nports.domain = 'apps.org'"),
