@@ -3,14 +3,18 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use knot_api::routes::Target;
+use knot_api::routes::{LIST_SPACES, Target};
 use reqwest::Url;
 
 use super::failure::Failure;
 
 /// Base URL of a server: http or https, a host and perhaps a path, without user, query or fragment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address(Url);
+pub(crate) struct Address {
+    url: Url,
+    /// The DNS record to connect to, if several servers share the host name.
+    record: Option<IpAddr>,
+}
 
 impl Address {
     /// Parses a URL or `HOST:PORT`. Without a scheme, it assumes HTTP for this machine and HTTPS
@@ -45,7 +49,36 @@ impl Address {
         }
         let path = url.path().trim_end_matches('/').to_owned();
         url.set_path(&path);
-        Ok(Self(url))
+        Ok(Self { url, record: None })
+    }
+
+    /// Returns the address of the server behind one DNS record of the host name.
+    pub(crate) fn at(&self, record: IpAddr) -> Self {
+        Self { url: self.url.clone(), record: Some(record) }
+    }
+
+    /// Returns the DNS record to connect to; `None` for any.
+    pub(crate) fn record(&self) -> Option<IpAddr> {
+        self.record
+    }
+
+    /// Returns the host name; `None` if the host is an IP address.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.url.domain()
+    }
+
+    /// Returns the URL, without a slash at its end.
+    pub(crate) fn base(&self) -> &str {
+        self.url.as_str().trim_end_matches('/')
+    }
+
+    /// Returns the URL of the space to which a resource of this server belongs.
+    pub(crate) fn space_of(&self, url: &Url) -> Option<Url> {
+        let mut space = self.api(&LIST_SPACES.at([])).ok()?;
+        let key = url.path().strip_prefix(space.path())?.strip_prefix('/')?.split('/').next()?;
+        let path = format!("{}/{key}", space.path());
+        space.set_path(&path);
+        Some(space)
     }
 
     /// Returns the URL of an API resource. A value in its path can contain any character.
@@ -55,7 +88,7 @@ impl Address {
         {
             return Err(Failure::usage(format!("invalid name `{invalid}`")));
         }
-        let mut url = self.0.clone();
+        let mut url = self.url.clone();
         url.path_segments_mut()
             .map_err(|()| Failure::usage(format!("`{self}` cannot have a path")))?
             .pop_if_empty()
@@ -65,32 +98,33 @@ impl Address {
 
     /// Returns the URL of a page. `path` begins with a slash.
     pub(crate) fn page(&self, path: &str) -> Url {
-        let mut url = self.0.clone();
-        url.set_path(&format!("{}{path}", self.0.path().trim_end_matches('/')));
+        let mut url = self.url.clone();
+        url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
         url
     }
 
     /// Returns the URL of the same resource on another server; `None` if `url` is not one of this
     /// server.
     pub(crate) fn rebase(&self, url: &Url, to: &Self) -> Option<Url> {
-        let path = url.as_str().strip_prefix(self.0.as_str().trim_end_matches('/'))?;
-        Url::parse(&format!("{to}{path}")).ok()
+        let path = url.as_str().strip_prefix(self.base())?;
+        Url::parse(&format!("{}{path}", to.base())).ok()
     }
 
     /// Whether the connection uses TLS.
     pub(crate) fn is_https(&self) -> bool {
-        self.0.scheme() == "https"
+        self.url.scheme() == "https"
     }
 
     /// Whether others can read what is sent: plain HTTP to another machine.
     pub(crate) fn is_exposed(&self) -> bool {
-        !self.is_https() && !is_loopback(&self.0)
+        !self.is_https() && !is_loopback(&self.url)
     }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.as_str().trim_end_matches('/'))
+        f.write_str(self.base())?;
+        self.record.map_or(Ok(()), |record| write!(f, " ({record})"))
     }
 }
 
@@ -134,6 +168,7 @@ mod tests {
         let base = Address::parse("https://example.org/knot").unwrap();
         let url = base.api(&RUN_COMMAND.at(["a/b ?"])).unwrap();
         assert_eq!(url.as_str(), "https://example.org/knot/api/v1/spaces/a%2Fb%20%3F/exec");
+        assert_eq!(base.space_of(&url), base.api(&GET_SPACE.at(["a/b ?"])).ok());
         assert!(base.api(&GET_SPACE.at([".."])).is_err());
     }
 

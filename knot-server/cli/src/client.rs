@@ -1,12 +1,15 @@
 //! Requests to the API, and how to read the responses.
 
 mod behind;
+mod connections;
+mod detour;
 mod failover;
 mod retry;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::connections::{Connections, Settings};
 use self::watchdog::Watchdogs;
 pub(crate) use self::watchdog::{GONE_AFTER, Liveness, Watchdog};
 use super::address::Address;
@@ -50,9 +54,6 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Maximum size of a response body, in bytes.
 const MAX_BODY_LEN: usize = 64 * 1024 * 1024;
 
-/// TCP keepalive: interval between probes, and number of unanswered probes that end the connection.
-const KEEPALIVE: (Duration, u32) = (Duration::from_secs(15), 3);
-
 /// Request body.
 pub(crate) enum Body<'a, T: Serialize> {
     /// No body.
@@ -83,12 +84,14 @@ pub(crate) type LastSpace = Rc<Cell<Option<String>>>;
 
 /// API client that fails over between the servers of a cluster.
 pub(crate) struct Client {
-    http: reqwest::Client,
+    http: Connections,
     endpoints: RefCell<Endpoints>,
     silent: SilentServers,
     watchdogs: Watchdogs,
     /// Whether another server has responded since the last [`Self::take_failover`].
     failed_over: Cell<bool>,
+    /// The IP address from which the last response came.
+    last_peer: Cell<Option<IpAddr>>,
     copies: Copies,
     last_space: LastSpace,
     token: Option<String>,
@@ -104,27 +107,8 @@ impl Client {
     ) -> Result<Self, Failure> {
         let connect_timeout =
             if endpoints.has_others() { CONNECT_TIMEOUT_WITH_OTHERS } else { CONNECT_TIMEOUT };
-        // This fails only if a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = reqwest::Client::builder()
-            // WebSockets need HTTP/1.1.
-            .http1_only()
-            // A redirect would turn a POST into a GET, and send the token to another host.
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(connect_timeout)
-            .tcp_nodelay(true)
-            .tcp_keepalive(KEEPALIVE.0)
-            .tcp_keepalive_interval(KEEPALIVE.0)
-            .tcp_keepalive_retries(KEEPALIVE.1)
-            .user_agent(concat!("knot/", env!("CARGO_PKG_VERSION")));
-        if !endpoints.order().iter().any(Address::is_https) {
-            // So that plain HTTP works on machines without CA certificates.
-            builder = builder.tls_certs_only([]);
-        } else if let Some(pem) = knot_input::pem::overlooked_authorities() {
-            let authorities = reqwest::Certificate::from_pem_bundle(pem.as_bytes());
-            builder = builder.tls_certs_merge(authorities.unwrap_or_default());
-        }
-        let http = builder.build().map_err(|error| {
+        let uses_tls = endpoints.order().iter().any(Address::is_https);
+        let http = Connections::new(Settings { connect_timeout, uses_tls }).map_err(|error| {
             Failure::local(format!(
                 "cannot set up TLS: {}; check that CA certificates are installed",
                 cause(&error)
@@ -140,6 +124,7 @@ impl Client {
             silent,
             watchdogs,
             failed_over: Cell::new(false),
+            last_peer: Cell::new(None),
             copies: Copies::default(),
             last_space: LastSpace::default(),
             token,
@@ -159,7 +144,7 @@ impl Client {
 
     /// Returns the address of the server that responded last, or will be tried first.
     pub(crate) fn address(&self) -> String {
-        self.endpoints.borrow().current().map(Address::to_string).unwrap_or_default()
+        self.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()
     }
 
     /// Returns whether another server has responded since the last call.
@@ -401,7 +386,7 @@ impl Client {
             Some(address) => address.api(target)?,
             None => return Err(Failure::usage("no server address given")),
         };
-        let mut request = self.copies.ask(self.http.request(method, url));
+        let mut request = self.copies.ask(self.http.by_name.request(method, url));
         request =
             request.header(header::ACCEPT, "application/json, application/problem+json, */*;q=0.1");
         if let Some(token) = &self.token {

@@ -83,7 +83,7 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
     copied.finish(context)
 }
 
-/// Runs a copy. If its server falls silent, repeats it through another one, which resumes it.
+/// Runs a copy. If its server fails or is cut off, resumes it through another one.
 async fn with_failover(
     context: &Context,
     space: &str,
@@ -105,12 +105,18 @@ async fn with_failover(
         let (stream, watchdog) = opened;
         let result = async { copy(&mut Files::new(stream).await?, copied).await }.await;
         let is_silent = watchdog.liveness() == Liveness::Silent;
-        if !(is_silent && matches!(result, Err(Error::Lost(_))) && failovers < MAX_FAILOVERS) {
+        if !matches!(result, Err(Error::Lost(_))) || failovers == MAX_FAILOVERS {
             return Ok(result?);
         }
         failovers += 1;
+        client.take_failover();
+        opened = match stream::open(&client, space, reach).await {
+            again if is_silent => again?,
+            Ok(again) if client.take_failover() => again,
+            // The server was not the cause.
+            _ => return Ok(result?),
+        };
         copied.begin_again(watchdog.address());
-        opened = stream::open(&client, space, reach).await?;
     }
 }
 

@@ -7,6 +7,8 @@
 //!
 //! The addresses are stored under a hash of the token, as a token belongs to one cluster.
 
+use std::net::IpAddr;
+
 use knot_protocol::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +40,9 @@ pub(crate) struct Endpoints {
     given: Vec<Address>,
     /// Addresses that a server of the cluster reported.
     learned: Vec<Address>,
-    /// Index of the server that responded last, counted through `given`, then `learned`.
+    /// The single servers behind those of these addresses that have several DNS records.
+    records: Vec<Address>,
+    /// Index of the server that responded last, counted through these three lists.
     current: usize,
     /// Whether to use only the addresses that the user named.
     no_failover: bool,
@@ -79,6 +83,7 @@ impl Endpoints {
             key,
             given,
             learned: Vec::new(),
+            records: Vec::new(),
             current: 0,
             no_failover,
             refresh_due: false,
@@ -118,6 +123,36 @@ impl Endpoints {
         std::mem::replace(&mut self.current, index) != index
     }
 
+    /// Adds the servers behind the DNS records of an address, if it has responded from one of them.
+    /// That one becomes the current server, and is returned.
+    pub(crate) fn add_records(
+        &mut self,
+        address: &Address,
+        peer: IpAddr,
+        records: &[IpAddr],
+    ) -> Option<Address> {
+        // A peer that is not a record is a proxy, which chooses the server itself.
+        if self.no_failover || !records.contains(&peer) {
+            return None;
+        }
+        let (mut chosen, other_family): (Vec<IpAddr>, Vec<IpAddr>) =
+            records.iter().copied().partition(|record| record.is_ipv4() == peer.is_ipv4());
+        // Otherwise they are probably the same machines.
+        if other_family.len() > chosen.len() {
+            chosen.extend(other_family);
+        }
+        if chosen.iter().all(|record| *record == peer) {
+            return None;
+        }
+        for server in [peer].into_iter().chain(chosen).map(|record| address.at(record)) {
+            if !self.records.contains(&server) && self.records.len() < MAX_SERVERS {
+                self.records.push(server);
+            }
+        }
+        self.prefer(&address.at(peer));
+        Some(address.at(peer))
+    }
+
     /// Whether there is another server to fail over to.
     pub(crate) fn has_others(&self) -> bool {
         self.all().count() > 1
@@ -137,24 +172,32 @@ impl Endpoints {
         }
         let current = self.current().cloned();
         self.learned = self.trusted(urls);
+        let named = || self.given.iter().chain(&self.learned);
+        self.records.retain(|record| named().any(|address| address.base() == record.base()));
         self.current =
             current.and_then(|address| self.all().position(|other| *other == address)).unwrap_or(0);
         self.refresh_due = false;
         // Include the addresses that the user named: next time, the user may name another one.
-        let servers =
-            self.all().filter(|address| !address.is_exposed()).map(Address::to_string).collect();
+        let servers = self
+            .given
+            .iter()
+            .chain(&self.learned)
+            .filter(|address| !address.is_exposed())
+            .map(Address::to_string)
+            .collect();
         self.store(Some(Cluster { key: self.key.clone(), at: Timestamp::now().0, servers }));
     }
 
     /// Removes the learned addresses, also from the file.
     pub(crate) fn clear(&mut self) {
         self.learned.clear();
+        self.records.clear();
         self.current = 0;
         self.store(None);
     }
 
     fn all(&self) -> impl Iterator<Item = &Address> {
-        self.given.iter().chain(&self.learned)
+        self.given.iter().chain(&self.learned).chain(&self.records)
     }
 
     /// Returns the new addresses among `urls` to which the token may be sent.
@@ -250,6 +293,27 @@ mod tests {
         );
         endpoints.clear();
         assert_eq!(endpoints.order().len(), 1);
+    }
+
+    #[test]
+    fn each_machine_behind_a_shared_name_is_a_server() {
+        for (peer, records, expected) in [
+            ("10.0.0.2", "10.0.0.1 10.0.0.2 10.0.0.3", "10.0.0.2 10.0.0.1 10.0.0.3"),
+            ("fd00::1", "fd00::1 fd00::2 10.0.0.1 10.0.0.2", "fd00::1 fd00::2"),
+            ("fd00::1", "fd00::1 10.0.0.1 10.0.0.2", "fd00::1 10.0.0.1 10.0.0.2"),
+            ("10.0.0.1", "fd00::1 10.0.0.1", ""),
+            ("10.9.9.9", "10.0.0.1 10.0.0.2", ""),
+        ] {
+            let parse = |list: &str| -> Vec<IpAddr> {
+                list.split_whitespace().map(|ip| ip.parse().unwrap()).collect()
+            };
+            let (mut endpoints, name) =
+                (endpoints(&["https://a"]), Address::parse("https://a").unwrap());
+            endpoints.add_records(&name, peer.parse().unwrap(), &parse(records));
+            learned(&mut endpoints, "https://a", &["https://a"]);
+            let order: Vec<_> = endpoints.order().iter().filter_map(Address::record).collect();
+            assert_eq!(order, parse(expected), "{records}");
+        }
     }
 
     #[test]

@@ -4,8 +4,10 @@
 //! byte is read. So no process stands between client and gateway.
 
 use std::{
+    fmt::Display,
     io::{self, IoSlice},
     mem::MaybeUninit,
+    net::SocketAddr,
     os::fd::AsFd,
     time::Duration,
 };
@@ -13,7 +15,10 @@ use std::{
 use clap::Args;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
-use tokio::net::TcpStream;
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::{sleep, timeout},
+};
 
 use super::{client::cause, context::Context, failure::Failure, silent::SilentServers};
 
@@ -25,6 +30,21 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Beginning of every SSH server's identification string (RFC 4253, section 4.2).
 const IDENTIFICATION_PREFIX: &[u8] = b"SSH-";
+
+/// End of the identification string of a gateway that reaches less than half of its cluster.
+const CUT_OFF_SUFFIX: &[u8] = b" knot cut-off\r\n";
+
+/// Maximum length of an identification string.
+const MAX_IDENTIFICATION_LEN: usize = 255;
+
+/// How long the remaining gateways may take, if one that is cut off has responded.
+const LAST_CHANCE: Duration = Duration::from_millis(750);
+
+/// A connection to a gateway, from which nothing has been read.
+struct Greeted {
+    stream: TcpStream,
+    is_cut_off: bool,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Dial {
@@ -54,52 +74,88 @@ async fn connect_to_first(
     mut gateways: Vec<String>,
     silent: &SilentServers,
 ) -> Result<TcpStream, Vec<String>> {
+    // Servers that share a name are listed once each.
+    gateways.dedup();
     silent.put_last(&mut gateways);
-    let mut unanswered: Vec<_> = gateways.iter().collect();
-    let mut rest = gateways.iter();
+    Ok(race(gateways, silent, |gateway| connect_to_name(gateway, silent)).await?.stream)
+}
+
+/// Connects to one of the gateways behind the DNS records of a name.
+async fn connect_to_name(gateway: String, silent: &SilentServers) -> Result<Greeted, String> {
+    let attempt = async {
+        let mut records: Vec<_> =
+            lookup_host(gateway.as_str()).await.map_err(|error| cause(&error))?.collect();
+        silent.put_last(&mut records);
+        let connect = |record| async move { connect(record).await.map_err(|error| cause(&error)) };
+        race(records, silent, connect).await.map_err(|mut failures| {
+            failures.dedup();
+            failures.join(", ")
+        })
+    };
+    let late = |_| Err(format!("no response within {} s", CONNECT_TIMEOUT.as_secs()));
+    timeout(CONNECT_TIMEOUT, attempt)
+        .await
+        .unwrap_or_else(late)
+        .map_err(|why| format!("{gateway}: {why}"))
+}
+
+/// Tries one candidate after the other, without waiting for a slow one. Returns a gateway that is
+/// cut off only if no other responds.
+async fn race<T: Clone + Display + PartialEq, F: Future<Output = Result<Greeted, String>>>(
+    candidates: Vec<T>,
+    silent: &SilentServers,
+    connect: impl Fn(T) -> F,
+) -> Result<Greeted, Vec<String>> {
+    let mut unanswered: Vec<_> = candidates.iter().collect();
+    let mut rest = candidates.iter();
     let mut attempts = FuturesUnordered::new();
-    let mut failures = Vec::new();
+    let (mut failures, mut last_resort) = (Vec::new(), None::<Greeted>);
     loop {
         match rest.next() {
-            Some(next) => attempts.push(async move { (next, connect(next).await) }),
-            None if attempts.is_empty() => return Err(failures),
+            Some(next) => {
+                let attempt = connect(next.clone());
+                attempts.push(async move { (next, attempt.await) });
+            }
+            None if attempts.is_empty() => return last_resort.ok_or(failures),
             None => {}
         }
-        tokio::select! {
-            Some((gateway, ended)) = attempts.next() => match ended {
-                Ok(stream) => {
-                    unanswered.truncate(unanswered.iter().position(|one| *one == gateway).unwrap_or(0));
-                    silent.remember(&unanswered);
-                    silent.forget(gateway);
-                    return Ok(stream);
-                }
-                Err(failure) => {
-                    unanswered.retain(|one| *one != gateway);
-                    failures.push(failure);
-                }
-            },
-            () = tokio::time::sleep(CONNECTION_ATTEMPT_DELAY), if !rest.as_slice().is_empty() => {}
+        let has_more = !rest.as_slice().is_empty();
+        let (candidate, ended) = tokio::select! {
+            Some(ended) = attempts.next() => ended,
+            () = sleep(CONNECTION_ATTEMPT_DELAY), if has_more => continue,
+            () = sleep(LAST_CHANCE), if !has_more && last_resort.is_some() => return last_resort.ok_or(failures),
+        };
+        match ended {
+            Ok(greeted) if greeted.is_cut_off => last_resort = last_resort.or(Some(greeted)),
+            Ok(greeted) => {
+                unanswered
+                    .truncate(unanswered.iter().position(|one| *one == candidate).unwrap_or(0));
+                silent.remember(&unanswered);
+                silent.forget(candidate);
+                return Ok(greeted);
+            }
+            Err(failure) => failures.push(failure),
         }
+        unanswered.retain(|one| *one != candidate);
     }
 }
 
 /// Connects to a gateway, and waits for its identification string without reading it: a machine
 /// that hangs accepts connections, too.
-async fn connect(gateway: &str) -> Result<TcpStream, String> {
-    let attempt = async {
-        let stream = TcpStream::connect(gateway).await?;
-        let mut prefix = [0; IDENTIFICATION_PREFIX.len()];
-        let length = stream.peek(&mut prefix).await?;
-        match prefix.get(..length) {
-            Some([]) => Err(io::Error::other("connection closed")),
-            Some(received) if IDENTIFICATION_PREFIX.starts_with(received) => Ok(stream),
-            _ => Err(io::Error::other("not an SSH server")),
+async fn connect(gateway: SocketAddr) -> io::Result<Greeted> {
+    let stream = TcpStream::connect(gateway).await?;
+    let mut buffer = [0; MAX_IDENTIFICATION_LEN];
+    let length = stream.peek(&mut buffer).await?;
+    let mut lines = buffer.get(..length).unwrap_or_default().split_inclusive(|byte| *byte == b'\n');
+    match lines.next() {
+        None => Err(io::Error::other("connection closed")),
+        Some(line)
+            if line.starts_with(IDENTIFICATION_PREFIX)
+                || IDENTIFICATION_PREFIX.starts_with(line) =>
+        {
+            Ok(Greeted { stream, is_cut_off: line.ends_with(CUT_OFF_SUFFIX) })
         }
-    };
-    match tokio::time::timeout(CONNECT_TIMEOUT, attempt).await {
-        Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) => Err(format!("{gateway}: {}", cause(&error))),
-        Err(_) => Err(format!("{gateway}: no response within {} s", CONNECT_TIMEOUT.as_secs())),
+        Some(_) => Err(io::Error::other("not an SSH server")),
     }
 }
 
@@ -153,6 +209,22 @@ mod tests {
         let mut received = [0; 11];
         tokio::io::AsyncReadExt::read_exact(&mut { stream }, &mut received).await.unwrap();
         assert_eq!(&received, b"SSH-2.0-x\r\n");
+    }
+
+    #[tokio::test]
+    async fn a_gateway_that_is_cut_off_is_the_last_resort() {
+        let cut_off = listener("SSH-2.0-OpenSSH_9.2 knot cut-off\r\n").await;
+        let good = listener("SSH-2.0-OpenSSH_9.2 knot\r\n").await;
+        for (other, expected) in [
+            (good.clone(), &good),
+            (unused_address().await, &cut_off),
+            (listener("").await, &cut_off),
+        ] {
+            let stream = connect_to_first(vec![cut_off.clone(), other], &SilentServers::new(None))
+                .await
+                .unwrap();
+            assert_eq!(stream.peer_addr().unwrap().to_string(), *expected);
+        }
     }
 
     #[tokio::test]

@@ -36,7 +36,7 @@ use super::failure::Failure;
 use super::socket::{CLOSE_TIMEOUT, LocalEvent, Signals};
 use super::text::clean;
 use super::tty::{RawMode, is_interactive, terminal_size};
-use super::websocket::{self, WebSocket, text};
+use super::websocket::{self, NO_WAIT, WebSocket, text};
 use knot_api::Space;
 use knot_api::exec::{self, Ended};
 use knot_api::routes::{self, Target};
@@ -48,6 +48,8 @@ const MAX_INPUT_CHUNK: usize = 16 * 1024;
 const INPUT_QUEUE_CAPACITY: usize = 4;
 /// Time after which to stop reconnecting.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+/// Number of servers in a row that are left at once if they are cut off. Later ones wait for the space.
+const MAX_DETOURS: usize = 4;
 /// The delays between attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// Time without messages after which a connection counts as lost. Servers ping every 15 s.
@@ -130,7 +132,7 @@ pub(crate) async fn run(context: &Context, arguments: Arguments) -> Result<u8, F
     let id_text = id.to_string();
     let target = routes::OPEN_TERMINAL.at([&space, &id_text]);
     // Connect before changing the terminal's mode, so that errors are printed normally.
-    let socket = websocket::open(&client, &target, &[], Liveness::Silent).await;
+    let socket = websocket::open(&client, &target, NO_WAIT, Liveness::Silent).await;
     let socket = socket.map_err(Failure::into_could_not_run)?;
     client.discover_servers().await;
     // Discard the failover flag: the first server does not count as a failover.
@@ -204,7 +206,7 @@ enum Disconnect {
     End(End),
     /// The connection was lost, or the server is stopping: reconnect.
     Lost,
-    /// The server has waited for the space without success: reconnect.
+    /// The server cannot reach the space: reconnect.
     NoAgent,
 }
 
@@ -217,7 +219,7 @@ impl TerminalClient {
         target: &Target,
     ) -> Result<End, Failure> {
         let mut socket = Some(first);
-        let mut has_offered = false;
+        let (mut has_offered, mut detours) = (false, 0);
         let (mut lost_at, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(socket) = socket.take() {
@@ -226,10 +228,16 @@ impl TerminalClient {
                     lost @ (Disconnect::Lost | Disconnect::NoAgent) => {
                         if self.view.was_attached() {
                             (lost_at, backoff, has_offered) = (Instant::now(), BACKOFF, false);
+                            detours = 0;
                         }
-                        if matches!(lost, Disconnect::NoAgent)
-                            && !has_offered
-                            && let Some(space) = target.value("space")
+                        let missing =
+                            target.value("space").filter(|_| matches!(lost, Disconnect::NoAgent));
+                        if let Some(space) = missing {
+                            detours += 1;
+                            client.leave_if_cut_off(space).await;
+                        }
+                        if !has_offered
+                            && let Some(space) = missing
                             && let Some(offer) = continuation::message(client, space).await
                         {
                             has_offered = true;
@@ -239,9 +247,10 @@ impl TerminalClient {
                 }
             }
             let delay = backoff.next_delay();
+            let query = if detours < MAX_DETOURS { NO_WAIT } else { &[] };
             let attempt = async {
                 sleep(delay.mul_f64(rand::rng().random_range(0.5..1.0))).await;
-                websocket::open(client, target, &[], Liveness::Silent).await
+                websocket::open(client, target, query, Liveness::Silent).await
             };
             tokio::select! {
                 opened = attempt => match opened {
@@ -254,6 +263,7 @@ impl TerminalClient {
                     Err(failure) if !failure.is_transient() || lost_at.elapsed() > RECONNECT_TIMEOUT => {
                         return Ok(End::Lost(failure));
                     }
+                    Err(failure) if failure.has_code("server_removed") => return Ok(End::Lost(failure)),
                     Err(_) => {}
                 },
                 end = self.handle_input_offline() => return Ok(end),

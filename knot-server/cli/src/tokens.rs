@@ -91,17 +91,29 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     }
 }
 
+/// Maximum number of servers to skip because they are too old for a token.
+const MAX_OLD_SERVERS: usize = 8;
+
 /// Creates a token. A shell script can assign the output to a variable: explanations go to stderr.
 async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure> {
-    let response = context.client()?.send(&routes::CREATE_TOKEN.at([]), Body::Json(request)).await;
-    let response: ApiResponse<CreatedToken> = response.map_err(|failure| {
-        match request.confined.is_some() && crate::compat::lacks_confined_tokens(&failure) {
+    let (client, target) = (context.client()?, routes::CREATE_TOKEN.at([]));
+    let is_too_old = |failure: &Failure| {
+        request.confined.is_some() && crate::compat::lacks_confined_tokens(failure)
+    };
+    let mut response = client.send::<CreatedToken, _>(&target, Body::Json(request)).await;
+    for _ in 0..MAX_OLD_SERVERS {
+        if !(response.as_ref().is_err_and(is_too_old) && client.leave().await) {
+            break;
+        }
+        response = client.send(&target, Body::Json(request)).await;
+    }
+    let response: ApiResponse<CreatedToken> =
+        response.map_err(|failure| match is_too_old(&failure) {
             true => {
                 Failure::operation("this server is too old for confined tokens: use another one")
             }
             false => failure,
-        }
-    })?;
+        })?;
     let CreatedToken { token, secret } = &response.value;
     context.output.show(&response.raw, |_| format!("{}\n", clean(secret)))?;
     if context.shows_progress() {

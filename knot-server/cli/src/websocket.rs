@@ -18,6 +18,9 @@ use super::failure::Failure;
 /// Maximum size of a received message, in bytes.
 const MAX_MESSAGE_LEN: usize = 4 * 1024 * 1024;
 
+/// The query of a terminal's viewer that prefers another server to one that is cut off.
+pub(crate) const NO_WAIT: &[(&str, &str)] = &[("failover", "true")];
+
 /// WebSocket over a connection of the HTTP client.
 pub(crate) type WebSocket = WebSocketStream<Watched>;
 

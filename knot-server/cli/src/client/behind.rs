@@ -9,7 +9,7 @@ use super::super::address::Address;
 use super::super::causality::Mark;
 use super::super::failure::Failure;
 use super::Client;
-use super::retry::readdressed;
+use super::retry::{Fate, readdressed};
 use knot_api::{BehindReason, CODE_BEHIND};
 
 /// How long the holder may take to respond, if an older response is already there.
@@ -69,7 +69,7 @@ impl Client {
             return older;
         };
         let Some(attempt) = readdressed(request, first, &holder) else { return older };
-        match tokio::time::timeout(HOLDER_TIMEOUT, self.http.execute(attempt)).await {
+        match tokio::time::timeout(HOLDER_TIMEOUT, self.http.execute(&holder, attempt)).await {
             Ok(Ok(mut response)) if response.status().is_success() => {
                 response.extensions_mut().insert(self.watchdogs.watch(&holder));
                 self.endpoints.borrow_mut().prefer(&holder);
@@ -110,6 +110,7 @@ impl Client {
             match self.attempt(address, attempt, finish).await {
                 Ok(value) => return Ok(value),
                 Err((_, next)) if self.is_worth_repeating(&next) => failure = next,
+                Err((Fate::Declined, next)) => failure = next,
                 Err((fate, _)) if fate.allows_failover(request) && !fate.leaves_doubt(request) => {
                     self.causality.borrow_mut().avoid(address);
                 }

@@ -9,9 +9,11 @@ use super::super::address::Address;
 use super::super::failure::{Exit, Failure};
 use knot_api::IDEMPOTENCY_KEY;
 
-/// Codes with which a server rejects a request without processing it. A server that was removed
-/// from its cluster does not count: the user must learn of it and use another address.
-const NOT_PROCESSED: [&str; 3] = ["draining", "rebuilding", "not_writable"];
+/// The code of a server that is no longer a member of its cluster.
+pub(super) const REMOVED: &str = "server_removed";
+
+/// Codes with which a server rejects a request without processing it.
+const NOT_PROCESSED: [&str; 4] = ["draining", "rebuilding", "not_writable", REMOVED];
 
 /// Hint for a change whose outcome is unknown.
 const IN_DOUBT: &str =
@@ -22,6 +24,8 @@ const IN_DOUBT: &str =
 pub(super) enum Fate {
     /// It never reached the server, or the server rejected it without processing it.
     NotProcessed,
+    /// The server works, but cannot serve this request. Another one may, and that is safe.
+    Declined,
     /// It was sent, and then the server or the connection failed.
     Lost,
     /// It was sent, and the server may still be working on it.
@@ -45,6 +49,8 @@ impl Fate {
     pub(super) fn of_response(failure: &Failure) -> Self {
         if NOT_PROCESSED.iter().any(|code| failure.has_code(code)) {
             Self::NotProcessed
+        } else if failure.has_code("clock_wrong") {
+            Self::Declined
         } else if failure.exit() == Exit::Unreachable {
             Self::Lost
         } else {
@@ -54,12 +60,18 @@ impl Fate {
 
     /// Whether to send the request to another server.
     pub(super) fn allows_failover(self, request: &Request) -> bool {
-        self == Self::NotProcessed || self == Self::Lost && is_repeatable(request)
+        matches!(self, Self::NotProcessed | Self::Declined)
+            || self == Self::Lost && is_repeatable(request)
     }
 
     /// Whether the request may have changed something.
     pub(super) fn leaves_doubt(self, request: &Request) -> bool {
         matches!(self, Self::Lost | Self::Overdue) && !request.method().is_safe()
+    }
+
+    /// Returns how much a failure tells the user. If all servers fail, the highest is reported.
+    pub(super) fn weight(self, request: &Request) -> u8 {
+        if self.leaves_doubt(request) { 2 } else { u8::from(self == Self::Declined) }
     }
 
     /// Adds to a failure that the request may have changed something, if that is so.
@@ -83,6 +95,18 @@ pub(super) fn readdressed(request: &Request, from: &Address, to: &Address) -> Op
 /// Whether a request can safely be processed twice: it changes nothing, or has an idempotency key.
 pub(super) fn is_repeatable(request: &Request) -> bool {
     request.method().is_safe() || request.headers().contains_key(IDEMPOTENCY_KEY)
+}
+
+/// Whether a request may have failed for lack of a link to a space's home, and has begun nothing.
+/// Opening a WebSocket is a read: a command begins only with the first message.
+pub(super) fn may_be_cut_off(request: &Request, failure: &Failure) -> bool {
+    match failure.code() {
+        // The agent may have received a change before its stream broke.
+        "agent_unreachable" => request.method().is_safe(),
+        // Servers check this before they write.
+        "home_unreachable" => true,
+        _ => false,
+    }
 }
 
 /// Whether an error shows that the server's machine is up: it has refused or closed the connection.

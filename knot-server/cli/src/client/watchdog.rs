@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::connections::Connections;
 use super::retry::comes_from_the_server;
 use crate::address::Address;
 use crate::silent::SilentServers;
@@ -67,7 +68,7 @@ struct Pulse {
 
 #[derive(Clone)]
 struct Prober {
-    http: reqwest::Client,
+    http: Connections,
     /// All known servers.
     servers: Arc<Mutex<Vec<Address>>>,
     silent: SilentServers,
@@ -92,7 +93,7 @@ enum Finding {
 }
 
 impl Watchdogs {
-    pub(super) fn new(http: reqwest::Client, servers: Vec<Address>, silent: SilentServers) -> Self {
+    pub(super) fn new(http: Connections, servers: Vec<Address>, silent: SilentServers) -> Self {
         let prober = Prober { http, servers: Arc::new(Mutex::new(servers)), silent };
         Self { prober, running: RefCell::default() }
     }
@@ -257,11 +258,11 @@ impl Prober {
 
 /// Requests `/livez`, without the API token. Returns whether the status says success.
 pub(super) async fn ask_livez(
-    http: &reqwest::Client,
+    http: &Connections,
     address: &Address,
     limit: Duration,
 ) -> reqwest::Result<bool> {
-    let mut response = http.get(format!("{address}/livez")).timeout(limit).send().await?;
+    let mut response = http.to(address)?.get(address.page("/livez")).timeout(limit).send().await?;
     // Only a connection whose response was read can be used again.
     while let Ok(Some(_)) = response.chunk().await {}
     Ok(response.status().is_success())

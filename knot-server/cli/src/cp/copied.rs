@@ -29,7 +29,7 @@ pub(super) struct Copied {
     bytes: u64,
     skipped: u64,
     failed: u64,
-    /// Whether the copy has left a silent server.
+    /// Whether the copy has left a server.
     pub(super) has_failed_over: bool,
 }
 
@@ -61,11 +61,12 @@ impl Copied {
     }
 
     /// Prints that the copy leaves a silent server. All entries are counted again.
-    pub(super) fn begin_again(&mut self, silent: impl Display) {
+    pub(super) fn begin_again(&mut self, server: impl Display) {
         (self.files, self.unchanged, self.resumed, self.skipped, self.failed) = Default::default();
         self.has_failed_over = true;
-        self.progress
-            .note(&format!("knot: {silent} does not respond; resuming through another server"));
+        self.progress.note(&format!(
+            "knot: lost the connection through {server}; resuming through another server"
+        ));
     }
 
     /// Prints why the space has not started.

@@ -21,7 +21,7 @@ use crate::{
     client::Liveness,
     exit_status::shell_status,
     failure::{Exit, Failure},
-    websocket::{self, text},
+    websocket::{self, NO_WAIT, text},
 };
 
 const SIZE: TerminalSize = TerminalSize { columns: 160, rows: 50 };
@@ -51,6 +51,8 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         )
     })?;
     if call.arguments.switch("stop") {
+        // A change goes to one server only. This read finds one that reaches the space.
+        call.client.bytes(&routes::LIST_TERMINALS.at([call.space()]), &[]).await.ok();
         match call.client.delete(&routes::END_TERMINAL.at([call.space(), &id.to_string()])).await {
             // It has ended by itself.
             Err(failure) if failure.exit() == Exit::NotFound => {}
@@ -68,7 +70,7 @@ async fn watch(
     limit: Duration,
 ) -> Answer {
     let target = routes::OPEN_TERMINAL.at([call.space(), &id.to_string()]);
-    let mut socket = websocket::open(call.client, &target, &[], Liveness::Silent).await?;
+    let mut socket = websocket::open(call.client, &target, NO_WAIT, Liveness::Silent).await?;
     let lost = || Failure::unreachable("lost the connection to the terminal");
     let mut offset = call.arguments.number("offset").unwrap_or(0);
     let view =
@@ -89,7 +91,11 @@ async fn watch(
         let message = match timeout_at(until, socket.next()).await {
             Ok(Some(Ok(message))) => message,
             Err(_) if end.is_some() => break None,
-            _ => return Err(lost()),
+            _ => {
+                // An older server keeps waiting for the space.
+                call.client.leave_if_cut_off(call.space()).await;
+                return Err(lost());
+            }
         };
         match message {
             Message::Binary(data) => {
@@ -110,6 +116,9 @@ async fn watch(
                     break Some(exit);
                 }
                 Ok(ServerMessage::Closed(Closed { reason, detail, .. })) => {
+                    if matches!(reason, Reason::Unreachable) {
+                        call.client.leave_if_cut_off(call.space()).await;
+                    }
                     return Err(failure(reason, &detail));
                 }
                 _ => {}

@@ -31,7 +31,7 @@ use knot_core::{
     model::Server,
     secrets::Keyring,
 };
-use knot_server_state::app::App;
+use knot_server_state::app::{App, cluster::is_in_minority};
 use russh::{MethodKind, MethodSet, Preferred, SshId, cipher, keys as ssh, server};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -41,6 +41,8 @@ use self::{connection::Peer, limits::Limits};
 /// The version string. OpenSSH expects the two paths of an SFTP link in the reverse order of the standard, and so
 /// do spaces. Libraries swap them only for a server that has OpenSSH's name and a version.
 const SERVER_ID: &str = "SSH-2.0-OpenSSH_9.2 knot";
+/// The version string on the smaller side of a partition. `knot ssh-dial` then prefers another gateway.
+const CUT_OFF_ID: &str = "SSH-2.0-OpenSSH_9.2 knot cut-off";
 /// How long to wait before another attempt to create the host key or to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between keepalive messages to a silent client. After three without a reply, it is
@@ -106,7 +108,8 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
     app.restored.wait_for_peer(&app.replica).await;
     tracing::info!(ssh = %options.listen, "SSH gateway up");
     let limits = Limits::default();
-    let mut config = server_config(&key);
+    let configs = |key: &ssh::PrivateKey| [SERVER_ID, CUT_OFF_ID].map(|id| server_config(key, id));
+    let [mut usual, mut cut_off] = configs(&key);
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -129,11 +132,13 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
         if let Some(newest) = host_key::open(app.keys.keyring())
             && newest.public_key() != key.public_key()
         {
-            (config, key) = (server_config(&newest), newest);
+            [usual, cut_off] = configs(&newest);
+            key = newest;
         }
         disable_nagle(&stream);
         let peer = Peer { address: from, jumped: None, depth: 0, slot: Some(slot) };
-        let (app, config, tasks) = (app.clone(), Arc::clone(&config), tracker.clone());
+        let config = if is_in_minority(&app) { &cut_off } else { &usual };
+        let (app, config, tasks) = (app.clone(), Arc::clone(config), tracker.clone());
         tracker.spawn(lifetime::serve(app, config, tasks, stream, peer));
     }
 }
@@ -175,13 +180,13 @@ async fn announce(app: &App, advertise: String) {
     }
 }
 
-fn server_config(key: &ssh::PrivateKey) -> Arc<server::Config> {
+fn server_config(key: &ssh::PrivateKey, id: &'static str) -> Arc<server::Config> {
     let mut methods = MethodSet::empty();
     methods.push(MethodKind::PublicKey);
     let mut preferred = Preferred { key: keys::ALGORITHMS.into(), ..Preferred::DEFAULT };
     preferred.cipher.to_mut().push(cipher::AES_128_GCM);
     Arc::new(server::Config {
-        server_id: SshId::Standard(SERVER_ID.into()),
+        server_id: SshId::Standard(id.into()),
         methods,
         // Keys cannot be guessed, so there is no need to slow down attempts.
         auth_rejection_time: Duration::ZERO,

@@ -123,6 +123,15 @@ impl App {
     }
 }
 
+/// Returns whether this server is on the smaller side of a partition. Drained members do not count.
+pub fn is_in_minority(app: &App) -> bool {
+    let (near, far): (Vec<_>, Vec<_>) = app
+        .other_members()
+        .filter(|server| !was_drained(&app.replica, *server))
+        .partition(|server| app.reachability(*server) == Reachability::Reachable);
+    near.len() + 1 < far.len()
+}
+
 /// Returns what would be given up by removing a drained server, as a sentence. Unlike a server that
 /// is lost, it can still hand over its spaces.
 pub fn left_on_drained(replica: &Replica, server: &Doc<Server>) -> Option<String> {

@@ -1,5 +1,7 @@
 //! Terminals of a space: listing, renaming and ending them, and the WebSocket that attaches to one.
 
+#![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
+
 pub(super) mod bridge;
 mod input;
 
@@ -13,7 +15,7 @@ use knot_core::{agent::Open, model, replica::Doc};
 use knot_server_http::http::{
     body::Body,
     causality::{WithToken, document_token},
-    extract::PathParam,
+    extract::{PathParam, QueryParams},
     list::ListQuery,
 };
 use knot_server_state::{
@@ -22,6 +24,8 @@ use knot_server_state::{
     problem::Problem,
 };
 use knot_server_views::terminals::{of_space, request_agent};
+use serde::Deserialize;
+use utoipa::IntoParams;
 use uuid::Uuid;
 
 use self::bridge::Bridge;
@@ -44,7 +48,16 @@ handlers! {
     /// messages are `TerminalClientMessage`s. The server's binary messages are output or a snapshot, and its text
     /// messages are `TerminalServerMessage`s. The last one says why the connection ends. The terminal continues to run
     /// without viewers.
-    OPEN_TERMINAL => view { responses((status = 101)) }
+    OPEN_TERMINAL => view { responses((status = 101)), params(ViewQuery) }
+}
+
+/// Options of a viewer's connection.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ViewQuery {
+    /// Whether the client can use another server. A server that reaches neither the space nor its home then does not wait.
+    #[serde(default)]
+    failover: bool,
 }
 
 /// Maximum size of a message from a client, in bytes.
@@ -87,11 +100,12 @@ async fn view(
     State(app): State<App>,
     caller: Caller,
     PathParam((key, terminal)): PathParam<(String, Uuid)>,
+    QueryParams(ViewQuery { failover }): QueryParams<ViewQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     let space = Lookup::new(&app).find_to_enter(&caller, &key)?;
     // A removed server reports this over the WebSocket instead: browsers cannot read why a WebSocket was rejected.
-    if app.drain.is_cancelled() {
+    if failover || app.drain.is_cancelled() {
         app.refuse_if_draining()?;
     }
     let sessions = app.sessions.clone();
@@ -101,7 +115,7 @@ async fn view(
         .on_upgrade(move |socket| {
             sessions.track_future(async move {
                 tracing::info!(space = %space.id(), %terminal, user = %caller.user, "terminal attached");
-                origin.scope(Bridge::new(app, caller, space, terminal).run(socket)).await;
+                origin.scope(Bridge::new(app, caller, space, terminal, failover).run(socket)).await;
                 tracing::info!(%terminal, "terminal detached");
             })
         })

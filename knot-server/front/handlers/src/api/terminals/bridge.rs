@@ -30,7 +30,7 @@ use knot_server_rules::spaces::confined;
 use knot_server_state::{
     access::{self, Caller, Feature},
     app::{
-        AgentReader, AgentWriter, App, DrainReason, ReachError,
+        AgentReader, AgentWriter, App, DrainReason, ReachError, Reachability,
         agent_stream::{self, ROUTE_LOST, Session},
     },
 };
@@ -66,6 +66,8 @@ pub(crate) struct Bridge {
     caller: Caller,
     space: Doc<model::Space>,
     terminal: Uuid,
+    /// Whether the client can use another server.
+    failover: bool,
 }
 
 /// Why a viewer's connection ends.
@@ -103,18 +105,31 @@ fn closed(reason: Reason, detail: impl Into<String>) -> End {
 }
 
 /// Returns the end for a draining server. If the server is stopping, clients can reconnect to the same address and
-/// reach another server. If it was removed, users must choose another one themselves.
-fn draining(reason: DrainReason) -> End {
+/// reach another server. If it was removed, only clients with `failover` find another one.
+fn draining(reason: DrainReason, failover: bool) -> End {
     let code = match reason {
-        DrainReason::Stopping => Reason::ServerDraining,
-        DrainReason::Removed => Reason::Refused,
+        DrainReason::Removed if !failover => Reason::Refused,
+        DrainReason::Stopping | DrainReason::Removed => Reason::ServerDraining,
     };
     closed(code, reason.message())
 }
 
 impl Bridge {
-    pub(super) fn new(app: App, caller: Caller, space: Doc<model::Space>, terminal: Uuid) -> Self {
-        Self { app, caller, space, terminal }
+    pub(super) fn new(
+        app: App,
+        caller: Caller,
+        space: Doc<model::Space>,
+        terminal: Uuid,
+        failover: bool,
+    ) -> Self {
+        Self { app, caller, space, terminal, failover }
+    }
+
+    /// Whether the client should use another server, because this one cannot reach the space's home.
+    fn should_hand_over(&self) -> bool {
+        let home = self.app.replica.get(self.space.id()).map(|space| space.placement.server);
+        self.failover
+            && home.is_some_and(|home| self.app.reachability(home) != Reachability::Reachable)
     }
 
     /// Runs the connection until the terminal or the client ends it.
@@ -126,7 +141,7 @@ impl Bridge {
         let attach =
             match access::check_feature(&self.app.replica, &self.space, Feature::Terminal).await {
                 Ok(()) => match self.app.drain_reason() {
-                    Some(reason) => Err(draining(reason)),
+                    Some(reason) => Err(draining(reason, self.failover)),
                     None => parse_attach(first.as_deref(), dialect, self.terminal),
                 },
                 Err(disabled) => Err(closed(Reason::FeatureDisabled, disabled.to_string())),
@@ -156,7 +171,7 @@ impl Bridge {
                 tokio::select! {
                     end = self.stay_attached(position, &mut sink, &client) => end,
                     end = client.receive(&mut stream) => end,
-                    reason = self.drained_in_turn() => draining(reason),
+                    reason = self.drained_in_turn() => draining(reason, self.failover),
                     () = self.caller.access_revoked(&self.app, self.space.id()) =>
                         closed(Reason::AccessLost, ACCESS_REVOKED),
                     () = client_idle(&client.activity) => End::Client,
@@ -192,6 +207,9 @@ impl Bridge {
             let attempt = pinging(sink, &mut pings, self.attach(&mut position, client)).await;
             let why = match attempt {
                 Err(end) | Ok(Err(AttachError::End(end))) => return end,
+                Ok(Err(AttachError::Failed(why))) if self.should_hand_over() => {
+                    return closed(Reason::Unreachable, why);
+                }
                 Ok(Err(AttachError::Failed(why))) => why,
                 Ok(Ok((Session { reader, writer, lost, .. }, attached))) => {
                     let attached_at = Instant::now();

@@ -1,0 +1,86 @@
+//! The pools of connections: one for all host names, and one for each single DNS record.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use reqwest::{Client, ClientBuilder, Request, Response};
+
+use crate::address::Address;
+
+/// TCP keepalive: interval between probes, and number of unanswered probes that end the connection.
+const KEEPALIVE: (Duration, u32) = (Duration::from_secs(15), 3);
+
+/// How to connect.
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    pub(super) connect_timeout: Duration,
+    /// Whether any server has an HTTPS address.
+    pub(super) uses_tls: bool,
+}
+
+impl Settings {
+    fn builder(self) -> ClientBuilder {
+        // This fails only if a provider is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = Client::builder()
+            // WebSockets need HTTP/1.1.
+            .http1_only()
+            // A redirect would turn a POST into a GET, and send the token to another host.
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(self.connect_timeout)
+            .tcp_nodelay(true)
+            .tcp_keepalive(KEEPALIVE.0)
+            .tcp_keepalive_interval(KEEPALIVE.0)
+            .tcp_keepalive_retries(KEEPALIVE.1)
+            .user_agent(concat!("knot/", env!("CARGO_PKG_VERSION")));
+        if !self.uses_tls {
+            // So that plain HTTP works on machines without CA certificates.
+            builder = builder.tls_certs_only([]);
+        } else if let Some(pem) = knot_input::pem::overlooked_authorities() {
+            let authorities = reqwest::Certificate::from_pem_bundle(pem.as_bytes());
+            builder = builder.tls_certs_merge(authorities.unwrap_or_default());
+        }
+        builder
+    }
+}
+
+/// The connections of a client; clones share them.
+#[derive(Clone)]
+pub(super) struct Connections {
+    settings: Settings,
+    /// The pool for addresses without a record.
+    pub(super) by_name: Client,
+    by_record: Arc<Mutex<Vec<(Address, Client)>>>,
+}
+
+impl Connections {
+    pub(super) fn new(settings: Settings) -> reqwest::Result<Self> {
+        Ok(Self { settings, by_name: settings.builder().build()?, by_record: Arc::default() })
+    }
+
+    /// Sends a request whose URL belongs to this server.
+    pub(super) async fn execute(
+        &self,
+        address: &Address,
+        request: Request,
+    ) -> reqwest::Result<Response> {
+        self.to(address)?.execute(request).await
+    }
+
+    /// Returns the pool for a server. Its certificate must have the host name, whichever the record.
+    pub(super) fn to(&self, address: &Address) -> reqwest::Result<Client> {
+        let Some((name, record)) = address.name().zip(address.record()) else {
+            return Ok(self.by_name.clone());
+        };
+        let mut pools = self.by_record.lock();
+        if let Some((_, pool)) = pools.iter().find(|(known, _)| known == address) {
+            return Ok(pool.clone());
+        }
+        // Port 0 stands for that of the URL.
+        let pool = self.settings.builder().resolve(name, SocketAddr::new(record, 0)).build()?;
+        pools.push((address.clone(), pool.clone()));
+        Ok(pool)
+    }
+}
