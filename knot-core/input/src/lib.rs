@@ -13,6 +13,7 @@ mod invalid;
 pub mod keyword;
 pub mod lookalike;
 mod number;
+pub mod outbound;
 pub mod outgoing;
 pub mod path;
 pub mod pem;

@@ -4,6 +4,7 @@
 
 mod addresses;
 mod keys;
+mod outbound;
 mod quantities;
 mod repositories;
 mod texts;
