@@ -119,6 +119,9 @@ pub enum Error {
     /// An environment variable with a limit of the keeper is invalid.
     #[error("{0}")]
     KeeperLimits(String),
+    /// A setting for the proxy or for further CAs is invalid.
+    #[error("{0}")]
+    Outbound(String),
 }
 
 impl Error {
@@ -130,6 +133,7 @@ impl Error {
             self,
             Self::Taken(_)
                 | Self::KeeperLimits(_)
+                | Self::Outbound(_)
                 | Self::Identity(identity::Error::Missing(_))
                 | Self::Data(
                     DamagedAgain(_)
@@ -172,6 +176,7 @@ pub struct Node {
 /// The server could not be started, or has lost its database.
 pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     let identity = Arc::new(Identity::load(&config.data)?);
+    config.install_outbound().map_err(|error| Error::Outbound(error.to_string()))?;
     data::protect(&config.data)?;
     let _lock = data::Lock::take(&config.data)?;
     let health = Health::default();

@@ -8,6 +8,7 @@ mod flaws;
 pub mod https;
 pub mod join_line;
 mod new;
+mod outbound;
 mod proxies;
 mod store;
 pub mod values;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
     Docker, Isolation, IsolationError, IsolationSettings, Local, Manual, RequiredIsolation,
-    UserRange, launcher, nomad, setting,
+    UserRange, launcher, nomad, outbound_settings::OutboundSettings, setting,
 };
 
 pub use crate::setting::InvalidSetting;
@@ -38,7 +38,8 @@ pub struct DriverFlags {
     pub nomad_token: Option<String>,
 }
 
-/// The drivers' sections of the configuration file. Each has the name of its platform.
+/// The drivers' sections of the configuration file. Each has the name of its platform, except for
+/// `outbound`, which applies to all.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DriverConfig {
@@ -47,6 +48,9 @@ pub struct DriverConfig {
     docker: EngineSection,
     podman: EngineSection,
     nomad: nomad::config::Section,
+    /// Earlier releases refuse even an empty section.
+    #[serde(skip_serializing_if = "OutboundSettings::is_empty")]
+    outbound: OutboundSettings,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -97,6 +101,18 @@ impl DriverConfig {
         self.podman.host = flags.podman_host.or(self.podman.host).map(engine_address);
         self.nomad.load(flags.nomad_address, flags.nomad_token, http_url)?;
         Ok(self)
+    }
+
+    /// Returns the settings for a proxy and further CAs.
+    #[doc(hidden)]
+    pub fn outbound(&self) -> &OutboundSettings {
+        &self.outbound
+    }
+
+    /// Replaces the settings for a proxy and further CAs.
+    #[doc(hidden)]
+    pub fn set_outbound(&mut self, outbound: OutboundSettings) {
+        self.outbound = outbound;
     }
 
     /// Returns the settings with which a server starts, but cannot use the engine.

@@ -12,6 +12,7 @@ mod manual;
 mod netlink;
 mod nftables;
 mod nomad;
+pub mod outbound_settings;
 pub mod setting;
 
 pub use self::{

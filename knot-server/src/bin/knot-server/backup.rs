@@ -45,7 +45,7 @@ pub(crate) struct Local {
 
 impl Local {
     pub(crate) fn config(&self) -> Result<Config, Failure> {
-        Ok(Config::load(&Flags { data: self.data.clone(), ..Flags::default() })?)
+        Ok(crate::settings::load(&Flags { data: self.data.clone(), ..Flags::default() })?)
     }
 }
 

@@ -15,11 +15,12 @@ mod progress;
 mod restore;
 mod serve;
 mod set_up;
+mod settings;
 
 use std::{ffi::c_long, io, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use knot_drivers::launcher;
+use knot_drivers::{launcher, outbound_settings::OutboundSettings};
 use knot_input::duration;
 use knot_server::{
     config::{Config, DEFAULT_DATA_DIR, Flags, Host},
@@ -159,6 +160,8 @@ enum Command {
     Run {
         #[command(flatten)]
         flags: Flags,
+        #[command(flatten)]
+        outbound: OutboundSettings,
         /// Stop when stdin closes, as it does when the parent process ends
         #[arg(long, hide = true)]
         until_input_ends: bool,
@@ -244,7 +247,12 @@ enum Command {
 #[derive(Subcommand)]
 enum ConfigCommand {
     /// Check the configuration, and print it with all defaults
-    Check(Flags),
+    Check {
+        #[command(flatten)]
+        flags: Flags,
+        #[command(flatten)]
+        outbound: OutboundSettings,
+    },
 }
 
 #[derive(Subcommand)]
@@ -290,9 +298,11 @@ fn main() -> ExitCode {
         Command::Init { .. } | Command::Join { .. } => "warn",
         _ => "info",
     };
-    // The command reports an invalid configuration.
+    // The command reports an invalid configuration. Traces need the proxy and the CAs already.
     let server = match &arguments.command {
-        Command::Run { flags, .. } => Config::load(flags).ok().map(|config| config.name),
+        Command::Run { flags, outbound, .. } => {
+            settings::load_with(flags, outbound).ok().map(|config| config.name)
+        }
         _ => None,
     };
     let _telemetry = match Telemetry::start_as(server.as_deref(), arguments.log_format, level) {
@@ -336,25 +346,25 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             Ok(dev::run_with(options, cluster, serve::stop_on_signal()?.requested).await?)
         }
         Command::Init { server, cluster } => set_up::init(&server, cluster).await,
-        Command::Token { host, flags } => set_up::token(&Config::load(&flags)?, host).await,
+        Command::Token { host, flags } => set_up::token(&settings::load(&flags)?, host).await,
         Command::Join { address, token, server } => set_up::join(&server, &address, &token).await,
         Command::Describe(command) => {
             print!("{}", command.run(Arguments::command())?);
             Ok(())
         }
         Command::Connect { addresses, flags } => {
-            return operations::connect(&Config::load(&flags)?, addresses).await;
+            return operations::connect(&settings::load(&flags)?, addresses).await;
         }
         Command::Remove { server, compromised, abandon, yes, data } => {
             remove(server, compromised, abandon, yes, data).await
         }
-        Command::Changes { server, flags } => changes(&Config::load(&flags)?, server).await,
+        Command::Changes { server, flags } => changes(&settings::load(&flags)?, server).await,
         Command::Revert { document, before, flags } => {
-            revert(&Config::load(&flags)?, document, before).await
+            revert(&settings::load(&flags)?, document, before).await
         }
-        Command::Import { directory, flags } => import(&Config::load(&flags)?, &directory).await,
+        Command::Import { directory, flags } => import(&settings::load(&flags)?, &directory).await,
         Command::RotateKey { finish: false, flags, .. } => {
-            let key = node::rotate_key(&Config::load(&flags)?).await.map_err(Failure)?;
+            let key = node::rotate_key(&settings::load(&flags)?).await.map_err(Failure)?;
             println!("New server key: {key}");
             println!(
                 "Once the other servers know it, retire the old key with `knot-server rotate-key --finish`"
@@ -362,13 +372,13 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             Ok(())
         }
         Command::RotateKey { finish: true, force, flags } => {
-            finish_rotation(&Config::load(&flags)?, force).await
+            finish_rotation(&settings::load(&flags)?, force).await
         }
-        Command::RotateDataKey(flags) => rotate_data_key(&Config::load(&flags)?).await,
-        Command::RotateHostKey(flags) => rotate_host_key(&Config::load(&flags)?).await,
-        Command::Recover { force, flags } => recover(&Config::load(&flags)?, force).await,
+        Command::RotateDataKey(flags) => rotate_data_key(&settings::load(&flags)?).await,
+        Command::RotateHostKey(flags) => rotate_host_key(&settings::load(&flags)?).await,
+        Command::Recover { force, flags } => recover(&settings::load(&flags)?, force).await,
         Command::TrustData(flags) => {
-            match control::request(&Config::load(&flags)?.data, &Request::TrustData).await? {
+            match control::request(&settings::load(&flags)?.data, &Request::TrustData).await? {
                 Reply::DataTrusted => {
                     println!("The server treats its data as current, and manages its engines again")
                 }
@@ -376,26 +386,26 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             }
             Ok(())
         }
-        Command::Run { flags, until_input_ends } => {
-            return serve::run(&Config::load(&flags)?, until_input_ends);
+        Command::Run { flags, outbound, until_input_ends } => {
+            return serve::run(&Config::load(&flags)?.with_outbound(&outbound), until_input_ends);
         }
-        Command::Status { json, flags } => operations::status(&Config::load(&flags)?, json).await,
-        Command::Doctor(flags) => return operations::doctor(&Config::load(&flags)?).await,
+        Command::Status { json, flags } => operations::status(&settings::load(&flags)?, json).await,
+        Command::Doctor(flags) => return operations::doctor(&settings::load(&flags)?).await,
         Command::Drain { cancel: true, flags, .. } => {
-            operations::cancel_drain(&Config::load(&flags)?).await
+            operations::cancel_drain(&settings::load(&flags)?).await
         }
         Command::Drain { wait, copies, flags, .. } => {
-            operations::drain(&Config::load(&flags)?, wait, &copies).await
+            operations::drain(&settings::load(&flags)?, wait, &copies).await
         }
         Command::Backup { command, local } => backup::run(&local.config()?, command).await,
         Command::Restore(arguments) => return restore::restore(&arguments).await,
         Command::Drill(arguments) => return restore::drill(&arguments).await,
-        Command::Rebuild(flags) => operations::rebuild(&Config::load(&flags)?),
+        Command::Rebuild(flags) => operations::rebuild(&settings::load(&flags)?),
         Command::Store(StoreCommand::Migrate { from, to, flags }) => {
-            operations::migrate(&Config::load(&flags)?, &from.parse()?, &to.parse()?)
+            operations::migrate(&settings::load(&flags)?, &from.parse()?, &to.parse()?)
         }
         Command::Admin { account, flags } => {
-            let config = Config::load(&flags)?;
+            let config = settings::load(&flags)?;
             let access = node::reset_admin(&config, &account).await.map_err(Failure)?;
             println!("{}", access.password);
             if let Some(path) = access.link {
@@ -407,8 +417,8 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             }
             Ok(())
         }
-        Command::Config(ConfigCommand::Check(flags)) => {
-            let config = Config::load(&flags)?;
+        Command::Config(ConfigCommand::Check { flags, outbound }) => {
+            let config = settings::load_with(&flags, &outbound)?;
             config.check_usable()?;
             print!("# data = {:?}\n{}", config.data, config.to_toml());
             Ok(())

@@ -9,9 +9,10 @@ use std::{
 use clap::Args;
 use knot_api::counted;
 use knot_core::net::identity::Identity;
+use knot_drivers::outbound_settings::OutboundSettings;
 use knot_server::{
     backups::drill_result,
-    config::{Config, Flags},
+    config::{Config, Flags, NewConfig},
     control::BackupRequest,
     health::span,
     node,
@@ -22,7 +23,7 @@ use knot_server::{
 use crate::{
     backup::{Local, WithKit, naming_typos, read_kit, request},
     commands::Failure,
-    keepers, progress, serve,
+    keepers, progress, serve, settings,
 };
 
 #[derive(Args)]
@@ -39,6 +40,8 @@ pub(crate) struct Restore {
     run: bool,
     #[command(flatten, next_help_heading = "Settings that replace those of the lost server")]
     flags: Flags,
+    #[command(flatten)]
+    outbound: OutboundSettings,
 }
 
 #[derive(Args)]
@@ -53,9 +56,9 @@ pub(crate) struct Drill {
 }
 
 pub(crate) async fn restore(
-    Restore { kit, options, yes, run, flags }: &Restore,
+    Restore { kit, options, yes, run, flags, outbound }: &Restore,
 ) -> Result<ExitCode, Failure> {
-    let (kit, config) = (&read_kit(kit)?, &Config::load(flags)?);
+    let (kit, config) = (&read_kit(kit)?, &settings::load_with(flags, outbound)?);
     let is_lost = options.server.is_some() || options.all_lost || options.again;
     let merges = options.dry_run || (Identity::exists(&config.data) && !is_lost);
     let asks = !yes && io::stdin().is_terminal() && io::stderr().is_terminal();
@@ -74,8 +77,12 @@ pub(crate) async fn restore(
     });
     let restored = naming_typos(kit, restored).await?;
     print_result(&restored);
-    let config = Config::load(flags)?;
+    let config = Config::load(flags)?.with_outbound(outbound);
     if !merges {
+        if !outbound.values().is_empty() {
+            let stored = Flags { data: Some(config.data.clone()), ..Flags::default() };
+            NewConfig::load(&stored, None)?.with_outbound(outbound).save()?;
+        }
         println!("Restored {} to {}", config.name, config.data.display());
         if !options.all_lost {
             println!(

@@ -8,6 +8,7 @@ use std::{
 
 use clap::Args;
 use knot_core::net::{identity::Identity, join::JoinToken};
+use knot_drivers::outbound_settings::OutboundSettings;
 use knot_server::{
     config::{Config, FILE, Flags, Host, NewConfig, QUIC_PORT},
     control::{self, Reply, Request},
@@ -29,13 +30,16 @@ pub(crate) struct NewServer {
     host: Option<Host>,
     #[command(flatten)]
     flags: Flags,
+    #[command(flatten)]
+    outbound: OutboundSettings,
 }
 
 impl NewServer {
     /// Loads the configuration. Debian resolves a machine's own name to loopback, where containers would
     /// not find the server, so the server then advertises an address.
     async fn config(&self) -> Result<NewConfig, Failure> {
-        let mut new = NewConfig::load(&self.flags, self.host.as_ref())?;
+        let mut new =
+            NewConfig::load(&self.flags, self.host.as_ref())?.with_outbound(&self.outbound);
         let Config { quic_advertise: name, quic_listen, data, .. } = new.config().clone();
         if Identity::exists(&data) {
             return Err(Failure(format!(
@@ -59,6 +63,7 @@ impl NewServer {
             );
         }
         new.config().check_usable()?;
+        new.config().install_outbound()?;
         if self.flags.drivers.nomad_token.is_some() {
             eprintln!("The Nomad token is not stored: set `nomad.token_file` in {FILE}");
         }

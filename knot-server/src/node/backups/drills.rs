@@ -59,6 +59,8 @@ pub(super) async fn run(node: Node, request: u64) {
 async fn run_process(node: &Node) -> io::Result<String> {
     let mut command = Command::new(THIS_PROGRAM);
     command.arg0("knot-server").args(["drill", "--json", "--data"]).arg(&node.config.data);
+    let outbound = node.config.drivers.outbound().values();
+    command.envs(outbound.into_iter().map(|(names, value)| (names.variable, value)));
     command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
     Ok(command.status().await?.to_string())
 }

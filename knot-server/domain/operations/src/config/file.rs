@@ -131,7 +131,12 @@ pub(super) fn read(named: Option<&Path>, data: &Path) -> Result<File, Error> {
     };
     parse(&text).map_err(|mut error| {
         let (number, line) = text::line_at(&text, error.span().unwrap_or_default().start);
-        let why = if line.len().max(error.message().len()) <= MAX_QUOTED_LEN {
+        let may_be_secret = line.contains('@') || line.contains("password");
+        let why = if may_be_secret {
+            // The message about a wrong type quotes the value.
+            let parts = error.message().split('"').filter(|part| !part.contains('@'));
+            format!("line {number}: {}\n", shorten(&parts.collect::<Vec<_>>().join("\"")))
+        } else if line.len().max(error.message().len()) <= MAX_QUOTED_LEN {
             error.set_input(Some(&text));
             error.to_string()
         } else {
@@ -157,10 +162,9 @@ fn parse(text: &str) -> Result<File, toml::de::Error> {
     let mut all = DeTable::parse(text)?;
     super::compat::rename_keys(all.get_mut());
     let span = all.span();
-    let (drivers, own): (Vec<_>, Vec<_>) = all
-        .into_inner()
-        .into_iter()
-        .partition(|(key, _)| key.get_ref().parse::<Platform>().is_ok());
+    let (drivers, own): (Vec<_>, Vec<_>) = all.into_inner().into_iter().partition(|(key, _)| {
+        key.get_ref() == "outbound" || key.get_ref().parse::<Platform>().is_ok()
+    });
     let part = |keys| Deserializer::from(Spanned::new(span.clone(), DeTable::from_iter(keys)));
     Ok(File { drivers: DriverConfig::deserialize(part(drivers))?, ..File::deserialize(part(own))? })
 }
@@ -180,12 +184,15 @@ impl Config {
             .map(|()| true)
     }
 
-    /// Returns the configuration as TOML, with the value of each key, but no database password.
+    /// Returns the configuration as TOML, with the value of each key, but no password.
     pub fn to_toml(&self) -> String {
-        self.toml_with(&self.store.to_string())
+        let mut public = self.clone();
+        public.drivers.set_outbound(self.drivers.outbound().without_password());
+        public.toml_with(&self.store.to_string())
     }
 
-    fn toml_with(&self, store: &str) -> String {
+    /// Returns the configuration as TOML, with this `store`, and with the password of a proxy.
+    pub(crate) fn toml_with(&self, store: &str) -> String {
         // Left out by default, so that it follows the machine.
         let memory = Some(self.spaces.memory).filter(|memory| *memory != Options::default().memory);
         let file = File {

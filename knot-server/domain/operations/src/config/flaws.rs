@@ -29,6 +29,7 @@ impl Config {
         if let StoreLocation::Remote { url, .. } = &self.store {
             url.check_files().map_err(|why| Error::Value { key: "store", why })?;
         }
+        self.check_outbound()?;
         self.flaws().into_iter().next().map_or(Ok(()), Err)
     }
 

@@ -115,6 +115,12 @@ mod tests {
         for (file, host, expected) in [
             (String::new(), None, ""),
             (
+                "[outbound]\nproxy = 'u:secret@p:1'\nno_proxy = ['*.lan', 'b']\nca_file = '/ca'"
+                    .to_owned(),
+                None,
+                " --outbound-proxy http://u@p:1 --outbound-no-proxy '*.lan,b' --outbound-ca /ca",
+            ),
+            (
                 "ssh.listen = '0.0.0.0:22'".to_owned(),
                 Some("b.org"),
                 " --host b.org --ssh 0.0.0.0:22",

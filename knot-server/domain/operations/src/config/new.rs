@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 
+use knot_drivers::outbound_settings::OutboundSettings;
 use knot_server_state::host::{Host, url_of};
 use toml::Value;
 
@@ -26,6 +27,7 @@ pub struct NewConfig {
     /// The flags, with those that a host implies.
     flags: Flags,
     has_advertise: bool,
+    outbound: OutboundSettings,
 }
 
 impl NewConfig {
@@ -57,7 +59,19 @@ impl NewConfig {
                 flags.http_url = listen.map(|listen| url_of(host, is_https, listen.port()));
             }
         }
-        Ok(Self { config: Config::load(&flags)?, flags, has_advertise })
+        Ok(Self {
+            config: Config::load(&flags)?,
+            flags,
+            has_advertise,
+            outbound: OutboundSettings::default(),
+        })
+    }
+
+    /// Adds the flags for a proxy and further CAs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_outbound(self, flags: &OutboundSettings) -> Self {
+        Self { config: self.config.with_outbound(flags), outbound: flags.clone(), ..self }
     }
 
     /// Returns the configuration, with defaults filled in.
@@ -77,7 +91,7 @@ impl NewConfig {
     pub fn advertise(&mut self, address: IpAddr) -> Result<(), Error> {
         let address = SocketAddr::new(address, self.config.quic_listen.port());
         self.flags.quic_advertise = Some(address.to_string());
-        self.config = Config::load(&self.flags)?;
+        self.config = Config::load(&self.flags)?.with_outbound(&self.outbound);
         Ok(())
     }
 
@@ -160,7 +174,12 @@ impl NewConfig {
             ("podman.host", text(drivers.podman_host)),
             ("nomad.address", text(drivers.nomad_address)),
         ];
-        keys.into_iter().filter_map(|(key, value)| Some((key, value?)))
+        let outbound = self
+            .outbound
+            .values()
+            .into_iter()
+            .map(|(names, value)| (names.key, Value::from(value)));
+        keys.into_iter().filter_map(|(key, value)| Some((key, value?))).chain(outbound)
     }
 }
 
@@ -176,6 +195,8 @@ mod tests {
     struct Line {
         #[command(flatten)]
         flags: Flags,
+        #[command(flatten)]
+        outbound: OutboundSettings,
     }
 
     /// Saves a command line, checks that the file alone gives the same result, and returns the file.
@@ -183,9 +204,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (data, path) = (Some(dir.path().to_owned()), dir.path().join(FILE));
         before.into_iter().for_each(|text| fs::write(&path, text).unwrap());
-        let Line { flags } = Line::parse_from(["init"].into_iter().chain(line.split_whitespace()));
+        let Line { flags, outbound } =
+            Line::parse_from(["init"].into_iter().chain(line.split_whitespace()));
         let host = host.map(|host| host.parse().unwrap());
         let new = NewConfig::load(&Flags { data: data.clone(), ..flags }, host.as_ref()).unwrap();
+        let new = new.with_outbound(&outbound);
         new.save().unwrap();
         let again = Config::load(&Flags { data, ..Flags::default() }).unwrap();
         assert_eq!(again.to_toml(), new.config().to_toml());
@@ -206,7 +229,8 @@ mod tests {
             --quic 0.0.0.0:2 --quic-advertise g:3 --ssh 0.0.0.0:4 --ssh-advertise h:5 --ports-domain i \
             --ports-listen 0.0.0.0:6 --ports-url https://j --http-drain-seconds 7 --metrics 0.0.0.0:8 \
             --local-isolation none --docker-host unix:///k --podman-host unix:///l \
-            --nomad-address http://127.0.0.1:9";
+            --nomad-address http://127.0.0.1:9 --outbound-proxy m:n@o:10 --outbound-password-file p \
+            --outbound-no-proxy q --outbound-ca r --outbound-feature-mirrors s=t";
         assert_eq!(saved(None, line, None).matches(" = ").count(), line.matches("--").count());
     }
 

@@ -26,7 +26,7 @@ const NAMED: &str = "restored-files";
 /// Reads the files of this server that a backup contains.
 pub fn collect(config: &Config) -> io::Result<ServerFiles> {
     // A database server may be lost with the machine, so a restored server begins with SQLite.
-    let text = Config { store: StoreLocation::Sqlite, ..config.clone() }.to_toml();
+    let text = config.toml_with(&StoreLocation::Sqlite.to_string());
     let mut table = text.parse().map_err(io::Error::other)?;
     let named =
         paths(&mut table).filter_map(|path| Some((path.clone(), read_small(path.as_ref())?)));
