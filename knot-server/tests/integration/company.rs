@@ -1,3 +1,4 @@
 //! knot among the real programs of a company's network.
 
 mod gitea;
+mod recipe;
