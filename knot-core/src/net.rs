@@ -46,6 +46,8 @@ pub use catch_up::CatchUpError;
 pub use dial::ConnectError;
 pub use error::Error;
 pub use helpers::ExpectedHelper;
+#[doc(hidden)]
+pub use knot_protocol::net::families;
 pub use knot_protocol::net::{
     Authority, KeyFingerprint, KeyPair, dial_socket, keys, lanes, liveness, tls, udp,
 };

@@ -45,7 +45,7 @@ pub fn host_port(text: &str, default_port: u16) -> Result<HostPort, Invalid> {
 }
 
 /// Parses an address to listen on: `IP:PORT` or `localhost:PORT`; `:PORT` or `*:PORT` for all
-/// addresses. A missing host or port is that of `default`.
+/// addresses, which is `[::]`. A missing host or port is that of `default`.
 ///
 /// # Errors
 /// The text is not an address, or has another host name. That could stand for several addresses.
@@ -59,7 +59,7 @@ pub fn listen(text: &str, default: SocketAddr) -> Result<SocketAddr, Invalid> {
         let (host, port) = split(plain)?;
         let ip = match host {
             "localhost" => Ipv4Addr::LOCALHOST.into(),
-            "" | "*" if port.is_some() => Ipv4Addr::UNSPECIFIED.into(),
+            "" | "*" if port.is_some() => Ipv6Addr::UNSPECIFIED.into(),
             _ => host.parse().ok()?,
         };
         Some(SocketAddr::new(ip, port.unwrap_or(default.port())))
@@ -68,7 +68,7 @@ pub fn listen(text: &str, default: SocketAddr) -> Result<SocketAddr, Invalid> {
         let port = default.port();
         let why = format!(
             "expected an IP address of this machine and a port, such as 127.0.0.1:{port}, or \
-             0.0.0.0:{port} for all"
+             :{port} for all"
         );
         Invalid::value("address", text, &why)
     })

@@ -3,6 +3,9 @@
 #[cfg(feature = "net")]
 mod congestion;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod families;
+#[cfg(feature = "net")]
 pub mod keys;
 #[cfg(feature = "net")]
 pub mod lanes;

@@ -21,7 +21,7 @@ pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
             continue;
         };
         // Agents find the other addresses by the host name.
-        if let Some(&address) = resolved.first() {
+        if let Some(address) = preferred(resolved) {
             let (id, zone) = (server.id().uuid(), server.zone.clone());
             let host_name = host_name(&server.quic).map(str::to_owned);
             servers.push(ServerAddress { id, zone, address, keys, host_name });
@@ -30,8 +30,30 @@ pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
     servers
 }
 
+/// Returns the address that most agents reach. The networks of containers have only IPv4, as have servers of 0.2.0.
+fn preferred(addresses: Vec<SocketAddr>) -> Option<SocketAddr> {
+    addresses.into_iter().min_by_key(|one| {
+        let is_link_local = matches!(one, SocketAddr::V6(one) if one.ip().is_unicast_link_local());
+        (is_link_local, one.ip().is_loopback(), one.is_ipv6())
+    })
+}
+
 /// Returns the host of `HOST:PORT`, unless it is an IP address.
 fn host_name(address: &str) -> Option<&str> {
     let (host, _) = address.rsplit_once(':')?;
     address.parse::<SocketAddr>().is_err().then_some(host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agents_get_the_address_that_containers_reach() {
+        let mut worst_first: Vec<SocketAddr> = Vec::new();
+        for text in ["[fe80::1%2]:1", "[::1]:1", "127.0.1.1:1", "[fd00::1]:1", "10.0.0.1:1"] {
+            worst_first.push(text.parse().unwrap());
+            assert_eq!(preferred(worst_first.clone()).unwrap().to_string(), text);
+        }
+    }
 }

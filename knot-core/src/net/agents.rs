@@ -8,6 +8,7 @@ mod session;
 
 use std::{io, sync::Arc, time::Duration};
 
+use knot_protocol::net::families::canonical;
 use quinn::{Connection, RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::timeout};
@@ -335,7 +336,7 @@ impl Agents {
             _ = connection.closed() => {}
             () = lost.cancelled() => {}
             () = liveness::silence(&connection) => {
-                let from = connection.remote_address();
+                let from = canonical(connection.remote_address());
                 tracing::warn!(%space, %from, "an agent no longer responds over UDP");
             }
             never = liveness::ask_back(&connection) => match never {},

@@ -68,7 +68,12 @@ pub(super) async fn identify(
 /// Returns whether a member responds at the address in its document.
 pub(super) async fn responds(shared: &Shared, server: ServerId) -> bool {
     let Some(known) = shared.replica.get(Id::<Server>::from_uuid(server.0)) else { return false };
-    let Ok(connection) = connect(shared, &known.quic, server, PROBE_ALPN).await else {
+    responds_at(shared, server, &known.quic).await
+}
+
+/// Returns whether a member responds at `HOST:PORT`.
+pub(super) async fn responds_at(shared: &Shared, server: ServerId, address: &str) -> bool {
+    let Ok(connection) = connect(shared, address, server, PROBE_ALPN).await else {
         return false;
     };
     // The other end would log a failed handshake if this one closed first.

@@ -14,6 +14,7 @@ use std::{
 };
 
 pub use grant::{GrantError, ObserverGrant};
+use knot_protocol::net::families::canonical;
 use quinn::Connection;
 pub(crate) use refusal::Refusal;
 use session::Session;
@@ -75,7 +76,7 @@ impl Observers {
     /// Serves an observer until its connection ends or it loses its right.
     pub(super) async fn serve(&self, connection: Connection, grant: Id<ObserverGrant>) {
         let Err(refusal) = self.run(&connection, grant).await;
-        tracing::debug!(from = %connection.remote_address(), %grant, %refusal, "observer left");
+        tracing::debug!(from = %canonical(connection.remote_address()), %grant, %refusal, "observer left");
         refusal.close(&connection);
     }
 

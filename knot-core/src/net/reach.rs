@@ -2,6 +2,7 @@
 
 use std::{future::poll_fn, io, net::SocketAddr, task::Poll, time::Duration};
 
+use knot_protocol::net::families::canonical;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use tokio::time::timeout;
 
@@ -46,7 +47,7 @@ impl Unreached {
 /// The string is invalid, or the name has no address.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let mut all = Vec::new();
-    for one in timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await?? {
+    for one in timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await??.map(canonical) {
         if all.len() < MAX_ADDRESSES && !all.contains(&one) {
             all.push(one);
         }

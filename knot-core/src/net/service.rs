@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use knot_protocol::net::families::canonical;
 use quinn::{Connection, Incoming, crypto::rustls::HandshakeData};
 use tokio::{
     sync::{Semaphore, watch},
@@ -355,6 +356,12 @@ impl Net {
         locate::check_own_address(&self.shared).await
     }
 
+    /// Returns whether this server reaches itself at an address. Takes some seconds if it does not.
+    #[doc(hidden)]
+    pub async fn reaches_itself_at(&self, address: SocketAddr) -> bool {
+        locate::responds_at(&self.shared, self.shared.identity.server, &address.to_string()).await
+    }
+
     /// Waits until this server holds everything that a linked peer holds now. Unlike
     /// [`Replica::wait_until_equal`], it also succeeds while edits continue.
     ///
@@ -385,7 +392,7 @@ async fn accept(shared: Shared) {
 }
 
 async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Connection, Role, Vec<u8>)> {
-    let from = incoming.remote_address();
+    let from = canonical(incoming.remote_address());
     match incoming.await {
         Ok(connection) => {
             let role = shared.key_registry.role(&key_of(&connection)?)?;

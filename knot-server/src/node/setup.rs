@@ -391,9 +391,9 @@ async fn check_advertised(config: &Config) -> Result<(), InitError> {
         return Ok(());
     }
     // A name that does not resolve here may resolve on other machines.
-    let resolved = tokio::net::lookup_host(&config.quic_advertise).await.ok();
-    match resolved.and_then(|mut addresses| addresses.next()) {
-        Some(address) if address.ip().is_loopback() => {
+    let resolved = net::resolve(&config.quic_advertise).await.unwrap_or_default();
+    match resolved.first() {
+        Some(&address) if resolved.iter().all(|one| one.ip().is_loopback()) => {
             Err(InitError::Loopback(config.quic_advertise.clone(), address))
         }
         _ => Ok(()),

@@ -5,21 +5,22 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
 };
 
-use socket2::{Domain, Socket, Type};
+use socket2::{Socket, Type};
+
+use super::families;
 
 /// Size in bytes to request for each of the socket's two kernel buffers. Linux allocates 208 KiB by
 /// default. Traffic at full speed overflows that, and QUIC then takes the loss for congestion.
 const BUFFER_SIZE: usize = 4 << 20;
 
-/// Binds a UDP socket for QUIC. If `address` is `[::]`, the socket accepts IPv4 too.
+/// Binds a UDP socket for QUIC. If `address` is `[::]`, the socket accepts IPv4 too, or only IPv4 on a system
+/// without IPv6.
 ///
 /// # Errors
 /// The address cannot be bound.
 pub fn udp(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-    if address.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
+    let (socket, address) =
+        families::open(address, |domain| Socket::new(domain, Type::DGRAM, None))?;
     // Linux silently allocates less than this, up to `net.core.rmem_max` and `wmem_max`. Other systems refuse.
     socket.set_recv_buffer_size(BUFFER_SIZE).ok();
     socket.set_send_buffer_size(BUFFER_SIZE).ok();

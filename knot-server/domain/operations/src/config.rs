@@ -1,6 +1,7 @@
 //! The server's configuration. Flags override environment variables, which override the file, which
 //! overrides the defaults.
 
+pub mod addresses;
 mod check;
 mod compat;
 mod file;
@@ -15,7 +16,7 @@ pub mod values;
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -32,7 +33,7 @@ pub const FILE: &str = "knot.toml";
 /// The default data directory.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/knot";
 /// The address of a server that was given a host and a certificate.
-const HTTPS_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 443);
+const HTTPS_LISTEN: SocketAddr = SocketAddr::new(values::ALL, 443);
 /// The default port for metrics.
 pub const METRICS_PORT: u16 = values::METRICS.port();
 /// The default UDP port for peers and agents.
@@ -112,14 +113,14 @@ pub struct Flags {
     /// PEM file with the certificate's private key
     #[arg(long, env = "KNOT_HTTP_KEY", value_name = "FILE")]
     pub http_key: Option<PathBuf>,
-    /// UDP address for peers and agents [default: 0.0.0.0:7300]
+    /// UDP address for peers and agents [default: port 7300 on all addresses]
     #[arg(long, env = "KNOT_QUIC_LISTEN", value_name = "ADDR")]
     #[arg(value_parser = values::quic_address)]
     pub quic: Option<SocketAddr>,
     /// Address where peers and agents reach this server [default: that of --quic, or the host name]
     #[arg(long, env = "KNOT_QUIC_ADVERTISE", value_name = "HOST:PORT")]
     pub quic_advertise: Option<String>,
-    /// Address of the SSH gateway [default: 0.0.0.0:2222]
+    /// Address of the SSH gateway [default: port 2222 on all addresses]
     #[arg(long, env = "KNOT_SSH_LISTEN", value_name = "ADDR")]
     #[arg(value_parser = values::ssh_address)]
     pub ssh: Option<SocketAddr>,

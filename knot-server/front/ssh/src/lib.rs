@@ -112,7 +112,7 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
     let [mut usual, mut cut_off] = configs(&key);
     loop {
         let (stream, from) = match listener.accept().await {
-            Ok(accepted) => accepted,
+            Ok((stream, from)) => (stream, knot_core::net::families::canonical(from)),
             Err(error) => {
                 tracing::warn!(%error, "accepting an SSH connection failed");
                 tokio::time::sleep(Duration::from_millis(100)).await;

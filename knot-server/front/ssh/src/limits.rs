@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// Maximum number of such connections in total.
 const MAX_CONNECTIONS: usize = 100;
-/// Maximum number per address. An entire office may share one address.
+/// Maximum number per IPv4 address or IPv6 `/64`. An entire office may share one address.
 const MAX_PER_ADDRESS: usize = 20;
 
 /// Number of connections that have not signed in, by address.
@@ -23,7 +23,10 @@ pub(super) struct Slot {
 impl Limits {
     /// Returns a slot for a new connection from `address`, or `None` if there is no room.
     pub(super) fn take(&self, address: IpAddr) -> Option<Slot> {
-        let address = address.to_canonical();
+        let address = match address.to_canonical() {
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+            address => address,
+        };
         let mut counts = self.0.lock();
         let own = counts.get(&address).copied().unwrap_or_default();
         if own >= MAX_PER_ADDRESS || counts.values().sum::<usize>() >= MAX_CONNECTIONS {
@@ -50,6 +53,16 @@ impl Drop for Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_addresses_of_an_ipv6_subnet_share_a_limit() {
+        let limits = Limits::default();
+        let take = |address: &str| limits.take(address.parse().unwrap());
+        let _slots: Vec<_> =
+            (0..MAX_PER_ADDRESS).map(|n| take(&format!("fd00::{n}")).unwrap()).collect();
+        assert!(take("fd00::ffff").is_none());
+        assert!(take("fd00:0:0:1::1").is_some());
+    }
 
     #[test]
     fn each_address_has_a_limit_and_slots_are_freed() {

@@ -4,6 +4,7 @@
 #[macro_use(print, println, eprint, eprintln)]
 extern crate knot_cli;
 
+mod addresses;
 mod authorities;
 mod backup;
 mod commands;
@@ -420,6 +421,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Config(ConfigCommand::Check { flags, outbound }) => {
             let config = settings::load_with(&flags, &outbound)?;
             config.check_usable()?;
+            addresses::check(&config).await?;
             print!("# data = {:?}\n{}", config.data, config.to_toml());
             Ok(())
         }

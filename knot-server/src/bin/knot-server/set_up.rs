@@ -2,8 +2,7 @@
 
 use std::{
     io::{self, IsTerminal as _},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    process::Command,
+    net::SocketAddr,
 };
 
 use clap::Args;
@@ -16,6 +15,7 @@ use knot_server::{
 };
 
 use crate::{
+    addresses,
     commands::{Failure, unexpected},
     operations::{ask_once_started, print_steps},
     owner,
@@ -53,7 +53,7 @@ impl NewServer {
             && !new.has_advertise()
             && quic_listen.ip().is_unspecified()
             && resolve(&name).await.is_ok_and(|all| all.iter().all(|one| one.ip().is_loopback()))
-            && let Some(address) = first_address()
+            && let Some(address) = addresses::first(quic_listen)
         {
             new.advertise(address)?;
             eprintln!(
@@ -63,19 +63,13 @@ impl NewServer {
             );
         }
         new.config().check_usable()?;
+        addresses::check(new.config()).await?;
         new.config().install_outbound()?;
         if self.flags.drivers.nomad_token.is_some() {
             eprintln!("The Nomad token is not stored: set `nomad.token_file` in {FILE}");
         }
         Ok(new)
     }
-}
-
-/// Returns the IPv4 address of this machine's first network interface.
-fn first_address() -> Option<IpAddr> {
-    let output = Command::new("hostname").arg("-I").output().ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    text.split_whitespace().find_map(|word| word.parse::<Ipv4Addr>().ok()).map(IpAddr::V4)
 }
 
 pub(crate) async fn init(server: &NewServer, cluster: node::ClusterOptions) -> Result<(), Failure> {
@@ -120,9 +114,13 @@ pub(crate) async fn token(config: &Config, host: Option<Host>) -> Result<(), Fai
 pub(crate) async fn join(server: &NewServer, address: &str, token: &str) -> Result<(), Failure> {
     let advise = |error| Failure(format!("{error}, with `knot-server token`"));
     let token = token.parse::<JoinToken>().map_err(advise)?;
-    let addresses = resolve(address).await?;
+    let member = resolve(address).await?;
     let new = server.config().await?;
-    let create = async { Ok(node::join_through(&new, &addresses, &token).await?) };
+    let member = addresses::to_join(new.config(), &member)?;
+    let create = async {
+        let joined = node::join_through(&new, &member, &token).await;
+        joined.map_err(|error| addresses::join_failure(error, &member))
+    };
     owner::for_unit(&new.config().data, create).await?;
     println!("{} has joined the cluster", new.config().name);
     print_start(new.config());

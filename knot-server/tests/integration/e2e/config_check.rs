@@ -21,7 +21,7 @@ fn an_ordinary_file_equals_the_clean_one() {
     let data = tempfile::tempdir().unwrap();
     let clean = "store = 'sqlite'\nhttp = {listen = '127.0.0.1:3000', url = 'https://a', drain_seconds = 90, \
                  trusted_proxies = ['::1'], allow_plain = true}\nquic.advertise = '10.0.0.1:7300'\n\
-                 ssh = {listen = '0.0.0.0:22', advertise = '[fd00::1]:22'}\nports.domain = 'b.example'\n\
+                 ssh = {listen = '[::]:22', advertise = '[fd00::1]:22'}\nports.domain = 'b.example'\n\
                  spaces = {memory_gib = 8, volume_retention_hours = 48}\nlocal.isolation = 'none'\n\
                  docker.host = 'unix:///run/a.sock'\n";
     let written = "store = 'SQLite'\nhttp = {listen = 'LocalHost:3000', url = 'HTTPS://a/', drain_seconds = '1m30s', \
@@ -45,6 +45,9 @@ fn what_will_not_work_is_refused_but_still_loads() {
         ("http = {listen = '0.0.0.0:3000', allow_plain = true}", "set http.url"),
         ("http = {certificate = '/nonexistent.crt', key = '/nonexistent.key'}", "/nonexistent.crt"),
         ("quic.advertise = '0.0.0.0:7300'", "set quic.advertise"),
+        ("quic.advertise = '[::]:7300'", "set quic.advertise"),
+        ("quic = {listen = '0.0.0.0', advertise = '[::1]'}", "nobody listens on IPv6"),
+        ("quic = {listen = '[::1]', advertise = '127.0.0.1'}", "nobody listens on IPv4"),
         ("ssh.advertise = 'me@a:22'", "ssh.advertise"),
         ("ssh.listen = ':3000'", "http.listen has port 3000 too"),
         ("docker.host = 'ssh://a'", "docker.host"),

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use knot_core::clock::Timestamp;
+use knot_core::{clock::Timestamp, net::families};
 use knot_input::{
     address::{self, HostPort},
     pem,
@@ -108,8 +108,6 @@ fn wildcard(key: &str, address: &HostPort) -> Option<String> {
 }
 
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
-    let is_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
-    a.port() == b.port()
-        && a.port() > 0
-        && (a.ip() == b.ip() || (is_wildcard && a.is_ipv4() == b.is_ipv4()))
+    let covers = |all: SocketAddr, one| all.ip().is_unspecified() && families::includes(all, one);
+    a.port() == b.port() && a.port() > 0 && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
 }

@@ -126,14 +126,14 @@ mod tests {
                 " --host b.org --ssh 0.0.0.0:22",
             ),
             (
-                format!("{TLS}http.listen = '0.0.0.0:443'\nhttp.url = 'https://a.org'"),
+                format!("{TLS}http.listen = '[::]:443'\nhttp.url = 'https://a.org'"),
                 None,
                 " --host $(hostname -f) --http-certificate '/my cert' --http-key /key",
             ),
             (
                 format!("{TLS}http.listen = '10.0.0.1:8443'\nhttp.url = 'https://a.org:8443'"),
                 Some("b.org"),
-                " --host b.org --http 0.0.0.0:8443 --http-certificate '/my cert' --http-key /key",
+                " --host b.org --http '[::]:8443' --http-certificate '/my cert' --http-key /key",
             ),
             (
                 format!("{TLS}http.listen = '0.0.0.0:443'\nhttp.url = 'https://all.org'"),

@@ -257,7 +257,11 @@ mod tests {
         let plain = "name = \"knot1\"\n\n[quic]\nadvertise = \"knot1.example.org:7300\"\n";
         assert_eq!(saved(None, "", host), plain);
         let tls = saved(None, "--http-certificate /c --http-key /k", host);
-        assert!(tls.contains("listen = \"0.0.0.0:443\"\nurl = \"https://knot1.example.org\"\n"));
+        assert!(tls.contains("listen = \"[::]:443\"\nurl = \"https://knot1.example.org\"\n"));
+        for host in ["fd00::1", "[fd00::1]"] {
+            let file = saved(None, "--http-certificate /c --http-key /k", Some(host));
+            assert!(file.contains("\"https://[fd00::1]\"") && file.contains("\"[fd00::1]:7300\""));
+        }
         let own = saved(Some("name = 'a'\n"), "--http 0.0.0.0:81 --http-allow-plain", host);
         assert!(own.contains("name = 'a'") && own.contains("\"http://knot1.example.org:81\""));
     }

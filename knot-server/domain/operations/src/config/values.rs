@@ -1,13 +1,14 @@
 //! The settings that a flag and the file share a grammar for, with the default addresses.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use knot_drivers::setting::parsed;
 use knot_input::{Invalid, address::listen, duration, size};
 use serde::Deserializer;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const ALL: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// All addresses of both families.
+pub(super) const ALL: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
 pub(super) const HTTP: SocketAddr = SocketAddr::new(LOOPBACK, 3000);
 pub(super) const QUIC: SocketAddr = SocketAddr::new(ALL, 7300);

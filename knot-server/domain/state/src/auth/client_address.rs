@@ -50,10 +50,14 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, ParseNetworkError> {
         let parse = || {
-            let (address, prefix) = match text.split_once('/') {
-                Some((address, prefix)) => (address.parse().ok()?, prefix.parse().ok()?),
-                None => text.parse().map(|address| (address, width(address))).ok()?,
+            let (written, prefix): (IpAddr, u8) = match text.split_once('/') {
+                Some((address, prefix)) => (parse_ip(address)?, prefix.parse().ok()?),
+                None => parse_ip(text).map(|address| (address, width(address)))?,
             };
+            // Clients are compared as IPv4 addresses, so `::ffff:10.0.0.1` must become one too.
+            let plain = written.to_canonical();
+            let shorter = prefix.checked_sub(width(written) - width(plain));
+            let (address, prefix) = shorter.map_or((written, prefix), |prefix| (plain, prefix));
             (prefix <= width(address)).then_some(Self { address, prefix })
         };
         parse().ok_or_else(|| ParseNetworkError(text.to_owned()))
@@ -92,12 +96,16 @@ pub fn client_address(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) ->
 fn parse_entry(entry: &str) -> Option<IpAddr> {
     let entry = entry.trim();
     let with_port = || Some(entry.parse::<SocketAddr>().ok()?.ip());
+    Some(parse_ip(entry).or_else(with_port)?.to_canonical())
+}
+
+/// Parses an IP address. One of IPv6 may be in brackets.
+fn parse_ip(text: &str) -> Option<IpAddr> {
     let in_brackets = || {
-        let address: Ipv6Addr = entry.strip_prefix('[')?.strip_suffix(']')?.parse().ok()?;
+        let address: Ipv6Addr = text.strip_prefix('[')?.strip_suffix(']')?.parse().ok()?;
         Some(IpAddr::V6(address))
     };
-    let address = entry.parse().ok().or_else(with_port).or_else(in_brackets)?;
-    Some(address.to_canonical())
+    text.parse().ok().or_else(in_brackets)
 }
 
 #[cfg(test)]
@@ -108,6 +116,14 @@ mod tests {
 
     fn networks(texts: &[&str]) -> Vec<Network> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn a_network_may_be_mapped_or_in_brackets() {
+        assert_eq!(
+            networks(&["::ffff:10.0.0.1", "::ffff:10.0.0.0/104", "[::1]", "[fd00::]/8"]),
+            networks(&["10.0.0.1", "10.0.0.0/8", "::1", "fd00::/8"])
+        );
     }
 
     #[test]

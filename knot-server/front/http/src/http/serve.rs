@@ -10,6 +10,7 @@ mod windows;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
+use knot_core::net::families::canonical;
 use knot_server_monitoring::health::Health;
 use knot_server_state::auth::Network;
 use rustix::net::{SocketFlags, accept_with};
@@ -66,7 +67,7 @@ pub async fn serve_with(
             accepted = listener.accept() => accepted,
         };
         let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
+            Ok((stream, peer)) => (stream, canonical(peer)),
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection failed");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -94,7 +95,7 @@ pub async fn serve_with(
 fn accept_waiting(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let socket = accept_with(listener, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
     let stream = TcpStream::from_std(socket.into())?;
-    stream.peer_addr().map(|peer| (stream, peer))
+    stream.peer_addr().map(|peer| (stream, canonical(peer)))
 }
 
 fn warn_of_rejection(peer: SocketAddr, last: &mut Option<Instant>) {
