@@ -4,10 +4,16 @@
 //! Programs in the space may control both sources. That gains them nothing, because the agent accepts
 //! only the server's listed keys at any address.
 
-use std::{ffi::OsString, net::SocketAddr, path::PathBuf, process::ExitCode};
+use std::{
+    ffi::OsString,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    process::ExitCode,
+};
 
 use knot_protocol::agent::{ADDRESSES_PATH, ADDRESSES_VARIABLE, NewAddresses, ServerAddress};
 use tokio::{fs, io::AsyncReadExt as _};
+use uuid::Uuid;
 
 use crate::dns;
 
@@ -19,6 +25,23 @@ pub const STORE: &str = "--store-addresses";
 const MAX_FILE_SIZE: u64 = 256 << 10;
 /// Maximum number of a host name's addresses to try.
 const MAX_ADDRESSES: usize = 4;
+
+/// Adapts a list to the network of a user, which usually lacks IPv6. The home is then reached at `host`, the network's
+/// gateway. Other servers with only IPv6 are left out, because dialling them would delay that link.
+pub(crate) fn replace_ipv6(
+    servers: &mut Vec<ServerAddress>,
+    home: Uuid,
+    host: IpAddr,
+    has_route: impl Fn(SocketAddr) -> bool,
+) {
+    servers.retain_mut(|server| {
+        let is_usable = server.address.is_ipv4() || has_route(server.address);
+        if !is_usable && server.id == home {
+            server.address.set_ip(host);
+        }
+        is_usable || server.id == home
+    });
+}
 
 /// Returns the other addresses of a server's host name.
 pub(crate) async fn by_name(server: &ServerAddress) -> Vec<SocketAddr> {
@@ -61,4 +84,26 @@ fn is_other(server: &ServerAddress, address: SocketAddr) -> bool {
         ip.is_loopback() || ip.is_unspecified()
     };
     address != server.address && (is_local(server.address) || !is_local(address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_ipv6_the_home_is_reached_at_the_gateway() {
+        let server = |id: u128, address: &str| ServerAddress {
+            id: Uuid::from_u128(id),
+            zone: String::new(),
+            address: address.parse().unwrap(),
+            keys: Vec::new(),
+            host_name: None,
+        };
+        let listed = [server(1, "[fd00::1]:1"), server(2, "[fd00::2]:2"), server(3, "10.0.0.3:3")];
+        let (mut servers, gateway) = (listed.to_vec(), IpAddr::from([198, 19, 0, 1]));
+        replace_ipv6(&mut servers, listed[1].id, gateway, |_| true);
+        assert_eq!(servers, listed);
+        replace_ipv6(&mut servers, listed[1].id, gateway, |_| false);
+        assert_eq!(servers, [server(2, "198.19.0.1:2"), server(3, "10.0.0.3:3")]);
+    }
 }

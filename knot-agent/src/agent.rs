@@ -303,7 +303,7 @@ async fn log_disk_usage(disk: DiskScan) {
 async fn keep_links(
     dialler: Arc<Dialler>,
     servers: Vec<ServerAddress>,
-    address: impl Fn(&mut [ServerAddress]),
+    address: impl Fn(&mut Vec<ServerAddress>),
     mut incoming: mpsc::Receiver<Event>,
 ) -> Infallible {
     let mut links = Links::new(rand::rng().random());

@@ -8,10 +8,15 @@ use std::{
     thread,
 };
 
-use knot_protocol::agent::{
-    Launch, ServerAddress,
-    gate::{PORT, alias},
+use knot_protocol::{
+    agent::{
+        Launch, ServerAddress,
+        gate::{PORT, alias},
+    },
+    net::families::has_route,
 };
+
+use crate::addresses;
 
 pub use knot_gate::container::run;
 pub use knot_protocol::agent::gate::ARGUMENT;
@@ -22,13 +27,19 @@ pub const TUNNEL: &str = "--tunnel";
 const MAX_REPLY: u64 = 4 << 10;
 
 /// Returns the function that replaces the addresses of servers by those that work in this space.
-pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut [ServerAddress]) + use<> {
+pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut Vec<ServerAddress>) + use<> {
     let Launch { host, has_gate, .. } = *launch;
+    let home = launch.servers.first().map(|home| home.id);
     move |servers| match has_gate {
         true => {
             servers.iter_mut().for_each(|one| (one.address, one.host_name) = (alias(one.id), None))
         }
-        false => ServerAddress::replace_loopback(servers, host),
+        false => {
+            ServerAddress::replace_loopback(servers, host);
+            if let Some((home, host)) = home.zip(host) {
+                addresses::replace_ipv6(servers, home, host, has_route);
+            }
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::{
     io::Interest,
     net::UdpSocket,
     task::{AbortHandle, JoinSet, coop::consume_budget},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 use crate::state::State;
@@ -28,6 +28,10 @@ const MAX_BATCH_SIZE: usize = 64 << 10;
 const BUFFER_SIZE: usize = 4 << 20;
 /// How long to wait after an error of a socket.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How long a handshake may go unanswered before the next address of the server is tried.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The bit in the first byte of a QUIC packet that only those of a handshake have (RFC 9000, section 17.2).
+const LONG_HEADER: u8 = 0x80;
 
 /// A socket that receives and sends whole batches of packets, and never fragments one.
 pub(crate) struct Socket {
@@ -39,9 +43,22 @@ pub(crate) struct Socket {
 struct Route {
     server: SocketAddr,
     outer: Arc<Socket>,
-    /// Where replies go: the last address that has sent to this server.
-    agent: Arc<Mutex<SocketAddr>>,
+    agent: Arc<Mutex<Agent>>,
     replies: AbortHandle,
+}
+
+/// The inner end of a route.
+struct Agent {
+    /// Where replies go: the last address that has sent to this server.
+    address: SocketAddr,
+    /// Since when a handshake has had no reply.
+    waits_since: Option<Instant>,
+}
+
+impl Route {
+    fn is_silent(&self) -> bool {
+        self.agent.lock().waits_since.is_some_and(|since| since.elapsed() >= PATIENCE)
+    }
 }
 
 impl Socket {
@@ -88,26 +105,47 @@ pub(crate) async fn serve(inner: Socket, state: Arc<State>) -> Infallible {
     let (mut routes, mut tasks) = (HashMap::<IpAddr, Route>::new(), JoinSet::new());
     loop {
         let meta = inner.receive(&mut buffer).await;
+        let Some(to) = meta.dst_ip else { continue };
         let policy = state.policy();
-        let mut servers =
-            policy.rules.servers.iter().map(|(id, server)| (alias(*id).ip(), *server));
-        let Some((to, server)) = servers.find(|(ip, _)| Some(*ip) == meta.dst_ip) else { continue };
-        if routes.get(&to).is_none_or(|route| route.server != server) {
-            while tasks.try_join_next().is_some() {}
-            let Ok(outer) = connected_socket(server).and_then(Socket::new).map(Arc::new) else {
+        let entries = policy.rules.servers.iter().filter(|(id, _)| alias(*id).ip() == to);
+        let addresses = entries.map(|(_, address)| *address);
+        let is_handshake = buffer.first().is_some_and(|first| first & LONG_HEADER != 0);
+        let current =
+            routes.get(&to).filter(|route| addresses.clone().any(|one| one == route.server));
+        if current.is_none_or(|route| is_handshake && route.is_silent()) {
+            let current = current.map(|route| route.server);
+            // An address fails here if this network lacks its family.
+            let next = others(addresses.collect(), current).into_iter().find_map(|server| {
+                Some((server, Arc::new(connected_socket(server).and_then(Socket::new).ok()?)))
+            });
+            if let Some((server, outer)) = next {
+                while tasks.try_join_next().is_some() {}
+                let agent = Arc::new(Mutex::new(Agent { address: meta.addr, waits_since: None }));
+                let replies =
+                    return_replies(Arc::clone(&outer), Arc::clone(&inner), to, Arc::clone(&agent));
+                let route = Route { server, outer, agent, replies: tasks.spawn(replies) };
+                routes.insert(to, route).into_iter().for_each(|old| old.replies.abort());
+            } else if current.is_none() {
                 continue;
-            };
-            let agent = Arc::new(Mutex::new(meta.addr));
-            let replies =
-                return_replies(Arc::clone(&outer), Arc::clone(&inner), to, Arc::clone(&agent));
-            let route = Route { server, outer, agent, replies: tasks.spawn(replies) };
-            routes.insert(to, route).into_iter().for_each(|old| old.replies.abort());
+            }
         }
         if let Some(route) = routes.get(&to) {
-            *route.agent.lock() = meta.addr;
-            route.outer.send(&buffer, &meta, None, server);
+            let mut agent = route.agent.lock();
+            agent.address = meta.addr;
+            if is_handshake {
+                agent.waits_since.get_or_insert_with(Instant::now);
+            }
+            route.outer.send(&buffer, &meta, None, route.server);
         }
     }
+}
+
+/// Returns the addresses of a server other than the current one, beginning with its successor.
+fn others(mut addresses: Vec<SocketAddr>, current: Option<SocketAddr>) -> Vec<SocketAddr> {
+    let place = addresses.iter().rposition(|one| Some(*one) == current);
+    addresses.rotate_left(place.unwrap_or(0));
+    addresses.retain(|one| Some(*one) != current);
+    addresses
 }
 
 /// Returns a socket that receives only from a server.
@@ -123,11 +161,55 @@ async fn return_replies(
     outer: Arc<Socket>,
     inner: Arc<Socket>,
     alias: IpAddr,
-    agent: Arc<Mutex<SocketAddr>>,
+    agent: Arc<Mutex<Agent>>,
 ) -> Infallible {
     let mut buffer = vec![0; MAX_BATCH_SIZE];
     loop {
         let meta = outer.receive(&mut buffer).await;
-        inner.send(&buffer, &meta, Some(alias), *agent.lock());
+        let mut agent = agent.lock();
+        agent.waits_since = None;
+        inner.send(&buffer, &meta, Some(alias), agent.address);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_protocol::agent::gate::Rules;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[test]
+    fn each_address_gets_its_turn() {
+        let [a, b, c] = [1, 2, 3].map(|port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        assert_eq!(others(vec![a, b, c], None), [a, b, c]);
+        assert_eq!(others(vec![a, b, c], Some(b)), [c, a]);
+        assert!(others(vec![a], Some(a)).is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_handshake_passes_over_a_silent_address() {
+        let bind = async || UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let (silent, server, agent) = (bind().await, bind().await, bind().await);
+        let id = "00000000-0000-0000-0000-000000000002".parse().unwrap();
+        let inner = std::net::UdpSocket::bind((alias(id).ip(), 0)).unwrap();
+        agent.connect(inner.local_addr().unwrap()).await.unwrap();
+        let mut rules = Rules::default();
+        rules.servers.extend([&silent, &server].map(|one| (id, one.local_addr().unwrap())));
+        let json = serde_json::to_vec(&rules).unwrap();
+        let state = State::new(Box::new(move || Ok(json.clone())), Box::new(io::sink()));
+        tokio::spawn(serve(Socket::new(inner).unwrap(), Arc::new(state)));
+        tokio::spawn(async move {
+            while let Ok((_, from)) = server.recv_from(&mut [0]).await {
+                server.send_to(b"!", from).await.unwrap();
+            }
+        });
+        for _ in 0..100 {
+            agent.send(&[LONG_HEADER]).await.unwrap();
+            if matches!(timeout(PATIENCE / 2, agent.recv(&mut [0])).await, Ok(Ok(1))) {
+                return;
+            }
+        }
+        panic!("the server's reply did not arrive");
     }
 }

@@ -32,7 +32,7 @@ pub const REFUSED: &str = "refused ";
 pub struct Rules {
     /// The entries of the template's `outgoing`.
     pub allowed: Vec<String>,
-    /// The ids and QUIC addresses of the servers, the home first.
+    /// The ids and QUIC addresses of the servers, the home first. A server has an entry for each of its addresses.
     pub servers: Vec<(Uuid, SocketAddr)>,
 }
 

@@ -7,7 +7,7 @@ use knot_core::{
     agent::gate::{REFUSED, Rules},
     id::{DocId, Id},
     model::{Server, Template},
-    net::server_addresses,
+    net::{resolve, server_addresses},
     replica::{Changed, Replica},
     schema::Entity as _,
 };
@@ -39,7 +39,14 @@ pub(super) struct GateWatch {
 pub(super) async fn rules(replica: &Replica, template: &Template) -> Option<Rules> {
     let mut rules = template.limits_outgoing().then(Rules::default)?;
     rules.allowed.extend(template.outgoing.iter().cloned());
-    rules.servers.extend(server_addresses(replica).await.iter().map(|one| (one.id, one.address)));
+    for server in server_addresses(replica).await {
+        rules.servers.push((server.id, server.address));
+        let Some(name) = &server.host_name else { continue };
+        let named = format!("{name}:{}", server.address.port());
+        let all = resolve(&named).await.unwrap_or_default();
+        let others = all.into_iter().filter(|one| *one != server.address);
+        rules.servers.extend(others.map(|one| (server.id, one)));
+    }
     rules.servers.sort_by_key(|(id, _)| (*id != replica.me().0, *id));
     Some(rules)
 }
