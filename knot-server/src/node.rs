@@ -26,6 +26,7 @@ mod samples;
 mod services;
 mod setup;
 mod storage;
+mod trials;
 
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 

@@ -2,6 +2,7 @@
 //! change.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ pub(crate) struct Progress {
     subject: String,
     started: Instant,
     state: RefCell<String>,
+    /// The setback that was printed last, by the id of its space.
+    setbacks: RefCell<BTreeMap<String, String>>,
 }
 
 impl Progress {
@@ -39,7 +42,13 @@ impl Progress {
             (true, false) => ProgressStyle::Lines,
             (true, true) => ProgressStyle::Redrawn,
         };
-        Self { style, subject: clean(subject), started: Instant::now(), state: RefCell::default() }
+        Self {
+            style,
+            subject: clean(subject),
+            started: Instant::now(),
+            state: RefCell::default(),
+            setbacks: RefCell::default(),
+        }
     }
 
     /// Changes the subject, once a server has chosen its name.
@@ -65,6 +74,15 @@ impl Progress {
     pub(crate) fn note(&self, line: &str) {
         let erase = if self.style == ProgressStyle::Redrawn { "\r\u{1b}[K" } else { "" };
         write(&format!("{erase}{}\n", clean(line)));
+    }
+
+    /// Prints a new setback of a space on a line of its own, because a redrawn line would cut it off.
+    pub(crate) fn note_setback(&self, space: &knot_api::Space) {
+        let Some(why) = &space.setback else { return };
+        let last = self.setbacks.borrow_mut().insert(space.id.clone(), why.clone());
+        if self.style != ProgressStyle::Hidden && last.as_ref() != Some(why) {
+            self.note(&format!("knot: {} is delayed: {why}", space.name));
+        }
     }
 
     /// Returns the state that was reported last.

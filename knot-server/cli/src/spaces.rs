@@ -271,6 +271,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
                 "Cause",
                 Cell::coloured(space.cause.clone().unwrap_or_default(), cause_colour(&space)),
             ),
+            ("Delayed", space.setback.clone().unwrap_or_default().into()),
             ("Health", health(&space)),
             ("Desired state", space.desired.to_string().into()),
             ("Description", space.description.clone().into()),
@@ -369,7 +370,7 @@ fn cause_colour(space: &Space) -> Option<Colour> {
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
 /// conflicts.
 fn notes(space: &Space, now: Option<i64>) -> String {
-    let mut notes: Vec<String> = space.cause.iter().cloned().collect();
+    let mut notes: Vec<String> = space.cause.iter().chain(&space.setback).cloned().collect();
     if let Some(health) = space.health.as_ref().filter(|health| !health.healthy) {
         notes.push(health.text());
     }

@@ -214,7 +214,8 @@ pub(crate) async fn outcome(
 ) -> Result<Option<ApiResponse<Space>>, Failure> {
     let (id, name, set_up_at) = (first.id.as_str(), first.name.as_str(), Cell::new(None));
     let has_home = Cell::new(first.home_reachable);
-    let waiting = Waiting { client, expectation, id, name, progress, set_up_at, has_home };
+    let setback = Cell::new(first.setback.clone());
+    let waiting = Waiting { client, expectation, id, name, progress, set_up_at, has_home, setback };
     let began = Instant::now();
     let follow = async {
         let (mut follow, mut deadline) = (pin!(waiting.follow()), began + limit);
@@ -235,8 +236,9 @@ pub(crate) async fn outcome(
     };
     result.unwrap_or_else(|_| {
         let (name, state, limit) = (&first.name, progress.state(), format_duration(limit));
+        let why = waiting.setback.take().map(|why| format!("; {why}")).unwrap_or_default();
         Err(Failure::timed_out(format!(
-            "{name} was not {} within {limit} ({state}); the server continues: check with `knot space show {name}`, or \
+            "{name} was not {} within {limit} ({state}{why}); the server continues: check with `knot space show {name}`, or \
              wait longer with --timeout",
             expectation.goal.past_participle()
         )))
@@ -253,6 +255,8 @@ struct Waiting<'a> {
     set_up_at: Cell<Option<Instant>>,
     /// Whether the home was reachable when the space was last read.
     has_home: Cell<bool>,
+    /// The setback of the space when it was last read.
+    setback: Cell<Option<String>>,
 }
 
 /// Outcome of a wait: the space in the expected state, or `None` if it was deleted.
@@ -368,6 +372,8 @@ impl Waiting<'_> {
                 if is_being_set_up(&space.value) {
                     self.set_up_at.set(Some(Instant::now()));
                 }
+                self.progress.note_setback(&space.value);
+                self.setback.set(space.value.setback.clone());
                 self.progress.report(&self.expectation.message(&space.value));
                 Ok(None)
             }
@@ -443,6 +449,7 @@ mod tests {
             confined_to: None,
             refused: Vec::new(),
             restart_refusal: None,
+            setback: None,
             moving_to: None,
             empty_volumes: false,
             other_copies: Vec::new(),

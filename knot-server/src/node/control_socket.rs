@@ -6,7 +6,7 @@ use knot_server_operations::{
     config::join_line::Newcomer,
     control::{
         ConnectRequest, EXCHANGE_TIMEOUT, Reply, Request, SOCKET_NAME, SetUpQuestion,
-        inventory::Question, keepers::KeeperRequest, read_line,
+        inventory::Question, keepers::KeeperRequest, read_line, trials::TrialRequest,
     },
 };
 use serde::Serialize;
@@ -83,6 +83,12 @@ async fn answer(
             return Ok(());
         };
         return send(stream, &connected).await;
+    }
+    if let Ok(TrialRequest { force_trials }) = serde_json::from_str(&line) {
+        let Some(trials) = stop.run_until_cancelled(node.try_engines(force_trials)).await else {
+            return Ok(());
+        };
+        return send(stream, &trials).await;
     }
     if let Ok(question) = serde_json::from_str::<Question>(&line) {
         return send(stream, &question.answer(&node.replica).await?).await;

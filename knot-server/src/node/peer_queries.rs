@@ -78,6 +78,8 @@ enum PeerQuery {
     Kept { lanes: Option<Uuid> },
     /// Continues a `Kept`.
     KeptLane { lane: Lane },
+    /// Requests a trial of the engines. Answered with the number of the request, if the server accepts it.
+    Trial,
 }
 
 /// Answers queries from other servers, until the future is dropped.
@@ -152,6 +154,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
             }
             PeerQuery::Obstacle { space } => frame_of(spaces.obstacle(space).await),
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
+            PeerQuery::Trial => frame_of(knot_reconciler::trials::request(&node.replica)),
             PeerQuery::Asset { name } => frame_of(assets::asset(&name)),
             PeerQuery::SpaceHeads { space } => {
                 let deleted = node.replica.tombstone(space).map(|_| vec![ChangeHash::TOMBSTONE]);
@@ -263,6 +266,11 @@ pub(super) async fn holds(net: &Net, peer: ServerId, changes: &CausalityToken) -
 /// Returns whether a peer holds everything that this server holds, or receives it soon.
 pub(super) async fn has_caught_up(net: &Net, peer: ServerId) -> bool {
     exchange(net, peer, PeerQuery::CatchUp).await.unwrap_or(false)
+}
+
+/// Requests a trial of a peer's engines, and returns the number of the request. Releases up to 0.2 do not answer.
+pub(super) async fn request_trial(net: &Net, peer: ServerId) -> Option<u64> {
+    exchange(net, peer, PeerQuery::Trial).await.ok()?
 }
 
 /// Fetches a static file from a peer whose files have the hash `set`.

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
-    keeper_drills, kept, outside, peer_queries, storage,
+    keeper_drills, kept, outside, peer_queries, storage, trials,
 };
 use crate::{compat, routes};
 
@@ -59,6 +59,7 @@ impl Services {
                 .expecting(config.drivers.named_platforms());
             tasks.spawn(members::follow(config.data.clone(), replica.clone()));
             tasks.spawn(backups::run(node.clone()));
+            tasks.spawn(trials::run(node.clone(), engines.clone()));
         }
         let (spaces, app) = spaces_and_app(node, engines);
         if !replica.is_mirror() {

@@ -15,6 +15,7 @@ mod outages;
 mod overview;
 mod readiness;
 mod second_runs;
+mod trials;
 mod unknown_callers;
 mod vitals;
 

@@ -10,6 +10,7 @@ mod data;
 pub mod inventory;
 pub mod keepers;
 mod set_up;
+pub mod trials;
 
 use std::{
     fmt, io,

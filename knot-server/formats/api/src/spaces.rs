@@ -214,6 +214,9 @@ pub struct Space {
     /// Why its home has refused the last restart or rebuild. Absent while another request is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_refusal: Option<crate::RestartRefusal>,
+    /// Why a task of the space retries or waits, such as a start, a copy, a move or a restore. It has not failed yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setback: Option<String>,
     /// When it was created.
     pub created: String,
 }

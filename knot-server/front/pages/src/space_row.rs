@@ -51,7 +51,9 @@ impl SpaceRow {
 
     /// Returns what users should know about the space, other than a failure.
     pub(super) fn notice(&self) -> Option<String> {
-        let cause = self.cause.clone().filter(|_| !self.has_failed());
+        let setback = self.setback.as_deref().filter(|why| !self.shows_cause(why));
+        let parts = Vec::from_iter(self.cause.as_deref().into_iter().chain(setback));
+        let cause = (!parts.is_empty() && !self.has_failed()).then(|| parts.join("; "));
         let unhealthy = self.health.as_ref().filter(|health| !health.healthy && !self.has_failed());
         match (&self.moving_to, cause) {
             (Some(server), Some(cause)) => Some(format!("moving to {server}: {cause}")),

@@ -22,7 +22,7 @@ use knot_core::{
     replica::{Changed, Doc, Watch},
     schema::Entity as _,
 };
-use knot_reconciler::indexes::Among;
+use knot_reconciler::{indexes::Among, setbacks};
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -167,6 +167,7 @@ impl Board {
             SpaceBackups::KIND,
             Template::KIND,
             User::KIND,
+            setbacks::KIND,
         ];
         let mut board = Self {
             watch: app.replica.watch(&kinds),
@@ -298,6 +299,9 @@ impl Board {
                         causes.spaces.insert(Id::from_uuid(doc.uuid));
                     }
                     names.extend(renamed);
+                }
+                kind if kind == setbacks::KIND => {
+                    stale.insert(Subject::Space(doc.uuid));
                 }
                 // Only a recovered space shows a backup: that of its old home's newer work.
                 kind if kind == SpaceBackups::KIND => {

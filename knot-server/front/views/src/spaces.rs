@@ -4,6 +4,7 @@
 pub mod backups;
 pub mod diagnostics;
 pub mod second_copy;
+mod setback;
 mod setup;
 mod show;
 
@@ -96,6 +97,7 @@ impl<'a> SpaceViews<'a> {
                 .collect(),
             moving: target(self.app, doc).map(|server| server_name(self.app, server)),
             progress: progress(self.app, doc),
+            setback: setback::of(self.app, doc, status.as_ref(), server.as_deref()),
             resets: status.as_ref().zip(template.as_ref()).map_or_else(
                 Vec::new,
                 |(status, template)| {

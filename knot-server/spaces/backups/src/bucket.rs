@@ -20,6 +20,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use knot_core::clock::Timestamp;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, path::Path};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 pub use self::connect::Location;
@@ -136,6 +137,12 @@ impl Bucket {
     /// Makes each request wait half a minute for a store that cannot be reached.
     pub(crate) fn briefly_patient(self) -> Self {
         Self { patience: Patience::medium(), ..self }
+    }
+
+    /// Sets the receiver of the causes of retries. A later change of the patience removes it.
+    pub(crate) fn reporting_to(mut self, setback: Option<watch::Sender<Option<String>>>) -> Self {
+        self.patience.setback = setback;
+        self
     }
 
     /// Checks that anything responds at the store's address, even with an error.

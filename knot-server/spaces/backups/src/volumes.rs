@@ -38,7 +38,7 @@ use knot_core::{
     net::identity::Identity,
     secrets::Keyring,
 };
-use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
+use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock, watch};
 use uuid::Uuid;
 
 use self::repository::Repository;
@@ -72,6 +72,7 @@ pub struct Repositories {
     /// The key that checks the lists of void objects.
     signer: Option<String>,
     is_patient: bool,
+    setback: Option<watch::Sender<Option<String>>>,
     /// Held while the server's repository is created.
     creating: Arc<Mutex<()>>,
     /// Shared by backups, and exclusive for pruning, which would take their data for unused.
@@ -105,6 +106,7 @@ impl Repositories {
             cache,
             signer,
             is_patient,
+            setback: None,
             creating,
             writing,
             keepers,
@@ -122,6 +124,12 @@ impl Repositories {
     #[must_use]
     pub fn patient(&self) -> Self {
         Self { is_patient: true, ..self.clone() }
+    }
+
+    /// Makes a [patient](Self::patient) access send the cause while it retries a request, and `None` afterwards.
+    #[must_use]
+    pub fn reporting_to(self, setback: watch::Sender<Option<String>>) -> Self {
+        Self { setback: Some(setback), ..self }
     }
 
     /// Opens a snapshot of any server. A keeper prevents pruning for as long as the reader lives.
@@ -271,7 +279,7 @@ impl Repositories {
     fn destination(&self) -> Result<Destination, Error> {
         let mut destination = Destination::read(&self.keyring, self.cluster)?;
         if self.is_patient {
-            destination.bucket = destination.bucket.patient();
+            destination.bucket = destination.bucket.patient().reporting_to(self.setback.clone());
         }
         Ok(destination)
     }

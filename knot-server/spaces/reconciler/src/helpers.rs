@@ -31,6 +31,7 @@ use crate::{
     failure::Failure,
     freshness::DataFreshness,
     plan::LINK_DEADLINE,
+    setbacks::{self, Setback},
 };
 
 /// The label that tells a helper from a space, in place of a config hash.
@@ -43,6 +44,9 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to look for helpers that were left behind.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// The setback of a helper that has started.
+const NOT_CONNECTED: &str = "a helper has not reached its server yet, perhaps because a firewall blocks UDP from \
+                             containers; an admin can check that with `knot-server doctor`";
 
 /// The helpers that this server is using.
 #[derive(Default)]
@@ -60,6 +64,8 @@ struct Active {
     blocks: Option<Id<Space>>,
     /// Whether the owner of that space uses the helper.
     is_rescue: bool,
+    /// The space whose users wait for the helper.
+    serves: Option<Id<Space>>,
     stop: CancellationToken,
     removed: CancellationToken,
 }
@@ -75,6 +81,12 @@ impl Reservation {
     /// Returns whether the right has ended.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.state.stop.is_cancelled()
+    }
+
+    /// Shows the helper's setbacks to the users of a space, also if it does not block the space.
+    pub(crate) fn serving(mut self, space: Id<Space>) -> Self {
+        self.state.serves = Some(space);
+        self
     }
 
     /// Returns the right to start a further helper, which is interrupted with this one.
@@ -115,7 +127,7 @@ impl Helpers {
     pub(crate) fn reserve(&self, blocks: Option<Id<Space>>) -> Reservation {
         let (id, stop, removed) =
             (Uuid::new_v4(), self.stop.child_token(), CancellationToken::new());
-        let state = Active { blocks, is_rescue: false, stop, removed };
+        let state = Active { blocks, is_rescue: false, serves: blocks, stop, removed };
         self.active.lock().insert(id, state.clone());
         Reservation { id, state, active: Arc::clone(&self.active) }
     }
@@ -179,7 +191,16 @@ impl Helpers {
         let spec = InstanceSpec { launch, config_hash: CONFIG_HASH.to_owned(), ..spec };
         let (id, Active { stop, removed, .. }) = (reservation.id, reservation.state.clone());
         let (stop, (sender, started)) = (stop.drop_guard(), oneshot::channel());
-        self.tasks.spawn(run(reservation, driver, spec, net.expect_helper(key.public()), sender));
+        let setback = reservation.state.serves.map(|space| setbacks::channel(replica, space));
+        let expected = net.expect_helper(key.public());
+        self.tasks.spawn(run(
+            reservation,
+            driver,
+            spec,
+            expected,
+            setback.unwrap_or_default(),
+            sender,
+        ));
         let interrupted =
             |_| Failure("the helper was stopped, because the space needs its files".to_owned());
         Ok(Helper { id, connection: started.await.map_err(interrupted)??, stop, removed })
@@ -245,10 +266,13 @@ async fn run(
     driver: Arc<dyn Driver>,
     spec: InstanceSpec,
     expected: ExpectedHelper,
+    setback: Setback,
     started: oneshot::Sender<Result<Connection, Failure>>,
 ) {
     let stop = &reservation.state.stop;
-    if let Some(result) = stop.run_until_cancelled(connect(&*driver, &spec, expected)).await {
+    if let Some(result) =
+        stop.run_until_cancelled(connect(&*driver, &spec, expected, setback)).await
+    {
         let connection = result.as_ref().ok().cloned();
         started.send(result).ok();
         if let Some(connection) = connection {
@@ -263,9 +287,11 @@ async fn connect(
     driver: &dyn Driver,
     spec: &InstanceSpec,
     expected: ExpectedHelper,
+    setback: Setback,
 ) -> Result<Connection, Failure> {
     let late = |_| Failure("the helper did not start in time: check the engine".to_owned());
     timeout(START_DEADLINE, driver.start(spec, &Progress::ignored())).await.map_err(late)??;
+    setback.send_replace(Some(NOT_CONNECTED.to_owned()));
     timeout(LINK_DEADLINE, expected.connection()).await.ok().flatten().ok_or_else(|| {
         Failure(
             "the helper did not connect: check that no firewall blocks UDP from containers to the \

@@ -38,7 +38,7 @@ use super::{
     home_queries::HomeQueryServer,
     logs::Logs,
     record::Event,
-    stored, survey,
+    setbacks, stored, survey,
     transfer::images,
     usage::Usages,
     volumes,
@@ -111,6 +111,7 @@ impl Service {
         let (replica, net, stop) =
             (context.replica.clone(), context.net.clone(), context.stop.clone());
         tasks.spawn(freshness.follow_peers(net.clone(), stop.clone()));
+        tasks.spawn(setbacks::publish(replica.clone(), stop.clone()));
         tasks.spawn(publish_status(Arc::clone(&context)));
         tasks.spawn(supervise_helpers(Arc::clone(&context)));
         tasks.spawn(usages.record_samples(replica, net, stop));

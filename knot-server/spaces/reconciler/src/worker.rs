@@ -74,6 +74,8 @@ enum Next {
     Wait,
     /// When something changes, or after this time.
     WaitAtMost(Duration),
+    /// After [`RETRY_DELAY`] at the latest, because this step has failed. Users see the cause.
+    Retry(String),
     /// Never: this server has nothing left to do for the space.
     End,
 }
@@ -100,12 +102,22 @@ impl Worker {
     pub(super) async fn run(mut self) {
         let stop = self.context.stop.clone();
         let work = async {
+            let mut setback = None;
             loop {
                 // A step needs far more memory than a worker that waits, and most workers wait.
-                match Box::pin(self.step()).await {
+                let next = Box::pin(self.step()).await;
+                if !matches!(next, Next::Retry(_)) {
+                    setback = None;
+                }
+                match next {
                     Next::Continue => {}
                     Next::Wait => self.wake.notified().await,
                     Next::WaitAtMost(limit) => drop(timeout(limit, self.wake.notified()).await),
+                    Next::Retry(why) => {
+                        let new = || crate::setbacks::channel(&self.context.replica, self.space);
+                        setback.get_or_insert_with(new).send_replace(Some(why));
+                        timeout(RETRY_DELAY, self.wake.notified()).await.ok();
+                    }
                     Next::End => return,
                 }
                 if stop.is_cancelled() {
@@ -159,7 +171,9 @@ impl Worker {
             if !matches!(error, EditError::Commit(_)) {
                 tracing::error!(space = %self.space, %error, "{failure}");
             }
-            Next::WaitAtMost(RETRY_DELAY)
+            Next::Retry(format!(
+                "{failure}; an admin can check the database with `knot-server doctor`"
+            ))
         })
     }
 

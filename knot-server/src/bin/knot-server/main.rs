@@ -9,6 +9,7 @@ mod authorities;
 mod backup;
 mod commands;
 mod compat;
+mod doctor;
 mod keepers;
 mod operations;
 mod owner;
@@ -176,7 +177,7 @@ enum Command {
         flags: Flags,
     },
     /// Explain what is wrong and what is left to set up; exit with 1 if there is a problem
-    Doctor(Flags),
+    Doctor(doctor::Doctor),
     /// Take the server out of service without failing a request, then stop it
     Drain {
         /// How long to wait for SSH connections to end, such as 30m or 8h

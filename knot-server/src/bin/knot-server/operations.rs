@@ -9,7 +9,7 @@ use knot_server::{
     config::{Config, QUIC_PORT, StoreLocation},
     control::{self, Connected, Reply, Request},
     data,
-    health::{Contact, Fault, Finding, Overview, ServerOverview, Severity, Step},
+    health::{Contact, Fault, Finding, Overview, ServerOverview, Step},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -54,19 +54,6 @@ fn row(server: &ServerOverview) -> [String; 7] {
     ]
 }
 
-pub(crate) async fn doctor(config: &Config) -> Result<ExitCode, Failure> {
-    let overview = overview(config).await?;
-    let findings = overview.findings();
-    if findings.is_empty() {
-        println!("Checked {}: nothing is wrong", counted(overview.servers.len(), "server"));
-    }
-    print!("{}", findings.iter().map(explain).collect::<Vec<_>>().join("\n"));
-    // An older server does not know the question.
-    print_steps(&control::checklist(&config.data).await.unwrap_or_default());
-    let has_problem = findings.iter().any(|finding| finding.severity == Severity::Problem);
-    Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
-}
-
 /// Prints the steps of the set-up that are left.
 pub(crate) fn print_steps(steps: &[Step]) {
     if !steps.is_empty() {
@@ -92,11 +79,11 @@ pub(crate) async fn ask_once_started(config: &Config, request: &Request) -> Resu
     }
 }
 
-fn explain(Finding { severity, what, effect, remedy, .. }: &Finding) -> String {
+pub(crate) fn explain(Finding { severity, what, effect, remedy, .. }: &Finding) -> String {
     format!("{severity:?}: {what}\n  {effect}\n  {remedy}\n")
 }
 
-async fn overview(config: &Config) -> Result<Overview, Failure> {
+pub(crate) async fn overview(config: &Config) -> Result<Overview, Failure> {
     match ask_once_started(config, &Request::Overview).await? {
         Reply::Overview(overview) => Ok(overview),
         _ => Err(unexpected()),

@@ -133,6 +133,7 @@ fn print_start(config: &Config) {
     let is_local = config.http_listen.ip().is_loopback() && config.http_url.starts_with("http://");
     let note = if is_local { ", on this machine only" } else { "" };
     println!("Its address is {}{note}", config.http_url);
+    println!("Once it runs, `knot-server doctor` checks its network and its engines");
 }
 
 async fn resolve(address: &str) -> Result<Vec<SocketAddr>, Failure> {

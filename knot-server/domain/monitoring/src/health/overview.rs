@@ -18,6 +18,7 @@ use knot_reconciler::{
     drivers::Platform,
     placement::reservation,
     tally::{Class, Tally},
+    trials::Report,
 };
 use serde::{Deserialize, Serialize};
 
@@ -189,6 +190,8 @@ impl Overview {
             let found =
                 keepers::findings::of_server(replica, *id, &server.name, &server.key_prefix());
             server.status.outages.extend(found);
+            let flaws = server.of_trials(&Report::of(replica, *id));
+            server.status.outages.extend(flaws);
         }
         let mut servers: Vec<_> = servers.into_values().collect();
         servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));

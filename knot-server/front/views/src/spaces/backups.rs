@@ -8,6 +8,7 @@ use knot_core::{
     model::{self, BackupProgress, Snapshot},
     replica::Doc,
 };
+use knot_reconciler::setbacks;
 use knot_server_rules::spaces::backups;
 use knot_server_state::{
     access::{
@@ -39,14 +40,15 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     let requested =
         disabled.is_none() && space.backup_request > catalogue::served(replica, space.id());
     let record = replica.record::<model::SpaceBackups>(subject, space.placement.server);
-    let progress = replica.presence(subject).pop();
+    let progress = replica.presence(subject).pop().map(|(_, BackupProgress { files, bytes })| {
+        format!("{} checked, {} read", counted(files, "file"), size(bytes))
+    });
+    let is_awaited = requested || progress.is_some();
     SpaceBackups {
         backups: catalogue::of_space(replica, space.id()).into_iter().map(backup).collect(),
         disabled,
         requested,
-        progress: progress.map(|(_, BackupProgress { files, bytes })| {
-            format!("{} checked, {} read", counted(files, "file"), size(bytes))
-        }),
+        progress: setbacks::of(replica, space.id()).filter(|_| is_awaited).or(progress),
         failure: record.and_then(|record| Some(record.failure?.cause)),
     }
 }

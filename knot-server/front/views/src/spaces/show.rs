@@ -64,6 +64,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) moving: Option<String>,
     /// The progress of a move or a restore.
     pub(super) progress: Option<String>,
+    /// Why a task retries or waits.
+    pub(super) setback: Option<String>,
     /// The home's record about the space.
     pub(super) status: Option<&'a SpaceStatus>,
     /// The home's record about itself.
@@ -165,6 +167,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         confined_to: context.token.or(space.confined_to.map(|token| token.to_string())),
         refused: status.map(|status| status.refused.clone()).unwrap_or_default(),
         restart_refusal: status.and_then(|status| setup::restart_refusal(space, status)),
+        setback: context.setback,
         created: space.created.to_string(),
     }
 }

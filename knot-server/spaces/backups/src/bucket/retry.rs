@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use knot_core::backoff::Backoff;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::failure::{Cause, Failure};
 
@@ -23,12 +26,19 @@ pub(super) struct Patience {
     busy: Duration,
     unreachable: Duration,
     warned: Arc<Mutex<Option<Instant>>>,
+    /// Has the cause while a request is repeated.
+    pub(super) setback: Option<watch::Sender<Option<String>>>,
 }
 
 impl Patience {
     /// Repeats nothing.
     pub(super) fn none() -> Self {
-        Self { busy: Duration::ZERO, unreachable: Duration::ZERO, warned: Arc::default() }
+        Self {
+            busy: Duration::ZERO,
+            unreachable: Duration::ZERO,
+            warned: Arc::default(),
+            setback: None,
+        }
     }
 
     /// For work that is repeated anyway, or that another server can take over.
@@ -51,10 +61,11 @@ impl Patience {
         F: Future<Output = Result<T, Failure>>,
     {
         let (began, mut backoff) = (Instant::now(), BACKOFF);
-        loop {
+        let mut has_waited = false;
+        let result = loop {
             let failure = match request().await {
                 Err(failure) => failure,
-                done => return done,
+                done => break done,
             };
             let limit = match failure.cause {
                 Cause::Busy => self.busy,
@@ -62,10 +73,24 @@ impl Patience {
                 _ => Duration::ZERO,
             };
             if began.elapsed() >= limit {
-                return Err(failure);
+                break Err(failure);
             }
             self.warn(&failure, limit);
+            self.report(Some(&failure));
+            has_waited = true;
             sleep(backoff.next_delay().mul_f64(rand::random_range(0.5..1.0))).await;
+        };
+        if has_waited {
+            self.report(None);
+        }
+        result
+    }
+
+    fn report(&self, failure: Option<&Failure>) {
+        if let Some(setback) = &self.setback {
+            setback.send_replace(
+                failure.map(|why| format!("retrying a request for the backup: {why}")),
+            );
         }
     }
 

@@ -222,7 +222,8 @@ impl Repositories {
     pub(super) fn destination_at(&self, client: Client) -> Result<Destination, error::Error> {
         let mut destination = keepers::destination(&self.keyring, client)?;
         if self.is_patient {
-            destination.bucket = destination.bucket.briefly_patient();
+            destination.bucket =
+                destination.bucket.briefly_patient().reporting_to(self.setback.clone());
         }
         Ok(destination)
     }

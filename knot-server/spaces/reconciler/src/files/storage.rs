@@ -239,7 +239,8 @@ impl<'a> Storage<'a> {
         let system = system.map(|one| SystemSpec { volume: one.clone(), ..SystemSpec::default() });
         let start = |base| {
             let spec = InstanceSpec { system: system.clone(), ..self.spec(base, trees) };
-            Box::pin(helpers.start(reservation.another(), net, Arc::clone(&self.driver), spec))
+            let reservation = reservation.another().serving(self.space.id());
+            Box::pin(helpers.start(reservation, net, Arc::clone(&self.driver), spec))
         };
         let (first, second) = self.bases().await?;
         let mut started = start(first.clone()).await;

@@ -224,6 +224,7 @@ impl Receiver<'_> {
                 return Err(Failure(why));
             }
             tracing::info!(space = %self.transfer.space, why, "copying files was interrupted");
+            self.transfer.retry_after(&why);
             sleep(RETRY_DELAY + failing / 10).await;
         }
     }
@@ -245,6 +246,7 @@ impl Receiver<'_> {
             self.known.insert(tree, sent.stamps);
         }
         self.files = Some(files);
+        self.transfer.end_setback();
         Ok(())
     }
 

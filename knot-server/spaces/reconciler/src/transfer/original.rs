@@ -66,6 +66,7 @@ async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Fa
             return Err(Failure(why));
         }
         tracing::info!(space = %transfer.space, why, "copying the original was interrupted");
+        transfer.retry_after(&why);
         sleep(RETRY_DELAY).await;
     }
 }

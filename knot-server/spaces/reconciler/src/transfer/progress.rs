@@ -1,6 +1,10 @@
 //! The progress of one transfer, in this server's record of the space.
 
-use std::{convert::Infallible, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use knot_core::{
     agent::files::{Entry, Item, Kind, Problem, Stamp},
@@ -20,12 +24,15 @@ use crate::{
     failure::Failure,
     files::{self, Files, Reader, Storage, WriteError, Writer, shorten},
     record::{self, FilesEvent},
+    setbacks::{self, Setback},
 };
 
 /// How often to publish the number of bytes while it changes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to publish the record in any case. The home ends a move whose target is silent.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// How often arriving files end a setback. A transfer that fails more often probably fails at the same file.
+const MAX_RESUMPTIONS: u32 = 3;
 
 /// A transfer into the volumes that are named after one placement.
 pub(super) struct Transfer<'a> {
@@ -33,6 +40,9 @@ pub(super) struct Transfer<'a> {
     pub(super) space: Id<Space>,
     pub(super) placement: Placement,
     incoming: Mutex<Incoming>,
+    setback: Setback,
+    /// The number of setbacks that arriving files have ended.
+    resumptions: AtomicU32,
 }
 
 /// The result of one round for one tree.
@@ -50,7 +60,18 @@ impl<'a> Transfer<'a> {
         let Incoming { platform, trees, .. } =
             record::read(context, space).files.incoming(placement).cloned().unwrap_or_default();
         let incoming = Mutex::new(Incoming { placement, platform, trees, ..Incoming::default() });
-        Self { context, space, placement, incoming }
+        let setback = setbacks::channel(&context.replica, space);
+        Self { context, space, placement, incoming, setback, resumptions: AtomicU32::new(0) }
+    }
+
+    /// Shows users why an attempt has failed, until files arrive again.
+    pub(super) fn retry_after(&self, why: &str) {
+        self.setback.send_replace(Some(format!("retrying the transfer of its files: {why}")));
+    }
+
+    /// Withdraws the cause of the last failure.
+    pub(super) fn end_setback(&self) {
+        self.setback.send_replace(None);
     }
 
     /// Records the volumes for these trees, then creates and opens them.
@@ -65,6 +86,11 @@ impl<'a> Transfer<'a> {
     }
 
     pub(super) fn count(&self, item: &Item) {
+        let has_setback = self.setback.borrow().is_some();
+        if has_setback && self.resumptions.load(Ordering::Relaxed) < MAX_RESUMPTIONS {
+            self.resumptions.fetch_add(1, Ordering::Relaxed);
+            self.end_setback();
+        }
         if let Item::Data(data) = item {
             self.incoming.lock().bytes += data.len() as u64;
         }

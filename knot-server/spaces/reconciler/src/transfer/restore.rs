@@ -20,6 +20,7 @@ use crate::{
     failure::Failure,
     files::{Files, Storage, WriteError},
     record::{self, notices},
+    setbacks,
 };
 
 /// How often to try if the connection to the helper fails.
@@ -86,6 +87,7 @@ pub(super) async fn write_patiently(
             Ok(()) => break,
             Err(WriteError::Interrupted(why)) if attempt < MAX_ATTEMPTS => {
                 tracing::warn!(%space, why, "restoring files was interrupted");
+                transfer.retry_after(&why);
             }
             Err(WriteError::Interrupted(why) | WriteError::Failed(why)) => {
                 return Err(Failure(why));
@@ -95,13 +97,18 @@ pub(super) async fn write_patiently(
     Ok(())
 }
 
+/// Returns an access that waits for a store or a keeper, and shows the users of a space why.
+fn patient(context: &Context, space: Id<Space>) -> Repositories {
+    context.backups.patient().reporting_to(setbacks::channel(&context.replica, space))
+}
+
 /// Opens a snapshot, or its substitute if retention has removed it. A notice then tells the users.
 async fn open(
     context: &Context,
     space: Id<Space>,
     snapshot: &SnapshotRef,
 ) -> Result<Layers, Failure> {
-    let (backups, replica) = (context.backups.patient(), &context.replica);
+    let (backups, replica) = (patient(context, space), &context.replica);
     if !backups.has(snapshot).await? {
         for earlier in catalogue::substitutes(replica, snapshot) {
             if is_within_reach(context, &earlier) && backups.has(&earlier.reference).await? {
@@ -123,7 +130,7 @@ pub(super) async fn open_filled(
     space: Id<Space>,
     snapshot: &Snapshot,
 ) -> Result<Layers, Failure> {
-    let backups = context.backups.patient();
+    let backups = patient(context, space);
     let mut all = catalogue::of_space(&context.replica, snapshot.space);
     if let Some(why) = gaps::passed_over(snapshot, &all) {
         record::warn(context, space, notices::older_backup(snapshot.time, &why)).await?;

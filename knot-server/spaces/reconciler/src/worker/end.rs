@@ -170,7 +170,7 @@ impl Worker {
             let term = status.generation.term;
             if let Err(error) = driver.archive(self.space.uuid(), term).await {
                 tracing::warn!(space = %self.space, %error, "archiving the data of a space failed");
-                return Ok(Next::WaitAtMost(RETRY_DELAY));
+                return Ok(Next::Retry(format!("archiving its earlier files failed: {error}")));
             }
         }
         backups::queue_archives(&self.context, self.space).await;

@@ -7,7 +7,7 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 
-use super::{Next, RETRY_DELAY, Worker};
+use super::{Next, Worker};
 use crate::{
     failure::Failure,
     plan::{FilesStep, Target, awaits_kept_files, copying_move},
@@ -78,8 +78,8 @@ impl Worker {
             FilesStep::Install => {
                 if let Err(Failure(why)) = transfer::install(context, space, placement).await {
                     let why = format!("attaching the new volumes failed: {why}");
-                    self.record(Event::StepFailed(CauseKind::Volumes, why)).await?;
-                    return Ok(Next::WaitAtMost(RETRY_DELAY));
+                    self.record(Event::StepFailed(CauseKind::Volumes, why.clone())).await?;
+                    return Ok(Next::Retry(why));
                 }
             }
             FilesStep::Discard => transfer::discard(context, space, placement).await?,

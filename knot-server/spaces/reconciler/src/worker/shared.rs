@@ -7,7 +7,7 @@ use knot_core::{
     replica::Replica,
 };
 
-use super::{Next, RETRY_DELAY, Worker, decide::Home};
+use super::{Next, Worker, decide::Home};
 use crate::{
     desired_changes,
     drivers::{Instance, Job, Platform},
@@ -72,7 +72,7 @@ impl Worker {
         let result = self.stop_instance(instance, &home.status, &found).await.result;
         if let Err(Failure(why)) = result {
             tracing::warn!(space = %self.space, why, "stand-in could not stop the space");
-            return Next::WaitAtMost(RETRY_DELAY);
+            return Next::Retry(format!("stopping the container failed: {why}"));
         }
         tracing::info!(space = %self.space, home = %home.server, "stand-in stopped the space");
         Next::Continue

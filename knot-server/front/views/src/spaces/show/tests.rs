@@ -38,6 +38,7 @@ fn fixture() -> Fixture {
 
 fn shown(fixture: &Fixture) -> Space {
     show(SpaceContext {
+        setback: None,
         token: None,
         resets: Vec::new(),
         id: Id::default(),

@@ -1,0 +1,58 @@
+//! The cause for which a task of a space retries or waits.
+
+use knot_core::{
+    model::{ObservedState, ServerStatus, Space, SpaceStatus},
+    replica::Doc,
+};
+use knot_reconciler::{drivers::Platform, setbacks};
+use knot_server_state::app::{App, Reachability};
+
+/// Returns the setback of a space. The records are those of its home.
+pub(super) fn of(
+    app: &App,
+    space: &Doc<Space>,
+    status: Option<&SpaceStatus>,
+    home: Option<&ServerStatus>,
+) -> Option<String> {
+    let is_current =
+        |_: &String| app.reachability(space.placement.server) == Reachability::Reachable;
+    setbacks::of(&app.replica, space.id()).or_else(|| recorded(status?, home?).filter(is_current))
+}
+
+/// Returns what a start or a stop waits for, according to the home's records.
+fn recorded(status: &SpaceStatus, home: &ServerStatus) -> Option<String> {
+    use ObservedState::{Provisioning, Starting, Stopping};
+    let platform = status.driver.parse::<Platform>().ok().filter(|on| *on != Platform::Manual)?;
+    let why = match status.state {
+        Provisioning | Starting | Stopping if !home.platforms.contains(&status.driver) => {
+            format!("the {platform} engine of its home does not respond")
+        }
+        Starting if status.agent_missing => {
+            "its agent has not reached a server yet, perhaps because a firewall blocks UDP"
+                .to_owned()
+        }
+        _ => return None,
+    };
+    Some(format!("{why}; an admin can check that with `knot-server doctor`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_blames_a_silent_engine_before_the_network() {
+        let home = ServerStatus { platforms: vec!["docker".to_owned()], ..ServerStatus::default() };
+        let setback = |state, driver: &str, agent_missing| {
+            let driver = driver.to_owned();
+            recorded(&SpaceStatus { state, driver, agent_missing, ..SpaceStatus::default() }, &home)
+        };
+        assert_eq!(setback(ObservedState::Starting, "docker", false), None);
+        assert_eq!(setback(ObservedState::Starting, "manual", true), None);
+        assert_eq!(setback(ObservedState::Failed, "podman", true), None);
+        assert!(setback(ObservedState::Starting, "docker", true).unwrap().contains("UDP"));
+        assert!(
+            setback(ObservedState::Starting, "podman", true).unwrap().contains("podman engine")
+        );
+    }
+}

@@ -1,0 +1,95 @@
+//! Starts the trials of this server's engines, and requests those of all servers for `doctor`.
+
+use std::{net::SocketAddr, time::Duration};
+
+use futures_util::future::join_all;
+use knot_core::id::ServerId;
+use knot_input::keyword::boolean;
+use knot_reconciler::{
+    Engines,
+    trials::{self, Report},
+};
+use knot_server_monitoring::health::ServerOverview;
+use knot_server_operations::control::trials::{EngineTrial, TRIAL_TIMEOUT, TrialState};
+use tokio::time::{sleep, timeout};
+
+use super::{Node, peer_queries};
+
+/// The variable that turns routine trials on or off.
+const VARIABLE: &str = "KNOT_TRIALS";
+/// How often to look for the results of a requested trial.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs this server's trials until the future is dropped.
+pub(super) async fn run(node: Node, engines: Engines) {
+    let chosen = std::env::var(VARIABLE).ok().and_then(|text| {
+        boolean(&text).inspect_err(|error| tracing::warn!(%error, "ignoring {VARIABLE}")).ok()
+    });
+    let is_routine = chosen.unwrap_or_else(|| !is_loopback(&node.config.quic_advertise));
+    trials::run(node.net.clone(), engines, node.freshness.clone(), is_routine).await;
+}
+
+/// Returns whether an advertised address is that of a cluster on one machine, such as that of `dev`.
+fn is_loopback(advertised: &str) -> bool {
+    advertised.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+}
+
+impl Node {
+    /// Lets all servers try their engines at the same time, and waits for the results.
+    pub(super) async fn try_engines(&self, is_forced: bool) -> Vec<EngineTrial> {
+        let mut servers = self.overview().servers;
+        servers.retain(|server| server.is_online() && !server.engines().is_empty());
+        let all = Vec::from_iter(servers.iter().map(|server| self.try_server(server, is_forced)));
+        join_all(all).await.concat()
+    }
+
+    async fn try_server(&self, server: &ServerOverview, is_forced: bool) -> Vec<EngineTrial> {
+        let id = ServerId(server.id.uuid());
+        let is_asked = is_forced || Report::of(&self.replica, id).invites_trial();
+        let report = match is_asked {
+            true => timeout(TRIAL_TIMEOUT, self.new_trial_report(id)).await.ok().flatten(),
+            false => None,
+        };
+        let engine = |platform: &str| EngineTrial {
+            server: server.name.clone(),
+            platform: platform.to_owned(),
+            state: match &report {
+                Some(report) if report.engines.contains_key(platform) => TrialState::Tried,
+                Some(_) => TrialState::Unavailable,
+                None if is_asked => TrialState::Unanswered,
+                None => TrialState::Skipped,
+            },
+        };
+        server.engines().into_iter().map(engine).collect()
+    }
+
+    /// Requests a trial, and waits for its results while the server stays linked.
+    async fn new_trial_report(&self, server: ServerId) -> Option<Report> {
+        let is_this = server == self.replica.me();
+        let number = match is_this {
+            true => trials::request(&self.replica)?,
+            false => peer_queries::request_trial(&self.net, server).await?,
+        };
+        while is_this || self.net.links().linked().contains(&server) {
+            let report = Report::of(&self.replica, server);
+            if report.served >= number {
+                return Some(report);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_loopback_address_turns_routine_trials_off() {
+        assert!(["127.0.0.1:7300", "[::1]:7300"].into_iter().all(is_loopback));
+        assert!(
+            !["10.0.0.1:7300", "[fd00::1]:7300", "a.example:7300"].into_iter().any(is_loopback)
+        );
+    }
+}
