@@ -51,7 +51,12 @@ pub(crate) async fn ensure_running(
     let started = match (space.desired, space.observed) {
         // If its home cannot be reached, the space may still be running: try to connect.
         (Desired::Running, Observed::Unreachable) => {
-            if let Some(offer) = continuation::message(client, &space.id).await {
+            let mut offer = continuation::message(client, &space.id).await;
+            // The server itself may be the one that is cut off.
+            if offer.is_some() && client.leave().await {
+                offer = continuation::message(client, &space.id).await;
+            }
+            if let Some(offer) = offer {
                 Progress::new(&space.name, false).note(&format!("knot: {offer}"));
             }
             return Ok(());

@@ -7,7 +7,7 @@ use reqwest::Request;
 
 use super::super::address::Address;
 use super::super::failure::{Exit, Failure};
-use knot_api::IDEMPOTENCY_KEY;
+use knot_api::{IDEMPOTENCY_KEY, routes};
 
 /// The code of a server that is no longer a member of its cluster.
 pub(super) const REMOVED: &str = "server_removed";
@@ -103,8 +103,10 @@ pub(super) fn may_be_cut_off(request: &Request, failure: &Failure) -> bool {
     match failure.code() {
         // The agent may have received a change before its stream broke.
         "agent_unreachable" => request.method().is_safe(),
-        // Servers check this before they write.
-        "home_unreachable" => true,
+        // Servers check this before they write. But a space must not be recovered onto a server that is cut off.
+        "home_unreachable" => [routes::RECOVER_SPACE, routes::RESTORE_COPY]
+            .iter()
+            .all(|entry| entry.route.segments().last() != request.url().path().rsplit('/').next()),
         _ => false,
     }
 }
@@ -126,4 +128,29 @@ fn is_tls(error: &reqwest::Error) -> bool {
 
 fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(Some(error as &(dyn Error + 'static)), |&cause| cause.source())
+}
+
+#[cfg(test)]
+mod tests {
+    use reqwest::Method;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_recovery_stays_with_its_server() {
+        let raw = json!({"type": "about:blank", "title": "No", "status": 409, "code": "home_unreachable", "detail": ""});
+        let problem = serde_json::from_value(raw.clone()).unwrap();
+        let failure = Failure::refused(&problem, raw, None);
+        for (action, expected) in
+            [("backups", true), ("move", true), ("recover", false), ("restore-copy", false)]
+        {
+            let url = format!("https://a/api/v1/spaces/dev/{action}");
+            assert_eq!(
+                may_be_cut_off(&Request::new(Method::POST, url.parse().unwrap()), &failure),
+                expected,
+                "{action}"
+            );
+        }
+    }
 }

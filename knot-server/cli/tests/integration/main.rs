@@ -17,6 +17,7 @@ use crate::server::{Script, TestServer, space};
 
 mod accounts;
 mod cp;
+mod cut_off;
 mod exec;
 mod failover;
 mod logs;

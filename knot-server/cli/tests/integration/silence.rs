@@ -19,7 +19,7 @@ use super::{knot, run};
 const FILE: &str = "/api/v1/spaces/dev/backups/latest/file";
 
 /// Serves routes until the runtime is dropped. Returns their address.
-fn serve(routes: Router) -> (String, Runtime) {
+pub(crate) fn serve(routes: Router) -> (String, Runtime) {
     let runtime = Runtime::new().unwrap();
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -46,7 +46,11 @@ fn freezing_server(beginning: Option<&'static str>) -> (String, Runtime) {
 }
 
 /// Runs `knot` with two servers.
-fn run_at(first: &str, second: &TestServer, arguments: &[&str]) -> (i32, String, String) {
+pub(crate) fn run_at(
+    first: &str,
+    second: &TestServer,
+    arguments: &[&str],
+) -> (i32, String, String) {
     let mut command = knot(second, arguments);
     command.env("KNOT_URL", format!("{first},{}", second.address));
     run(command)

@@ -186,6 +186,7 @@ fn a_removed_server_ends_all_sessions_and_rejects_new_ones() {
     let ssh_session = start_session(&client, removed);
     let exec = |n| {
         let mut command = client.cluster.client(n);
+        command.arg("--no-failover");
         command.args(["space", "exec", "dev", "--", "sh", "-c", "echo up; exec sleep 1000"]);
         command.stderr(Stdio::piped());
         command

@@ -1,11 +1,15 @@
 //! Tests of access to a space through servers that are not its home.
 
-use std::process::Command;
+use std::{
+    io::{BufRead as _, BufReader},
+    net::TcpStream,
+    process::Command,
+};
 
 use serde_json::{Value, json};
 
 use crate::three::fixture::TestCluster;
-use knot_test_support::wait::eventually;
+use knot_test_support::{commands::describe, terminal_user::TerminalUser, wait::eventually};
 
 /// The home stores the logs of a space, and every server can read them.
 #[test]
@@ -30,6 +34,59 @@ fn logs_can_be_read_through_any_server() {
     cluster.isolate(0);
     let message = cluster.get(1, &format!("/spaces/{id}/logs")).problem("agent_unreachable");
     assert!(message.contains("cannot reach its home"), "{message}");
+}
+
+/// The command has no stored list of servers, and is given only the one that is cut off.
+#[test]
+fn knot_leaves_a_server_that_is_cut_off() {
+    let cluster = TestCluster::start();
+    let id = cluster.create_running_space("dev", 0);
+    // The agent connects to two of the three servers.
+    let cut_off = eventually("the agent's second link", || {
+        [(1, 2), (2, 1)].into_iter().find_map(|(linked, other)| {
+            (cluster.space(linked, &id)["route"]["direct"] == true).then_some(other)
+        })
+    });
+    cluster.wait_for(cut_off, &id, "observed", "running");
+    let terminal = || TerminalUser::at(cluster.client(cut_off).args(["space", "terminal", "dev"]));
+    let mut open = terminal();
+    open.types("echo before-$((1 + 1))\n");
+    open.sees("before-2");
+    cluster.isolate(cut_off);
+
+    let knot = |line: &str| {
+        cluster
+            .client(cut_off)
+            .args(line.split(' '))
+            .current_dir(&cluster.directory)
+            .output()
+            .unwrap()
+    };
+    assert!(!knot("--no-failover space logs dev").status.success());
+    // A second `mkdir` would fail.
+    for line in [
+        "space exec dev -- mkdir once",
+        "cp -r dev:once copied",
+        "space logs dev",
+        "space terminals dev",
+    ] {
+        let output = knot(line);
+        assert!(output.status.success(), "{line}: {}", describe(&output));
+    }
+    for mut user in [open, terminal()] {
+        user.types("echo after-$((1 + 2))\n");
+        user.sees("after-3");
+    }
+    for server in cluster.get(0, "/servers").ok()["servers"].as_array().unwrap() {
+        let (gateway, mut line) =
+            (TcpStream::connect(server["ssh"].as_str().unwrap()).unwrap(), String::new());
+        BufReader::new(gateway).read_line(&mut line).unwrap();
+        assert_eq!(
+            line.ends_with(" knot cut-off\r\n"),
+            server["name"] == cluster.servers[cut_off].name,
+            "{line}"
+        );
+    }
 }
 
 /// Returns the content of the file `mark` in the space, or `None` if the command fails.
