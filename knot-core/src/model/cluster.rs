@@ -231,6 +231,10 @@ pub struct EngineNode {
     pub trouble: NodeTrouble,
     /// The spaces that run on the node, or may still do so, whichever home they have.
     pub spaces: BTreeSet<Uuid>,
+    /// Names the volumes in their storage system, for the spaces whose volumes can change nodes. A
+    /// server's status has only the first few.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<Uuid, String>,
 }
 
 /// What is wrong with an [`EngineNode`].
@@ -242,6 +246,8 @@ pub enum NodeTrouble {
     Silent,
     /// The engine is about to stop everything on the node.
     Draining,
+    /// The node has been waiting for volumes, which another machine may still hold.
+    Attaching,
     /// A trouble from a newer version.
     #[serde(other)]
     Unknown,

@@ -11,8 +11,8 @@ pub use knot_reconciler::{
 pub mod drivers {
     pub use knot_drivers::{
         Archive, Docker, Isolation, IsolationError, IsolationSettings, Level, Local, Manual, Nomad,
-        NomadSettings, NomadTls, ParseIsolationError, ParseUserRangeError, RequiredIsolation,
-        UserRange,
+        NomadCsi, NomadSettings, NomadTls, ParseIsolationError, ParseUserRangeError,
+        RequiredIsolation, UserRange,
     };
     pub use knot_reconciler::drivers::{
         BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedCheck,

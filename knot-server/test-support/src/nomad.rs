@@ -7,6 +7,7 @@
 mod proxy;
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{BufRead as _, BufReader, Write as _},
     path::PathBuf,
@@ -15,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use knot_spaces::drivers::NomadCsi;
 use parking_lot::Mutex;
 use serde_json::Value;
 use uuid::Uuid;
@@ -34,6 +36,8 @@ pub const NAMESPACE: &str = "knot";
 /// The files of a client in [`Nomad::directory`]: the authority, its certificate and its key.
 pub const TLS_FILES: [&str; 3] =
     ["nomad-agent-ca.pem", "global-cli-nomad.pem", "global-cli-nomad-key.pem"];
+/// The secret `userKey` that the plugin expects.
+pub const CSI_KEY: &str = "AQBsesame,of+tests==";
 /// The number of lines of each agent's log that a failed test prints.
 const LOG_LINES: usize = 40;
 
@@ -64,6 +68,8 @@ impl Nomad {
         let name = format!("knot-nomad-{}", &Uuid::new_v4().simple().to_string()[..8]);
         let directory = PathBuf::from("/tmp").join(&name);
         fs::create_dir(&directory).unwrap();
+        fs::write(directory.join("disks.secrets"), format!("userID=knot\nuserKey={CSI_KEY}\n"))
+            .unwrap();
         let ports = [(); 6].map(|()| port().to_string());
         let mut child = Command::new("unshare")
             .args(["--pid", "--fork", "--mount-proc"])
@@ -117,8 +123,19 @@ impl Nomad {
             "[nomad]\naddress = '{}'\nnamespace = '{NAMESPACE}'\n\
              token_file = '{directory}/{NAMESPACE}.token'\nserver_name = 'server.global.nomad'\n\
              ca_file = '{directory}/{ca}'\n\
-             cert_file = '{directory}/{cert}'\nkey_file = '{directory}/{key}'\n",
-            self.address
+             cert_file = '{directory}/{cert}'\nkey_file = '{directory}/{key}'\n{}",
+            self.address,
+            self.csi_settings()
+        )
+    }
+
+    /// Returns the lines of that section for the plugin `disks`.
+    pub fn csi_settings(&self) -> String {
+        format!(
+            "csi.disks.parameters = {{ clusterID = 'tests', pool = 'spaces' }}\n\
+             csi.disks.secrets_file = '{}/disks.secrets'\n\
+             csi.disks.fs_type = 'ext4'\ncsi.disks.mount_flags = ['noatime']\n",
+            self.directory.display()
         )
     }
 
@@ -218,6 +235,19 @@ impl Drop for Nomad {
         // This closes the script's stdin first.
         self.script.get_mut().0.wait().ok();
     }
+}
+
+/// Returns a driver's settings for the plugin `disks`, with this `userKey`.
+pub fn csi(key: &str) -> BTreeMap<String, NomadCsi> {
+    let map = |pairs: [(&str, &str); 2]| {
+        BTreeMap::from(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    };
+    let mut csi = NomadCsi::default();
+    csi.parameters = map([("clusterID", "tests"), ("pool", "spaces")]);
+    csi.secrets = map([("userID", "knot"), ("userKey", key)]);
+    csi.fs_type = Some("ext4".to_owned());
+    csi.mount_flags = vec!["noatime".to_owned()];
+    BTreeMap::from([("disks".to_owned(), csi)])
 }
 
 /// Returns the path of an object in the API, with a suffix such as `/stop`.

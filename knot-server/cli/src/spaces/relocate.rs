@@ -1,7 +1,7 @@
 //! `knot space move` and `recover`. Both say what would be lost before they change anything.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal as _},
     time::Duration,
 };
@@ -27,6 +27,8 @@ use crate::{
     wait::{Expectation, Goal, state_in_term},
 };
 
+/// How long the same cause may keep a space from restarting before it counts as the outcome.
+const OBSTACLE_PATIENCE: Duration = Duration::from_secs(90);
 /// Time between two checks of the spaces that were recovered together, for each thousand spaces.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -202,7 +204,7 @@ async fn report(
     }
 }
 
-/// Waits until each of these spaces that should run does so or has failed. Returns the failures.
+/// Waits until each of these spaces that should run does so, has failed or is stuck. Returns the failures.
 async fn wait_for_starts(
     client: &Client,
     ids: &BTreeSet<&str>,
@@ -214,24 +216,42 @@ async fn wait_for_starts(
     let state = |space: &Space| {
         state_in_term(space).filter(|_| !old.contains(&(&space.id, &space.generation)))
     };
+    let known: BTreeSet<_> = before.iter().map(|space| (&space.id, &space.cause)).collect();
+    let mut first_seen = BTreeMap::new();
     while progress.elapsed() < limit {
         let mut spaces = client.get::<Spaces>(&routes::LIST_SPACES.at([])).await?.value.spaces;
         let delay = POLL_INTERVAL.mul_f64(spaces.len().div_ceil(1_000) as f64);
         spaces.retain(|space| ids.contains(&*space.id) && space.desired == Desired::Running);
         let with = |wanted| spaces.iter().filter(move |space| state(space) == Some(wanted));
         let running = with(Observed::Running).count();
-        if running + with(Observed::Failed).count() == spaces.len() {
-            let line = |space: &Space| {
-                format!(
-                    "{}/{}: {}",
-                    space.owner,
-                    space.name,
-                    space.cause.as_deref().unwrap_or_default()
-                )
-            };
-            return Ok(with(Observed::Failed).map(line).collect());
+        let line = |space: &Space| {
+            format!(
+                "{}/{}: {}",
+                space.owner,
+                space.name,
+                space.cause.as_deref().unwrap_or_default()
+            )
+        };
+        // The old generation does not end while its replacement waits for a volume.
+        let held_up = spaces.iter().filter(|space| {
+            old.contains(&(&space.id, &space.generation))
+                && space.cause.is_some()
+                && !known.contains(&(&space.id, &space.cause))
+        });
+        let (obstacles, now) = (Vec::from_iter(held_up.map(line)), progress.elapsed());
+        first_seen.retain(|obstacle: &String, _| obstacles.contains(obstacle));
+        let mut failed: Vec<_> = with(Observed::Failed).map(line).collect();
+        for obstacle in &obstacles {
+            let since: Duration = *first_seen.entry(obstacle.clone()).or_insert(now);
+            if now >= since + OBSTACLE_PATIENCE {
+                failed.push(obstacle.clone());
+            }
         }
-        progress.report(&format!("{running} of {} spaces run again", spaces.len()));
+        if running + failed.len() == spaces.len() {
+            return Ok(failed);
+        }
+        let obstacle = obstacles.first().map(|one| format!("; {}", clean(one))).unwrap_or_default();
+        progress.report(&format!("{running} of {} spaces run again{obstacle}", spaces.len()));
         sleep(delay).await;
     }
     Err(Failure::timed_out(format!(

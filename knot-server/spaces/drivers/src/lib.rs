@@ -23,5 +23,5 @@ pub use self::{
         ParseUserRangeError, RequiredIsolation, UserRange, launcher,
     },
     manual::Manual,
-    nomad::{Nomad, Settings as NomadSettings, Tls as NomadTls},
+    nomad::{Csi as NomadCsi, Nomad, Settings as NomadSettings, Tls as NomadTls},
 };

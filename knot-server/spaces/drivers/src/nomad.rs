@@ -11,6 +11,7 @@
 mod api;
 mod cause;
 pub(super) mod config;
+mod csi;
 mod exec;
 mod found;
 mod identity;
@@ -24,7 +25,7 @@ mod tls;
 mod values;
 mod volume;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::model::EngineNode;
@@ -45,7 +46,7 @@ use self::{
 use super::locks::Locks;
 use crate::archive::Archive;
 
-pub use self::tls::Tls;
+pub use self::{csi::Csi, tls::Tls};
 
 /// Settings of the Nomad driver.
 #[derive(Clone)]
@@ -74,6 +75,8 @@ pub struct Nomad {
     settings: Settings,
     agent: Archive,
     other_agents: Vec<Archive>,
+    /// The settings of CSI plugins, by their ids.
+    csi: BTreeMap<String, Csi>,
     desired_changes: Arc<dyn DesiredChanges>,
     api: Api,
     locks: Locks,
@@ -115,6 +118,7 @@ impl Nomad {
             settings,
             agent,
             other_agents: Vec::new(),
+            csi: BTreeMap::new(),
             desired_changes,
             api,
             locks,
@@ -126,6 +130,17 @@ impl Nomad {
     #[must_use]
     pub fn with_other_agents(self, other_agents: Vec<Archive>) -> Self {
         Self { other_agents, ..self }
+    }
+
+    /// Adds the settings of CSI plugins, by their ids.
+    #[must_use]
+    pub fn with_csi(self, csi: BTreeMap<String, Csi>) -> Self {
+        Self { csi, ..self }
+    }
+
+    /// Removes the secrets of all CSI plugins from a message.
+    fn hide_secrets(&self, message: &mut String) {
+        self.csi.values().for_each(|csi| csi.hide_secrets(message));
     }
 
     /// Returns the namespace for a space that has no volumes yet.

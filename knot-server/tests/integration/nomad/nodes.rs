@@ -50,6 +50,17 @@ impl Scene {
         assert_eq!(self.site.shell("dev", "cat /data/note"), "kept\n");
     }
 
+    /// Returns Nomad's id of the volume of `dev`.
+    fn volume(&self) -> String {
+        self.nomad.get("volumes?type=csi&namespace=knot")[0]["Name"].as_str().unwrap().to_owned()
+    }
+
+    /// Detaches that volume in the storage system.
+    fn detach(&self) {
+        let file = self.nomad.directory.join(format!("disks/{}.node", self.volume()));
+        std::fs::remove_file(file).unwrap();
+    }
+
     /// Starts a client again, and waits until it can run spaces with CSI volumes.
     fn bring_back(&self, node: usize) {
         self.nomad.command(&format!("start {node}"));
@@ -110,6 +121,8 @@ impl Scene {
             site.try_knot(&format!("{command} --dry-run")).ok()
         });
         assert!(plan.contains("restarts with its volumes"), "{plan}");
+        assert!(plan.contains(&format!("volume 0001-{} of plugin disks", self.volume())), "{plan}");
+        self.detach();
         assert!(site.refused(&command).contains("failed for 1 of 2 spaces"));
         assert_eq!(site.cluster.space(0, "dev")["observed"], "running");
         self.assert_continues("1.2", 1);
@@ -154,6 +167,12 @@ impl Scene {
             Some(())
         });
         if clicked.is_some() {
+            let step = format!("detach volume 0001-{}", self.volume());
+            patiently("the space to name the step", || {
+                cluster.space(0, "dev")["cause"].as_str()?.contains(&step).then_some(())
+            });
+            wait_for_doctor(cluster, &["still waits for CSI volumes", &step]);
+            self.detach();
             self.assert_continues("1.4", 1);
         }
     }

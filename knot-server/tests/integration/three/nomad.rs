@@ -39,8 +39,9 @@ impl SharedNomad {
         let Self { nomad, proxy: Proxy { address, .. }, namespace } = self;
         format!(
             "[docker]\nenabled = false\n[nomad]\naddress = '{address}'\nnamespace = '{namespace}'\n\
-             token_file = '{}/{namespace}.token'\n",
-            nomad.directory.display()
+             token_file = '{}/{namespace}.token'\n{}",
+            nomad.directory.display(),
+            nomad.csi_settings()
         )
     }
 

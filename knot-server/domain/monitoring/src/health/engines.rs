@@ -50,7 +50,19 @@ impl Overview {
                 "Restart spaces when it suits their users. Those with host volumes need this node.",
             )
         });
-        silent.chain(draining).collect()
+        let attaching = self.nodes(NodeTrouble::Attaching).into_iter().map(|node| {
+            let volumes = Vec::from_iter(node.volumes.values().cloned()).join(", ");
+            problem(
+                format!("attaching-node/{}", node.name),
+                format!("Nomad's node {} still waits for CSI volumes.", node.name),
+                format!("{} on it cannot start or stop.", counted(node.spaces.len(), "space")),
+                format!(
+                    "If a node has died, detach {volumes} from that machine in the storage system. \
+                     Otherwise check the plugin's log."
+                ),
+            )
+        });
+        silent.chain(draining).chain(attaching).collect()
     }
 }
 

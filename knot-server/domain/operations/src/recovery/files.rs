@@ -61,10 +61,16 @@ pub(super) fn place(files: &ServerFiles, data: &Path) -> io::Result<String> {
 /// Returns all settings that are absolute paths. So no driver has to list its own.
 fn paths(config: &mut Table) -> impl Iterator<Item = &mut String> {
     let sections = config.iter_mut().filter_map(|(_, section)| section.as_table_mut());
-    sections.flat_map(Table::iter_mut).filter_map(|(_, value)| match value {
-        Value::String(path) if path.starts_with('/') => Some(path),
-        _ => None,
-    })
+    sections.flat_map(paths_in)
+}
+
+fn paths_in(section: &mut Table) -> Vec<&mut String> {
+    let paths = section.iter_mut().flat_map(|(_, value)| match value {
+        Value::String(path) if path.starts_with('/') => vec![path],
+        Value::Table(inner) => paths_in(inner),
+        _ => Vec::new(),
+    });
+    paths.collect()
 }
 
 fn read_small(path: &Path) -> Option<Bytes> {
@@ -91,12 +97,17 @@ mod tests {
             Config::load(&Flags { data: Some(data.to_owned()), ..Flags::default() }).unwrap()
         };
         let token = old.path().join("token");
-        fs::write(&token, "secret").unwrap();
+        fs::write(&token, "key=sesame").unwrap();
         fs::write(old.path().join(identity::FILE_NAME), "").unwrap();
-        let text = format!("[nomad]\naddress = 'http://nomad:4646'\ntoken_file = {token:?}");
+        let text = format!(
+            "[nomad]\naddress = 'http://nomad:4646'\ntoken_file = {token:?}\n\
+             [nomad.csi.ceph]\nsecrets_file = {token:?}\nparameters = {{ pool = 'fast' }}"
+        );
         let files = collect(&load(old.path(), text)).unwrap();
         drop(old);
         let config = load(new.path(), place(&files, new.path()).unwrap());
-        assert!(config.to_toml().contains(NAMED));
+        let text = config.to_toml();
+        assert_eq!(text.matches(NAMED).count(), 2, "{text}");
+        assert!(text.contains("fast") && !text.contains("sesame"), "{text}");
     }
 }

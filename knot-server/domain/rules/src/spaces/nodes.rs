@@ -25,8 +25,8 @@ use super::{change, repository::implied_volumes};
 
 /// Returns what would become of the spaces if a node were given up.
 pub async fn preview(app: &App, caller: &Caller, key: &str) -> Result<Recoveries, Problem> {
-    let (_, spaces) = find_dead(app, caller, key).await?;
-    Ok(describe_all(app, &spaces))
+    let (node, spaces) = find_dead(app, caller, key).await?;
+    Ok(describe_all(app, &node, &spaces))
 }
 
 /// Gives up a silent node, and restarts its spaces. The returned token covers the edits.
@@ -57,7 +57,7 @@ pub async fn recover(
                 Err(problem) => return Err(problem),
             }
         }
-        Ok((describe_all(&app, &spaces), token))
+        Ok((describe_all(&app, &node, &spaces), token))
     });
     recovery.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
 }
@@ -102,13 +102,13 @@ fn engine_failed(error: drivers::Error) -> Problem {
     Problem::new(Code::NoEngine, error.to_string())
 }
 
-fn describe_all(app: &App, spaces: &[Doc<Space>]) -> Recoveries {
-    let mut spaces: Vec<_> = spaces.iter().map(|space| describe(app, space)).collect();
+fn describe_all(app: &App, node: &EngineNode, spaces: &[Doc<Space>]) -> Recoveries {
+    let mut spaces: Vec<_> = spaces.iter().map(|space| describe(app, node, space)).collect();
     spaces.sort_by(|a, b| (&a.owner, &a.space).cmp(&(&b.owner, &b.space)));
     Recoveries { spaces }
 }
 
-fn describe(app: &App, space: &Doc<Space>) -> Recovery {
+fn describe(app: &App, node: &EngineNode, space: &Doc<Space>) -> Recovery {
     let home = server_name(app, space.placement.server);
     let outcome = match host_volume(app, space) {
         _ if space.desired == DesiredState::Stopped => Ok("stays stopped".to_owned()),
@@ -120,12 +120,18 @@ fn describe(app: &App, space: &Doc<Space>) -> Recovery {
         }
         None => Ok("restarts with its volumes; files outside them are lost".to_owned()),
     };
+    let step = node.volumes.get(&space.id().uuid()).map(|volumes| {
+        format!(
+            "; if the storage system still attaches {volumes} to {}, detach it there",
+            node.name
+        )
+    });
     Recovery {
         space: space.name.clone(),
         space_id: space.id().to_string(),
         owner: user_name(app, space.owner()),
         server: outcome.is_ok().then_some(home),
-        message: outcome.unwrap_or_else(|why| why),
+        message: outcome.unwrap_or_else(|why| why) + step.as_deref().unwrap_or_default(),
         ..Recovery::default()
     }
 }

@@ -25,6 +25,8 @@ const MAX_ERROR_LEN: usize = 1_000;
 /// Parts of the messages which say that something does not exist.
 const MISSING: [&str; 4] =
     ["not found", "no such volume", "unknown allocation", "error: unknown node"];
+/// Parts of the messages from or about a CSI plugin. What they miss may be a pool, and not the volume.
+const OF_PLUGIN: [&str; 3] = ["csi.controller", "plugin not found", "\" for volume \""];
 
 /// A client for a Nomad server.
 pub(super) struct Api {
@@ -305,6 +307,7 @@ pub(super) fn classify(status: u16, message: String) -> Failure {
     let lower_case = message.to_ascii_lowercase();
     let is_missing = MISSING.iter().any(|part| lower_case.contains(part))
         || lower_case.starts_with("unknown node");
+    let is_missing = is_missing && !OF_PLUGIN.iter().any(|part| lower_case.contains(part));
     // A conflict on a variable has its own status; on a job, only the message shows it.
     if status == 409 || lower_case.contains("enforcing job modify index") {
         Failure::Conflict
@@ -393,6 +396,9 @@ mod tests {
         assert!(matches!(means(403, "ACL token not found"), Failure::Forbidden(_)));
         assert!(matches!(means(500, "Unknown node 06d6f135"), Failure::NotFound));
         assert!(matches!(means(404, "No path to node"), Failure::Rejected(_)));
+        for of_plugin in ["CSI.ControllerDeleteVolume: pool not found", "plugin not found: ceph"] {
+            assert!(matches!(means(500, of_plugin), Failure::Rejected(_)), "{of_plugin}");
+        }
         let silent = "volume cannot be removed from unknown node without force=true";
         assert!(matches!(means(500, silent), Failure::Rejected(_)));
     }

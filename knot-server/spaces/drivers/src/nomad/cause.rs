@@ -24,6 +24,12 @@ pub(super) fn of_task(spec: &InstanceSpec, allocation: &Allocation, task: &str) 
     }
 }
 
+/// Returns the message of a CSI plugin that has refused to attach or mount a volume of an allocation.
+pub(super) fn of_plugin(allocation: &Allocation, task: &str) -> Option<String> {
+    let (_, event) = allocation.failure(task)?;
+    Some(event.message()).filter(|message| message.contains("\"csi_hook\""))
+}
+
 fn of_event(spec: &InstanceSpec, event: &TaskEvent) -> StartError {
     let cause = event.message();
     let lower_case = cause.to_ascii_lowercase();

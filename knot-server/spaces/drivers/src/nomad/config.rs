@@ -1,13 +1,13 @@
 //! Configuration of the Nomad cluster that runs spaces.
 
-use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use knot_input::address::normal_url;
 use knot_reconciler::drivers::{DesiredChanges, Error, Owner, Platform};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use super::{Nomad, Settings, Tls};
+use super::{Csi, Nomad, Settings, Tls, csi};
 use crate::{
     archive::Archive,
     setting::{self, InvalidSetting},
@@ -34,9 +34,11 @@ pub(crate) struct Section {
     #[serde(deserialize_with = "setting::boolean")]
     namespace_per_user: Option<bool>,
     agent_url: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    csi: BTreeMap<String, csi::Section>,
     /// The result of [`Section::load`]; `None` without an address.
     #[serde(skip)]
-    settings: Option<(Settings, Tls)>,
+    settings: Option<(Settings, Tls, BTreeMap<String, Csi>)>,
 }
 
 impl fmt::Debug for Section {
@@ -85,7 +87,11 @@ impl Section {
             agent_url: normal_url(self.agent_url.as_deref().unwrap_or(http_url), None),
             release: CLAIM_RELEASE_TIMEOUT,
         };
-        self.settings = Some((settings, tls));
+        let mut csi = BTreeMap::new();
+        for (plugin, section) in &self.csi {
+            csi.insert(plugin.clone(), section.load(plugin)?);
+        }
+        self.settings = Some((settings, tls, csi));
         Ok(())
     }
 
@@ -113,13 +119,13 @@ impl Section {
         owner: Owner,
         desired: Arc<dyn DesiredChanges>,
     ) -> Result<Option<Nomad>, Error> {
-        let Some((settings, tls)) = self.settings.clone() else { return Ok(None) };
+        let Some((settings, tls, csi)) = self.settings.clone() else { return Ok(None) };
         let archive = Archive::own().cloned().ok_or_else(|| Error::Unknown {
             platform: Platform::Nomad,
             action: "pack the agent",
             cause: "not enough memory".to_owned(),
         })?;
-        let nomad = Nomad::with_tls(owner, settings, &tls, archive, desired)?;
+        let nomad = Nomad::with_tls(owner, settings, &tls, archive, desired)?.with_csi(csi);
         Ok(Some(nomad.with_other_agents(Archive::others().to_vec())))
     }
 }

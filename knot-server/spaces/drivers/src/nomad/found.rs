@@ -96,6 +96,9 @@ impl Nomad {
         let group = job::group(meta.labels.generation);
         allocations.retain(|allocation| allocation.task_group == group);
         allocations.sort_by_key(|allocation| allocation.create_index);
+        for message in allocations.iter_mut().flat_map(Allocation::messages_mut) {
+            self.hide_secrets(message);
+        }
         self.resolve_doubts(&mut allocations).await?;
         Ok(allocations)
     }

@@ -59,6 +59,9 @@ pub(super) struct Allocation {
     pub(super) create_index: u64,
     #[serde(default)]
     pub(super) modify_index: u64,
+    /// In nanoseconds, by the clock of Nomad's server.
+    #[serde(default)]
+    pub(super) create_time: i64,
     /// Whether the node was given up, or has come back without the allocation. Nomad never learns how
     /// such an allocation ended.
     #[serde(skip)]
@@ -159,6 +162,21 @@ impl Allocation {
     /// Returns whether nothing of the allocation can run any longer.
     pub(super) fn has_ended(&self) -> bool {
         !matches!(self.client_status.as_str(), "pending" | "running") && !self.is_in_doubt()
+    }
+
+    /// Returns whether the node has set up no task yet. It attaches and mounts CSI volumes first.
+    pub(super) fn is_unprepared(&self) -> bool {
+        let mut events = self.tasks().flat_map(|(_, task)| task.events());
+        self.client_status == "pending"
+            && events
+                .all(|event| matches!(event.kind.as_str(), "Received" | "Killing" | "Signaling"))
+    }
+
+    /// Returns the messages that may quote a CSI plugin.
+    pub(super) fn messages_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let tasks = self.task_states.iter_mut().flat_map(BTreeMap::values_mut);
+        let events = tasks.flat_map(|task| task.events.iter_mut().flatten());
+        events.flat_map(|event| [&mut event.display_message, &mut event.setup_error])
     }
 
     /// Returns the tasks with their names.

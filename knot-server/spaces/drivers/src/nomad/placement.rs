@@ -83,6 +83,9 @@ impl Nomad {
         let mut all = self.volumes_for(spec).await?;
         let existing: Vec<_> =
             spec.mounts.iter().filter_map(|mount| Some((mount, find(&all, mount)?))).collect();
+        for (_, stored) in &existing {
+            self.finish_replacement(stored).await.map_err(failed)?;
+        }
         let namespace = self.namespace_for(spec, &existing).await?;
         let parsed = match &spec.job {
             Some(hcl) => Some(self.parse(&namespace, hcl).await?),

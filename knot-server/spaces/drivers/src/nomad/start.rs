@@ -18,7 +18,7 @@ use super::{
     model::Allocation,
     node::silence,
     placement::Prepared,
-    volume::Stored,
+    volume::{Stored, attachments::PATIENCE},
 };
 use crate::fence::check;
 
@@ -26,6 +26,8 @@ use crate::fence::check;
 const MAX_ATTEMPTS: u32 = 4;
 /// How long to wait until Nomad finds a node for a job.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a node may take to attach and mount CSI volumes.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Grace period for what a failed start or the space's old home left running.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(10);
 /// Minimum time between two queries to which Nomad responds at once.
@@ -188,6 +190,7 @@ impl Nomad {
             });
         };
         let (begin, mut reported, mut last_index) = (Instant::now(), HashMap::new(), None);
+        let mut is_explained = false;
         loop {
             let queried_at = Instant::now();
             let response =
@@ -211,16 +214,43 @@ impl Nomad {
                 let cause = silence(&allocation.node_name);
                 return Err(Platform::Nomad.unknown("start the space", cause).into());
             }
+            let is_late = begin.elapsed() > ATTACH_TIMEOUT;
+            if (is_late || (!is_explained && begin.elapsed() > PATIENCE))
+                && let Some(cause) = self.why_unattached(allocation, &meta.volumes).await
+            {
+                if is_late {
+                    return Err(Platform::Nomad.unknown("start the space", cause).into());
+                }
+                is_explained = true;
+                progress.line(cause);
+            }
             match allocation.state(&meta.task) {
                 State::Running => {
                     progress.line("the task is running");
                     let (id, labels) = (InstanceId(id), labels.clone());
                     return Ok(Instance { id, labels, state: State::Running });
                 }
-                State::Ended(_) => return Err(cause::of_task(spec, allocation, &meta.task)),
+                State::Ended(_) => return Err(self.why_ended(spec, allocation, &meta).await),
                 State::Created => tokio::time::sleep_until(queried_at + QUERY_INTERVAL).await,
             }
         }
+    }
+
+    /// Returns why an allocation has ended before its agent ran.
+    async fn why_ended(
+        &self,
+        spec: &InstanceSpec,
+        allocation: &Allocation,
+        meta: &Meta,
+    ) -> StartError {
+        if let Some(refusal) = cause::of_plugin(allocation, &meta.task)
+            && let Some(remedy) = self.how_to_detach(&meta.volumes).await
+        {
+            let cause =
+                format!("{refusal}; {remedy}, or else check `nomad.csi`; then start it again");
+            return Platform::Nomad.unknown("mount a volume", cause).into();
+        }
+        cause::of_task(spec, allocation, &meta.task)
     }
 
     /// Returns how long the scheduler may take. The release of a volume's claim is the slowest

@@ -14,6 +14,7 @@ use super::{
     job,
     model::Allocation,
     node::silence,
+    volume::attachments::PATIENCE,
 };
 
 /// How often to try again after another server has changed the job first.
@@ -101,10 +102,13 @@ impl Nomad {
 
     /// Frees the volumes of a job whose node was given up. Nomad has placed a replacement, which waits
     /// for them and does not end before it has them.
-    async fn release_volumes(&self, found: &NomadJob) {
+    async fn release_volumes(&self, found: &NomadJob, until: Instant) {
         for volume in &found.meta.volumes {
             for stored in self.volumes(Some(*volume)).await.unwrap_or_default() {
-                if let Err(error) = self.wait_for_volume(&stored).await {
+                let left = until.saturating_duration_since(Instant::now());
+                if stored.node.is_none()
+                    && let Err(error) = self.wait_for_release(&stored, left).await
+                {
                     tracing::warn!(%volume, %error, "releasing a dead node's volume failed");
                 }
             }
@@ -118,8 +122,9 @@ impl Nomad {
         grace: Duration,
     ) -> Result<Stopped, StopError> {
         let failed = |failure: Failure| StopError::from(failure.into_error("stop the job"));
+        let attached_by = Instant::now() + PATIENCE;
         if found.allocations.iter().any(|allocation| allocation.is_abandoned) {
-            self.release_volumes(found).await;
+            self.release_volumes(found, attached_by).await;
         }
         let (id, task) = (found.id().0, found.meta.task.clone());
         let (begin, mut killed, mut last_index) = (Instant::now(), false, None);
@@ -151,6 +156,12 @@ impl Nomad {
             }
             if let Some(allocation) = running.iter().find(|allocation| allocation.is_in_doubt()) {
                 return Err(may_still_run(allocation));
+            }
+            if Instant::now() >= attached_by
+                && let Some(allocation) = running.first()
+                && let Some(cause) = self.why_unattached(allocation, &found.meta.volumes).await
+            {
+                return Err(Platform::Nomad.unknown("stop the space", cause).into());
             }
             if begin.elapsed() >= grace + KILL_TIMEOUT {
                 let left =

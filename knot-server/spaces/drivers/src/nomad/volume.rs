@@ -3,7 +3,9 @@
 //! Neither kind has labels. The volume's name contains the id of the cluster that owns it. Its data
 //! belongs to the space, and follows the space to its home.
 
+pub(super) mod attachments;
 mod claims;
+mod registration;
 
 use std::time::Duration;
 
@@ -60,6 +62,14 @@ pub(super) struct Stored {
     state: String,
     #[serde(default)]
     pub(super) create_index: u64,
+    #[serde(rename = "PluginID", default)]
+    plugin: String,
+    /// The id of a CSI volume in its storage system.
+    #[serde(rename = "ExternalID", default)]
+    external_id: String,
+    /// Whether Nomad has a spare registration of the volume. The real one may then be missing.
+    #[serde(skip)]
+    has_spare: bool,
 }
 
 /// Where and how to create a host volume.
@@ -110,7 +120,7 @@ impl Nomad {
             }));
         }
         volumes.sort_by_key(|volume| volume.create_index);
-        Ok(volumes)
+        Ok(registration::merge_spares(volumes))
     }
 
     /// Creates a volume that does not exist. Only a host volume uses `directory`.
@@ -134,6 +144,9 @@ impl Nomad {
             Kind::Csi(plugin) => {
                 put(&mut volume, "ID", json!(name));
                 put(&mut volume, "PluginID", json!(plugin));
+                if let Some(csi) = self.csi.get(&plugin) {
+                    csi.add_to_new(&mut volume);
+                }
                 (format!("v1/volume/csi/{name}/create"), json!({ "Volumes": [volume] }))
             }
             Kind::Host => {
@@ -149,6 +162,10 @@ impl Nomad {
         let Err(failure) = self.api.send::<Value>(Method::PUT, &path, &query, &body).await else {
             return Ok(());
         };
+        let failure = match Kind::of(spec) {
+            Kind::Csi(plugin) => self.refused_by(&plugin, failure),
+            Kind::Host => failure,
+        };
         // Another server may have created the volume first.
         match self.volumes(Some(spec.id)).await {
             Ok(found) if !found.is_empty() => Ok(()),
@@ -156,10 +173,20 @@ impl Nomad {
         }
     }
 
+    /// Adds the remedy to a failure of a CSI plugin, and removes secrets.
+    fn refused_by(&self, plugin: &str, failure: Failure) -> Failure {
+        let Failure::Rejected(mut cause) = failure else { return failure };
+        self.hide_secrets(&mut cause);
+        Failure::Rejected(format!(
+            "{cause}; let an admin check the plugin, and `nomad.csi.{plugin}` in this server's \
+             configuration"
+        ))
+    }
+
     /// Waits until a job can use a volume.
     pub(super) async fn wait_for_volume(&self, stored: &Stored) -> Result<(), VolumeError> {
         if stored.node.is_none() {
-            return self.wait_for_release(stored).await;
+            return self.wait_for_release(stored, self.settings.release).await;
         }
         let (begin, mut backoff, mut state) = (Instant::now(), POLL_BACKOFF, stored.state.clone());
         let action = "prepare a volume";
@@ -184,7 +211,7 @@ impl Nomad {
             let mut query = vec![("namespace", stored.namespace.as_str())];
             let kind = if stored.node.is_some() { "host" } else { "csi" };
             match &stored.node {
-                None => self.wait_for_release(&stored).await?,
+                None => self.wait_for_release(&stored, self.settings.release).await?,
                 Some(node) => match self.node(node).await {
                     // The files are gone with the node, so Nomad need only forget the volume.
                     Ok(None) => query.push(("force", "true")),
@@ -196,8 +223,12 @@ impl Nomad {
             }
             match self.api.delete(&format!("v1/volume/{kind}/{}/delete", stored.id), &query).await {
                 Ok(()) | Err(Failure::NotFound) => {}
-                Err(Failure::Rejected(by)) if by.contains("in use") => {
+                Err(Failure::Rejected(mut by)) if by.contains("in use") => {
+                    self.hide_secrets(&mut by);
                     return Err(VolumeError::InUse { volume, by });
+                }
+                Err(failure) if stored.node.is_none() => {
+                    return Err(failed(self.refused_by(&stored.plugin, failure)));
                 }
                 Err(failure) => return Err(failed(failure)),
             }

@@ -12,6 +12,8 @@ use crate::drivers::{Error, Platform};
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of nodes of an engine to report.
 const MAX_NODES: usize = 64;
+/// Maximum number of spaces on a node whose volumes to name.
+const MAX_NAMED: usize = 5;
 
 impl Engines {
     /// Asks the engines for their nodes that are silent or being drained, with or without spaces.
@@ -55,6 +57,10 @@ impl Engines {
             Ok(mut nodes) => {
                 nodes.retain(|node| !node.spaces.is_empty());
                 nodes.truncate(MAX_NODES);
+                for node in &mut nodes {
+                    node.volumes =
+                        std::mem::take(&mut node.volumes).into_iter().take(MAX_NAMED).collect();
+                }
                 let is_mended =
                     snapshot.responding.contains(&platform) && snapshot.faults.clear(platform);
                 let before = snapshot.nodes.insert(platform, nodes.clone()).unwrap_or_default();

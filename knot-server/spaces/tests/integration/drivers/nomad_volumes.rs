@@ -1,10 +1,12 @@
 //! Tests volumes on a Nomad with two nodes.
 
-use std::{fs, time::Duration};
+use std::{collections::BTreeMap, fs, time::Duration};
 
 use knot_spaces::drivers::{
     Driver, InstanceSpec, Mount, Platform, Progress, VolumeError, VolumeSpec,
 };
+use knot_test_support::nomad::{CSI_KEY, csi};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
@@ -16,6 +18,8 @@ use super::{
 on!(nomad, Nomad:
     host_volumes_stay_together_and_can_be_replaced, host_volumes_go_to_nodes_with_room,
     a_stuck_volume_claim_is_reported, a_job_follows_its_owner_unless_volumes_hold_it,
+    a_plugin_gets_the_current_secrets_and_no_error_shows_them,
+    a_start_continues_from_a_spare_registration,
 );
 
 fn host_volume(id: Uuid, name: &str) -> Mount {
@@ -95,6 +99,51 @@ async fn a_stuck_volume_claim_is_reported(fixture: &Fixture) {
     fixture.driver.stop(&second, GRACE).await.unwrap();
     fixture.driver.remove_volume(fixture.volume).await.unwrap();
     assert!(!directory.exists());
+}
+
+async fn a_plugin_gets_the_current_secrets_and_no_error_shows_them(fixture: &Fixture) {
+    let with = |settings| fixture.nomad_with(|_| {}).with_csi(settings);
+    let volume = fixture.volume_spec();
+    let error = with(BTreeMap::new()).ensure_volume(&volume).await.unwrap_err().to_string();
+    assert!(error.contains("clusterID") && error.contains("nomad.csi.disks"), "{error}");
+    let error = with(csi("another-key")).ensure_volume(&volume).await.unwrap_err().to_string();
+    assert!(error.contains("key *** not found"), "{error}");
+
+    fixture.driver.ensure_volume(&volume).await.unwrap();
+    let name = fixture.driver.list_volumes().await.unwrap().unwrap().remove(0).name;
+    let directory = fixture.nomad().directory.join("disks").join(name);
+    fs::write(directory.with_extension("key"), "another-key").unwrap();
+    let not_started = fixture.start(&fixture.spec(1)).await.unwrap_err().to_string();
+    let not_removed = fixture.driver.remove_volume(volume.id).await.unwrap_err().to_string();
+    for error in [not_started, not_removed] {
+        assert!(error.contains("nomad.csi") && !error.contains(CSI_KEY), "{error}");
+    }
+    with(csi("another-key")).remove_volume(volume.id).await.unwrap();
+    assert!(!directory.exists());
+}
+
+async fn a_start_continues_from_a_spare_registration(fixture: &Fixture) {
+    fixture.driver.ensure_volume(&fixture.volume_spec()).await.unwrap();
+    let name = fixture.driver.list_volumes().await.unwrap().unwrap().remove(0).name;
+    let nomad = fixture.nomad();
+    // A server has died after it has removed the real registration.
+    let [real, spare] = ["", "-spare"].map(|end| format!("volume/csi/{name}{end}?namespace=knot"));
+    let mut volume = nomad.get(&real);
+    volume["ID"] = json!(format!("{name}-spare"));
+    volume["Context"]["mark"] = json!("kept");
+    nomad.send("PUT", &spare, &json!({ "Volumes": [volume] }));
+    nomad.send("DELETE", &real, &Value::Null);
+    assert_eq!(listed(fixture).await, [fixture.volume]);
+
+    let directory = nomad.directory.join("disks").join(&name);
+    fs::write(directory.with_extension("watched"), "").unwrap();
+    let error = fixture.start(&fixture.spec(1)).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("detach volume 0001-{name}")), "{error}");
+    fs::remove_file(directory.with_extension("watched")).unwrap();
+    assert_starts(fixture, &fixture.spec(2)).await;
+    assert_eq!(fs::read_to_string(directory.with_extension("mount")).unwrap(), "ext4 noatime");
+    assert_eq!(nomad.get(&real)["Context"]["mark"], "kept");
+    assert_eq!(nomad.request(&nomad.address, "GET", &spare, &Value::Null).0, 404);
 }
 
 async fn a_job_follows_its_owner_unless_volumes_hold_it(fixture: &Fixture) {
