@@ -261,6 +261,9 @@ pub struct NetworkStatus {
     pub address: String,
     /// Whether the server does not respond at that address.
     pub is_address_dead: bool,
+    /// What the server finds wrong with its own addresses or those of its peers, each with a remedy.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub address_flaws: BTreeMap<String, String>,
     /// Whether the server may not know the current address of the observing server.
     pub is_unaware: bool,
     /// Names of its running spaces whose agents reach no server.

@@ -1,11 +1,19 @@
 //! Addresses that change: checks the one that this server advertises, remembers which peers have not
 //! learned of a new one, and links to members at the addresses that an operator names.
 
-use std::{pin::pin, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures_util::future::join_all;
+use knot_core::{
+    id::ServerId,
+    model::{Server, ServerStatus},
+    net::{families::has_route, resolve},
+};
 use knot_server_monitoring::health::AddressState;
-use knot_server_operations::control::{Connected, EXCHANGE_TIMEOUT};
+use knot_server_operations::{
+    config::addresses::{AddressFlaw, Extent, dialable},
+    control::{Connected, EXCHANGE_TIMEOUT},
+};
 use knot_server_state::app::cluster::server_id;
 use tokio::time::{sleep, timeout};
 
@@ -17,12 +25,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const SHORT_DELAY: Duration = Duration::from_secs(1);
 /// How long `connect` waits for the documents of a member.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of flaws in a server's record.
+const MAX_FLAWS: usize = 8;
 
 /// Keeps this server's [`AddressState`] current, until the future is dropped.
 pub(super) async fn watch(node: Node) {
     let Node { replica, net, .. } = &node;
     let mut state = AddressState::of(replica, replica.me());
-    let (mut statuses, mut check) = (net.links().watch(), pin!(node.is_address_dead(SHORT_DELAY)));
+    let (mut statuses, mut check) =
+        (net.links().watch(), pin!(node.check_addresses(SHORT_DELAY, state.is_dead)));
     loop {
         statuses.mark_unchanged();
         state.unaware.retain(|peer| {
@@ -32,19 +43,67 @@ pub(super) async fn watch(node: Node) {
         state.publish(replica).await.ok();
         tokio::select! {
             Ok(()) = statuses.changed() => {}
-            is_dead = &mut check => {
-                if is_dead == Some(true) && !state.is_dead {
+            (is_dead, flaws) = &mut check => {
+                if is_dead && !state.is_dead {
                     let address = &node.config.quic_advertise;
                     tracing::warn!(address, "this server does not respond at its `quic.advertise`");
                 }
-                state.is_dead = is_dead.unwrap_or(state.is_dead);
-                check.set(node.is_address_dead(CHECK_INTERVAL));
+                for (what, remedy) in flaws.iter().filter(|(what, _)| !state.flaws.contains_key(*what)) {
+                    tracing::warn!("{what}; {remedy}");
+                }
+                (state.is_dead, state.flaws) = (is_dead, flaws);
+                check.set(node.check_addresses(CHECK_INTERVAL, is_dead));
             }
         }
     }
 }
 
 impl Node {
+    /// Returns, after a delay, whether the advertised address is dead, and the flaws with their remedies.
+    async fn check_addresses(
+        &self,
+        after: Duration,
+        was_dead: bool,
+    ) -> (bool, BTreeMap<String, String>) {
+        let is_dead = self.is_address_dead(after).await.unwrap_or(was_dead);
+        let mut flaws = Vec::new();
+        for flaw in self.config.address_flaws().await {
+            let counts = match flaw.extent {
+                Extent::Foreign => is_dead,
+                Extent::OneForeign(at) => is_dead || !self.net.reaches_itself_at(at).await,
+                Extent::Containers => self.has_user_networks(),
+                _ => true,
+            };
+            flaws.extend(counts.then_some(flaw));
+        }
+        let mut checks = Vec::new();
+        for peer in self.replica.list::<Server>() {
+            let id = ServerId(peer.id().uuid());
+            let is_linked =
+                self.net.links().watch().borrow().get(&id).is_some_and(|one| one.linked);
+            if peer.key.is_some() && id != self.replica.me() && !is_linked {
+                checks.push(self.flaw_of_peer(peer.name.clone(), peer.quic.clone()));
+            }
+        }
+        let of_peers = join_all(checks).await;
+        flaws.extend(of_peers.into_iter().flatten());
+        (is_dead, flaws.into_iter().take(MAX_FLAWS).map(|flaw| (flaw.what, flaw.remedy)).collect())
+    }
+
+    /// Returns why this server cannot even send a packet to a peer.
+    async fn flaw_of_peer(&self, name: String, address: String) -> Option<AddressFlaw> {
+        match resolve(&address).await {
+            Ok(all) => dialable(self.config.quic_listen, &all, has_route).err(),
+            Err(_) => Some(AddressFlaw::unresolved(&format!("the address of {name}"), &address)),
+        }
+    }
+
+    fn has_user_networks(&self) -> bool {
+        let me = self.replica.me();
+        let status: ServerStatus = self.replica.record(server_id(me), me).unwrap_or_default();
+        status.platforms.iter().any(|platform| matches!(platform.as_str(), "docker" | "podman"))
+    }
+
     /// Checks the advertised address after a delay. A failure counts only if it repeats.
     async fn is_address_dead(&self, after: Duration) -> Option<bool> {
         for delay in [after, SHORT_DELAY] {

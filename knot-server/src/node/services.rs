@@ -193,7 +193,7 @@ async fn update_own_document(
     if before.quic != config.quic_advertise {
         let peers = members::current(replica).into_iter().map(|member| member.id);
         let unaware = peers.filter(|peer| *peer != identity.server).collect();
-        health::AddressState { is_dead: false, unaware }.publish(replica).await?;
+        health::AddressState { unaware, ..Default::default() }.publish(replica).await?;
     }
     let Config { name, zone, quic_advertise, http_url, ssh, .. } = config.clone();
     let edit = replica.edit(own, Author::Server(identity.server), move |server| {

@@ -184,6 +184,14 @@ impl ServerOverview {
                 "Correct its `quic.advertise` and restart it, or let UDP through the firewall.",
             ));
         }
+        for (n, (what, remedy)) in network.address_flaws.iter().enumerate() {
+            findings.push(warning(
+                self.key(&format!("address-flaw-{n}")),
+                format!("{name}: {what}."),
+                "Connections that depend on this address fail.",
+                format!("On {name}, {remedy}."),
+            ));
+        }
         let udp = format!("no firewall blocks UDP from these spaces to {address}");
         if !lost_agents.is_empty() {
             findings.push(problem(

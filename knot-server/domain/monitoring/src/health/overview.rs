@@ -110,6 +110,7 @@ impl Overview {
                 let id = ServerId(server.id().uuid());
                 let network = Some(NetworkStatus {
                     address: server.quic.clone(),
+                    address_flaws: AddressState::of(replica, id).flaws,
                     is_address_dead: AddressState::of(replica, id).is_dead,
                     is_unaware: own.is_dead || own.unaware.contains(&id),
                     ..NetworkStatus::default()
