@@ -22,10 +22,16 @@ impl Address {
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let invalid = |why: &str| {
             Failure::usage(format!(
-                "invalid server address `{text}` ({why}): expected https://HOST[:PORT] or HOST:PORT"
+                "invalid server address `{text}` ({why}): expected https://HOST[:PORT] or HOST:PORT, with an \
+                 IPv6 address in brackets"
             ))
         };
-        let text = text.trim();
+        // A URL has an IPv6 address in brackets.
+        let ipv6 = knot_input::address::host_port(text, 1)
+            .ok()
+            .filter(|parsed| parsed.host.contains(':') && !text.contains(['[', '/']));
+        let ipv6 = ipv6.map(|parsed| format!("[{}]", parsed.host));
+        let text = ipv6.as_deref().unwrap_or(text.trim());
         let with_scheme = if text.contains("://") {
             text.to_owned()
         } else {
@@ -146,6 +152,8 @@ mod tests {
             ("localhost:8080", "http://localhost:8080"),
             ("127.0.0.1:8080", "http://127.0.0.1:8080"),
             ("[::1]:8080", "http://[::1]:8080"),
+            ("fd00::1", "https://[fd00::1]"),
+            ("[fd00::1]:8443", "https://[fd00::1]:8443"),
             ("knot.example:8080", "https://knot.example:8080"),
             ("knot.example", "https://knot.example"),
             ("http://knot.example/", "http://knot.example"),
@@ -157,8 +165,16 @@ mod tests {
 
     #[test]
     fn invalid_addresses_are_rejected() {
-        for text in ["", "ftp://x", "https://", "https://a:b@c", "https://x?y", "http://x y", "x#y"]
-        {
+        for text in [
+            "",
+            "ftp://x",
+            "fd00::1:8443",
+            "https://",
+            "https://a:b@c",
+            "https://x?y",
+            "http://x y",
+            "x#y",
+        ] {
             assert!(Address::parse(text).is_err(), "{text}");
         }
     }

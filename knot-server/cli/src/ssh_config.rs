@@ -93,7 +93,8 @@ fn clean(text: &str) -> String {
 fn split_address(address: &str) -> (String, String) {
     let address = clean(address).replace(' ', "");
     let (host, port) = address.rsplit_once(':').unwrap_or((&address, "2222"));
-    (host.trim_matches(['[', ']']).to_owned(), port.to_owned())
+    // ssh would expand the percent sign before the interface of an IPv6 address.
+    (host.trim_matches(['[', ']']).replace('%', "%%"), port.to_owned())
 }
 
 /// Returns the configuration: a block for each server, one for the first that responds if there are
@@ -280,6 +281,16 @@ mod tests {
         let command = r"    ProxyCommand '/opt/100%% knot'\''s/knot' ssh-dial 'a.example:2222' 'b.example:2222'";
         assert!(two.lines().any(|line| line == command), "{two}");
         assert!(two.contains("Host *.knot\n    ProxyJump knot-servers\n"), "{two}");
+    }
+
+    #[test]
+    fn ipv6_addresses_have_brackets_only_before_a_port() {
+        let gateways = ["[fd00::1]:22", "[fe80::1%2]:23"]
+            .map(|address| Gateway { server: "a".to_owned(), address: address.to_owned() });
+        let text = config(Path::new("/f"), Path::new("/knot"), &gateways);
+        assert!(text.contains("HostName fd00::1\n    Port 22\n    HostKeyAlias "), "{text}");
+        assert!(text.contains("HostName fe80::1%%2\n"), "{text}");
+        assert!(text.contains("ssh-dial '[fd00::1]:22' '[fe80::1%%2]:23'\n"), "{text}");
     }
 
     #[test]
