@@ -5,6 +5,7 @@ mod absent;
 mod alternating;
 pub(crate) mod balancers;
 mod drain;
+mod families;
 mod frozen;
 pub(crate) mod full_disk;
 pub(crate) mod load;
