@@ -22,6 +22,7 @@
 //! - `system` starts a container whose files outlast a stop, and finds its changes.
 //! - [`ownership`] gives new volumes to the image's user, before the space starts.
 //! - `image_files` brings the files of a new image into the volumes that hide them.
+//! - `trial` tries out an engine from inside a throwaway container.
 //! - `supervisor` starts a service again when it ends.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
@@ -94,6 +95,8 @@ pub mod supervisor;
 #[doc(hidden)]
 pub mod system;
 mod tree;
+#[doc(hidden)]
+pub mod trial;
 pub mod usage;
 mod user;
 mod workspace;

@@ -9,7 +9,7 @@ use std::{
 
 use knot_agent::{
     addresses, agent, disk_usage, gate, git_credential, hosts, image_files, launch,
-    launch::Settings, ownership, probe, session_leader, sessions, supervisor, system,
+    launch::Settings, ownership, probe, session_leader, sessions, supervisor, system, trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Some(first) if first == git_credential::ARGUMENT => return git_credential::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == disk_usage::ARGUMENT => return disk_usage::run(arguments),
+        Some(first) if first == trial::ARGUMENT => return trial::run(arguments),
         Some(first) if first == gate::ARGUMENT => return gate::run(),
         Some(first) if first == gate::TUNNEL => return gate::tunnel(arguments),
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),

@@ -29,6 +29,8 @@ pub mod rescue;
 mod session;
 pub mod system;
 mod terminals;
+#[doc(hidden)]
+pub mod trial;
 pub mod workspace;
 
 use std::{

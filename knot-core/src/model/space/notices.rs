@@ -61,6 +61,8 @@ pub enum NoticeTopic {
     SystemReset,
     /// The home has refused a restart or a rebuild, because the space could not start again.
     RestartRefused,
+    /// The engine does not enforce a limit of the template.
+    LimitIgnored,
     /// A topic from another version.
     #[default]
     #[serde(other)]

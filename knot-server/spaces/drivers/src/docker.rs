@@ -17,6 +17,7 @@ mod disk;
 mod editor;
 mod empty;
 mod engine;
+mod errand;
 mod find;
 mod firewall;
 mod gate;
@@ -34,6 +35,7 @@ mod pull;
 mod pulled;
 mod rescue;
 mod scratch;
+mod separation;
 mod services;
 mod settings;
 mod shipped;
@@ -43,17 +45,19 @@ mod supervision;
 mod survey;
 mod sweep;
 mod system;
+mod trial;
 mod user;
 mod volume;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::BoxFuture;
-use knot_core::agent::{ADDRESSES_PATH, system::START_LINE};
+use knot_core::agent::{ADDRESSES_PATH, Launch, system::START_LINE};
 use knot_reconciler::drivers::{
     Disk, Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
     Systems, VolumeError, VolumeSpec,
+    trial::{Protection, Scrutiny, Trial, Verdict},
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -87,6 +91,8 @@ pub struct Docker {
     systems: system::Memory,
     machine: OnceCell<Machine>,
     loopback: loopback::Ipv6Loopback,
+    separation: separation::Separation,
+    trials: trial::Trials,
     unused: Mutex<Unused>,
     /// How long to keep networks and agents that no container uses.
     keep: Duration,
@@ -134,6 +140,8 @@ impl Docker {
             systems: system::Memory::default(),
             machine: OnceCell::new(),
             loopback: loopback::Ipv6Loopback::new(flavour),
+            separation: separation::Separation::default(),
+            trials: trial::Trials::default(),
             unused: Mutex::default(),
             keep: Duration::ZERO,
         }
@@ -256,6 +264,18 @@ impl Driver for Docker {
 
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {
         Box::pin(async { self.version().await.map_err(self.failed("return its version")) })
+    }
+
+    fn trial<'a>(&'a self, launch: &'a Launch) -> BoxFuture<'a, Result<Option<Trial>, Error>> {
+        Box::pin(async move { self.try_all(launch).await.map(Some) })
+    }
+
+    fn protections<'a>(
+        &'a self,
+        wanted: &'a [Protection],
+        scrutiny: Scrutiny,
+    ) -> BoxFuture<'a, Result<BTreeMap<Protection, Verdict>, Error>> {
+        Box::pin(self.find_protections(wanted, scrutiny))
     }
 
     fn start<'a>(

@@ -57,6 +57,19 @@ impl Request {
         self
     }
 
+    /// Returns the messages, for a process in another network namespace to send.
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Checks all replies that such a process has received.
+    pub(super) fn check(&self, replies: &[u8]) -> io::Result<()> {
+        match acknowledgements(replies)? < self.acknowledged {
+            true => Err(io::Error::other("an acknowledgement is missing")),
+            false => Ok(()),
+        }
+    }
+
     /// Sends the messages, and waits until the kernel has carried them out. `protocol` is `None`
     /// for interfaces and routes.
     pub(super) fn send(self, protocol: Option<Protocol>) -> io::Result<()> {
@@ -127,6 +140,13 @@ mod tests {
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
         assert_eq!(acknowledgements(&[0; 40]).unwrap(), 0);
         assert_eq!(acknowledgements(&[1; 3]).unwrap(), 0);
+    }
+
+    #[test]
+    fn each_message_needs_an_acknowledgement() {
+        let request = Request::default().message(1, 0, &[], &[]).message(2, 0, &[], &[]);
+        assert!(request.check(&reply(ERROR, 0)).is_err());
+        assert!(request.check(&reply(ERROR, 0).repeat(2)).is_ok());
     }
 
     #[test]

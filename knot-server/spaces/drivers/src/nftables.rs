@@ -30,6 +30,11 @@ pub(super) enum Hook {
 impl Chain {
     /// Creates the chain if necessary, and replaces its rules by this one, in one transaction.
     pub(super) fn set_rule(&self, expressions: &[Vec<u8>]) -> io::Result<()> {
+        self.request(expressions).send(Some(NETFILTER))
+    }
+
+    /// Returns the request of [`Self::set_rule`].
+    pub(super) fn request(&self, expressions: &[Vec<u8>]) -> Request {
         const BEGIN: u16 = 16;
         const END: u16 = 17;
         // The upper byte is the number of the subsystem, nf_tables.
@@ -50,7 +55,6 @@ impl Chain {
             .message(DELETE_RULES, 0, &ip, &[table(), string(2, self.name)])
             .message(NEW_RULE, CREATE | APPEND, &ip, &rule)
             .marker(END, &batch)
-            .send(Some(NETFILTER))
     }
 }
 

@@ -22,15 +22,20 @@ mod services;
 mod shared;
 mod shipping;
 mod systems;
+pub mod trial;
 pub mod volumes;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use knot_core::model::{EngineNode, LocalIsolation};
+use knot_core::{
+    agent::Launch,
+    model::{EngineNode, LocalIsolation},
+};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use self::trial::{Protection, Scrutiny, Trial, Verdict};
 pub use self::{
     disk::{Capacity, Disk},
     error::{Error, LeftoversError, StartError, StopError, VolumeError},
@@ -117,6 +122,30 @@ pub trait Driver: Send + Sync {
     /// # Errors
     /// [`Error::Unreachable`] if the engine does not respond.
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>>;
+
+    /// Tries the way to the home and each protection with throwaway containers, and removes them. `launch` has the
+    /// home and a key that it expects. Returns `None` if the platform has no trial.
+    ///
+    /// # Errors
+    /// The trial did not finish, which says nothing about its checks.
+    #[doc(hidden)]
+    fn trial<'a>(&'a self, _launch: &'a Launch) -> BoxFuture<'a, Result<Option<Trial>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Returns a verdict on at least each wanted protection, from a recent trial or a new one. Returns none if
+    /// the platform has no trial, or if `scrutiny` needs none.
+    ///
+    /// # Errors
+    /// The trial did not finish.
+    #[doc(hidden)]
+    fn protections<'a>(
+        &'a self,
+        _wanted: &'a [Protection],
+        _scrutiny: Scrutiny,
+    ) -> BoxFuture<'a, Result<BTreeMap<Protection, Verdict>, Error>> {
+        Box::pin(async { Ok(BTreeMap::new()) })
+    }
 
     /// Unpacks the editor's archive for the instances that [share it](InstanceSpec::shares_editor), unless the engine
     /// has it already, has another architecture, or has no such instance. By default, instances share none.

@@ -34,6 +34,7 @@ pub mod placement;
 pub mod plan;
 pub mod policy;
 pub mod port_variables;
+pub mod protections;
 pub mod record;
 pub mod rendezvous;
 pub mod reserved;

@@ -13,7 +13,7 @@ use bollard::models::{
     HostConfigLogConfig, Mount, PortBinding, RestartPolicy, RestartPolicyNameEnum,
 };
 use knot_core::{
-    agent::workspace::Restart,
+    agent::{trial::Limits, workspace::Restart},
     model::{Port, Protocol},
 };
 use knot_reconciler::drivers::{
@@ -71,6 +71,10 @@ pub(super) enum Role<'a> {
     Gate { spec: &'a InstanceSpec, served: &'a str, host: Option<IpAddr> },
     /// Gives access to files, packs or unpacks a system, or only holds one.
     Scratch,
+    /// A scratch container that tries out the engine, in the network of an imaginary user.
+    Trial { user: Uuid, limits: Limits },
+    /// A scratch container that installs the firewall rule.
+    Firewall,
 }
 
 /// The first process of a container. `None` leaves a setting to the image.
@@ -217,7 +221,11 @@ impl Role<'_> {
                 add(labels::GATE_CONTAINER, &served);
                 add(labels::GATE_HOST, &host.map(|ip| ip.to_string()).unwrap_or_default());
             }
-            Self::Scratch => add(labels::SCRATCH, &owner.home),
+            Self::Trial { user, .. } => {
+                add(USER, &user);
+                add(labels::SCRATCH, &owner.home);
+            }
+            Self::Scratch | Self::Firewall => add(labels::SCRATCH, &owner.home),
         }
         all
     }
@@ -232,7 +240,11 @@ impl Role<'_> {
             Self::Gate { .. } => (OWN_PROCESSES, Some(GATE_MEMORY), None),
             // A memory limit could keep owners from their files: a system can have any number of them, and
             // an engine may lack the controller. Every space needs the one for processes anyway.
-            Self::Scratch => (OWN_PROCESSES, None, None),
+            Self::Scratch | Self::Firewall => (OWN_PROCESSES, None, None),
+            Self::Trial { limits, .. } => {
+                let cpus = limits.millicpus.and_then(|milli| u32::try_from(milli).ok());
+                (limits.processes.unwrap_or(OWN_PROCESSES), limits.memory, cpus.map(MilliCpus))
+            }
         }
     }
 
@@ -264,6 +276,17 @@ impl Role<'_> {
                 host.restart_policy =
                     Some(restart(RestartPolicyNameEnum::ON_FAILURE, Some(GATE_RESTARTS)));
                 body.stop_signal = Some("SIGKILL".to_owned());
+            }
+            Self::Trial { .. } => {
+                host.cap_drop = Some(vec!["ALL".to_owned()]);
+                // Podman stops a container before a forced removal.
+                body.stop_signal = Some("SIGKILL".to_owned());
+            }
+            Self::Firewall => {
+                // The capability counts only in the user namespace that owns the network.
+                host.userns_mode = Some("host".to_owned());
+                host.cap_add = Some(vec!["NET_ADMIN".to_owned()]);
+                host.security_opt = Some(vec!["label=disable".to_owned()]);
             }
             Self::Scratch => {}
         }

@@ -11,6 +11,7 @@ mod flavour;
 mod images;
 mod lenient;
 mod load;
+mod profile;
 mod protocol;
 mod root;
 
@@ -31,6 +32,7 @@ pub(super) use self::{
     archive::{Access, Entry, Kind, Skeleton},
     containers::state,
     flavour::Flavour,
+    profile::Profile,
     root::RootHold,
 };
 use self::{failure::is_missing, protocol::About};

@@ -7,7 +7,7 @@
 use std::sync::Once;
 
 use crate::{
-    netlink::nested,
+    netlink::{Request, nested},
     nftables::{Chain, Hook, equals, expression, number},
 };
 
@@ -15,18 +15,26 @@ use crate::{
 const CHAIN: Chain =
     Chain { name: "users", kind: "filter", hook: Hook::Prerouting, priority: -300 };
 
-/// Installs the rule on this machine. Warns once if this server may not do that.
-pub(super) async fn separate_users() {
+/// Installs the rule on this machine. Returns whether that has succeeded.
+pub(super) async fn install_here() -> bool {
+    matches!(tokio::task::spawn_blocking(|| CHAIN.set_rule(&rule())).await, Ok(Ok(())))
+}
+
+/// Returns the request that installs the rule.
+pub(super) fn request() -> Request {
+    CHAIN.request(&rule())
+}
+
+/// Warns once that an operator must install the rule.
+pub(super) fn advise(why: &str) {
     static WARNING: Once = Once::new();
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(|| CHAIN.set_rule(&rule())).await {
-        WARNING.call_once(|| {
-            tracing::warn!(
-                %error,
-                "cannot install the firewall rule that separates users' containers: unless you have \
-                 done so, load docs/examples/knot.nft on the engine's machine"
-            );
-        });
-    }
+    WARNING.call_once(|| {
+        tracing::warn!(
+            why,
+            "cannot install the firewall rule that separates users' containers: unless you have \
+             done so, load docs/examples/knot.nft on the engine's machine"
+        );
+    });
 }
 
 fn rule() -> [Vec<u8>; 7] {

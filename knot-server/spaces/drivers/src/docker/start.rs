@@ -21,6 +21,7 @@ use super::{
     names::instance_name,
     network,
     ownership::Ownership,
+    separation::is_exposed,
     settings::Settings,
     stop::{dismiss, needs_clean_up},
     system::Visit,
@@ -290,19 +291,25 @@ impl Docker {
         complete: impl Future<Output = Result<(), Error>>,
         progress: &Progress,
     ) -> Result<Instance, StartError> {
-        let separate = async {
-            // At each start, because reloading a firewall can delete all tables.
-            if spec.network.is_none() {
-                firewall::separate_users().await;
+        let own_rule = async {
+            if is_exposed(spec) {
+                // Early, so that the separation need not wait for it.
+                self.profile(client).await.ok();
             }
+            // At each start, because reloading a firewall can delete all tables.
+            spec.network.is_none() && firewall::install_here().await
         };
         let labels = spec.labels(self.owner);
         let present = find(client, Labels::filters_by_space(labels.owner.cluster, labels.space));
-        let (completed, present, ()) = tokio::join!(complete, present, separate);
+        let (completed, present, has_own_rule) = tokio::join!(complete, present, own_rule);
         let present = present.map_err(self.failed("look for the space"))?;
         check_rivals(&labels, present)?;
         completed?;
         progress.line("the agent is in the container");
+        let installed = match is_exposed(spec) {
+            true => Box::pin(self.separate(client, id, has_own_rule)).await?,
+            false => None,
+        };
         // The agent waits for its gate.
         let (started, opened) = tokio::join!(client.start(id), self.open_gate(client, spec, id));
         started.map_err(|failure| self.flavour.start(failure))?;
@@ -313,6 +320,9 @@ impl Docker {
         progress.line("the container was started");
         let found = client.inspect(id).await;
         let found = found.map_err(self.failed("inspect the started container"))?;
+        if let Some((installed, details)) = installed.zip(found.as_ref()) {
+            self.separation.add_witness(installed, details);
+        }
         found.and_then(|details| instance(id, details)).ok_or_else(|| self.removed().into())
     }
 }

@@ -83,8 +83,12 @@ pub(super) async fn dismiss(client: &Client, id: &str) -> EngineResult<()> {
     let Some(name) = details.name.as_deref().and_then(SystemName::parse) else {
         return client.remove(id).await;
     };
-    if details.state.map(state) == Some(State::Running) {
+    let found = details.state.map(state);
+    if found == Some(State::Running) {
         client.stop(id, Duration::ZERO).await?;
+    } else if found == Some(State::Created) && client.about.is_podman {
+        // It may be initialised, and then holds its network and its ports.
+        client.stop(id, Duration::ZERO).await.ok();
     }
     match name.claim {
         Claim::Nobody => Ok(()),

@@ -155,6 +155,12 @@ pub(crate) fn system_altered(message: &str) -> SpaceNotice {
     new(NoticeTopic::SystemAltered, message, message.to_owned())
 }
 
+pub(crate) fn limit_ignored(problem: &str) -> SpaceNotice {
+    let message =
+        format!("{problem}, so the space can use more: `knot-server doctor` has the remedy");
+    new(NoticeTopic::LimitIgnored, problem, message)
+}
+
 pub(crate) fn too_many_volumes(maximum: usize) -> SpaceNotice {
     let message =
         format!("its image has more than {maximum} volumes, so a stop empties some of them");

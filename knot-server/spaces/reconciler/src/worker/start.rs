@@ -13,8 +13,8 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     model::{
-        CauseKind, DesiredState, LocalIsolation, ObservedState, Space, SpaceStatus, StartBasis,
-        Template,
+        CauseKind, DesiredState, LocalIsolation, NoticeTopic, ObservedState, Space, SpaceStatus,
+        StartBasis, Template,
     },
     net::KeyPair,
     replica::{Doc, EditError},
@@ -29,7 +29,8 @@ use crate::{
     logs::Kind,
     masks,
     plan::copying_move,
-    record::{Event, Start},
+    protections,
+    record::{self, Event, Start},
     resolved_template::ResolvedTemplate,
     secrets::parameters,
     transfer,
@@ -129,6 +130,9 @@ impl Worker {
         let mut spec = self.spec(space, &template, generation, &attempt.key).await;
         let driver = self.driver(&template.platform).map_err(of_template)?;
         check_limits(space, &template, &**driver).map_err(of_template)?;
+        let ignored = protections::check(&**driver, &spec, space.confined_to.is_some()).await?;
+        record::renew_warnings(&self.context, self.space, NoticeTopic::LimitIgnored, ignored)
+            .await?;
         transfer::restore_missing(&self.context, space, &**driver).await.map_err(of_files)?;
         self.gather_images(space, &template, &**driver).await;
         self.use_checked_images(&**driver, &mut spec);

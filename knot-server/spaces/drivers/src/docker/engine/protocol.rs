@@ -81,13 +81,17 @@ pub(super) fn correct(mut request: BollardRequest, version: ApiVersion) -> Bolla
     request
 }
 
-/// Turns a request into a `POST` to another path of the same engine.
-pub(super) fn post_instead(mut request: BollardRequest, path: &str) -> BollardRequest {
+/// Turns a request into one for another path of the same engine.
+pub(super) fn redirect(
+    mut request: BollardRequest,
+    method: &reqwest::Method,
+    path: &str,
+) -> BollardRequest {
     if let (Some(scheme), Some(host)) = (request.uri().scheme(), request.uri().authority())
         && let Ok(other) = format!("{scheme}://{host}{path}").parse()
     {
         *request.uri_mut() = other;
-        *request.method_mut() = reqwest::Method::POST;
+        *request.method_mut() = method.clone();
     }
     request
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::Mutex;
+use reqwest::Method;
 use tokio::runtime::Handle;
 
 use super::{Client, EngineResult, change, protocol};
@@ -38,10 +39,17 @@ impl Client {
     }
 
     async fn ask_podman(&self, id: &str, action: &str) -> EngineResult<String> {
-        let path = format!("/v4.0.0/libpod/containers/{id}/{action}");
+        self.libpod(Method::POST, &format!("containers/{id}/{action}")).await
+    }
+
+    /// Sends a request without a body to Podman's own API, and returns the response.
+    pub(super) async fn libpod(&self, method: Method, path: &str) -> EngineResult<String> {
+        let path = format!("/v4.0.0/libpod/{path}");
         // bollard has no request for any path. A ping has no body, and returns the response as text.
-        let api =
-            self.api.clone().with_request_modifier(move |ping| protocol::post_instead(ping, &path));
+        let api = self
+            .api
+            .clone()
+            .with_request_modifier(move |ping| protocol::redirect(ping, &method, &path));
         change(api.ping()).await
     }
 }

@@ -163,7 +163,11 @@ impl Docker {
 fn instance_of<'a>(container: &Container<'a>) -> Option<&'a InstanceSpec> {
     match container.role {
         Role::Instance { spec, .. } => Some(spec),
-        Role::Service { .. } | Role::Gate { .. } | Role::Scratch => None,
+        Role::Service { .. }
+        | Role::Gate { .. }
+        | Role::Scratch
+        | Role::Trial { .. }
+        | Role::Firewall => None,
     }
 }
 

@@ -1,0 +1,72 @@
+//! The tasks of the agent's program in the throwaway containers that try out an engine.
+//!
+//! A server always runs its own version of the program, so these formats may change.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::Launch;
+
+/// The argument before a [`Task`] in JSON. The program prints the result as one line of JSON.
+pub const ARGUMENT: &str = "--trial";
+/// How long a listener runs if its server does not remove it.
+pub const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
+
+/// The work of one container.
+#[derive(Serialize, Deserialize)]
+pub enum Task {
+    /// Listens on TCP, and prints its address.
+    Listen {
+        /// The gateway of the container's network.
+        gateway: IpAddr,
+    },
+    /// Prints [`Observations`].
+    Observe {
+        /// The settings with which to dial the home as a helper, if the trial includes that.
+        launch: Option<Box<Launch>>,
+        /// The listener in the other network.
+        listener: SocketAddr,
+    },
+    /// Sends a request to the kernel's firewall, and prints the bytes of all replies.
+    Firewall {
+        /// The messages, in the format of netlink.
+        request: Vec<u8>,
+    },
+}
+
+/// The results of [`Task::Observe`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observations {
+    /// The attempt to reach the home.
+    pub home: Contact,
+    /// The attempt to reach the listener.
+    pub listener: Contact,
+    /// The limits of the container's control group, or why it cannot read them.
+    pub limits: Result<Limits, String>,
+}
+
+/// The result of an attempt to connect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Contact {
+    /// The connection was established.
+    Reached,
+    /// The network does not lead there, as this text describes.
+    Blocked(String),
+    /// The attempt has failed for this reason, which says nothing about the network.
+    Unknown(String),
+}
+
+/// The limits of a control group. `None` means unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Memory in bytes.
+    pub memory: Option<u64>,
+    /// CPU in thousandths.
+    pub millicpus: Option<u64>,
+    /// Number of processes and threads.
+    pub processes: Option<u64>,
+}
