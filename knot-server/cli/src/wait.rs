@@ -228,6 +228,7 @@ pub(crate) async fn outcome(
             }
         }
     };
+    progress.note_setback(first);
     progress.report(&expectation.message(first));
     let display = async { tokio::join!(progress.run(), waiting.print_offer()) };
     let result = tokio::select! {

@@ -33,6 +33,7 @@ mod revisions;
 mod secrets;
 mod servers;
 mod sessions;
+mod setbacks;
 mod sharing;
 pub(crate) mod space_backups;
 mod spaces;

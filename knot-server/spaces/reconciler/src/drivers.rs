@@ -451,15 +451,17 @@ pub struct Engine {
 pub struct Progress {
     lines: Receiver,
     shortfalls: Receiver,
+    setbacks: Arc<dyn Fn() -> Setback + Send + Sync>,
 }
 
+type Setback = tokio::sync::watch::Sender<Option<String>>;
 type Receiver = Arc<dyn Fn(&str) + Send + Sync>;
 
 impl Progress {
     /// Calls `receive` with each line, without a line end. Calls can come from any thread.
     pub fn new(receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
         let lines: Receiver = Arc::new(receive);
-        Self { shortfalls: Arc::clone(&lines), lines }
+        Self { shortfalls: Arc::clone(&lines), lines, setbacks: Arc::new(Setback::default) }
     }
 
     /// Passes shortfalls to `receive`, and not as lines.
@@ -471,6 +473,20 @@ impl Progress {
     #[doc(hidden)]
     pub fn shortfall(&self, text: &str) {
         (self.shortfalls)(text);
+    }
+
+    /// Lets `create` provide the results of [`Self::setback`].
+    pub(crate) fn with_setbacks(
+        self,
+        create: impl Fn() -> Setback + Send + Sync + 'static,
+    ) -> Self {
+        Self { setbacks: Arc::new(create), ..self }
+    }
+
+    /// Returns a sender for the cause of a retry. Users see its value until it is dropped.
+    #[doc(hidden)]
+    pub fn setback(&self) -> Setback {
+        (self.setbacks)()
     }
 
     /// Ignores all lines.

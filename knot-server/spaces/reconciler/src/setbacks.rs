@@ -3,7 +3,7 @@
 //! They are presence, not part of the space's record. So any task on any server may report one, and none
 //! outlives its task or its server.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use knot_core::{
     id::{DocId, Id, Kind},
@@ -67,6 +67,15 @@ pub(crate) fn channel(replica: &Replica, space: Id<Space>) -> Setback {
 /// Returns why a task of a space is delayed, on this server or a linked one.
 pub fn of(replica: &Replica, space: Id<Space>) -> Option<String> {
     replica.presence::<String>(subject(space)).pop().map(|(_, cause)| cause)
+}
+
+/// Shows the setbacks of one space to the users of another, until the future is dropped.
+pub(crate) async fn relay(replica: &Replica, from: Id<Space>, to: Id<Space>) -> Infallible {
+    let setback = channel(replica, to);
+    loop {
+        setback.send_replace(of(replica, from));
+        sleep(INTERVAL).await;
+    }
 }
 
 /// Publishes the setbacks of this server's tasks until `stop` is cancelled.

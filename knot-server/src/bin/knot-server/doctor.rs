@@ -32,20 +32,19 @@ pub(crate) struct Doctor {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    flags: Flags,
+    pub(crate) flags: Flags,
 }
 
-pub(crate) async fn run(options: &Doctor) -> Result<ExitCode, Failure> {
-    let config = Config::load(&options.flags)?;
+pub(crate) async fn run(config: &Config, options: &Doctor) -> Result<ExitCode, Failure> {
     let mut trials = Vec::new();
     if !options.no_trial {
-        ask_once_started(&config, &Request::Status).await?;
+        ask_once_started(config, &Request::Status).await?;
         if io::stderr().is_terminal() {
             eprintln!("Trying the engines; --no-trial skips that");
         }
         trials = trials::run(&config.data, options.trial).await?;
     }
-    let overview = overview(&config).await?;
+    let overview = overview(config).await?;
     let mut findings = overview.findings();
     findings.extend(list(&trials, TrialState::Unanswered).as_deref().map(unanswered));
     // An older server does not know the question.

@@ -392,7 +392,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             return serve::run(&Config::load(&flags)?.with_outbound(&outbound), until_input_ends);
         }
         Command::Status { json, flags } => operations::status(&settings::load(&flags)?, json).await,
-        Command::Doctor(flags) => return operations::doctor(&settings::load(&flags)?).await,
+        Command::Doctor(options) => {
+            return doctor::run(&settings::load(&options.flags)?, &options).await;
+        }
         Command::Drain { cancel: true, flags, .. } => {
             operations::cancel_drain(&settings::load(&flags)?).await
         }

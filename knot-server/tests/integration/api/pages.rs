@@ -6,13 +6,14 @@ use knot_core::{
     id::Id,
     model::{self, ServerStatus},
 };
+use knot_reconciler::trials::{Flaws, Report};
 use reqwest::{Method, StatusCode, header};
 use serde_json::json;
 
-use crate::api::fixture::{HttpResponse, PASSWORD, Server, fetch, http, start_server};
+use crate::api::fixture::{HttpResponse, PASSWORD, Server, fetch, http, start_server, wait_until};
 
 /// Opens a page like a browser, signed in as a user if one is given.
-async fn open(server: &Server, path: &str, user: Option<&str>) -> HttpResponse {
+pub(super) async fn open(server: &Server, path: &str, user: Option<&str>) -> HttpResponse {
     let mut request = http().get(server.url(path)).header(header::ACCEPT, "text/html");
     if let Some(user) = user {
         let signed_in = json!({"user": user, "password": PASSWORD});
@@ -301,4 +302,21 @@ async fn a_long_list_that_follows_changes_equals_a_new_one() {
     let has = |texts: &[String], name: &str| texts.iter().any(|text| text == name);
     assert!(has(&before, "space-0") && !has(&before, "first"), "{before:?}");
     assert!(!has(&followed, "space-0") && has(&followed, "first"), "{followed:?}");
+}
+
+#[tokio::test]
+async fn admins_see_a_failed_trial_until_one_passes() {
+    let server = start_server().await;
+    let blocked = Flaws { home: Some("open the port".to_owned()), ..Flaws::default() };
+    for (flaws, is_shown) in [(blocked, true), (Flaws::default(), false)] {
+        let report = Report { engines: [("docker".to_owned(), flaws)].into(), ..Report::default() };
+        report.publish(&server.replica).await.unwrap();
+        wait_until(&server.replica, || Report::of(&server.replica, server.replica.me()) == report)
+            .await;
+        assert_eq!(report.invites_trial(), is_shown);
+        let page = open(&server, "/servers", Some("root")).await.text;
+        for text in ["docker engine of alpha cannot reach their home", "open the port"] {
+            assert_eq!(page.contains(text), is_shown, "{page}");
+        }
+    }
 }

@@ -102,3 +102,19 @@ impl Patience {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_cause_of_a_retry_is_reported_until_the_request_succeeds() {
+        let (setback, shown) = watch::channel(None::<String>);
+        let patience = Patience { setback: Some(setback), ..Patience::long() };
+        let down = || Failure::new(Cause::Unreachable, "no reply", "start it");
+        let seen =
+            patience.retry(|| std::future::ready(shown.borrow().clone().ok_or_else(down))).await;
+        assert_eq!(seen.unwrap(), "retrying a request for the backup: no reply; start it");
+        assert_eq!(*shown.borrow(), None);
+    }
+}

@@ -223,11 +223,18 @@ pub(super) async fn fetch(
     let name = full_name(name);
     let mut steps = client.fetch(&name, login);
     let mut pull = Pull::new(client.flavour);
+    let setback = progress.setback();
     let mut deadline = Instant::now() + patience;
     while let Some(step) = steps.next(deadline).await? {
         let now = Instant::now();
         // Docker counts down the seconds to each retry.
         let is_retry = step.status.as_ref().is_some_and(|status| status.starts_with("Retrying"));
+        let why = || {
+            format!(
+                "the engine retries the download of {name}, because its registry has not sent a layer"
+            )
+        };
+        setback.send_replace(is_retry.then(why));
         if let Some(line) = pull.step(step, now) {
             progress.line(line);
         }

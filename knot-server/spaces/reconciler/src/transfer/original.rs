@@ -21,6 +21,7 @@ use crate::{
     files::{self, Files, Storage, WriteError, shorten},
     plan::MOVE_DEADLINE,
     record::{self, FilesEvent},
+    setbacks,
 };
 
 /// After a round that is this short, the original is paused.
@@ -57,7 +58,12 @@ async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Fa
     let (_permit, mut first_failure) = (transfer.context.moves.acquire().await?, None);
     loop {
         let original = check_original(transfer.context, space)?;
-        let why = match copy(transfer, original).await {
+        let copied = tokio::select! {
+            copied = copy(transfer, original) => copied,
+            // The helper that reads the files reports to the original.
+            never = setbacks::relay(&transfer.context.replica, original, transfer.space) => match never {},
+        };
+        let why = match copied {
             Ok(()) => return Ok(()),
             Err(WriteError::Failed(why)) => return Err(Failure(why)),
             Err(WriteError::Interrupted(why)) => why,

@@ -20,6 +20,7 @@ use crate::{
     mask::Mask,
     masks,
     record::{self, Event},
+    setbacks,
 };
 
 /// Maximum number of omissions in the record. The log has all.
@@ -97,11 +98,13 @@ impl<'a> Journal<'a> {
     /// Returns what writes to the log of a step. It also accepts several lines at once.
     pub(super) fn progress(&self, name: &str) -> Progress {
         let (log, prefix, mask) = (self.log(), Step::prefix(name), Arc::clone(self.mask()));
+        let (replica, space) = (self.context.replica.clone(), self.space);
         Progress::new(move |text| {
             let (text, start) = (mask.text(text), format!("{}  INFO {prefix}", Timestamp::now()));
             let lines: String = text.split('\n').flat_map(|line| [&start, line, "\n"]).collect();
             log.write(lines.as_bytes());
         })
+        .with_setbacks(move || setbacks::channel(&replica, space))
     }
 
     fn mask(&self) -> &Arc<Mask> {

@@ -9,6 +9,7 @@ use crate::{
     logs::Kind,
     record::{self, notices},
     resolved_template::ResolvedTemplate,
+    setbacks,
     transfer::images::Supply,
     worker::Worker,
     workspace::{Layout, Origin, Setup},
@@ -93,10 +94,12 @@ impl Worker {
     fn provision_log(&self) -> Progress {
         let (id, generation) = (self.space, self.status().generation);
         let log = self.context.logs.open(id.uuid(), generation, Kind::Provision);
+        let replica = self.context.replica.clone();
         Progress::new(move |line| {
             tracing::info!(space = %id, %generation, line);
             log.line(&format!("{}  INFO {line}", Timestamp::now()));
         })
+        .with_setbacks(move || setbacks::channel(&replica, id))
     }
 
     /// A start that is dropped may already have sent its request to the engine.
