@@ -261,7 +261,7 @@ pub struct NetworkStatus {
     pub address: String,
     /// Whether the server does not respond at that address.
     pub is_address_dead: bool,
-    /// What the server finds wrong with its own addresses or those of its peers, each with a remedy.
+    /// The flaws that the server finds in its own addresses or those of its peers, each with a remedy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub address_flaws: BTreeMap<String, String>,
     /// Whether the server may not know the current address of the observing server.

@@ -8,7 +8,6 @@ use std::{
 };
 
 use knot_test_support::{
-    commands::{on, succeed},
     daemon::Daemon,
     engine::have_programs,
     images::import_base,
@@ -24,17 +23,17 @@ use crate::{
 /// Creates a network on which two machines also have fd00::1 and fd00::2.
 fn dual_stack() -> Option<Switch> {
     let switch = Switch::enter()?;
-    succeed(Command::new("ip").args("address add fd00::fe/64 dev switch nodad".split(' ')), &[]);
+    shell(&[], "ip address add fd00::fe/64 dev switch nodad");
     for n in 0..2 {
         // With this setting, a listener on `[::]` gets IPv4 only if it asks.
-        shell(&switch, n, "echo 1 > /proc/sys/net/ipv6/bindv6only");
-        shell(&switch, n, &format!("ip address add fd00::{}/64 dev eth0 nodad", n + 1));
+        shell(&switch.prefix(n), "echo 1 > /proc/sys/net/ipv6/bindv6only");
+        shell(&switch.prefix(n), &format!("ip address add fd00::{}/64 dev eth0 nodad", n + 1));
     }
     Some(switch)
 }
 
-fn shell(switch: &Switch, n: usize, script: &str) {
-    succeed(on(&switch.prefix(n), "sh").args(["-ec", script]), &[]);
+fn shell(prefix: &[String], script: &str) {
+    stdout(&Command::new("env").args(prefix).args(["sh", "-ec", script]).output().unwrap(), script);
 }
 
 /// Lets the test reach a server over IPv6. The server listens for QUIC and SSH on its default addresses.
@@ -103,7 +102,7 @@ fn agents_gates_and_helpers_reach_a_home_that_has_only_ipv6() {
     else {
         return;
     };
-    shell(&switch, 0, "ip -4 address flush dev eth0");
+    shell(&switch.prefix(0), "ip -4 address flush dev eth0");
     let daemon = Daemon::start(switch.prefix(0));
     import_base(Some(&daemon.host()), IMAGE);
     let cluster = TestCluster::start_custom(1, |n, server| {
@@ -122,5 +121,5 @@ fn agents_gates_and_helpers_reach_a_home_that_has_only_ipv6() {
         knot(&cluster, &format!("space stop {name}"));
     }
     // A helper reads the files of a stopped space.
-    knot(&cluster, "space copy open second");
+    knot(&cluster, "space copy open second --no-start");
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct AddressState {
     /// Whether the server does not respond at the address that it advertises.
     pub is_dead: bool,
-    /// What it finds wrong with its own addresses or those of its peers, each with a remedy.
+    /// The flaws that the server finds in its own addresses or those of its peers, each with a remedy.
     pub flaws: BTreeMap<String, String>,
     /// The peers that it has not reached since its address changed. If theirs have changed too, no
     /// server finds the other, and the cure is `knot-server connect`.
