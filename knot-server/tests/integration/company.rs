@@ -1,4 +1,5 @@
 //! knot among the real programs of a company's network.
 
 mod gitea;
+mod neighbours;
 mod recipe;

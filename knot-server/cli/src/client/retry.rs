@@ -104,9 +104,9 @@ pub(super) fn may_be_cut_off(request: &Request, failure: &Failure) -> bool {
         // The agent may have received a change before its stream broke.
         "agent_unreachable" => request.method().is_safe(),
         // Servers check this before they write. But a space must not be recovered onto a server that is cut off.
-        "home_unreachable" => [routes::RECOVER_SPACE, routes::RESTORE_COPY]
-            .iter()
-            .all(|entry| entry.route.segments().last() != request.url().path().rsplit('/').next()),
+        "home_unreachable" => [routes::RECOVER_SPACE, routes::RESTORE_COPY].iter().all(|entry| {
+            entry.route.path.rsplit('/').next() != request.url().path().rsplit('/').next()
+        }),
         _ => false,
     }
 }
