@@ -33,7 +33,8 @@ use super::silent::SilentServers;
 use super::time::parse_http_date;
 use knot_api::routes::{self, Target};
 use knot_api::{
-    CAUSALITY_HEADER, CODE_BEHIND, IDEMPOTENCY_KEY, PREFER_AVAILABLE, Problem, ServerState, Servers,
+    CAUSALITY_HEADER, CODE_BEHIND, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES,
+    Problem, ServerState, Servers,
 };
 
 /// Time limit for connecting if only one server is known.
@@ -399,7 +400,7 @@ impl Client {
         if let Some(causality) = self.causality.borrow().token() {
             request = request.header(CAUSALITY_HEADER, causality);
         }
-        Ok(request.header("prefer", PREFER_AVAILABLE))
+        Ok(request.header("prefer", PREFER_AVAILABLE).header("prefer", PREFER_CURRENT_NAMES))
     }
 
     /// Sends a request, and limits only the time until the response begins.

@@ -49,7 +49,8 @@ pub(crate) fn of<E: Entity, S: Ord + Clone>(
         Named { id: doc.id().uuid(), scope, name: name.to_owned(), status: life }
     };
     let since = deletions::recent(replica);
-    let mut deleted = replica.all_deleted::<E>();
+    let mut deleted =
+        if deletions::may_be_meant() { replica.all_deleted::<E>() } else { Vec::new() };
     deleted.retain(|doc| replica.deleted_at_latest(doc.id()).is_some_and(|at| at >= since));
     // To users, an undeleted document is the same one.
     let undeleted: Vec<_> = live.iter().chain(&deleted).filter_map(Doc::predecessor).collect();
@@ -111,7 +112,7 @@ fn candidates<E: Entity, S: Ord + Clone>(
     let mut suffixed: BTreeSet<_> = younger.flat_map(with_suffixes).collect();
     suffixed.remove(name);
     all.extend(suffixed.iter().flat_map(|name| named(live(name), name, Status::Live)));
-    if purpose == Purpose::Writing {
+    if purpose == Purpose::Writing && deletions::may_be_meant() {
         Deletions::read(replica, |deletions| {
             let deleted =
                 |name| named(deletions.named(replica, name), name, Status::RecentlyDeleted);

@@ -85,6 +85,9 @@ pub const CAUSALITY_HEADER: &str = "knot-causality-token";
 /// The code of the problem that a server returns if it does not hold the data of a causality token
 /// yet.
 pub const CODE_BEHIND: &str = "behind";
+/// The preference, in the header `prefer`, with which names never mean deleted resources. It is for
+/// clients that do not repeat a change whose outcome they do not know.
+pub const PREFER_CURRENT_NAMES: &str = "knot-current-names";
 
 /// Why a request failed (RFC 9457), as `application/problem+json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -308,6 +308,33 @@ async fn a_name_used_in_two_partitions_stays_usable() {
 }
 
 #[tokio::test]
+async fn a_client_that_repeats_no_change_can_reuse_names_at_once() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let template = root.create_template("rust").await;
+    root.delete(&format!("/templates/{template}")).await;
+    root.create_template("rust").await;
+    root.create_space("web", "rust").await;
+    root.delete("/spaces/web").await.ok();
+    root.create_space("web", "rust").await;
+    server.create_user("bert").await;
+    root.delete("/users/bert").await;
+    server.create_user("bert").await;
+    root.get("/users/bert").await.ok();
+
+    for (method, path, body) in [
+        (Method::POST, "/spaces/web/shares", json!({"user": "bert"})),
+        (Method::DELETE, "/spaces/web", json!(null)),
+        (Method::DELETE, "/templates/rust", json!(null)),
+    ] {
+        let request = || root.request(method.clone(), path).json(&body);
+        fetch(request()).await.problem("ambiguous_name");
+        let response = fetch(request().header("prefer", "knot-current-names")).await;
+        assert!(response.status.is_success(), "{path}: {}", response.text);
+    }
+}
+
+#[tokio::test]
 async fn a_space_shows_the_route_to_its_agent() {
     let (alpha, beta) = (start_server().await, start_server_named("beta", &["docker"]).await);
     let root = alpha.root().await;

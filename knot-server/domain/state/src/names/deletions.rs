@@ -13,6 +13,20 @@ use uuid::Uuid;
 
 use super::NAME_RETENTION_MILLIS;
 
+tokio::task_local! {
+    static MAY_BE_MEANT: bool;
+}
+
+/// Handles a request. Only if it may repeat a change, its names may mean deleted documents.
+pub fn scope<F: Future>(may_repeat_change: bool, request: F) -> impl Future<Output = F::Output> {
+    MAY_BE_MEANT.scope(may_repeat_change, request)
+}
+
+/// Returns whether names may mean deleted documents; outside a [`scope`], they may.
+pub(super) fn may_be_meant() -> bool {
+    MAY_BE_MEANT.try_with(|may| *may).unwrap_or(true)
+}
+
 /// The deleted documents of a type whose content is not purged yet.
 pub struct Deletions<E> {
     /// See [`Replica::deleted_since`].

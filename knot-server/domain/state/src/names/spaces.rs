@@ -9,7 +9,7 @@ use knot_core::{
 use knot_reconciler::indexes::{Among, with_alt_name};
 use uuid::Uuid;
 
-use super::deletions::Deletions;
+use super::deletions::{Deletions, may_be_meant};
 use crate::problem::{Code, Problem};
 
 /// Returns the display name of a space; the stored one if the space is deleted.
@@ -66,7 +66,7 @@ fn around(
 /// Returns an error if `name`, which now refers to `id`, may have referred to a deleted space that this
 /// server never had.
 pub(crate) fn rule_out_nameless(replica: &Replica, name: &str, id: Uuid) -> Result<(), Problem> {
-    if !Deletions::<Space>::read(replica, Deletions::has_nameless) {
+    if !may_be_meant() || !Deletions::<Space>::read(replica, Deletions::has_nameless) {
         return Ok(());
     }
     let detail = format!(

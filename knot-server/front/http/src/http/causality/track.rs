@@ -10,7 +10,7 @@ use axum::{
 };
 use knot_api::{
     BEHIND_HEADER, BEHIND_REASON_HEADER, BEHIND_URL_HEADER, CAUSALITY_HEADER, PREFER_AVAILABLE,
-    UNKNOWN_HOLDER, routes,
+    PREFER_CURRENT_NAMES, UNKNOWN_HOLDER, routes,
 };
 use knot_core::{
     clock::Timestamp,
@@ -21,6 +21,7 @@ use knot_server_state::{
     app::{App, causality},
     auth::cookies::{cookie, session_cookie_name},
     lag::{Lag, Mark, Tolerance},
+    names::deletions,
     problem::Code,
 };
 
@@ -80,6 +81,8 @@ pub async fn track(app: &App, request: Request, next: impl Next) -> Response {
     }
     let headers = request.headers();
     let prefers_available = preference(headers, PREFER_AVAILABLE).is_some();
+    let may_repeat_change =
+        !request.method().is_safe() && preference(headers, PREFER_CURRENT_NAMES).is_none();
     let has_header = headers.contains_key(CAUSALITY_HEADER);
     let cookies = headers.contains_key(header::COOKIE).then(TokenCookie::all).into_iter().flatten();
     let (cookies, stored): (Vec<_>, Vec<_>) =
@@ -95,7 +98,8 @@ pub async fn track(app: &App, request: Request, next: impl Next) -> Response {
     let replica = app.replica.clone();
     let lag = Arc::new(Lag { replica, missing, tolerance, has_banner: false.into() });
 
-    let mut response = lag.scope(std::pin::pin!(next.run(request))).await;
+    let mut response =
+        lag.scope(std::pin::pin!(deletions::scope(may_repeat_change, next.run(request)))).await;
 
     let is_refused = response.extensions().get::<Code>() == Some(&Code::Behind);
     let mark = if is_refused { lag.mark(|_| true) } else { lag.own_mark() };
