@@ -67,9 +67,10 @@ async fn step(
     seen.findings.retain(|finding| finding.key != own);
     let due = alarms.due(&seen, &Vec::from_iter(ledgers.values()), channel.delay() + turn(node));
     if let Some(message) = Message::of_alarms(&node.config.name, &due) {
-        match channel.send(replica, &message).await.error {
-            None => alarms.sent(due, &seen),
-            Some(_) => alarms.failed(&seen),
+        match channel.deliver(replica, &message).await {
+            // Retrying for one closed mailbox would flood the others.
+            Ok(_) => alarms.sent(due, &seen),
+            Err(_) => alarms.failed(&seen),
         }
     }
     if *alarms.ledger() != published {

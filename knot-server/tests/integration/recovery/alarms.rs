@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    api::fixture::{Cluster, Server, http},
+    api::fixture::{Cluster, Server, http, start_server},
     ssh::client::stdout,
     three::fixture::TestCluster,
 };
@@ -53,6 +53,8 @@ async fn mail_server() -> (String, Received<String>) {
                 let reply = match &*line {
                     "DATA" => "354 continue\r\n",
                     _ if in_data => "",
+                    "RCPT TO:<closed@example.org>" => "550 no such mailbox\r\n",
+                    "RCPT TO:<full@example.org>" => "452 over quota\r\n",
                     _ => "250 ok\r\n",
                 };
                 transcript.lock().push(line);
@@ -111,6 +113,21 @@ async fn a_message_reaches_the_channels_and_the_pages_of_all_servers() {
     knot_server::notifications::heartbeat(cluster.b.app.keys.keyring()).await;
     let paths: Vec<_> = requests.lock().iter().map(|(path, _)| path.clone()).collect();
     assert_eq!(paths, ["/secret", "/secret", "/ping"]);
+}
+
+#[tokio::test]
+async fn a_refused_recipient_does_not_keep_an_email_from_the_others() {
+    let (server, (url, mail)) = (start_server().await, mail_server().await);
+    let root = server.root().await;
+    let to = ["closed@example.org", "ops@example.org", "full@example.org"];
+    let target = json!({"kind": "email", "url": url, "from": "knot@example.org", "to": to});
+    root.put("/channels/mail", json!({"target": target})).await.ok();
+    let tested = root.post("/channels/mail/test", json!({})).await.ok();
+    let error = tested["deliveries"][0]["error"].as_str().unwrap();
+    for part in ["only 1 of 3", "closed@example.org", "no such mailbox", "full@example.org"] {
+        assert!(error.contains(part), "{error}");
+    }
+    assert_eq!(mail.lock().iter().filter(|line| *line == "DATA").count(), 1);
 }
 
 /// Starts a server that refuses what Google Chat and Teams refuse, at paths that begin with their

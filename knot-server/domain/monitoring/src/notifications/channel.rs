@@ -10,6 +10,7 @@ use knot_core::{
     secrets::{Keyring, SealError, Sealed, SecretLocation},
 };
 use reqwest::Url;
+use tokio::time::Instant;
 
 use super::{
     Message,
@@ -20,6 +21,8 @@ use crate::health::Service;
 
 /// How long a channel may take to accept a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the recipients of an email may take. It is shorter, so that a slow one fails alone.
+const RECIPIENT_TIMEOUT: Duration = Duration::from_secs(9);
 /// How long a problem must last by default. A restart of a server is shorter.
 const DEFAULT_DELAY: Duration = Duration::from_secs(60);
 
@@ -109,27 +112,47 @@ impl Channel {
 
     /// Tries once to send a message, and reports the outcome to `doctor`. A heartbeat has no content.
     pub async fn send(&self, replica: &Replica, message: &Message) -> Delivery {
-        let service = Service::channel(replica, &self.name);
-        let error = match tokio::time::timeout(SEND_TIMEOUT, self.transmit(replica, message)).await
-        {
-            Ok(sent) => sent.err(),
-            Err(_) => Some(format!("no response within {} s", SEND_TIMEOUT.as_secs())),
-        };
-        if let Some(error) = &error {
-            tracing::warn!(channel = self.name, error, "sending to a channel failed");
-        }
-        service.report(replica, error.clone()).await;
+        let error = self.deliver(replica, message).await.unwrap_or_else(Some);
         Delivery { channel: self.name.clone(), error }
     }
 
-    async fn transmit(&self, replica: &Replica, message: &Message) -> Result<(), String> {
+    /// Like [`Channel::send`]. If only some recipients have got the message, returns why the others have
+    /// not.
+    ///
+    /// # Errors
+    /// No recipient has got the message, so it can be sent again.
+    pub async fn deliver(
+        &self,
+        replica: &Replica,
+        message: &Message,
+    ) -> Result<Option<String>, String> {
+        let service = Service::channel(replica, &self.name);
+        let sent = tokio::time::timeout(SEND_TIMEOUT, self.transmit(replica, message)).await;
+        let sent = sent
+            .unwrap_or_else(|_| Err(format!("no response within {} s", SEND_TIMEOUT.as_secs())));
+        let error = sent.clone().unwrap_or_else(Some);
+        if let Some(error) = &error {
+            tracing::warn!(channel = self.name, error, "sending to a channel failed");
+        }
+        service.report(replica, error).await;
+        sent
+    }
+
+    async fn transmit(
+        &self,
+        replica: &Replica,
+        message: &Message,
+    ) -> Result<Option<String>, String> {
         match &self.settings.target {
-            ChannelTarget::Webhook { url } => webhook::post(url, self.format(), message).await,
-            ChannelTarget::Heartbeat { url } => webhook::get(url).await,
+            ChannelTarget::Webhook { url } => {
+                webhook::post(url, self.format(), message).await.map(|()| None)
+            }
+            ChannelTarget::Heartbeat { url } => webhook::get(url).await.map(|()| None),
             ChannelTarget::Email { url, from, to } => {
                 let own = replica.get(Id::<Server>::from_uuid(replica.me().0));
                 let own_url = own.map(|own| own.http.clone()).unwrap_or_default();
-                mail::send(url, from, to, &own_url, message).await
+                mail::send(url, from, to, &own_url, message, Instant::now() + RECIPIENT_TIMEOUT)
+                    .await
             }
         }
     }
