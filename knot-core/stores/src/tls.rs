@@ -27,8 +27,8 @@ pub(crate) struct ClientCertificate {
     pub(crate) key: Vec<u8>,
 }
 
-/// Returns the authorities of the machine, or those that `SSL_CERT_FILE` names, and those on Mozilla's
-/// list.
+/// Returns the authorities of the machine, or those that `SSL_CERT_FILE` names, those on Mozilla's
+/// list, and those of `outbound.ca_file`.
 pub(crate) fn default_authorities() -> Vec<u8> {
     let machine = rustls_native_certs::load_native_certs().certs;
     // The clients refuse the whole list if they cannot read one entry.
@@ -39,7 +39,8 @@ pub(crate) fn default_authorities() -> Vec<u8> {
         let content = BASE64_STANDARD.encode(one);
         format!("-----BEGIN CERTIFICATE-----\n{content}\n-----END CERTIFICATE-----\n")
     };
-    all.map(pem).chain(knot_input::pem::overlooked_authorities()).collect::<String>().into_bytes()
+    let all: String = all.map(pem).chain(knot_input::pem::overlooked_authorities()).collect();
+    (all + &knot_input::outbound::current().authorities).into_bytes()
 }
 
 /// Adds the remedy to the message of a failed handshake. The clients pass on only the text of rustls.

@@ -3,35 +3,45 @@
 
 use std::error::Error;
 
-use reqwest::{ClientBuilder, Url, redirect};
+use knot_input::outbound::{advice_on_authority, current};
+use knot_reconciler::http_client::{self, with_advice};
+use reqwest::{ClientBuilder, Response, StatusCode, Url, header::CONTENT_TYPE, redirect};
 
-/// Web application firewalls block requests without this header.
-const USER_AGENT: &str = concat!("knot-server/", env!("CARGO_PKG_VERSION"));
 /// Maximum number of characters to quote from another system.
 const MAX_QUOTE: usize = 300;
 
 /// Returns the settings of a client for `url`. It follows no redirects.
 pub fn client(url: &Url) -> ClientBuilder {
-    let client =
-        reqwest::Client::builder().user_agent(USER_AGENT).redirect(redirect::Policy::none());
-    // A machine without any CA certificates can still use plain HTTP.
-    if url.scheme() == "https" { client } else { client.tls_certs_only([]) }
+    http_client::builder(current(), url.as_str()).redirect(redirect::Policy::none())
 }
 
 /// Returns an error's message with its causes, and the remedy if a certificate authority is missing.
 pub fn describe(error: &dyn Error) -> String {
     let complete = knot_core::with_causes(error);
-    let message = quote(&complete);
-    if complete.contains("UnknownIssuer") || complete.contains("No CA certificates") {
-        return format!(
-            "{message}; install the certificate authority, or name its file in SSL_CERT_FILE"
-        );
-    }
-    message
+    with_advice(quote(&complete), advice_on_authority(&complete).map(str::to_owned))
+}
+
+/// Like [`describe`], for a request to `url` without a response. Also names the proxy.
+pub fn no_response(url: &str, error: &dyn Error) -> String {
+    let complete = knot_core::with_causes(error);
+    with_advice(quote(&complete), current().advice(url, &complete))
+}
+
+/// Like [`refusal`]. Also names the proxy for `url`, if the response may be the proxy's own.
+pub fn refusal_of(url: &str, status: StatusCode, body: &str) -> String {
+    with_advice(refusal(status, body), current().advice_on_status(url, status.as_u16()))
+}
+
+/// Returns the message for a response of an API that looks like the error page of the proxy.
+pub fn page_of_proxy(response: &Response) -> Option<String> {
+    let advice = current().advice_on_status(response.url().as_str(), response.status().as_u16())?;
+    let kind = response.headers().get(CONTENT_TYPE);
+    let is_page = kind.is_none_or(|kind| kind.as_bytes().starts_with(b"text/html"));
+    is_page.then(|| format!("{}; {advice}", refusal(response.status(), "")))
 }
 
 /// Returns the message for a response that is not a success, with the start of its body.
-pub fn refusal(status: reqwest::StatusCode, body: &str) -> String {
+pub fn refusal(status: StatusCode, body: &str) -> String {
     match quote(body) {
         body if body.is_empty() => format!("the response was {status}"),
         body => format!("the response was {status}: {body}"),

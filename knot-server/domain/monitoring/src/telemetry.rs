@@ -18,9 +18,12 @@ use opentelemetry_sdk::{
     resource::{EnvResourceDetector, TelemetryResourceDetector},
     trace::SdkTracerProvider,
 };
-use tracing::Level;
+use tracing::{Level, Metadata};
 use tracing_subscriber::{
-    EnvFilter, Layer as _, filter::filter_fn, fmt, layer::SubscriberExt as _,
+    EnvFilter, Layer as _,
+    filter::filter_fn,
+    fmt::{self, writer::MakeWriterExt},
+    layer::SubscriberExt as _,
     util::SubscriberInitExt as _,
 };
 
@@ -81,7 +84,8 @@ impl Telemetry {
         .into_iter()
         .flat_map(str::parse);
         let filter = quiet.fold(filter, EnvFilter::add_directive);
-        let logs = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
+        let writer = MakeWriterExt::with_filter(io::stderr, is_logged);
+        let logs = fmt::layer().with_writer(writer).log_internal_errors(false);
         let logs = match format {
             LogFormat::Text => logs.with_ansi(io::stderr().is_terminal()).boxed(),
             LogFormat::Json => logs.json().flatten_event(true).with_span_list(false).boxed(),
@@ -113,6 +117,12 @@ impl Drop for Telemetry {
             tracing::warn!(%error, "the last traces were not sent");
         }
     }
+}
+
+/// Returns whether to write an event. The exporter reports each failed batch of spans, while the server
+/// logs only the start and the end of an outage.
+fn is_logged(event: &Metadata<'_>) -> bool {
+    event.name() != "BatchSpanProcessor.ExportError" && !event.name().starts_with("Export.Failed.")
 }
 
 fn provider(

@@ -5,6 +5,7 @@ mod failure;
 mod names;
 mod past;
 mod retry;
+mod route;
 mod versions;
 mod view;
 

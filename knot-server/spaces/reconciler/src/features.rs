@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use knot_core::model::HostPolicy;
 use knot_devcontainer::Source;
+use knot_input::outbound::{self, Mirrors};
 use reqwest::Url;
 
 pub(crate) use self::archive::unpack;
@@ -36,12 +37,14 @@ pub(crate) struct Package {
 pub(crate) struct Fetcher {
     http: Http,
     registries: Registries,
+    mirrors: Mirrors,
 }
 
 impl Fetcher {
     /// Creates a fetcher. `logins` are the user's, by host.
     pub(crate) fn new(policy: HostPolicy, logins: BTreeMap<String, RegistryAuth>) -> Self {
-        Self { http: Http::new(policy), registries: Registries::new(logins) }
+        let mirrors = outbound::current().feature_mirrors.clone();
+        Self { http: Http::new(policy), registries: Registries::new(logins), mirrors }
     }
 
     /// Downloads a Feature. The caller has checked that the host policy allows its host, and the
@@ -60,9 +63,17 @@ impl Fetcher {
     async fn download(&mut self, source: &Source) -> Result<(Option<String>, Bytes), Failure> {
         match source {
             Source::Oci { host, repository, reference } => {
+                let mirror = self.mirrors.find(host, repository);
+                let (from, name) =
+                    mirror.clone().unwrap_or_else(|| (host.as_str(), repository.clone()));
                 let pulled =
-                    self.registries.pull(&mut self.http, host, repository, reference, MAX_ARCHIVE);
-                let (digest, archive) = pulled.await?;
+                    self.registries.pull(&mut self.http, from, &name, reference, MAX_ARCHIVE);
+                let (digest, archive) = pulled.await.map_err(|Failure(why)| match mirror {
+                    Some(_) => Failure(format!(
+                        "{why} (`outbound.feature_mirrors` leads to {from}/{name})"
+                    )),
+                    None => Failure(why),
+                })?;
                 Ok((Some(digest), archive))
             }
             Source::Tarball { url, .. } => {

@@ -24,6 +24,7 @@ pub mod freshness;
 mod helpers;
 pub mod home_queries;
 pub mod host_policy;
+pub mod http_client;
 mod images;
 pub mod indexes;
 pub mod logs;

@@ -3,7 +3,11 @@
 use lettre::{
     AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor,
     message::{Mailbox, header::ContentType},
-    transport::smtp::{AsyncSmtpTransportBuilder, extension::ClientId},
+    transport::smtp::{
+        AsyncSmtpTransportBuilder,
+        client::{Certificate, Tls, TlsParameters},
+        extension::ClientId,
+    },
 };
 use url::{Host, Url};
 use uuid::Uuid;
@@ -91,11 +95,32 @@ fn server(text: &str) -> Result<(Url, AsyncSmtpTransportBuilder), InvalidMail> {
     if url.password().is_some() && !is_encrypted {
         return Err(InvalidMail::PlainPassword);
     }
-    match AsyncSmtpTransport::<Tokio1Executor>::from_url(text) {
+    match AsyncSmtpTransport::<Tokio1Executor>::from_url(text)
+        .and_then(|server| with_authorities(server, &url))
+    {
         Ok(server) => Ok((url, server)),
         Err(error) if error.is_tls() => Err(InvalidMail::Tls(outbound::describe(&error))),
         Err(_) => Err(InvalidMail::Server),
     }
+}
+
+/// Adds the CAs of `outbound.ca_file`, and keeps the kind of TLS that the URL asks for.
+fn with_authorities(
+    server: AsyncSmtpTransportBuilder,
+    url: &Url,
+) -> Result<AsyncSmtpTransportBuilder, lettre::transport::smtp::Error> {
+    let settings = knot_input::outbound::current();
+    let asked = url.query_pairs().find(|(key, _)| key == "tls").map(|(_, value)| value);
+    let kind: fn(TlsParameters) -> Tls = match asked.as_deref() {
+        _ if settings.authorities.is_empty() => return Ok(server),
+        _ if url.scheme() == "smtps" => Tls::Wrapper,
+        Some("opportunistic") => Tls::Opportunistic,
+        Some(_) => Tls::Required,
+        None => return Ok(server),
+    };
+    let further = Certificate::from_pem(settings.authorities.as_bytes())?;
+    let parameters = TlsParameters::builder(url.host_str().unwrap_or_default().to_owned());
+    Ok(server.tls(kind(parameters.add_root_certificate(further).build()?)))
 }
 
 fn mailbox(address: &str) -> Result<Mailbox, InvalidMail> {

@@ -57,12 +57,17 @@ async fn call(method: Method, url: &str, body: Option<Value>) -> Result<(), Stri
             None => request.send().await,
         }
     };
-    let response = sent.await.map_err(|error| outbound::describe(&error.without_url()))?;
+    let response =
+        sent.await.map_err(|error| outbound::no_response(url.as_str(), &error.without_url()))?;
     let status = response.status();
     if status.is_success() {
         return Ok(());
     }
-    let cause = outbound::refusal(status, &without_secrets(start_of(response).await, &url));
+    let cause = outbound::refusal_of(
+        url.as_str(),
+        status,
+        &without_secrets(start_of(response).await, &url),
+    );
     Err(match status {
         StatusCode::BAD_REQUEST if body.is_some() => {
             format!("{cause}; check that `--format` fits the service")

@@ -3,12 +3,13 @@
 use std::{error::Error, io::Write as _, time::Duration};
 
 use flate2::{Compression, write::GzEncoder};
-use knot_input::pem;
+use knot_input::{outbound::current, pem};
+use knot_reconciler::http_client;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use parking_lot::Mutex;
 use reqwest::{
     Certificate, Identity,
-    blocking::Client,
+    blocking::{Client, ClientBuilder},
     header::{CONTENT_ENCODING, HeaderValue},
 };
 
@@ -61,12 +62,13 @@ impl HttpClient for Collector {
             *request.body_mut() = encoder.finish()?.into();
             request.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         }
+        let url = request.uri().to_string();
         let sent = self.http.send_bytes(request).await;
         *FAILURE.lock() = match &sent {
             Ok(response) if response.status().is_success() => None,
             // The body may repeat the headers, with their secrets.
-            Ok(response) => Some(outbound::refusal(response.status(), "")),
-            Err(error) => Some(outbound::describe(&**error)),
+            Ok(response) => Some(outbound::refusal_of(&url, response.status(), "")),
+            Err(error) => Some(outbound::no_response(&url, &**error)),
         };
         sent
     }
@@ -75,16 +77,19 @@ impl HttpClient for Collector {
 fn client(url: &str, variables: &Variables) -> Result<Client, Box<dyn Error>> {
     let timeout = variables.exporter("TIMEOUT").and_then(|millis| millis.parse().ok());
     let timeout = timeout.filter(|millis| *millis > 0).unwrap_or(DEFAULT_TIMEOUT);
-    let mut client = Client::builder().timeout(Duration::from_millis(timeout));
-    if !url.to_ascii_lowercase().starts_with("https:") {
-        // A machine without any CA certificates can still use plain HTTP.
-        return Ok(client.tls_certs_only([]).build()?);
-    }
-    if let Some(authorities) = variables.exporter("CERTIFICATE") {
-        let authorities = pem::read_certificates(authorities.as_ref())?;
-        client = client.tls_certs_only(Certificate::from_pem_bundle(authorities.as_bytes())?);
-    }
-    if let Some(chain) = variables.exporter("CLIENT_CERTIFICATE") {
+    let is_https = url.to_ascii_lowercase().starts_with("https:");
+    let client = match variables.exporter("CERTIFICATE").filter(|_| is_https) {
+        Some(file) => {
+            let authorities = pem::read_certificates(file.as_ref())?;
+            http_client::trusting_only(
+                current(),
+                Certificate::from_pem_bundle(authorities.as_bytes())?,
+            )
+        }
+        None => http_client::builder(current(), url),
+    };
+    let mut client = ClientBuilder::from(client).timeout(Duration::from_millis(timeout));
+    if let Some(chain) = variables.exporter("CLIENT_CERTIFICATE").filter(|_| is_https) {
         let key =
             pem::read_private_key(variables.exporter("CLIENT_KEY").unwrap_or(chain).as_ref())?;
         let both = pem::read_certificates(chain.as_ref())? + &key;

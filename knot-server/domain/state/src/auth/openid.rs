@@ -241,7 +241,7 @@ impl OpenId {
             outbound::client(url.url()).timeout(REQUEST_TIMEOUT).build().map_err(unexpected)?;
         let send = |request| requests::call(http.clone(), request);
         let metadata = CoreProviderMetadata::discover_async(url, &send).await;
-        let metadata = Arc::new(metadata.map_err(unexpected)?);
+        let metadata = Arc::new(metadata.map_err(requests::not_discovered)?);
         let known = Known { http, issuer: issuer.to_owned(), metadata, read: Instant::now() };
         self.known.lock().insert(provider, known.clone());
         Ok(known)

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 use uuid::Uuid;
 
-use super::{Error, versions::Versions};
+use super::{Error, route::Connector, versions::Versions};
 
 /// How often the library repeats a failed request at once, and for how long at most.
 const QUICK_RETRIES: (usize, Duration) = (4, Duration::from_secs(30));
@@ -62,6 +62,7 @@ pub(super) fn connect(
     macro_rules! build {
         ($builder:expr) => {{
             let mut builder = $builder.with_url(url.as_str()).with_retry(retry);
+            builder = builder.with_http_connector(Connector);
             builder = builder.with_config("timeout".parse()?, REQUEST_TIMEOUT);
             for (key, value) in &location.options {
                 builder = builder.with_config(key.parse()?, value);

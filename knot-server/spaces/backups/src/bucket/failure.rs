@@ -3,7 +3,10 @@
 use std::{error::Error, fmt, io, iter::successors};
 
 use knot_core::with_causes;
+use knot_input::outbound::advice_on_authority;
 use object_store::client::HttpError;
+
+use super::route::ProxyFailure;
 
 /// Maximum number of characters that a message quotes from the store.
 const MAX_QUOTED: usize = 300;
@@ -40,7 +43,7 @@ pub(super) enum Cause {
 pub(super) struct Failure {
     pub(super) cause: Cause,
     why: String,
-    remedy: &'static str,
+    remedy: String,
 }
 
 /// The error of a store that knows its own remedy.
@@ -53,9 +56,9 @@ pub(crate) struct Explained {
 }
 
 impl Failure {
-    pub(super) fn new(cause: Cause, why: &str, remedy: &'static str) -> Self {
+    pub(super) fn new(cause: Cause, why: &str, remedy: &str) -> Self {
         let why = why.chars().take(MAX_QUOTED).map(|one| if one.is_control() { ' ' } else { one });
-        Self { cause, why: why.collect(), remedy }
+        Self { cause, why: why.collect(), remedy: remedy.to_owned() }
     }
 
     /// Explains a reply with an error status. All three kinds of store send the same XML.
@@ -102,6 +105,11 @@ impl Failure {
             let cause = if known.is_unreachable { Cause::Unreachable } else { Cause::Other };
             return Self::new(cause, &known.why, known.remedy);
         }
+        if let Some(known) = chain().find_map(<dyn Error>::downcast_ref::<ProxyFailure>) {
+            let cause =
+                advice_on_authority(&known.why).map_or(Cause::Unreachable, |_| Cause::Other);
+            return Self::new(cause, &known.why, &known.remedy);
+        }
         let root = chain().last().map(ToString::to_string).unwrap_or_default();
         let url = between(&text, "Error performing ", " in ").unwrap_or_default();
         let reply = text.split_once("status code: ").map(|(_, reply)| reply);
@@ -131,9 +139,8 @@ impl Failure {
         let remedy = if text.contains("scheme is not allowed") {
             let remedy = "use https://, or add the option `allow_http=true`";
             return Self::new(Cause::Other, "its endpoint has no TLS", remedy);
-        } else if text.contains("UnknownIssuer") {
-            "if it has a private CA, name the CA's certificate in the environment variable \
-             SSL_CERT_FILE, for each server and for each command that uses the kit"
+        } else if let Some(advice) = advice_on_authority(text) {
+            advice
         } else if text.contains("certificate") {
             "give it a valid certificate for the host name in the option `endpoint`"
         } else if text.contains("corrupt message") {
@@ -160,9 +167,10 @@ impl From<object_store::Error> for Failure {
             }
             AlreadyExists { path, .. } => Self { cause: Cause::Exists(path), ..failure },
             NotImplemented { .. } => Self { cause: Cause::Unsupported, ..failure },
-            InvalidPath { .. } => {
-                Self { remedy: "delete that object with the store's own tools", ..failure }
-            }
+            InvalidPath { .. } => Self {
+                remedy: "delete that object with the store's own tools".to_owned(),
+                ..failure
+            },
             UnknownConfigurationKey { key, .. } => {
                 let remedy = "check its spelling, such as `endpoint`, `region` or `access_key_id`";
                 Self::new(Cause::Other, &format!("it has no option `{key}`"), remedy)

@@ -7,13 +7,16 @@ use knot_core::clock::Timestamp;
 use object_store::{
     ClientOptions,
     aws::AmazonS3,
-    client::{HttpClient, HttpConnector as _, HttpRequest, HttpRequestBody, ReqwestConnector},
+    client::{HttpClient, HttpConnector as _, HttpRequest, HttpRequestBody},
     path::Path,
     signer::{Method, SignedUrlOptions, Signer as _},
 };
 use serde::Deserialize;
 
-use super::failure::{Cause, Failure};
+use super::{
+    failure::{Cause, Failure},
+    route::Connector,
+};
 
 /// How long the signature of a request is valid.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
@@ -68,7 +71,7 @@ impl Versions {
     }
 
     pub(super) fn client(&self) -> Result<HttpClient, Failure> {
-        Ok(ReqwestConnector::default().connect(&self.options)?)
+        Ok(Connector.connect(&self.options)?)
     }
 
     /// Sends one `ListObjectVersions` request.

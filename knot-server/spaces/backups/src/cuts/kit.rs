@@ -23,7 +23,7 @@ const INSTRUCTIONS: &str = "\
 # Test it:           knot-server backup check-key --kit FILE
 # Restore a server:  knot-server restore FILE --server NAME
 #                    Add --all-lost if no server is left.
-# Private CA:        If the store has one, set SSL_CERT_FILE to its certificate.
+# Private CA:        If the store has one, set KNOT_OUTBOUND_CA_FILE to its certificate.
 # Without knot:      restic -r URL/CLUSTER/volumes/REPOSITORY snapshots
 #                    The name of a repository ends with that of its password.
 ";

@@ -287,7 +287,21 @@ impl Api {
         let status = response.status().as_u16();
         let message = body(response, MAX_ERROR_LEN).await?;
         let message = String::from_utf8_lossy(&message).trim().to_owned();
-        Err(classify(status, message))
+        let note = if matches!(status, 403 | 407 | 502..=504) {
+            self.note_on_proxy()
+        } else {
+            String::new()
+        };
+        Err(classify(status, message + &note))
+    }
+
+    /// Names the proxy that the server's environment has for Nomad; empty if there is none.
+    fn note_on_proxy(&self) -> String {
+        let way = super::tls::way_to_nomad();
+        let note = |proxy| {
+            format!(" (the server's environment has the proxy {proxy}; add Nomad to `NO_PROXY`)")
+        };
+        way.proxy_for(self.address.as_str()).map(note).unwrap_or_default()
     }
 
     fn not_sent(&self, error: reqwest::Error) -> Failure {
@@ -298,7 +312,7 @@ impl Api {
             cause += " (TLS depends on `nomad.ca_file`, `nomad.cert_file`, `nomad.key_file` and \
                       `nomad.server_name`)";
         }
-        Failure::NoResponse(cause)
+        Failure::NoResponse(cause + &self.note_on_proxy())
     }
 }
 

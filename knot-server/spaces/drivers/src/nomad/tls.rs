@@ -3,8 +3,15 @@
 
 use std::{path::Path, sync::Arc};
 
-use knot_input::{Invalid, pem};
-use knot_reconciler::drivers::{Error, Platform, error::EngineErrorExt as _};
+use knot_input::{
+    Invalid,
+    outbound::{self, Outbound},
+    pem,
+};
+use knot_reconciler::{
+    drivers::{Error, Platform, error::EngineErrorExt as _},
+    http_client,
+};
 use reqwest::{
     Certificate, Client, Identity, Url,
     dns::{Addrs, Name, Resolve, Resolving},
@@ -55,15 +62,13 @@ impl Tls {
     /// Returns a client for the Nomad at `address`, and the URL to request.
     pub(super) fn client(&self, address: &Url) -> Result<(Client, Url), Error> {
         let failed = |cause| Platform::Nomad.unknown("set up TLS", cause);
+        let http = match self.authorities.clone() {
+            Some(authorities) => http_client::trusting_only(way_to_nomad(), authorities),
+            None => http_client::builder(way_to_nomad(), address.as_str()),
+        };
         // WebSockets need HTTP/1.1.
-        let mut http = Client::builder().redirect(Policy::none()).http1_only();
+        let mut http = http.redirect(Policy::none()).http1_only();
         let mut url = address.clone();
-        if let Some(authorities) = self.authorities.clone() {
-            http = http.tls_certs_only(authorities);
-        } else if address.scheme() != "https" {
-            // A machine without any CA certificates can still use plain HTTP.
-            http = http.tls_certs_only([]);
-        }
         if let Some(identity) = self.identity.clone() {
             http = http.identity(identity);
         }
@@ -74,6 +79,14 @@ impl Tls {
         }
         Ok((http.build().map_err(|error| failed(knot_core::with_causes(&error)))?, url))
     }
+}
+
+/// Returns the settings without `outbound.proxy`: an engine is a part of the cluster, and jobs contain
+/// secrets. The environment variables for a proxy still apply.
+pub(super) fn way_to_nomad() -> Arc<Outbound> {
+    let mut way = outbound::current();
+    Arc::make_mut(&mut way).proxy = None;
+    way
 }
 
 /// Resolves every name to the addresses of one host. Its port is 0, which stands for that of the URL.

@@ -10,6 +10,7 @@ use std::{
 
 use futures_util::stream;
 use knot_core::with_causes;
+use knot_input::outbound;
 use sha2::{Digest as _, Sha256};
 use tokio::{
     fs::{self, File},
@@ -21,6 +22,7 @@ use tokio_util::io::StreamReader;
 use uuid::Uuid;
 
 use super::inspect::{Contents, inspect};
+use crate::http_client;
 
 /// Maximum size of an archive, in bytes.
 pub const MAX_SIZE: u64 = 512 << 20;
@@ -113,12 +115,11 @@ impl Archives {
     /// # Errors
     /// As there, and if the download fails.
     pub async fn download(&self, url: &str, expected: &str) -> Result<(String, Contents), Error> {
-        let failed = |error: reqwest::Error| Error::Source(with_causes(&error.without_url()));
-        let client = reqwest::Client::builder()
-            .user_agent(concat!("knot-server/", env!("CARGO_PKG_VERSION")));
-        // A machine without any CA certificates can still use plain HTTP.
-        let client = if url.starts_with("https:") { client } else { client.tls_certs_only([]) };
-        let response = client
+        let failed = |error: reqwest::Error| {
+            let advice = http_client::advice(&outbound::current(), &error);
+            Error::Source(http_client::with_advice(with_causes(&error.without_url()), advice))
+        };
+        let response = http_client::builder(outbound::current(), url)
             .read_timeout(READ_TIMEOUT)
             .connect_timeout(READ_TIMEOUT)
             .build()

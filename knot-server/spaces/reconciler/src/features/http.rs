@@ -12,15 +12,15 @@ use knot_core::{
     model::{EngineAccess, HostPolicy},
     with_causes,
 };
+use knot_input::outbound;
 use reqwest::{
     Client, Response, Url,
     header::{self, HeaderMap},
     redirect,
 };
 
-use crate::failure::Failure;
+use crate::{failure::Failure, http_client};
 
-const USER_AGENT: &str = concat!("knot-server/", env!("CARGO_PKG_VERSION"));
 /// Manifests of Features, and whatever else a URL has.
 const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, */*;q=0.5";
 /// Maximum number of redirects of one request.
@@ -117,7 +117,9 @@ impl Http {
                 429 => "it limits requests: try again later, or add a login with `knot secret`",
                 _ => "try again later",
             };
-            return Err(Failure(format!("{} answered {status}; {remedy}", host(&url))));
+            let message = format!("{} answered {status}; {remedy}", host(&url));
+            let advice = outbound::current().advice_on_status(url.as_str(), status.as_u16());
+            return Err(Failure(http_client::with_advice(message, advice)));
         }
         let mut body = Vec::new();
         while let Some(chunk) =
@@ -157,8 +159,7 @@ impl Http {
                 "the Features need too many hosts: expected at most {MAX_HOSTS}"
             )));
         }
-        let mut builder = Client::builder()
-            .user_agent(USER_AGENT)
+        let mut builder = http_client::builder(outbound::current(), url.as_str())
             .redirect(redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT);
@@ -179,14 +180,10 @@ impl Http {
             // A second look-up could give another answer.
             builder = builder.resolve_to_addrs(name, &addresses);
         }
-        builder = match url.scheme() {
-            "https" => builder,
-            // A machine without any CA certificates can still use plain HTTP.
-            "http" if is_loopback(url) => builder.tls_certs_only([]),
+        match url.scheme() {
+            "https" => {}
+            "http" if is_loopback(url) => {}
             _ => return Err(refusal("without HTTPS; only a registry on loopback may do that")),
-        };
-        if is_loopback(url) {
-            builder = builder.no_proxy();
         }
         // Reading the machine's certificates blocks.
         let client = tokio::task::spawn_blocking(|| builder.build()).await?;
@@ -260,12 +257,9 @@ pub(super) fn is_public(address: IpAddr) -> bool {
 fn unreachable_host(url: &Url, error: reqwest::Error) -> Failure {
     // The query of a redirect can have a signature.
     let cause = with_causes(&error.without_url());
-    let remedy = match cause.contains("UnknownIssuer") || cause.contains("No CA certificates") {
-        true => {
-            "install the certificate authority on the server, or name its file in SSL_CERT_FILE"
-        }
-        false => "check that the server can reach this host",
-    };
+    let remedy = outbound::current().advice(url.as_str(), &cause).unwrap_or_else(|| {
+        "check that the server can reach this host; behind a proxy, set `outbound.proxy`".to_owned()
+    });
     Failure(format!("cannot reach {}: {}; {remedy}", quote(&host(url)), quote(&cause)))
 }
 

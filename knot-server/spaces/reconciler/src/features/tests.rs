@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, io::Read as _, sync::Arc};
 
 use knot_core::model::{EngineAccess, HostAccess, HostPolicy};
 use knot_devcontainer::Source;
+use knot_input::outbound::Mirrors;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -237,4 +238,30 @@ fn only_addresses_of_the_internet_are_public() {
             assert_eq!(is_public(address.parse().unwrap()), expected, "{address}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_mirror_is_asked_instead_and_gets_no_login_of_the_registry() {
+    rustls::crypto::ring::default_provider().install_default().ok();
+    let registry = Server::start(|_, head| content(head)).await;
+    let mirror = Server::start(|_, head| match head.starts_with("GET /v2/cache/team/tool/") {
+        true => content(head),
+        false => bare("401 No\r\nwww-authenticate: Basic".into()),
+    })
+    .await;
+    let login = RegistryAuth { user: "anna".into(), password: "secret".into() };
+    let mut fetcher =
+        Fetcher::new(HostPolicy::default(), BTreeMap::from([(registry.host.clone(), login)]));
+    fetcher.mirrors = Mirrors::parse(&format!("{}={}/cache", registry.host, mirror.host)).unwrap();
+    let source = |name: &str| Source::Oci {
+        host: registry.host.clone(),
+        repository: name.into(),
+        reference: "1".into(),
+    };
+    assert_eq!(fetcher.fetch(&source("team/tool")).await.ok().unwrap().digest, digest(&manifest()));
+    let error = fetcher.fetch(&source("private")).await.err().unwrap().0;
+    assert!(error.contains("`outbound.feature_mirrors`"), "{error}");
+    assert!(
+        registry.requests.lock().is_empty() && !mirror.requests.lock().concat().contains(BASIC)
+    );
 }

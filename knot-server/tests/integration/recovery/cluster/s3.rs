@@ -176,7 +176,7 @@ async fn errors_name_their_cause_and_remedy() {
         ("s3://backups", ("secret_access_key", "wrong"), "SignatureDoesNotMatch", "credentials"),
         ("s3://backups", ("access_key_id", "wrong"), "InvalidAccessKeyId", "credentials"),
         ("s3://backups", ("allow_http", "false"), "no TLS", "allow_http=true"),
-        ("s3://backups", ("endpoint", &private), "UnknownIssuer", "SSL_CERT_FILE"),
+        ("s3://backups", ("endpoint", &private), "UnknownIssuer", "outbound.ca_file"),
         ("s3://backups", ("endpoint", &plain), "TLS failed", "use http://"),
         ("s3://backups", ("endpoint", &closed), "Connection refused", "check that it runs"),
         ("s3://backups", ("endpoint", "localhost:1"), "invalid endpoint", "https://HOST"),

@@ -1,7 +1,7 @@
 //! The requests to an identity provider.
 
 use knot_server_monitoring::outbound;
-use openidconnect::{HttpRequest, HttpResponse, core::CoreClientAuthMethod, http};
+use openidconnect::{DiscoveryError, HttpRequest, HttpResponse, core::CoreClientAuthMethod, http};
 use reqwest::{RequestBuilder, Response, StatusCode, Url, header};
 use serde::Deserialize;
 use serde_json::Value;
@@ -24,6 +24,9 @@ pub(super) struct Tokens {
 pub(super) enum CallError {
     #[error("{}", knot_core::with_causes(.0))]
     Http(#[from] reqwest::Error),
+    /// The provider was not reached. Contains the cause and the remedy.
+    #[error("{0}")]
+    NotReached(String),
     #[error("the response is larger than {MAX_RESPONSE} bytes")]
     TooLarge,
     #[error(transparent)]
@@ -35,12 +38,29 @@ pub(super) async fn call(
     client: reqwest::Client,
     request: HttpRequest,
 ) -> Result<HttpResponse, CallError> {
-    let response = client.execute(request.try_into()?).await?;
+    let response =
+        reached(client.execute(request.try_into()?).await).map_err(CallError::NotReached)?;
     let mut answer = http::Response::builder().status(response.status());
     if let Some(headers) = answer.headers_mut() {
         *headers = response.headers().clone();
     }
     Ok(answer.body(read(response).await?)?)
+}
+
+/// Describes why the provider's configuration cannot be read.
+pub(super) fn not_discovered(error: DiscoveryError<CallError>) -> OpenIdError {
+    match error {
+        DiscoveryError::Request(CallError::NotReached(why)) => OpenIdError::Provider(why),
+        other => unexpected(other),
+    }
+}
+
+/// Returns the response, unless there is none or it is the error page of a proxy.
+fn reached(sent: reqwest::Result<Response>) -> Result<Response, String> {
+    let response = sent.map_err(|error| {
+        outbound::no_response(error.url().map(Url::as_str).unwrap_or_default(), &error)
+    })?;
+    outbound::page_of_proxy(&response).map_or(Ok(response), Err)
 }
 
 /// Exchanges the code of a sign-in for its tokens.
@@ -139,8 +159,8 @@ fn refusal(status: StatusCode, body: &[u8]) -> OpenIdError {
 }
 
 async fn send(request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), OpenIdError> {
-    let response =
-        request.header(header::ACCEPT, "application/json").send().await.map_err(unexpected)?;
+    let response = reached(request.header(header::ACCEPT, "application/json").send().await)
+        .map_err(OpenIdError::Provider)?;
     Ok((response.status(), read(response).await.map_err(unexpected)?))
 }
 
