@@ -251,6 +251,7 @@ async fn wait_for_starts(
             return Ok(failed);
         }
         let obstacle = obstacles.first().map(|one| format!("; {}", clean(one))).unwrap_or_default();
+        spaces.iter().for_each(|space| progress.note_setback(space));
         progress.report(&format!("{running} of {} spaces run again{obstacle}", spaces.len()));
         sleep(delay).await;
     }

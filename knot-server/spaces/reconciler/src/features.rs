@@ -16,7 +16,10 @@ use reqwest::Url;
 
 pub(crate) use self::archive::unpack;
 use self::{http::Http, registry::Registries};
-use crate::{drivers::RegistryAuth, failure::Failure};
+use crate::{
+    drivers::{Progress, RegistryAuth},
+    failure::Failure,
+};
 
 /// Maximum size of the archive of one Feature, in bytes.
 const MAX_ARCHIVE: usize = 64 << 20;
@@ -45,6 +48,11 @@ impl Fetcher {
     pub(crate) fn new(policy: HostPolicy, logins: BTreeMap<String, RegistryAuth>) -> Self {
         let mirrors = outbound::current().feature_mirrors.clone();
         Self { http: Http::new(policy), registries: Registries::new(logins), mirrors }
+    }
+
+    /// Shows users why a download is repeated.
+    pub(crate) fn report_to(&mut self, progress: &Progress) {
+        self.http.progress = progress.clone();
     }
 
     /// Downloads a Feature. The caller has checked that the host policy allows its host, and the

@@ -1,5 +1,7 @@
 //! Two servers with a backup store, each on a machine with its own engine, and one space that travels between them.
 
+mod firewall;
+
 use std::{
     fs::{self, File},
     path::PathBuf,

@@ -10,6 +10,10 @@ use super::{
     finding::{CAPACITY, Finding, OFFLINE, problem, some_of, warning},
 };
 
+/// The remedy for an offline peer of a server whose own address is dead. That address need not have changed.
+const OWN_ADDRESS_FIRST: &str = "This server does not respond at its own address, so correct that first. If the other \
+                                 server has a new address, run `knot-server connect HOST:PORT` here.";
+
 impl Overview {
     /// Returns everything that is wrong, problems first.
     pub fn findings(&self) -> Vec<Finding> {
@@ -21,6 +25,15 @@ impl Overview {
         };
         if self.servers.iter().any(is_rejected) {
             findings.retain(|finding| !finding.is_offline_server());
+        }
+        let is_unreachable = |server: &ServerOverview| {
+            server.contact == Contact::This
+                && server.status.network.as_ref().is_some_and(|one| one.is_address_dead)
+        };
+        if self.servers.iter().any(is_unreachable) {
+            for finding in findings.iter_mut().filter(|finding| finding.is_offline_server()) {
+                OWN_ADDRESS_FIRST.clone_into(&mut finding.remedy);
+            }
         }
         findings.extend(self.of_nodes());
         findings.extend(self.of_names());
@@ -192,7 +205,10 @@ impl ServerOverview {
                 format!("On {name}, {remedy}."),
             ));
         }
-        let udp = format!("no firewall blocks UDP from these spaces to {address}");
+        let udp = match network.is_address_dead {
+            true => format!("{name} listens for UDP at {address}"),
+            false => format!("no firewall blocks UDP from these spaces to {address}"),
+        };
         if !lost_agents.is_empty() {
             findings.push(problem(
                 self.key("lost-agents"),
@@ -303,6 +319,20 @@ mod tests {
             vitals: Some(Vitals::default()),
             ..ServerOverview::default()
         }
+    }
+
+    #[test]
+    fn a_dead_address_is_blamed_neither_on_a_change_nor_on_the_firewall_of_spaces() {
+        let (mut this, mut peer) = (server("east", 0, 64), server("west", 0, 64));
+        let network = this.status.network.get_or_insert_default();
+        network.is_address_dead = true;
+        network.awaited_agents.insert("web".to_owned());
+        peer.contact = Contact::Offline { since: None };
+        peer.status.network.get_or_insert_default().is_unaware = true;
+        let findings = Overview { servers: vec![this, peer], backups: None }.findings();
+        let [_, offline, agents] = findings.try_into().unwrap();
+        assert_eq!(offline.remedy, OWN_ADDRESS_FIRST);
+        assert!(!agents.remedy.contains("firewall"), "{agents:?}");
     }
 
     #[test]

@@ -85,6 +85,7 @@ impl Construction<'_> {
     ) -> Result<(Features, Archives), Failure> {
         let policy = host_policy::current(&self.setup.context.replica);
         let mut fetcher = Fetcher::new(policy, self.setup.grants.registries.clone());
+        fetcher.report_to(progress);
         let (mut archives, mut room) = (Archives::new(), MAX_LOCAL);
         while let Some(wanted) = resolver.wanted() {
             let package = match &wanted.source {
