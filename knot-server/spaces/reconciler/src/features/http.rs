@@ -19,7 +19,7 @@ use reqwest::{
     redirect,
 };
 
-use crate::{failure::Failure, http_client};
+use crate::{drivers::Progress, failure::Failure, http_client};
 
 /// Manifests of Features, and whatever else a URL has.
 const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, */*;q=0.5";
@@ -47,11 +47,13 @@ pub(super) struct Http {
     clients: BTreeMap<(String, bool), Client>,
     /// The size of all responses so far, in bytes.
     total: usize,
+    /// Gets the cause of each repetition.
+    pub(super) progress: Progress,
 }
 
 impl Http {
     pub(super) fn new(policy: HostPolicy) -> Self {
-        Self { policy, clients: BTreeMap::new(), total: 0 }
+        Self { policy, clients: BTreeMap::new(), total: 0, progress: Progress::ignored() }
     }
 
     /// Gets `first`, and follows its redirects. `allowed` has the host that the repository names.
@@ -62,6 +64,7 @@ impl Http {
         first: &Url,
         authorization: Option<&str>,
     ) -> Result<Response, Failure> {
+        let setback = self.progress.setback();
         for retry in 0..MAX_RETRIES {
             let response = self.follow(allowed, first, authorization).await?;
             let is_busy = matches!(response.status().as_u16(), 429 | 502..=504);
@@ -69,6 +72,13 @@ impl Http {
             if !is_busy || delay > MAX_DELAY {
                 return Ok(response);
             }
+            let why = format!(
+                "retrying a download: {} answered {}",
+                host(response.url()),
+                response.status()
+            );
+            self.progress.line(&why);
+            setback.send_replace(Some(why));
             tokio::time::sleep(delay).await;
         }
         self.follow(allowed, first, authorization).await
