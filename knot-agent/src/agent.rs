@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use crate::{
     activity::Activity,
-    builder,
+    authorities, builder,
     children::Children,
     disk::DiskScan,
     editor::{self, Editor},
@@ -99,6 +99,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let _hangup = signal(SignalKind::hangup()).map_err(Error::Runtime)?;
     let _quit = signal(SignalKind::quit()).map_err(Error::Runtime)?;
     let endpoint = link::endpoint().map_err(Error::Socket)?;
+    let _authorities = authorities::install(&mut environment);
     if launch.builder {
         tokio::select! {
             () = builder::run(&endpoint, &secret, &launch, environment) => {}

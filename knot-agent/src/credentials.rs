@@ -4,7 +4,7 @@
 
 mod asking;
 mod configuration;
-mod directory;
+pub(crate) mod directory;
 mod ssh_agent;
 
 use std::{

@@ -41,6 +41,7 @@ pub mod activity;
 pub mod addresses;
 mod advice;
 pub mod agent;
+mod authorities;
 mod builder;
 pub mod checks;
 pub mod children;

@@ -17,6 +17,7 @@ mod proxy;
 mod relay;
 mod request;
 mod state;
+mod upstream;
 
 pub use gate::Gate;
 pub use policy::is_reserved;

@@ -2,7 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use knot_input::{address::HostPort, outgoing::Entry};
+use knot_input::{
+    address::HostPort,
+    outbound::{NoProxy, Proxy},
+    outgoing::Entry,
+};
 use knot_protocol::agent::gate::Rules;
 
 /// The rules in their parsed form.
@@ -10,6 +14,7 @@ use knot_protocol::agent::gate::Rules;
 pub(crate) struct Policy {
     pub(crate) rules: Rules,
     entries: Vec<Entry>,
+    upstream: Option<(Proxy, NoProxy)>,
 }
 
 /// Why a space may not connect.
@@ -17,6 +22,8 @@ pub(crate) struct Policy {
 pub(crate) enum Refusal {
     /// No entry names the destination.
     Unlisted,
+    /// Only a wildcard names the destination, and the company's proxy would have to resolve it.
+    OnlyWildcard,
     /// The name is listed, but leads to an address that needs an entry of its own.
     Private(SocketAddr),
     /// No entry can allow this address.
@@ -27,7 +34,22 @@ impl Policy {
     /// Entries that this version cannot read allow nothing.
     pub(crate) fn new(rules: Rules) -> Self {
         let entries = rules.allowed.iter().filter_map(|text| Entry::parse(text).ok()).collect();
-        Self { rules, entries }
+        let upstream = rules.upstream.as_ref().and_then(|upstream| {
+            Proxy::parse(&upstream.url).ok().zip(NoProxy::parse(&upstream.no_proxy).ok())
+        });
+        Self { rules, entries, upstream }
+    }
+
+    /// Returns the company's proxy, unless the gate dials a destination itself.
+    pub(crate) fn proxy_for(&self, to: &HostPort) -> Option<&Proxy> {
+        let (proxy, direct) = self.upstream.as_ref()?;
+        (!direct.covers(&to.host)).then_some(proxy)
+    }
+
+    /// Returns whether an entry without a wildcard names a destination. The company's proxy may resolve only such
+    /// names: the gate cannot see its result, and a space could choose a name that leads anywhere.
+    pub(crate) fn lists_in_full(&self, to: &HostPort) -> bool {
+        self.entries.iter().any(|entry| entry.covers(to) && !entry.is_wildcard())
     }
 
     /// Returns whether an entry names a destination. No other name may be sent to a name server.
@@ -139,6 +161,19 @@ mod tests {
             assert_eq!(check(&["git.example", &entry], "git.example", private), Ok(()), "{entry}");
         }
         assert!(check(&["git.example", "10.0.0.1:22"], "git.example", "10.0.0.1").is_err());
+    }
+
+    #[test]
+    fn a_proxy_resolves_only_names_that_are_listed_in_full() {
+        let json = r#"{"allowed": ["git.example:443", "*.example"],
+            "upstream": {"url": "http://a:hidden@proxy.corp:3128", "no_proxy": "inner.example"}}"#;
+        let policy = Policy::new(serde_json::from_str(json).unwrap());
+        let all = ["git.example", "git.example:22", "a.inner.example", "proxy.corp:3128"];
+        let all = all.map(|to| destination(to, 443).unwrap());
+        assert_eq!(all.each_ref().map(|to| policy.lists(to)), [true, true, true, false]);
+        assert_eq!(all.each_ref().map(|to| policy.lists_in_full(to)), [true, false, false, false]);
+        assert!(policy.proxy_for(&all[0]).is_some() && policy.proxy_for(&all[2]).is_none());
+        assert!(!format!("{policy:?}").contains("hidden"));
     }
 
     #[test]

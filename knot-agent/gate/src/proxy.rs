@@ -8,7 +8,7 @@ use std::{
 };
 
 use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
-use knot_input::address::HostPort;
+use knot_input::{address::HostPort, outbound::Proxy};
 use rustix::{
     net::sockopt::set_socket_keepalive,
     process::{Resource, Rlimit, getrlimit, setrlimit},
@@ -22,10 +22,11 @@ use tokio::{
 
 use crate::{
     copy,
-    policy::Refusal,
+    policy::{Policy, Refusal},
     relay::connected_socket,
     request::{self, Request},
     state::{RECHECK_INTERVAL, State},
+    upstream::{Plain, open_tunnel},
 };
 
 /// Maximum number of connections of one space. Further ones wait.
@@ -36,6 +37,8 @@ const MAX_HEAD: usize = 64 << 10;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a name may take to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a name may take to resolve if the company's proxy can do that too. Its network may have no public DNS.
+const SHORT_RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one address may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of a name's addresses to try.
@@ -45,6 +48,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a request fails: the status line, and a message for the program's user.
 struct Failure(&'static str, String);
+
+/// A connection for a request.
+struct Dialled {
+    outer: TcpStream,
+    /// The address of the destination, unless only the company's proxy knows it.
+    ip: Option<IpAddr>,
+    /// The request for that proxy, if the connection does not lead to the destination itself.
+    plain: Option<Plain>,
+}
 
 /// Serves the connections of a listener.
 pub(crate) async fn serve(listener: TcpListener, state: Arc<State>) -> Infallible {
@@ -68,9 +80,9 @@ async fn answer(mut inner: TcpStream, state: Arc<State>) {
         let request = timeout(HEAD_TIMEOUT, read_request(&mut inner)).await.ok().flatten();
         let why = "expected CONNECT HOST:PORT, or a request with a complete http:// address";
         let request = request.ok_or_else(|| Failure("400 Bad Request", why.to_owned()))?;
-        Ok((dial(&request.to, &state).await?, request))
+        Ok((dial(&request, &state).await?, request))
     };
-    let ((mut outer, ip), Request { to, is_tunnel, first }) = match opened.await {
+    let (Dialled { mut outer, ip, plain }, Request { to, is_tunnel, first }) = match opened.await {
         Ok(opened) => opened,
         Err(failure) => return drop(timeout(HEAD_TIMEOUT, send_failure(inner, failure)).await),
     };
@@ -80,6 +92,9 @@ async fn answer(mut inner: TcpStream, state: Arc<State>) {
         outer.set_nodelay(true)?;
         // Otherwise, a connection to a machine that has disappeared would never end.
         set_socket_keepalive(&outer, true)?;
+        if let Some(plain) = &plain {
+            return plain.exchange(&mut inner, &mut outer).await;
+        }
         if is_tunnel {
             inner.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?;
         }
@@ -87,8 +102,12 @@ async fn answer(mut inner: TcpStream, state: Arc<State>) {
         copy::both_ways(&inner, &outer).await
     };
     let withdrawn = async {
-        let is_own = is_own(ip);
-        while state.policy().check(&to, ip, is_own).is_ok() {
+        let is_own = ip.is_some_and(is_own);
+        let is_allowed = || match ip {
+            Some(ip) => state.policy().check(&to, ip, is_own).is_ok(),
+            None => state.policy().lists_in_full(&to),
+        };
+        while is_allowed() {
             sleep(RECHECK_INTERVAL).await;
         }
     };
@@ -122,33 +141,84 @@ async fn send_failure(mut inner: TcpStream, Failure(status, why): Failure) -> st
     tokio::io::copy(&mut inner, &mut tokio::io::sink()).await
 }
 
-/// Connects to a destination, if the rules allow it. Also returns the address that was dialled.
-async fn dial(to: &HostPort, state: &State) -> Result<(TcpStream, IpAddr), Failure> {
-    let policy = state.read_policy();
+/// Connects to the destination of a request, if the rules allow it.
+async fn dial(request: &Request, state: &State) -> Result<Dialled, Failure> {
+    let (to, policy) = (&request.to, state.read_policy());
     if !policy.lists(to) {
         return Err(refuse(to, &Refusal::Unlisted, state));
     }
+    if let Some(proxy) = policy.proxy_for(to) {
+        return dial_through(proxy, request, &policy, state).await;
+    }
     let failed = |why| Failure("502 Bad Gateway", format!("cannot connect to {to}: {why}"));
     let mut addresses = resolve(&to.host).await.map_err(failed)?;
-    // The networks of containers have no IPv6.
-    addresses.sort_by_key(IpAddr::is_ipv6);
     let refusal = addresses.iter().find_map(|ip| policy.check(to, *ip, is_own(*ip)).err());
     addresses.retain(|ip| policy.check(to, *ip, is_own(*ip)).is_ok());
     if let Some(refusal) = refusal.filter(|_| addresses.is_empty()) {
         return Err(refuse(to, &refusal, state));
     }
+    let (outer, ip) = connect(addresses, to.port).await.map_err(failed)?;
+    Ok(Dialled { outer, ip: Some(ip), plain: None })
+}
+
+/// Connects to a listed destination through the company's proxy.
+async fn dial_through(
+    proxy: &Proxy,
+    request: &Request,
+    policy: &Policy,
+    state: &State,
+) -> Result<Dialled, Failure> {
+    let (to, is_by_name) = (&request.to, policy.lists_in_full(&request.to));
+    let limit = if is_by_name { SHORT_RESOLVE_TIMEOUT } else { RESOLVE_TIMEOUT };
+    let found =
+        timeout(limit, resolve(&to.host)).await.ok().and_then(Result::ok).unwrap_or_default();
+    // The proxy may choose any of them.
+    if let Some(refusal) = found.iter().find_map(|ip| policy.check(to, *ip, is_own(*ip)).err()) {
+        return Err(refuse(to, &refusal, state));
+    }
+    let ip = found.first().copied();
+    let checked = match ip {
+        _ if is_by_name => None,
+        Some(ip) => Some(SocketAddr::new(ip, to.port)),
+        None => return Err(refuse(to, &Refusal::OnlyWildcard, state)),
+    };
+    let failed = |why: String| {
+        let remedy = "ask an admin to check that proxy, and `outbound.proxy`";
+        let why = format!("cannot connect to {to} through the proxy {proxy}: {why}; {remedy}");
+        Failure("502 The company's proxy has failed", why)
+    };
+    let addresses = resolve(&proxy.address.host).await.map_err(failed)?;
+    let (mut outer, _) = connect(addresses, proxy.address.port).await.map_err(failed)?;
+    if is_by_name && !request.is_tunnel {
+        let why = "through the company's proxy, plain HTTP needs a usual method, and a body needs \
+                   Content-Length: use HTTPS";
+        let plain = Plain::new(&request.first, to, proxy)
+            .ok_or_else(|| Failure("400 Bad Request", why.to_owned()))?;
+        return Ok(Dialled { outer, ip, plain: Some(plain) });
+    }
+    match open_tunnel(&mut outer, proxy, to, checked).await {
+        Ok(()) => Ok(Dialled { outer, ip, plain: None }),
+        Err(why) if is_by_name => Err(failed(why)),
+        Err(why) => {
+            let Failure(status, advice) = refuse(to, &Refusal::OnlyWildcard, state);
+            Err(Failure(status, format!("the proxy {proxy} has failed: {why}; {advice}")))
+        }
+    }
+}
+
+/// Connects to the first address that responds, and returns that too.
+async fn connect(addresses: Vec<IpAddr>, port: u16) -> Result<(TcpStream, IpAddr), String> {
     let mut first_error = None;
     for ip in addresses.into_iter().take(MAX_ADDRESSES) {
-        let why = match timeout(CONNECT_TIMEOUT, TcpStream::connect(SocketAddr::new(ip, to.port)))
-            .await
-        {
-            Ok(Ok(outer)) => return Ok((outer, ip)),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {} s", CONNECT_TIMEOUT.as_secs()),
-        };
+        let why =
+            match timeout(CONNECT_TIMEOUT, TcpStream::connect(SocketAddr::new(ip, port))).await {
+                Ok(Ok(outer)) => return Ok((outer, ip)),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no response within {} s", CONNECT_TIMEOUT.as_secs()),
+            };
         first_error.get_or_insert(why);
     }
-    Err(failed(first_error.unwrap_or_else(|| "it has no address".to_owned())))
+    Err(first_error.unwrap_or_else(|| "it has no address".to_owned()))
 }
 
 /// Returns whether this machine has an address.
@@ -169,6 +239,10 @@ fn refuse(to: &HostPort, refusal: &Refusal, state: &State) -> Failure {
         Refusal::Private(address) => {
             state.report(&HostPort { host: address.ip().to_string(), port: address.port() });
             format!("{} has the private address {address}: {REMEDY}", to.host)
+        }
+        Refusal::OnlyWildcard => {
+            state.report(to);
+            format!("behind the company's proxy, {to} needs an entry without `*`: {REMEDY}")
         }
         Refusal::Reserved(ip) => format!("{to} leads to {ip}, which no space may connect to"),
     };
@@ -192,5 +266,9 @@ async fn resolve(host: &str) -> Result<Vec<IpAddr>, String> {
     let name = if host.contains('.') { format!("{host}.") } else { host.to_owned() };
     let found = timeout(RESOLVE_TIMEOUT, resolver.lookup_ip(name)).await;
     let found = found.map_err(|_| "no name server responds".to_owned())?;
-    Ok(found.map_err(|_| "its name cannot be resolved".to_owned())?.iter().collect())
+    let found = found.map_err(|_| "its name cannot be resolved".to_owned())?;
+    let mut addresses: Vec<IpAddr> = found.iter().collect();
+    // The networks of containers have no IPv6.
+    addresses.sort_by_key(IpAddr::is_ipv6);
+    Ok(addresses)
 }

@@ -3,7 +3,7 @@
 use knot_input::{address::HostPort, outgoing::destination};
 
 /// Maximum number of headers of a request.
-const MAX_HEADERS: usize = 128;
+pub(crate) const MAX_HEADERS: usize = 128;
 /// Headers that are meant for the proxy, or that it sets itself.
 const OWN_HEADERS: [&str; 4] = ["host", "keep-alive", "proxy-authorization", "proxy-connection"];
 

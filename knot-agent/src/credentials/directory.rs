@@ -1,4 +1,4 @@
-//! The temporary directory with the sockets and with the configuration of git and `ssh`.
+//! A temporary directory, for sockets and for the configuration of programs such as git and `ssh`.
 
 use std::{
     env,
@@ -22,14 +22,14 @@ const MAX_SOCKET_PATH: usize = 107;
 
 /// A directory of the agent, which is removed on drop.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(crate) struct Directory {
     path: PathBuf,
     handle: File,
 }
 
 impl Directory {
     /// Creates a directory that other users cannot enter yet.
-    pub(super) fn create() -> io::Result<Self> {
+    pub(crate) fn create() -> io::Result<Self> {
         let mut parents = [env::temp_dir(), "/tmp".into(), "/dev/shm".into()];
         // In a container, this is not part of a saved image, and outlasts `rm -rf /tmp/*`.
         if processes::is_init() {
@@ -66,7 +66,7 @@ impl Directory {
     }
 
     /// Writes a file that all users can read, and returns its path.
-    pub(super) fn write(&self, name: &str, content: &str) -> io::Result<PathBuf> {
+    pub(crate) fn write(&self, name: &str, content: &str) -> io::Result<PathBuf> {
         let path = self.path.join(name);
         fs::write(&path, content)?;
         fs::set_permissions(&path, Permissions::from_mode(0o644))?;
@@ -74,7 +74,7 @@ impl Directory {
     }
 
     /// Lets all users reach the files: git fails for a user who cannot read its configuration.
-    pub(super) fn open(&self) -> io::Result<()> {
+    pub(crate) fn open(&self) -> io::Result<()> {
         fs::set_permissions(&self.path, Permissions::from_mode(0o711))
     }
 }

@@ -5,7 +5,7 @@
 
 use std::{fs, io, path::Path};
 
-use knot_protocol::agent::workspace::Checkout;
+use knot_protocol::agent::{outbound::ADVICE, workspace::Checkout};
 
 use super::{
     checkout::{COMPLETE, UNFINISHED},
@@ -73,9 +73,13 @@ fn explain(url: &str, error: &Error) -> String {
         Error::Exit(_, advice) if advice.contains("`knot ") || advice.contains("`outgoing`") => {
             format!("cloning {url} failed: {advice}; then restart the space")
         }
+        _ if url.starts_with("http") => format!(
+            "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
+             and restart the space; {ADVICE}"
+        ),
         _ => format!(
             "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
-             and restart the space"
+             and restart the space; behind a proxy, use an https:// address"
         ),
     }
 }

@@ -62,6 +62,11 @@ impl Entry {
         Ok(Self { hosts, port })
     }
 
+    /// Returns whether the entry stands for all names below a domain.
+    pub fn is_wildcard(&self) -> bool {
+        matches!(self.hosts, Hosts::Below(_))
+    }
+
     /// Returns whether the entry names a [`destination`], by its name or by its address.
     pub fn covers(&self, to: &HostPort) -> bool {
         let has_host = match &self.hosts {

@@ -21,6 +21,8 @@ pub mod escape_sequences;
 pub mod files;
 pub mod gate;
 mod health;
+#[doc(hidden)]
+pub mod outbound;
 pub mod profile;
 pub mod query;
 mod report;

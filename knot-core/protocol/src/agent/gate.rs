@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
@@ -34,6 +35,26 @@ pub struct Rules {
     pub allowed: Vec<String>,
     /// The ids and QUIC addresses of the servers, the home first. A server has an entry for each of its addresses.
     pub servers: Vec<(Uuid, SocketAddr)>,
+    /// The company's proxy, if the home has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
+}
+
+/// The proxy through which a gate connects. The space must not learn its password.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Upstream {
+    /// Its URL, with the login.
+    pub url: String,
+    /// The hosts that the gate dials itself, separated by commas.
+    pub no_proxy: String,
+}
+
+impl fmt::Debug for Upstream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Upstream").field("no_proxy", &self.no_proxy).finish_non_exhaustive()
+    }
 }
 
 /// Returns the address of a server for an agent behind a gate.

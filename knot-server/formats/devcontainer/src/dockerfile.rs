@@ -6,6 +6,7 @@
 
 mod copy;
 mod owners;
+mod preparation;
 mod run;
 mod settings;
 mod stages;
@@ -17,6 +18,7 @@ mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::preparation::Preparation;
 use self::{
     stages::{Inputs, Stage},
     syntax::Syntax,
@@ -115,11 +117,28 @@ impl Dockerfile {
         defaults: BTreeMap<String, String>,
         is_for_space: bool,
     ) -> Result<(Build, Vec<Omission>), Error> {
+        self.prepared(bases, defaults, is_for_space, &Preparation::default())
+    }
+
+    /// Like [`Dockerfile::for_bases`], for a network with a proxy or further CAs.
+    pub fn prepared(
+        &self,
+        bases: &[BaseImage],
+        defaults: BTreeMap<String, String>,
+        is_for_space: bool,
+        preparation: &Preparation,
+    ) -> Result<(Build, Vec<Omission>), Error> {
         let mut again = self.clone();
         again.build.arguments = defaults.into_iter().chain(self.build.arguments.clone()).collect();
+        again.build.arguments.extend(preparation.proxies.clone());
         let bases = self.build.images.iter().zip(bases).collect();
-        let volumes =
-            again.rewrite(&bases, is_for_space, &Budget::default(), &mut Omissions::default())?;
+        let volumes = again.rewrite(
+            &bases,
+            is_for_space,
+            preparation,
+            &Budget::default(),
+            &mut Omissions::default(),
+        )?;
         let build = again.build;
         if let Some(other) = build.images.iter().find(|image| !bases.contains_key(image)) {
             let why = format!(
@@ -186,7 +205,7 @@ impl Dockerfile {
         let (source, context) = (path.to_owned(), context.to_owned());
         let build = Build { source, context, ignore, arguments, ..Build::default() };
         let mut dockerfile = Self { build, text, target: settings.target.map(str::to_owned) };
-        dockerfile.rewrite(&BTreeMap::new(), false, budget, omissions)?;
+        dockerfile.rewrite(&BTreeMap::new(), false, &Preparation::default(), budget, omissions)?;
         let build = dockerfile.build.clone();
         all.insert(settings.service.to_owned(), dockerfile);
         Ok(build)
@@ -197,6 +216,7 @@ impl Dockerfile {
         &mut self,
         bases: &BTreeMap<&ImageName, &BaseImage>,
         is_for_space: bool,
+        preparation: &Preparation,
         budget: &Budget,
         omissions: &mut Omissions,
     ) -> Result<BTreeSet<String>, Error> {
@@ -232,10 +252,7 @@ impl Dockerfile {
         let of_space = result.state.image_with_shell().filter(|_| is_for_space);
         let shells = needs().filter_map(|needs| needs.shell.clone()).chain(of_space).collect();
         let mut writer = Writer::new(&bottoms, &shells, &mut self.build.arguments, budget);
-        stages
-            .iter()
-            .try_for_each(|(index, stage)| steps::write_stage(&mut writer, *index, stage))
-            .map_err(failed)?;
+        steps::write_stages(&mut writer, &stages, preparation).map_err(failed)?;
         self.build.dockerfile = steps::finish(writer, &result.state).map_err(failed)?;
         self.build.target = self.target.as_ref().map(|_| state::name(*last));
         self.build.images = images.into_iter().collect();

@@ -35,7 +35,7 @@ pub use self::{
     checkout::{Files, Place},
     conduct::Conduct,
     config::{Config, Reading, alternatives, choose},
-    dockerfile::{BaseImage, Build, Dockerfile},
+    dockerfile::{BaseImage, Build, Dockerfile, Preparation},
     engine::STORAGE as DOCKER_STORAGE,
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},

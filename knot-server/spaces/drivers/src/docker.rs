@@ -9,6 +9,7 @@
 
 mod agent;
 mod architecture;
+mod authorities;
 mod binds;
 mod blueprint;
 mod container;

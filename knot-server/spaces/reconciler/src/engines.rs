@@ -16,6 +16,7 @@ use knot_core::{
     model::{EngineNode, ServerStatus},
     replica::Replica,
 };
+use knot_input::outbound::Outbound;
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -105,6 +106,7 @@ pub struct Engines {
     /// overwrite that.
     changed_at: Arc<Mutex<HashMap<(Platform, Uuid), Instant>>>,
     pub(super) port_urls: Option<Arc<dyn PortUrls>>,
+    pub(super) outbound: Arc<Outbound>,
 }
 
 impl Engines {
@@ -116,6 +118,7 @@ impl Engines {
             snapshot: Arc::default(),
             changed_at: Arc::default(),
             port_urls: None,
+            outbound: Arc::default(),
         }
     }
 
@@ -123,6 +126,12 @@ impl Engines {
     #[must_use]
     pub fn with_port_urls(self, urls: Arc<dyn PortUrls>) -> Self {
         Self { port_urls: Some(urls), ..self }
+    }
+
+    /// Gives a proxy and further CAs to the spaces that start on these engines, and to their builds.
+    #[must_use]
+    pub fn with_outbound(self, outbound: Arc<Outbound>) -> Self {
+        Self { outbound, ..self }
     }
 
     /// Reports it as a fault if the engine of one of these platforms does not work.

@@ -30,6 +30,7 @@ pub mod indexes;
 pub mod logs;
 mod mask;
 mod masks;
+mod outbound;
 mod persistence;
 pub mod placement;
 pub mod plan;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     context::Context,
     mask::Mask,
+    outbound,
     resolved_template::{ResolvedTemplate, secret_values},
     secrets::granted_values,
 };
@@ -40,7 +41,11 @@ pub(crate) fn remember(
     let keyring = context.net.keyring();
     let mut variables = granted_values(keyring, space, SecretKind::Variable);
     variables.extend(secret_values(keyring, space, template));
-    let tokens = granted_values(keyring, space, SecretKind::Token);
+    let mut tokens = granted_values(keyring, space, SecretKind::Token);
+    // A confined space could test its guesses with the mask.
+    if space.confined_to.is_none() && !template.limits_outgoing() {
+        tokens.extend(outbound::secrets(&context.engines.outbound));
+    }
     if variables.is_empty() && tokens.is_empty() {
         return;
     }

@@ -7,6 +7,7 @@ mod builder;
 mod check;
 mod construct;
 mod dockerfile;
+mod downloads;
 mod image_files;
 mod image_volumes;
 mod inherited;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use knot_devcontainer::{Base, BaseImage, Build, Dockerfile, ImageConfig};
+use knot_devcontainer::{Base, BaseImage, Build, Dockerfile, ImageConfig, Preparation};
 use proptest::{collection::vec, prelude::*, sample::select};
 
 use crate::{
@@ -126,6 +126,40 @@ fn for_base(lines: &str, value: &str) -> Result<(Build, Vec<String>), String> {
         .for_bases(&[base], BTreeMap::new(), true)
         .map_err(|it| it.to_string())?;
     Ok((build, omissions.into_iter().map(|omission| omission.what).collect()))
+}
+
+#[test]
+fn each_stage_is_prepared_once_as_root_and_declares_no_proxy() {
+    let file = r#"FROM debian AS a
+ARG HTTP_PROXY
+ENV HTTP_PROXY=$HTTP_PROXY OTHER=$HTTP_PROXY
+USER dev
+RUN ["one"]
+FROM scratch AS b
+COPY --from=a /tool /tool
+RUN ["/tool"]
+FROM a
+COPY --from=b /tool /tool
+RUN two
+"#;
+    let repository = repository("", file);
+    let mut preparation = Preparation::default();
+    preparation.proxies.insert("HTTP_PROXY".into(), "http://proxy:1".into());
+    preparation.variables.push(("CA".into(), "/ca".into()));
+    preparation.scripts.push("trust".into());
+    preparation.shells.extend(repository.build().images);
+    let (project, bases) = (repository.project().unwrap(), [BaseImage::default()]);
+    let file = project.dockerfile(None).unwrap();
+    let text = file.prepared(&bases, BTreeMap::new(), true, &preparation).unwrap().0.dockerfile;
+    for (part, count) in [
+        ("HTTP_PROXY", 0),
+        ("ENV OTHER=http://proxy:1\n", 1),
+        ("ARG CA=/ca\n", 3),
+        ("trust", 1),
+        ("trust\"]\nUSER dev\nRUN [\"one\"]", 1),
+    ] {
+        assert_eq!(text.matches(part).count(), count, "{part} in {text}");
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{
     Docker,
     engine::{
-        Client, EngineResult, STALL_TIMEOUT,
+        Client, EngineResult, Kind, STALL_TIMEOUT,
         failure::{engine_message, is_conflict, is_timeout, needs_login, refusal},
     },
     find::find,
@@ -23,7 +23,8 @@ use super::{
     labels::DESCRIPTION,
     network,
     ownership::blocking_file,
-    survey::Survey,
+    pulled,
+    survey::{Place, Survey},
     user::UserSpec,
 };
 
@@ -109,7 +110,7 @@ impl Images for Docker {
             };
             let (cause, remedy) = match failure {
                 _ if is_timeout(&failure) => {
-                    ("its registry sent nothing".to_owned(), "try again later")
+                    ("its registry sent nothing".to_owned(), "try again later; the engine itself may need a proxy")
                 }
                 _ if is_rate_limit(&engine_message(&failure)) => (
                     engine_message(&failure),
@@ -119,7 +120,8 @@ impl Images for Docker {
                 _ if needs_login(&engine_message(&failure)) => {
                     (engine_message(&failure), "check its name, and your login in `knot secret ls`")
                 }
-                _ => (engine_message(&failure), "check its name, and that its registry runs"),
+                _ => (engine_message(&failure), "check its name, and that its registry runs; the engine itself may need a proxy \
+                     or a CA"),
             };
             Err(refusal(&format!("{name}: {cause}; {remedy}")))
         }))
@@ -154,6 +156,23 @@ impl Images for Docker {
             let found = survey.user().await;
             survey.end().await;
             Ok(found?.is_some())
+        }))
+    }
+
+    fn has_file<'a>(&'a self, image: &'a str, path: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.ask("read the files of an image", move |client| async move {
+            let image = image::inspect(&client, image).await?;
+            let mut survey = Survey::new(self, &client, &image, Vec::new());
+            let found = survey.kind(Place::Image(path)).await;
+            survey.end().await;
+            Ok(matches!(found?, Kind::Other | Kind::Link(_)))
+        }))
+    }
+
+    fn is_preloaded<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.ask("look for an image", move |client| async move {
+            let Some(image) = client.find_image(name).await? else { return Ok(false) };
+            Ok(!pulled::may_have_pulled(&client, name, image).await)
         }))
     }
 

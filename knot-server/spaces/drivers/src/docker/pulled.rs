@@ -3,6 +3,7 @@
 //! Podman and Docker's containerd image store give a digest to every tagged image, also to one that was built on
 //! the machine. So a pull leaves a second tag there, which names the first.
 
+use bollard::models::ImageInspect;
 use sha2::{Digest as _, Sha256};
 
 use super::engine::{Client, Flavour};
@@ -17,6 +18,16 @@ pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> b
     let mark = format!("{REPOSITORY}:{}", tag(name));
     let marked = client.image(&mark).await;
     marked.is_ok_and(|image| image.id.as_deref() == Some(id))
+}
+
+/// Returns whether knot may have pulled the image with this name.
+pub(super) async fn may_have_pulled(client: &Client, name: &str, image: ImageInspect) -> bool {
+    // A pull by digest leaves no mark.
+    name.contains('@')
+        || match digests_prove_nothing(client).await {
+            true => image.repo_tags.iter().flatten().any(|one| one.starts_with(REPOSITORY)),
+            false => image.repo_digests.is_some_and(|all| !all.is_empty()),
+        }
 }
 
 /// Notes that an image was just pulled. After a failure, it is not updated.

@@ -23,6 +23,7 @@ use uuid::Uuid;
 use super::{
     Docker,
     agent::AGENT_PATH,
+    authorities,
     engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
     image, images,
     labels::{SERVICE, SERVICE_CONTAINER, SERVICE_SPACE, SUPERVISED, label},
@@ -98,6 +99,8 @@ impl Docker {
         let config = client.find_image(&image.id).await.map_err(failed)?;
         let config = config.and_then(|image| image.config).unwrap_or_default();
         let mut container = self.service_container(instance, spec, &image.id);
+        let of_image = config.env.as_deref().unwrap_or_default();
+        authorities::set_variables(container.program.env.get_or_insert_default(), of_image);
         // A system has the agent anyway, and gets its command at each start.
         let is_supervised = supervision::is_wanted(spec) && system.is_none();
         // In a network of its own, the agent changes the service's host names.
@@ -137,6 +140,7 @@ impl Docker {
             if let Some(source) = &agent {
                 self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
             }
+            authorities::add(&client, &id, &spec.container, progress).await;
             binds.complete(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
             client.start(&id).await.map_err(self.failed("start the service"))
         };

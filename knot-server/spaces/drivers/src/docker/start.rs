@@ -11,6 +11,7 @@ use super::{
     Docker,
     agent::Source,
     architecture::Mismatch,
+    authorities,
     engine::{
         Client, EngineResult, POLL_INTERVAL,
         failure::{engine_message, is_name_taken, lacks_image},
@@ -305,6 +306,7 @@ impl Docker {
         let present = present.map_err(self.failed("look for the space"))?;
         check_rivals(&labels, present)?;
         completed?;
+        authorities::add(client, id, spec, progress).await;
         progress.line("the agent is in the container");
         let installed = match is_exposed(spec) {
             true => Box::pin(self.separate(client, id, has_own_rule)).await?,

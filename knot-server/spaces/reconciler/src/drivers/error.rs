@@ -211,7 +211,7 @@ fn image_remedy(cause: &str) -> &'static str {
         true => {
             "its registry limits requests: try again later, or set `registry` in the template to a login"
         }
-        false => "check its name, or load it by hand",
+        false => "check its name, or load it by hand; the engine itself may need a proxy or a CA",
     }
 }
 

@@ -66,6 +66,27 @@ pub trait Images: Send + Sync {
         Box::pin(async { Ok(true) })
     }
 
+    /// Returns whether an image has a file or a link at a path. A driver that cannot tell returns `false`.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn has_file<'a>(
+        &'a self,
+        _image: &'a str,
+        _path: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Returns whether an operator has put an image on the engine, so that knot cannot have fetched it with a user's
+    /// login. A driver that cannot tell returns `false`.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn is_preloaded<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async { Ok(false) })
+    }
+
     /// Returns the file of an image, at or above a path, that keeps a volume from being mounted there.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use knot_core::{
     replica::{Changed, Replica},
     schema::Entity as _,
 };
-use knot_input::outgoing::destination;
+use knot_input::{outbound::Outbound, outgoing::destination};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -36,7 +36,11 @@ pub(super) struct GateWatch {
 }
 
 /// Returns the rules for the spaces of a template, if it limits their outgoing traffic.
-pub(super) async fn rules(replica: &Replica, template: &Template) -> Option<Rules> {
+pub(super) async fn rules(
+    replica: &Replica,
+    template: &Template,
+    outbound: &Outbound,
+) -> Option<Rules> {
     let mut rules = template.limits_outgoing().then(Rules::default)?;
     rules.allowed.extend(template.outgoing.iter().cloned());
     for server in server_addresses(replica).await {
@@ -48,6 +52,10 @@ pub(super) async fn rules(replica: &Replica, template: &Template) -> Option<Rule
         rules.servers.extend(others.map(|one| (server.id, one)));
     }
     rules.servers.sort_by_key(|(id, _)| (*id != replica.me().0, *id));
+    if let Some(proxy) = &outbound.proxy {
+        let upstream = rules.upstream.get_or_insert_default();
+        (upstream.url, upstream.no_proxy) = (proxy.secret_url(), outbound.no_proxy.to_string());
+    }
     Some(rules)
 }
 
@@ -67,10 +75,11 @@ impl Worker {
             let (sender, refused) = watch::channel(seen.status.refused.clone());
             let (replica, wake) = (self.context.replica.clone(), Arc::clone(&self.wake));
             let (template, followed) = (template.id(), instance.clone());
+            let outbound = Arc::clone(&self.context.engines.outbound);
             let task = tokio::spawn(async move {
                 let Some(gates) = driver.gates() else { return };
                 tokio::join!(
-                    keep_rules(gates, &followed, &replica, template),
+                    keep_rules(gates, &followed, &replica, template, &outbound),
                     collect_refusals(gates, &followed, &sender, &wake),
                 );
             });
@@ -85,6 +94,7 @@ async fn keep_rules(
     instance: &Instance,
     replica: &Replica,
     template: Id<Template>,
+    outbound: &Outbound,
 ) -> Infallible {
     let mut changes = replica.watch_where(move |changed| {
         matches!(changed, Changed::Document(doc) if doc.kind == Server::KIND || doc == DocId::from(template))
@@ -95,7 +105,7 @@ async fn keep_rules(
         drop(timeout(wait, changes.next()).await);
         wait = RECHECK_INTERVAL;
         let Some(template) = replica.get(template) else { continue };
-        let rules = rules(replica, &template).await;
+        let rules = rules(replica, &template, outbound).await;
         let Some(rules) = rules.filter(|rules| Some(rules) != written.as_ref()) else { continue };
         match gates.set_rules(instance, &rules).await {
             Ok(()) => written = Some(rules),

@@ -20,6 +20,7 @@ use crate::{
     drivers::{InstanceSpec, Progress},
     failure::Failure,
     helpers::Helper,
+    outbound,
 };
 
 /// Maximum length of the name of a branch or a commit, in characters.
@@ -68,16 +69,12 @@ impl Setup<'_> {
     /// Returns the template's variables that name a proxy.
     pub(super) fn proxies(&self) -> BTreeMap<String, String> {
         let mut variables = self.plain.environment.clone();
-        variables.retain(|name, _| {
-            matches!(
-                &*name.to_ascii_lowercase(),
-                "http_proxy" | "https_proxy" | "ftp_proxy" | "no_proxy"
-            )
-        });
+        variables.retain(|name, _| outbound::is_proxy(name));
         variables
     }
 
-    pub(super) async fn start_builder(&self, spec: InstanceSpec) -> Result<Builder, Failure> {
+    pub(super) async fn start_builder(&self, mut spec: InstanceSpec) -> Result<Builder, Failure> {
+        self.add_outbound(&mut spec.environment, &[]);
         let helpers = &self.context.helpers;
         let reservation = helpers.reserve(Some(self.space.id()));
         let helper =

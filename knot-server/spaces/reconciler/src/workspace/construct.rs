@@ -328,11 +328,28 @@ impl Construction<'_> {
     ) -> Result<Vec<ImageDetails>, Failure> {
         let mut pulled = Vec::new();
         for ImageName { host, full, .. } in names {
+            if let Some(image) = self.present(full).await? {
+                progress.line(format!("using the engine's {full}: the template has `pull: never`"));
+                pulled.push(image);
+                continue;
+            }
             pulled.push(
                 self.images.pull(full, self.setup.grants.registries.get(host), progress).await?,
             );
         }
         Ok(pulled)
+    }
+
+    /// Under `pull: never`, returns an image of the engine that needs no proof: the template's, or an operator's.
+    async fn present(&self, name: &str) -> Result<Option<ImageDetails>, Failure> {
+        if self.setup.template.pull != Some(PullPolicy::Never) {
+            return Ok(None);
+        }
+        let Some(image) = self.images.inspect(name).await? else { return Ok(None) };
+        let of_template = self.images.inspect(&self.setup.plain.image).await?;
+        let is_free = of_template.is_some_and(|own| own.id == image.id)
+            || self.images.is_preloaded(name).await?;
+        Ok(is_free.then_some(image))
     }
 
     /// Returns a host that the engine or this server would dial for the repository, although the space may not.

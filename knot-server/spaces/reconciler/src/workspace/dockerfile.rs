@@ -1,6 +1,6 @@
 //! Builds the Dockerfile of a repository, unless the engine has the result of the same inputs.
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::construct::Construction;
+use super::{construct::Construction, downloads::advise};
 use crate::{
     drivers::{BuildSpec, ImageDetails, Progress},
     failure::Failure,
@@ -40,7 +40,10 @@ impl Construction<'_> {
             )));
         }
         let settings: Vec<_> = bases.iter().map(settings).collect();
-        let (build, omitted) = file.for_bases(&settings, self.setup.proxies(), is_for_space)?;
+        let preparation = self.setup.preparation(self.images, build, bases).await?;
+        let secret = self.setup.secret_arguments(build);
+        let (build, omitted) =
+            file.prepared(&settings, self.setup.proxies(), is_for_space, &preparation)?;
         let (build, arguments) = (&build, &build.arguments);
         omissions.extend(omitted.into_iter().map(|omission| Omission {
             source: omission.source,
@@ -61,6 +64,7 @@ impl Construction<'_> {
         let first = stream::iter([first_entries(&dockerfile, &build.dockerfile)]);
         let archive = first.chain(stream::poll_fn(move |task| chunks.poll_recv(task))).boxed();
         let (like, target) = (&self.setup.builder_spec(), build.target.as_deref());
+        let arguments = &BTreeMap::from_iter(arguments.clone().into_iter().chain(secret));
         let spec = BuildSpec { like, dockerfile: &dockerfile, arguments, target, short: &short };
         let built = async { Ok(self.images.build(spec, archive, progress).await?) };
         let sent = async move {
@@ -79,7 +83,7 @@ impl Construction<'_> {
         }
         result.map(|(image, ())| image).map_err(|Failure(why)| match Dockerfile::explain(&why) {
             Some(cause) => Failure(format!("{why}; {cause}")),
-            None => Failure(why),
+            None => advise(&why),
         })
     }
 

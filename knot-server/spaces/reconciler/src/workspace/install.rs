@@ -11,7 +11,7 @@ use knot_core::{
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
 use tokio::task::spawn_blocking;
 
-use super::{builder::Builder, construct::Construction};
+use super::{builder::Builder, construct::Construction, downloads::advise};
 use crate::{
     drivers::{InstanceSpec, Progress},
     failure::Failure,
@@ -131,7 +131,10 @@ impl Construction<'_> {
         }
         let Self { setup, images, .. } = *self;
         let inputs: Vec<_> = steps.iter().map(|step| (&step.digest, &step.environment)).collect();
-        let short = images::of_inputs(setup.space.owner(), &serde_json::to_vec(&(&base, inputs))?);
+        let mut inputs = serde_json::to_vec(&(&base, inputs))?;
+        // The image keeps them.
+        inputs.extend(setup.outbound().authorities.bytes());
+        let short = images::of_inputs(setup.space.owner(), &inputs);
         let name = images.own_name(&short);
         if let Some(cached) = images.inspect(&name).await? {
             progress.line("an earlier build had the same image and Features");
@@ -147,7 +150,7 @@ impl Construction<'_> {
             progress.line(format!("installing {id}"));
             let installed = install(&builder, step, archives, progress).await;
             installed.map_err(|Failure(why)| {
-                Failure(format!("installing Feature {id} failed: {why}"))
+                advise(&format!("installing Feature {id} failed: {why}"))
             })?;
         }
         images.save(builder.helper.id, &short).await?;

@@ -117,6 +117,7 @@ impl Setup<'_> {
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts
             .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));
+        self.add_outbound_to_all(&mut spec, &mut services);
         for service in services.iter().filter(|service| service.is_apart) {
             spec.hosts.extend(service.names().into_iter().map(|name| (name, NOWHERE)));
         }
