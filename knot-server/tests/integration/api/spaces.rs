@@ -318,7 +318,7 @@ async fn a_client_that_repeats_no_change_can_reuse_names_at_once() {
     root.delete("/spaces/web").await.ok();
     root.create_space("web", "rust").await;
     server.create_user("bert").await;
-    root.delete("/users/bert").await;
+    root.delete("/users/bert").await.ok();
     server.create_user("bert").await;
     root.get("/users/bert").await.ok();
 

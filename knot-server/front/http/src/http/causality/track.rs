@@ -99,7 +99,7 @@ pub async fn track(app: &App, request: Request, next: impl Next) -> Response {
     let lag = Arc::new(Lag { replica, missing, tolerance, has_banner: false.into() });
 
     let mut response =
-        lag.scope(std::pin::pin!(deletions::scope(may_repeat_change, next.run(request)))).await;
+        lag.scope(deletions::scope(may_repeat_change, std::pin::pin!(next.run(request)))).await;
 
     let is_refused = response.extensions().get::<Code>() == Some(&Code::Behind);
     let mark = if is_refused { lag.mark(|_| true) } else { lag.own_mark() };
