@@ -36,6 +36,8 @@ use crate::{
 
 /// The place of its settings and extensions, below a directory that outlasts a stop.
 pub(crate) const DATA: &str = ".local/share/code-server";
+/// The place of the script that keeps the space's variables, below the scratch directory.
+const PRELOAD: &str = "run/environment.cjs";
 /// How long a request waits for the start. The browser then gets a page that asks again.
 const START_PATIENCE: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -163,6 +165,7 @@ impl Editor {
             format!("--config={}", self.scratch.join("run/config.yaml").display()),
         ];
         let mut words = base.to_vec();
+        words.insert(1, format!("--require={}", self.scratch.join(PRELOAD).display()));
         words.extend(FLAGS.split(' ').map(str::to_owned));
         words.extend([format!("--socket={}", socket.display()), self.folder.display().to_string()]);
         let spec = CommandSpec { environment: self.variables(), ..program(&words) };
@@ -198,17 +201,22 @@ impl Editor {
             DirBuilder::new().mode(0o700).create(&run)?;
             self.shell.context.give(&run)?;
         }
+        create_once(&self.scratch.join(PRELOAD), include_bytes!("editor/environment.cjs"))?;
         // Otherwise the first start would write a password into it, while extensions are installed.
-        let config = run.join("config.yaml");
-        match fs::File::create_new(&config) {
-            Ok(mut file) => io::Write::write_all(&mut file, b"auth: none\n"),
-            Err(_) => Ok(()),
-        }
+        create_once(&run.join("config.yaml"), b"auth: none\n")
     }
 
     /// Removes the files of this run.
     pub(crate) fn clean_up(&self) {
         fs::remove_dir_all(&self.scratch).ok();
+    }
+}
+
+/// Writes a file, unless it exists.
+fn create_once(path: &Path, content: &[u8]) -> io::Result<()> {
+    match fs::File::create_new(path) {
+        Ok(mut file) => io::Write::write_all(&mut file, content),
+        Err(_) => Ok(()),
     }
 }
 
