@@ -3,3 +3,4 @@
 mod gitea;
 mod neighbours;
 mod recipe;
+mod rootless;

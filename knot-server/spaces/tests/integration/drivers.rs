@@ -20,6 +20,7 @@ mod nomad_jobs;
 mod nomad_sharing;
 mod nomad_volumes;
 mod sweep;
+mod trial;
 
 use std::{sync::Arc, time::Duration};
 

@@ -24,6 +24,7 @@ fn warnings() -> Vec<Case> {
         notices::files_unreadable("a"),
         notices::volume_restored(&Tree::Home, "the home directory", Timestamp(0)),
         notices::too_many_volumes(8),
+        notices::limit_ignored("no limit"),
     ];
     let mut all = Vec::from(noted.map(|notice| (Event::Noted(notice.clone()), Some(notice))));
     all.extend([
