@@ -1,7 +1,7 @@
 //! Brings the [firewall](super::firewall) rule into the network namespace that has the bridges of users.
 //!
 //! A rootless engine has a namespace of its own, and a remote one is out of the server's reach. There, an errand
-//! installs the rule. Podman's own isolation is no substitute: version 4.3 forgets it once a network is inspected.
+//! installs the rule. Podman's own isolation is not enough: version 4.3 forgets it once a network is inspected.
 
 use std::{collections::VecDeque, time::Duration};
 
