@@ -20,6 +20,9 @@ Environment variables:
   KNOT_TOKEN        API token
   KNOT_NO_FAILOVER  If set, use only the servers that you name, as with --no-failover
   KNOT_COPIES       Number of servers that should hold a write, as with --copies
+  KNOT_OUTBOUND_CA_FILE
+                    File with CA certificates to trust in addition to the system's
+  HTTPS_PROXY       Proxy for all servers, except for loopback and those in NO_PROXY
   SSL_CERT_FILE     PEM file with the CA certificates to trust instead of the system's
   NO_COLOR          If set, print no colours
 

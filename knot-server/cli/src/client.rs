@@ -5,6 +5,7 @@ mod connections;
 mod detour;
 mod failover;
 mod retry;
+mod route;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
@@ -106,6 +107,7 @@ impl Client {
         token: Option<String>,
         config_dir: Option<ConfigDir>,
     ) -> Result<Self, Failure> {
+        route::check()?;
         let connect_timeout =
             if endpoints.has_others() { CONNECT_TIMEOUT_WITH_OTHERS } else { CONNECT_TIMEOUT };
         let uses_tls = endpoints.order().iter().any(Address::is_https);
@@ -430,6 +432,8 @@ impl Client {
 
     async fn read_problem(&self, response: Response) -> Failure {
         let status = response.status();
+        let advice = knot_input::outbound::current()
+            .advice_on_status(response.url().as_str(), status.as_u16());
         let body = match self.body(response).await {
             Ok(body) => body,
             Err(failure) => return failure,
@@ -437,6 +441,12 @@ impl Client {
         let raw: Option<Value> = serde_json::from_slice(&body).ok();
         let problem: Option<Problem> = raw.clone().and_then(|raw| serde_json::from_value(raw).ok());
         let (Some(raw), Some(problem)) = (raw, problem) else {
+            if let Some(advice) = advice {
+                return Failure::unreachable(format!(
+                    "cannot reach {}: the response was {status}; {advice}",
+                    self.address()
+                ));
+            }
             return match status.as_u16() {
                 502..=504 => Failure::unreachable(format!(
                     "the proxy at {} cannot reach the server ({status}): try again later",
@@ -478,15 +488,12 @@ impl Client {
 /// Returns the failure for a request to `address` without a complete response.
 fn connection_failure_of(address: &str, error: &reqwest::Error) -> Failure {
     let why = cause(error);
+    if let Some(failure) = route::failure(address, error, &why) {
+        return failure;
+    }
     if error.is_timeout() {
         return Failure::unreachable(format!(
             "{address} did not respond in time; the server may be overloaded"
-        ));
-    }
-    if why.contains("UnknownIssuer") {
-        return Failure::unreachable(format!(
-            "{address} has a certificate from an unknown CA; if you trust this CA, set SSL_CERT_FILE to a file with its \
-             certificate"
         ));
     }
     if why.contains("CaUsedAsEndEntity") {

@@ -2,5 +2,6 @@
 
 mod gitea;
 mod neighbours;
+mod outbound;
 mod recipe;
 mod rootless;

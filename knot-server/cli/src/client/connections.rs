@@ -24,7 +24,7 @@ impl Settings {
     fn builder(self) -> ClientBuilder {
         // This fails only if a provider is installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = Client::builder()
+        let builder = Client::builder()
             // WebSockets need HTTP/1.1.
             .http1_only()
             // A redirect would turn a POST into a GET, and send the token to another host.
@@ -35,14 +35,7 @@ impl Settings {
             .tcp_keepalive_interval(KEEPALIVE.0)
             .tcp_keepalive_retries(KEEPALIVE.1)
             .user_agent(concat!("knot/", env!("CARGO_PKG_VERSION")));
-        if !self.uses_tls {
-            // So that plain HTTP works on machines without CA certificates.
-            builder = builder.tls_certs_only([]);
-        } else if let Some(pem) = knot_input::pem::overlooked_authorities() {
-            let authorities = reqwest::Certificate::from_pem_bundle(pem.as_bytes());
-            builder = builder.tls_certs_merge(authorities.unwrap_or_default());
-        }
-        builder
+        super::route::configure(builder, self.uses_tls)
     }
 }
 

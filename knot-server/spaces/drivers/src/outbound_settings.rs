@@ -185,7 +185,7 @@ fn read_password(path: &Path) -> Result<String, InvalidSetting> {
 fn read_authorities(path: &Path) -> Result<String, InvalidSetting> {
     pem::read_certificates(path).map_err(|why| match pem::read_private_key(path) {
         Ok(_) => CA.invalid(format!(
-            "{} is a private key: name the CA's certificate instead",
+            "{} has a private key, but no readable certificate: name the CA's certificate instead",
             path.display()
         )),
         Err(_) => CA.invalid(why),

@@ -59,6 +59,8 @@ fn spans_follow_the_conventions_and_a_failing_collector_is_reported() {
         server.set("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc");
         server.set("OTEL_RESOURCE_ATTRIBUTES", "service.name=spaces,team=tools");
         server.set("OTEL_BSP_SCHEDULE_DELAY", 100);
+        // Loopback needs no proxy.
+        server.set("HTTP_PROXY", format!("http://127.0.0.1:{}", port()));
         // A machine without CA certificates.
         server.set("SSL_CERT_FILE", "/dev/null");
         server.set("SSL_CERT_DIR", "/nonexistent");
@@ -91,6 +93,9 @@ fn spans_follow_the_conventions_and_a_failing_collector_is_reported() {
     cluster.wait_for_doctor(0, "401 Unauthorized");
     is_open.store(true, Ordering::Relaxed);
     cluster.wait_for_doctor(0, "nothing is wrong");
+
+    let log = cluster.servers[0].log();
+    assert!(log.contains("an outside service fails") && !log.contains("ExportError"), "{log}");
 
     let span = |name: &str| {
         eventually(name, || {

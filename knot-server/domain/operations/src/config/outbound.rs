@@ -11,8 +11,12 @@ use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
+use webpki_root_certs::TLS_SERVER_ROOT_CERTS;
 
 use super::{Config, Error};
+
+/// Maximum size of the further CAs as PEM, in bytes. Containers get them in one environment variable.
+const MAX_AUTHORITIES: usize = 60 << 10;
 
 impl Config {
     /// Lets flags override the section `[outbound]`.
@@ -43,7 +47,7 @@ impl Config {
     }
 
     fn read_outbound(&self) -> Result<Outbound, Error> {
-        let outbound = self.drivers.outbound().read()?;
+        let mut outbound = self.drivers.outbound().read()?;
         // With one damaged certificate, no client could be created.
         let damaged = certificates(&outbound)
             .into_iter()
@@ -53,9 +57,32 @@ impl Config {
                 "certificate {} of the file is damaged: copy it again",
                 at + 1
             ))),
-            None => Ok(outbound),
+            None => {
+                outbound.authorities = within_limit(outbound.authorities)?;
+                Ok(outbound)
+            }
         }
     }
+}
+
+/// Leaves the public CAs out of a large bundle, because machines and images have them already.
+fn within_limit(bundle: String) -> Result<String, Error> {
+    if bundle.len() <= MAX_AUTHORITIES {
+        return Ok(bundle);
+    }
+    let is_public = |block: &str| {
+        CertificateDer::from_pem_slice(block.as_bytes())
+            .is_ok_and(|one| TLS_SERVER_ROOT_CERTS.contains(&one))
+    };
+    let blocks = bundle.split_inclusive("-----END CERTIFICATE-----\n");
+    let own: String = blocks.filter(|block| !is_public(block)).collect();
+    if own.len() > MAX_AUTHORITIES {
+        let limit = MAX_AUTHORITIES >> 10;
+        return Err(invalid_ca(format!(
+            "the file has more than {limit} KiB of CAs: keep only those of your company"
+        )));
+    }
+    Ok(own)
 }
 
 fn certificates(outbound: &Outbound) -> Vec<CertificateDer<'static>> {
@@ -64,4 +91,17 @@ fn certificates(outbound: &Outbound) -> Vec<CertificateDer<'static>> {
 
 fn invalid_ca(why: String) -> Error {
     Error::Value { key: "outbound.ca_file", why }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complete_bundle_is_reduced_to_the_private_authorities() {
+        let public = TLS_SERVER_ROOT_CERTS.iter().filter_map(|one| pem::certificates(one).ok());
+        let own = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n";
+        assert_eq!(within_limit(public.collect::<String>() + own).unwrap(), own);
+        assert!(within_limit(own.repeat(2_000)).is_err());
+    }
 }
