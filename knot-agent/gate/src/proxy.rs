@@ -272,3 +272,39 @@ async fn resolve(host: &str) -> Result<Vec<IpAddr>, String> {
     addresses.sort_by_key(IpAddr::is_ipv6);
     Ok(addresses)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No name server is asked for a name below `invalid`.
+    #[tokio::test]
+    async fn only_a_host_that_the_rules_allow_reaches_the_proxy() {
+        let squid = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let rules = serde_json::json!({
+            "allowed": ["git.invalid:443", "*.pages.invalid", "127.0.0.1"],
+            "upstream": {"url": format!("http://{}", squid.local_addr().unwrap())},
+        });
+        let source = move || Ok(rules.to_string().into_bytes());
+        let state = State::new(Box::new(source), Box::new(std::io::sink()));
+        let request = |to: &str| {
+            request::parse(format!("CONNECT {to} HTTP/1.1\r\n\r\n").as_bytes()).unwrap().unwrap()
+        };
+        let itself = squid.local_addr().unwrap().to_string();
+        for to in ["other.invalid", "git.invalid:22", "a.pages.invalid", itself.as_str()] {
+            let Failure(status, _) = dial(&request(to), &state).await.err().unwrap();
+            assert!(status.starts_with("403"), "{to}: {status}");
+        }
+        let answered = async {
+            let (mut stream, _) = squid.accept().await.unwrap();
+            let asked = read_request(&mut stream).await.unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            asked
+        };
+        let allowed = request("git.invalid");
+        let (dialled, asked) =
+            tokio::join!(dial(&allowed, &state), timeout(HEAD_TIMEOUT, answered));
+        assert!(dialled.is_ok());
+        assert_eq!(asked.unwrap(), allowed);
+    }
+}

@@ -15,6 +15,7 @@ mod files;
 mod first_day;
 mod gallery;
 mod images;
+mod outbound;
 mod rebuilds;
 pub(crate) mod scene;
 mod secrets;

@@ -64,3 +64,20 @@ fn a_folder_of_a_monorepo_opens_and_is_initialised_at_each_start() {
     );
     assert_eq!(scene.shell(&space, "echo $IMAGE"), "repository\n");
 }
+
+#[test]
+#[ignore = "slow"]
+fn pull_never_uses_an_image_that_was_built_on_the_engine() {
+    let Some(scene) = Scene::shared() else { return };
+    // The registry has no such image.
+    let name = format!("{}/{}:1", scene.image.split_once('/').unwrap().0, scene.name);
+    let container = scene.docker(&["create", &scene.template_image, "true"]);
+    scene.docker(&["commit", "--change=ENV IMAGE=local", container.trim(), &name]);
+    scene.docker(&["rm", container.trim()]);
+    scene.commit(&json!({"image": name}), &[]);
+    assert_has(scene.wait_for_notice(&scene.create()), &["fetch the image"]);
+    scene.apply(&format!("{DEVCONTAINER}pull: never\n")).unwrap();
+    let space = scene.create();
+    scene.wait_until_running(&space);
+    assert_eq!(scene.shell(&space, "echo $IMAGE"), "local\n");
+}

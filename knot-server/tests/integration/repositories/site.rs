@@ -56,9 +56,18 @@ impl Site {
 
     /// Starts servers that all use this machine's Docker.
     pub(crate) fn docker(servers: usize) -> Option<Arc<Self>> {
+        Self::docker_with(servers, |_| String::new())
+    }
+
+    /// Like [`Site::docker`], with further settings, which can name the [address](Site::address) of this test.
+    pub(crate) fn docker_with(
+        servers: usize,
+        settings: impl FnOnce(IpAddr) -> String,
+    ) -> Option<Arc<Self>> {
         let bridge = have_docker().then(Bridge::create)?;
+        let further = settings(bridge.address);
         let cluster = start(servers, |_, _| {
-            "[podman]\nenabled = false\n[ports]\ndomain = 'localhost'\n".to_owned()
+            "[podman]\nenabled = false\n[ports]\ndomain = 'localhost'\n".to_owned() + &further
         });
         Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
     }

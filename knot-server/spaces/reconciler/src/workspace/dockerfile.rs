@@ -53,7 +53,8 @@ impl Construction<'_> {
         let context = self.read_context(build, None).await?;
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
         let inputs = (&build.dockerfile, arguments, &build.target, ids, &context);
-        let short = images::of_inputs(self.setup.space.owner(), &serde_json::to_vec(&inputs)?);
+        let inputs = [serde_json::to_vec(&inputs)?, self.setup.outbound_inputs()].concat();
+        let short = images::of_inputs(self.setup.space.owner(), &inputs);
         if let Some(cached) = self.images.inspect(&self.images.own_name(&short)).await? {
             progress.line("an earlier build had the same inputs");
             return Ok(cached);

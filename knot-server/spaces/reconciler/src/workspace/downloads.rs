@@ -18,13 +18,22 @@ use crate::{
 
 type Variables = BTreeMap<String, String>;
 
+/// How many characters a long failure keeps at each end. An engine quotes the whole command, and records are short.
+const KEPT_LEN: usize = 300;
+
 /// Adds the advice for a failed step that may have downloaded something.
 pub(super) fn advise(why: &str) -> Failure {
+    let mut text = Vec::from_iter(why.chars());
+    if text.len() > 2 * KEPT_LEN {
+        let end = text.len() - KEPT_LEN;
+        text.splice(KEPT_LEN..end, ['…']);
+    }
+    let why = String::from_iter(text);
     Failure(format!("{why}; if a download failed, {ADVICE}"))
 }
 
 impl Setup<'_> {
-    pub(super) fn outbound(&self) -> &Outbound {
+    fn outbound(&self) -> &Outbound {
         &self.context.engines.outbound
     }
 
@@ -34,6 +43,13 @@ impl Setup<'_> {
             (None, Some(_)) => Disclosure::Address,
             (None, None) => Disclosure::Login,
         }
+    }
+
+    /// Returns the further inputs of a cached image. It keeps the CAs, and a script may have stored the password.
+    pub(super) fn outbound_inputs(&self) -> Vec<u8> {
+        let password = self.outbound().proxy.as_ref().and_then(Proxy::password);
+        let has_login = password.is_some() && self.disclosure() == Disclosure::Login;
+        self.outbound().authorities.bytes().chain(has_login.then_some(1)).collect()
     }
 
     /// Completes the variables of a container. It reaches the `local` names directly.

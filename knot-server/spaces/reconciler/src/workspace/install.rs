@@ -132,8 +132,7 @@ impl Construction<'_> {
         let Self { setup, images, .. } = *self;
         let inputs: Vec<_> = steps.iter().map(|step| (&step.digest, &step.environment)).collect();
         let mut inputs = serde_json::to_vec(&(&base, inputs))?;
-        // The image keeps them.
-        inputs.extend(setup.outbound().authorities.bytes());
+        inputs.extend(setup.outbound_inputs());
         let short = images::of_inputs(setup.space.owner(), &inputs);
         let name = images.own_name(&short);
         if let Some(cached) = images.inspect(&name).await? {
