@@ -25,7 +25,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Parses `http://USER:PASSWORD@HOST:PORT`, of which only the host is required. The login may have any
+    /// Parses `http://USER:PASSWORD@HOST:PORT`. Only the host is required. The login may have any
     /// character, as it is or percent-encoded.
     ///
     /// # Errors

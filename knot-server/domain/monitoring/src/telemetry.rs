@@ -22,7 +22,7 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::{
     EnvFilter, Layer as _,
     filter::filter_fn,
-    fmt::{self, writer::MakeWriterExt},
+    fmt::{self, writer::WithFilter},
     layer::SubscriberExt as _,
     util::SubscriberInitExt as _,
 };
@@ -84,7 +84,7 @@ impl Telemetry {
         .into_iter()
         .flat_map(str::parse);
         let filter = quiet.fold(filter, EnvFilter::add_directive);
-        let writer = MakeWriterExt::with_filter(io::stderr, is_logged);
+        let writer = WithFilter::new(io::stderr, is_logged);
         let logs = fmt::layer().with_writer(writer).log_internal_errors(false);
         let logs = match format {
             LogFormat::Text => logs.with_ansi(io::stderr().is_terminal()).boxed(),
