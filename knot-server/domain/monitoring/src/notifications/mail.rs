@@ -1,7 +1,9 @@
 //! Sends messages over SMTP.
 
+use futures_util::future::join_all;
 use lettre::{
     AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor,
+    address::Envelope,
     message::{Mailbox, header::ContentType},
     transport::smtp::{
         AsyncSmtpTransportBuilder,
@@ -9,6 +11,7 @@ use lettre::{
         extension::ClientId,
     },
 };
+use tokio::time::{Instant, timeout_at};
 use url::{Host, Url};
 use uuid::Uuid;
 
@@ -17,6 +20,8 @@ use crate::outbound;
 
 /// Maximum number of recipients of an email.
 const MAX_RECIPIENTS: usize = 20;
+/// Maximum number of connections to the mail server for one message.
+const MAX_CONNECTIONS: usize = 4;
 
 /// The settings for emails are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -47,13 +52,16 @@ pub(super) fn check(url: &str, from: &str, to: &[String]) -> Result<(), InvalidM
 }
 
 /// Sends a message. `own_url` is this server's public URL. The error has the cause.
+///
+/// If only some recipients have got the message by `deadline`, returns why the others have not.
 pub(super) async fn send(
     url: &str,
     from: &str,
     to: &[String],
     own_url: &str,
     message: &Message,
-) -> Result<(), String> {
+    deadline: Instant,
+) -> Result<Option<String>, String> {
     let prepare = || {
         let ((url, mut server), from) = (server(url)?, mailbox(from)?);
         // Otherwise the path is the name to greet with.
@@ -63,13 +71,56 @@ pub(super) async fn send(
         Ok::<_, InvalidMail>((server.build::<Tokio1Executor>(), email(&from, to, message)?))
     };
     let (server, email) = prepare().map_err(|error| error.to_string())?;
-    server.send(email).await.map(drop).map_err(|error| {
-        let cause = outbound::describe(&error);
-        match cause.contains("EHLO") || cause.contains("HELO") {
-            true => format!("{cause}; to greet with another name, end the URL's host with /NAME"),
-            false => cause,
+    let (envelope, bytes) = (email.envelope(), email.formatted());
+    let Err(error) = server.send_raw(envelope, &bytes).await else { return Ok(None) };
+    let is_refused = error.is_permanent() || error.is_transient() || error.is_client();
+    // A wrong password must not be tried for each recipient.
+    if is_refused && to.len() > 1 && server.test_connection().await.is_ok() {
+        return send_to_each(&server, envelope, &bytes, deadline).await;
+    }
+    Err(explain(&error))
+}
+
+/// Sends an email to each recipient separately, because lettre gives up at the first one that is refused.
+async fn send_to_each(
+    server: &AsyncSmtpTransport<Tokio1Executor>,
+    all: &Envelope,
+    bytes: &[u8],
+    deadline: Instant,
+) -> Result<Option<String>, String> {
+    let mut failures = Vec::new();
+    for recipients in all.to().chunks(MAX_CONNECTIONS) {
+        let mut attempts = Vec::new();
+        for to in recipients {
+            attempts.push(async move {
+                let cause = match Envelope::new(all.from().cloned(), vec![to.clone()]) {
+                    Ok(one) => match timeout_at(deadline, server.send_raw(&one, bytes)).await {
+                        Ok(sent) => explain(&sent.err()?),
+                        Err(_) => "no response in time".to_owned(),
+                    },
+                    Err(error) => error.to_string(),
+                };
+                Some(format!("{to}: {cause}"))
+            });
         }
-    })
+        failures.extend(join_all(attempts).await.into_iter().flatten());
+    }
+    let (causes, total) = (failures.join("; "), all.to().len());
+    match failures.len() {
+        0 => Ok(None),
+        count if count == total => Err(causes),
+        count => {
+            Ok(Some(format!("sent to only {} of {total} recipients: {causes}", total - count)))
+        }
+    }
+}
+
+fn explain(error: &lettre::transport::smtp::Error) -> String {
+    let cause = outbound::describe(error);
+    match cause.contains("EHLO") || cause.contains("HELO") {
+        true => format!("{cause}; to greet with another name, end the URL's host with /NAME"),
+        false => cause,
+    }
 }
 
 /// Returns the host of this server's URL if it is a complete name, or else the sender's domain. Relays
