@@ -136,7 +136,7 @@ mod tests {
                 " --host b.org --http '[::]:8443' --http-certificate '/my cert' --http-key /key",
             ),
             (
-                format!("{TLS}http.listen = '0.0.0.0:443'\nhttp.url = 'https://all.org'"),
+                format!("{TLS}http.listen = '[::]:443'\nhttp.url = 'https://all.org'"),
                 Some("b.org"),
                 " --host b.org --http-url https://all.org --http-certificate '/my cert' --http-key /key",
             ),
