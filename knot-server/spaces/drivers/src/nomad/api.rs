@@ -25,7 +25,7 @@ const MAX_ERROR_LEN: usize = 1_000;
 /// Parts of the messages which say that something does not exist.
 const MISSING: [&str; 4] =
     ["not found", "no such volume", "unknown allocation", "error: unknown node"];
-/// Parts of the messages from or about a CSI plugin. What they miss may be a pool, and not the volume.
+/// Parts of the messages from or about a CSI plugin. Their "not found" does not mean the volume.
 const OF_PLUGIN: [&str; 3] = ["csi.controller", "plugin not found", "\" for volume \""];
 
 /// A client for a Nomad server.

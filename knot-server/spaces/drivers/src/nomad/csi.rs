@@ -1,4 +1,4 @@
-//! What an admin gives a CSI plugin: parameters, secrets and mount options.
+//! The settings of a CSI plugin: parameters, secrets and mount options.
 //!
 //! Nomad returns neither the secrets nor the mount flags of a volume, and each registration replaces
 //! both. So they always come from these settings.
