@@ -277,7 +277,7 @@ async fn resolve(host: &str) -> Result<Vec<IpAddr>, String> {
 mod tests {
     use super::*;
 
-    /// No name server is asked for a name below `invalid`.
+    /// The resolver rejects names below `invalid` without a query.
     #[tokio::test]
     async fn only_a_host_that_the_rules_allow_reaches_the_proxy() {
         let squid = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -170,7 +170,7 @@ mod tests {
         Plain::new(request.as_bytes(), &destination("git.example", 80).unwrap(), &proxy())
     }
 
-    /// Returns both ends of a connection, of which the second one has sent a text.
+    /// Returns both ends of a connection. The second one has sent a text.
     async fn connection(text: &str) -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut other = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
