@@ -73,6 +73,10 @@ fn check(installation: Option<&Path>) {
             "[docker]\nenabled = false\n[local]\nenabled = false\n[podman]\nhost = '{host}'\n"
         );
     });
+    eventually("the platform", || {
+        let listed = cluster.get(0, "/servers").ok();
+        listed["servers"][0]["platforms"].as_array()?.contains(&json!("podman")).then_some(())
+    });
     let template = json!({
         "name": "kept", "platform": "podman", "image": IMAGE, "pull": "never", "persist": "all", "memory": "64m",
     });
