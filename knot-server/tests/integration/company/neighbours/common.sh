@@ -24,7 +24,7 @@ listens() { # port
 start_cluster() { # servers
     KNOT_LOCAL_ISOLATION=none "$SERVER" dev --json --servers "$1" --data "$PWD/cluster" >cluster.json 2>cluster.log &
     eventually test -s cluster.json
-    KNOT_URL=$(jq -r '.servers[0].url' cluster.json)
+    KNOT_URL=$(jq -r '.servers[0].http' cluster.json)
     KNOT_TOKEN=$(jq -r .admin.token cluster.json)
     export KNOT_URL KNOT_TOKEN PATH=$PWD/cluster/bin:$PATH
 }

@@ -8,7 +8,7 @@ mkdir profile
 {
     for name in app.update.auto app.normandy.enabled extensions.update.enabled datareporting.policy.dataSubmissionEnabled \
         network.captive-portal-service.enabled network.connectivity-service.enabled network.manage-offline-status \
-        browser.safebrowsing.{malware,phishing}.enabled dom.push.connection.enabled; do
+        browser.safebrowsing.{malware,phishing}.enabled dom.push.connection.enabled nimbus.rollouts.enabled; do
         echo "user_pref(\"$name\", false);"
     done
     echo 'user_pref("network.dns.disabled", true);'

@@ -15,7 +15,7 @@ has_evaluated_all_rules() {
 }
 
 start_cluster 2
-knot space create dev --template shell
+knot space create dev --template shell --start
 cat >prometheus.yml <<END
 global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: ["$examples/alerts.yml"]
