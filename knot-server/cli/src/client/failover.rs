@@ -156,7 +156,8 @@ impl Client {
             Ok(value) => return Ok(value),
             Err(failure) => failure,
         };
-        Err((Box::pin(self.judge(address, peer, &head, &failure)).await, failure))
+        let fate = Box::pin(self.judge(address, peer, &head, &failure)).await;
+        Err((fate, failure))
     }
 
     /// Returns the fate of a request whose response is an error. If the fault may be that of this one
