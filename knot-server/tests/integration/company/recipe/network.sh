@@ -94,7 +94,8 @@ proxy() { # name
         rm /run/squid.pid
     fi
     # A URL must escape these characters.
-    echo 'p@ss:w/rd%20#1' >proxy-password
+    echo 'p@ss:w/rd%#1' >proxy-password
+    echo http://knot:p%40ss%3Aw%2Frd%25%231@proxy.example.org:3128 >proxy-url
     mount -t tmpfs none /dev/shm
     install -d -o proxy /var/lib/squid
     cat "$1.pem" "$1.key" >/var/lib/squid/signer.pem
@@ -113,6 +114,7 @@ acl internet dstdomain -n ${sites[*]}
 http_access allow staff internet
 http_access deny all
 cache deny all
+email_err_data off
 pinger_enable off
 netdb_filename none
 max_filedescriptors 1024
@@ -150,7 +152,7 @@ END
     # Stands in for the settings of Docker's unit.
     install /dev/stdin /usr/local/bin/dockerd <<END
 #!/bin/sh
-export HTTPS_PROXY=http://knot:p%40ss%3Aw%2Frd%2520%231@proxy.example.org:3128 SSL_CERT_FILE=/etc/knot/ca.pem
+export HTTPS_PROXY=$(<laptop/proxy-url) SSL_CERT_FILE=/etc/knot/ca.pem
 exec $(command -v dockerd) "\$@"
 END
 }
