@@ -35,7 +35,11 @@ impl Stage {
             }
             self.spaces[n].files.lose_disk(is_home);
         }
-        let path = format!("/servers/{}", SERVERS[lost]);
+        // An earlier server may have had this name.
+        let listed = self.look(next, "/servers").await?;
+        let mut all = listed["servers"].as_array().unwrap().iter();
+        let server = all.find(|server| server["name"] == SERVERS[lost]).unwrap();
+        let path = format!("/servers/{}", server["id"].as_str().unwrap());
         self.insist(next, Method::DELETE, &path, &json!({})).await?;
         self.cluster.join(lost, next).await;
         self.cluster.wait_for_links().await.map(|()| true)
