@@ -22,6 +22,7 @@ mod placement;
 mod start;
 mod stop;
 mod tls;
+mod troubles;
 mod values;
 mod volume;
 
