@@ -3,6 +3,7 @@
 use knot_backups::keepers;
 use knot_core::{
     clock::Timestamp,
+    generation::Generation,
     model::{DesiredState, KeeperStatus, Snapshot, SnapshotRef, SpaceBackups},
     net::AgentRoute,
 };
@@ -195,6 +196,24 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
         assert_has(scene.bert.post(&recover, body).await.problem("forbidden"), "ask an admin");
     }
     assert_has(root.get(&recover).await.ok(), "files that a former owner has deleted");
+}
+
+#[tokio::test]
+async fn a_store_withholds_a_former_owners_backup_from_after_the_last_run() {
+    let scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let (home, subject) =
+        (&scene.cluster.b.replica, SpaceBackups::subject(scene.space.parse().unwrap()));
+    let mut record: SpaceBackups = home.record(subject, home.me()).unwrap();
+    (record.keeper, record.ended) = (None, Generation { term: 1, n: 1 });
+    record.snapshots[0].reference.repository = "store".to_owned();
+    home.publish_record(subject, &record).await.unwrap();
+    let path = format!("/spaces/{}", scene.space);
+    scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    scene.cluster.sync().await;
+    let restored = scene.bert.post(&format!("{path}/backups/latest/restore"), json!({})).await;
+    assert_has(restored.problem("not_found"), "had another owner then");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,9 +4,8 @@ use std::iter::successors;
 
 use knot_backups::volumes::lineage;
 use knot_core::{
-    generation::Generation,
     id::Id,
-    model::{BackupReason, Snapshot, Source, Space, SpaceBackups, SpaceStatus, User},
+    model::{Snapshot, Source, Space, User},
     replica::{Doc, Replica},
 };
 use knot_server_state::{access::Caller, auth::roles::Permission};
@@ -14,11 +13,11 @@ use knot_server_state::{access::Caller, auth::roles::Permission};
 /// Maximum number of ids of one user that are followed. Each undelete adds one.
 const MAX_IDS: usize = 16;
 
-/// Returns whether a backup may have files that the owner of a space was never given.
+/// Returns whether a backup may have files that the owner of a space was never given. That includes one from after
+/// the last run, because `knot rm` also works on a stopped space.
 pub(super) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
     snapshot.owner.is_some_and(|user| !is_owner(space, user))
         && !is_chosen(replica, space, snapshot)
-        && !is_current(replica, space, snapshot)
 }
 
 /// Returns whether a caller may use a [private](is_private) backup.
@@ -42,17 +41,4 @@ fn is_chosen(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool
     matches!(&space.fill.source, Source::Snapshot(source) if *source == snapshot.reference)
         && (space.pending_fill().is_some()
             || lineage::last_id(replica, snapshot.space) != space.id())
-}
-
-/// Returns whether the home wrote this backup after the space's last run.
-fn is_current(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
-    let (id, home) = (space.id(), space.placement.server);
-    let status: SpaceStatus = replica.record(id, home).unwrap_or_default();
-    let record: SpaceBackups = replica.record(SpaceBackups::subject(id), home).unwrap_or_default();
-    let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
-    newest.is_some_and(|one| one.reference == snapshot.reference)
-        && snapshot.is_complete()
-        && snapshot.files_of == space.volumes_reset_at
-        && record.ended != Generation::default()
-        && record.ended >= status.generation
 }
