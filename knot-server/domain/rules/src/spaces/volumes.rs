@@ -229,6 +229,18 @@ fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
     Ok(volume)
 }
 
+/// Returns an error while a volume waits for an undelete of its space.
+fn refuse_if_retained(app: &App, volume: &Volume) -> Result<(), Problem> {
+    if app.replica.tombstone(volume.space).is_none() {
+        return Ok(());
+    }
+    Err(in_use(format!(
+        "{} belongs to a deleted space: undelete that space, or wait until its retention ends, \
+         which frees a kept volume",
+        volume.name
+    )))
+}
+
 /// Returns the name on the engine that the volume should have according to its document.
 pub fn expected_engine_id(app: &App, volume: &Doc<Volume>) -> String {
     let space = app.replica.get(volume.space).or_else(|| app.replica.deleted(volume.space));

@@ -27,6 +27,9 @@ pub async fn attach(
 ) -> Result<Committed<Volume>, Problem> {
     let volume = find(app, caller, key)?;
     let space = Lookup::new(app).find_for(caller, &space, SpaceAction::Volumes)?;
+    if !volume.is_attached(volume.id()) {
+        super::refuse_if_retained(app, &volume)?;
+    }
     let is_dropped = is_declared(&volume) && volume.dropped && volume.path.is_empty();
     if is_dropped && volume.discard.contains(&expected_engine_id(app, &volume)) {
         return Err(in_use(format!("{} was deleted", volume.name)));

@@ -28,6 +28,7 @@ pub async fn reattach(
         Some(id) => (find(app, caller, &id.to_string())?, Some(key.to_owned())),
         None => (find(app, caller, key)?, engine_id),
     };
+    super::refuse_if_retained(app, &volume)?;
     let space = app.replica.get(volume.space).filter(|_| is_declared(&volume));
     let Some(space) = space else {
         return Err(in_use(format!(
