@@ -67,7 +67,7 @@ fn a_folder_of_a_monorepo_opens_and_is_initialised_at_each_start() {
 
 #[test]
 #[ignore = "slow"]
-fn pull_never_uses_an_image_that_was_built_on_the_engine() {
+fn pull_never_uses_an_image_that_was_built_or_fetched_on_the_engine() {
     let Some(scene) = Scene::shared() else { return };
     // The registry has no such image.
     let name = format!("{}/{}:1", scene.image.split_once('/').unwrap().0, scene.name);
@@ -80,4 +80,10 @@ fn pull_never_uses_an_image_that_was_built_on_the_engine() {
     let space = scene.create();
     scene.wait_until_running(&space);
     assert_eq!(scene.shell(&space, "echo $IMAGE"), "local\n");
+
+    scene.docker(&["pull", &scene.image]);
+    scene.commit(&json!({"image": scene.image}), &[]);
+    let space = scene.create();
+    scene.wait_until_running(&space);
+    assert_has(scene.knot(&format!("space logs {space} --provision")), &["using the engine's"]);
 }

@@ -6,9 +6,11 @@
 use bollard::models::ImageInspect;
 use sha2::{Digest as _, Sha256};
 
-use super::engine::{Client, Flavour};
+use super::engine::{Client, EngineResult, Flavour};
 
 const REPOSITORY: &str = "localhost/knot/pulled";
+/// The start of the tag that a pull with a login leaves, on every engine.
+const PRIVATE: &str = "private-";
 
 /// Returns whether the image with a name, an id and a digest came from the registry in that name.
 pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> bool {
@@ -20,14 +22,19 @@ pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> b
     marked.is_ok_and(|image| image.id.as_deref() == Some(id))
 }
 
-/// Returns whether knot may have pulled the image with this name.
-pub(super) async fn may_have_pulled(client: &Client, name: &str, image: ImageInspect) -> bool {
-    // A pull by digest leaves no mark.
-    name.contains('@')
-        || match digests_prove_nothing(client).await {
-            true => image.repo_tags.iter().flatten().any(|one| one.starts_with(REPOSITORY)),
-            false => image.repo_digests.is_some_and(|all| !all.is_empty()),
-        }
+/// Returns whether knot may have pulled the image with this name with a login.
+pub(super) fn may_be_private(name: &str, image: &ImageInspect) -> bool {
+    let mark = format!("{REPOSITORY}:{PRIVATE}");
+    // A digest also names an earlier version, whose mark has moved on.
+    name.contains('@') || image.repo_tags.iter().flatten().any(|one| one.starts_with(&mark))
+}
+
+/// Notes that an image was just pulled with a login.
+pub(super) async fn note_private(client: &Client, name: &str) -> EngineResult<()> {
+    if name.contains('@') {
+        return Ok(());
+    }
+    client.tag(name, REPOSITORY, &format!("{PRIVATE}{}", tag(name))).await
 }
 
 /// Notes that an image was just pulled. After a failure, it is not updated.

@@ -78,8 +78,8 @@ pub trait Images: Send + Sync {
         Box::pin(async { Ok(false) })
     }
 
-    /// Returns whether an operator has put an image on the engine, so that knot cannot have fetched it with a user's
-    /// login. A driver that cannot tell returns `false`.
+    /// Returns whether the engine has an image that knot has not fetched with a login.
+    /// A driver that cannot tell returns `false`.
     ///
     /// # Errors
     /// The engine fails.

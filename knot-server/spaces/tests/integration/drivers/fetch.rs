@@ -100,6 +100,7 @@ async fn an_image_is_fetched_from_a_registry(fixture: &Fixture) {
     let odd = InstanceSpec { registry, ..spec_of(fixture, 4, &image, "") };
     let (started, lines) = start_with_progress(fixture, &odd).await;
     let started = started.unwrap();
+    assert!(!fixture.driver.images().unwrap().is_preloaded(&image).await.unwrap());
     assert_eq!(lines[0], format!("fetching the image {image}"));
     let end = lines.iter().position(|line| *line == format!("fetched the image {image}"));
     let end = end.unwrap_or_else(|| panic!("{lines:?}"));
