@@ -174,10 +174,10 @@ fn read_password(path: &Path) -> Result<String, InvalidSetting> {
     let name = path.display();
     let content = text::read_file(path)
         .map_err(|why| PASSWORD.invalid(format!("cannot read {name}: {why}")))?;
-    let password = content.trim_end_matches('\n');
-    if password.is_empty() || password.contains('\n') {
+    let mut lines = content.lines().filter(|line| !line.trim().is_empty());
+    let (Some(password), None) = (lines.next(), lines.next()) else {
         return Err(PASSWORD.invalid(format!("{name} must have one line: the password")));
-    }
+    };
     Ok(password.to_owned())
 }
 

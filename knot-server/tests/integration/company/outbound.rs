@@ -168,7 +168,7 @@ fn each_connection_takes_the_proxy_and_the_authority() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, password, kit] = ["ca", "password", "kit"].map(|name| directory.path().join(name));
     fs::write(&ca, authority).unwrap();
-    fs::write(&password, format!("{PASSWORD}\r\n")).unwrap();
+    fs::write(&password, format!("{PASSWORD}\r\n  \r\n")).unwrap();
     let cluster = TestCluster::start_custom(1, |_, server| {
         server.settings += &format!(
             "[outbound]\nproxy = 'anna@{proxy}'\npassword_file = {password:?}\nca_file = {ca:?}\n"
@@ -181,6 +181,7 @@ fn each_connection_takes_the_proxy_and_the_authority() {
         command.args(line.split(' '));
         command
     };
+    assert_says(&mut cluster.servers[0].command(&["config", "check"]), "git cannot send");
     let refused = format!("the proxy http://{proxy} of `outbound.proxy`");
     for (host, expected) in [(HOST, "400"), ("other.invalid", refused.as_str())] {
         assert_says(&mut knot(&format!("channel set chat webhook https://{host}/hook")), "chat");

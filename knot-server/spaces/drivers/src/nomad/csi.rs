@@ -88,7 +88,10 @@ fn parse_secrets(text: &str) -> Result<BTreeMap<String, String>, String> {
         let (name, value) = (name.trim(), value.trim());
         // A key in Base64 without a name also contains `=`.
         if name.is_empty() || value.trim_matches('=').is_empty() {
-            return Err(format!("invalid line {}: expected NAME=VALUE", index + 1));
+            return Err(format!(
+                "invalid line {}: expected NAME=VALUE, with neither empty",
+                index + 1
+            ));
         }
         let unquoted =
             ['"', '\''].into_iter().find_map(|mark| value.strip_prefix(mark)?.strip_suffix(mark));
