@@ -204,7 +204,7 @@ impl Stage {
             Write | Start | Stop | Restart | Action::Rebuild | BackUp => {
                 rights.may_enter(user, space)
             }
-            Share | Unshare | Offer | WithdrawOffer | WithdrawConsent => {
+            Share | Unshare | Offer | WithdrawOffer | WithdrawConsent | Action::TakeOver => {
                 rights.may_share(user, space)
             }
             Accept | Decline => rights.may_accept(user, space) || rights.may_manage(user, space),
