@@ -157,7 +157,9 @@ async fn commands_name_the_offer_and_one_accepts_it() {
     let (scene, home) = (Scene::start("").await, tempfile::tempdir().unwrap());
     let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
     let run = async |line: &str| {
-        let arguments = Vec::from_iter(["--token", token].into_iter().chain(line.split(' ')));
+        // beta still serves clients here.
+        let flags = ["--token", token, "--no-failover"];
+        let arguments = Vec::from_iter(flags.into_iter().chain(line.split(' ')));
         knot(alpha, home.path(), &arguments, "").await
     };
     assert_has(run("space continue api").await.errors, "its home beta answers");
