@@ -134,10 +134,10 @@ async fn a_templates_volume_cannot_be_detached_from_its_space() {
     anna.post("/volumes/web:data/discard", discard("old")).await.ok();
     assert!(server.replica.get(id).unwrap().discard.contains("old"));
 
-    anna.create_space("next", "rust").await;
+    let next = anna.create_space("next", "rust").await;
     server.replica.delete(space_id, author).await.unwrap();
     for (action, body) in
-        [("attach", json!({"space": "anna/next", "path": "/old"})), ("reattach", json!({}))]
+        [("attach", json!({"space": next, "path": "/old"})), ("reattach", json!({}))]
     {
         let response = server.root().await.post(&format!("/volumes/{id}/{action}"), body).await;
         assert!(response.text.contains("belongs to a deleted space"), "{}", response.text);
