@@ -190,6 +190,12 @@ fn a_tour_with_lost_disks() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_space_that_is_deleted_at_once_gets_a_keeper_first() {
+    take_tour("UseKeepers Create Write Copy Delete:space=1 Undelete BackUp:space=1", None);
+}
+
+#[test]
 fn no_file_is_lost_in_silence_and_no_secret_reaches_the_wrong_person() {
     play_stories(None);
 }

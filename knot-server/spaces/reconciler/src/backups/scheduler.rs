@@ -30,6 +30,7 @@ use super::{
     coverage::Coverage,
     currency::{self, Confirmed},
     due::{Facts, Job},
+    healing,
     listing::Listings,
     pace::{Class, Found, Pace},
     pulse::{self, Pulses},
@@ -90,8 +91,12 @@ pub(crate) async fn schedule(context: Arc<Context>) {
 }
 
 /// Returns a message for users if the files of a deleted space must remain for a backup.
-pub(crate) fn delays_removal(context: &Context, space: Id<Space>) -> Option<String> {
-    let facts = Facts::read(&Coverage::read(&context.replica), space, context.me)?;
+pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Option<String> {
+    let mut facts = Facts::read(&Coverage::read(&context.replica), space, context.me)?;
+    // A space that has just arrived here has no keeper yet.
+    if facts.uses_keepers && facts.record.keeper.is_none() {
+        facts = healing::refresh(context, &facts).await.unwrap_or(facts);
+    }
     let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY);
     facts.automatic(context.replica.now()).filter(|_| !is_over)?;
     Some(match facts.record.failure {

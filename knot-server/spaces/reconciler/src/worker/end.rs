@@ -179,7 +179,7 @@ impl Worker {
     }
 
     pub(super) async fn remove_leftovers(&self, status: SpaceStatus) -> Result<Next, EditError> {
-        if let Some(message) = backups::delays_removal(&self.context, self.space) {
+        if let Some(message) = backups::delays_removal(&self.context, self.space).await {
             self.record(Event::Noted(notices::waiting(message))).await?;
             return Ok(Next::WaitAtMost(RETRY_DELAY));
         }
