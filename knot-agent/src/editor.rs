@@ -215,8 +215,12 @@ impl Editor {
 /// Writes a file, unless it exists.
 fn create_once(path: &Path, content: &[u8]) -> io::Result<()> {
     match fs::File::create_new(path) {
-        Ok(mut file) => io::Write::write_all(&mut file, content),
-        Err(_) => Ok(()),
+        // The next attempt must not find a partial file.
+        Ok(mut file) => io::Write::write_all(&mut file, content).inspect_err(|_| {
+            fs::remove_file(path).ok();
+        }),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
@@ -242,5 +246,23 @@ fn explain(error: &Error) -> String {
              Ubuntu 20.04, and Alpine lacks them. Use a terminal, or another image ({cause})"
         ),
         false => format!("the editor has failed: {cause}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, io::ErrorKind};
+
+    use super::create_once;
+
+    #[test]
+    fn an_existing_file_is_kept_and_other_failures_are_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        create_once(&path, b"first").unwrap();
+        create_once(&path, b"second").unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "first");
+        let error = create_once(&directory.path().join("missing/file"), b"").unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::NotFound);
     }
 }
