@@ -22,6 +22,9 @@ use knot_server_state::{
     app::{App, Reachability, cluster::server_name},
 };
 
+/// The cause that marks the volumes of a deleted space, whose name a new space may have.
+const SPACE_DELETED: &str = "its space is deleted";
+
 /// Returns the volumes that a caller may see, including archived ones, sorted by space and name.
 pub fn all(
     app: &App,
@@ -92,6 +95,8 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         }
         _ => ("wanted", String::new()),
     };
+    let cause = cause
+        .or_else(|| unreachable.then(|| "its server is unreachable from this server".to_owned()));
     let template = owner_space.and_then(|space| app.replica.get(space.template));
     let path = owner_space.zip(template).and_then(|(space, template)| {
         let implied = implied_volumes(app, space, &template).remove(&volume.name);
@@ -112,9 +117,11 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         size: volume.size,
         keep: volume.keep,
         cache: volume.cache,
-        cause: cause.or_else(|| {
-            unreachable.then(|| "its server is unreachable from this server".to_owned())
-        }),
+        cause: match (deleted.is_some(), cause) {
+            (false, cause) => cause,
+            (true, Some(cause)) => Some(format!("{SPACE_DELETED}; {cause}")),
+            (true, None) => Some(SPACE_DELETED.to_owned()),
+        },
     }
 }
 
@@ -126,23 +133,24 @@ fn archived(
     shown: &Volume,
 ) -> Vec<Volume> {
     let current = expected_engine_id(app, volume);
+    let cause = match app.replica.deleted(volume.space) {
+        Some(_) => SPACE_DELETED,
+        None => {
+            "archived when its space got a new volume instead; kept until you reattach or \
+             delete it, or delete the space"
+        }
+    };
     let mut rows = Vec::new();
     for (server, status) in records(app, servers, volume.id()) {
         // After a reattachment, the record may still list the volume that is in use again.
         let archived = status.archived.into_iter().filter(|engine_id| *engine_id != current);
-        rows.extend(archived.map(|engine_id| {
-            Volume {
-                state: "archived".to_owned(),
-                engine_id,
-                server: server.name.clone(),
-                keep: true,
-                cause: Some(
-                    "archived when its space got a new volume instead; kept until you reattach or \
-                     delete it, or delete the space"
-                        .to_owned(),
-                ),
-                ..shown.clone()
-            }
+        rows.extend(archived.map(|engine_id| Volume {
+            state: "archived".to_owned(),
+            engine_id,
+            server: server.name.clone(),
+            keep: true,
+            cause: Some(cause.to_owned()),
+            ..shown.clone()
         }));
     }
     rows

@@ -175,6 +175,20 @@ async fn space_with_archived(
 }
 
 #[tokio::test]
+async fn the_volumes_of_a_deleted_space_are_marked() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &[Uuid::from_u128(7)]).await;
+    let root = server.root().await;
+    let marks = |list: Value| -> Vec<bool> {
+        let rows = list["volumes"].as_array().unwrap();
+        rows.iter().map(|row| row["cause"] == "its space is deleted").collect()
+    };
+    assert_eq!(marks(root.get("/volumes").await.ok()), [false, false]);
+    server.replica.delete(space, Author::Server(server.replica.me())).await.unwrap();
+    assert_eq!(marks(root.get("/volumes").await.ok()), [true, true]);
+}
+
+#[tokio::test]
 async fn a_stopped_space_can_reattach_an_archived_volume() {
     let (server, anna, bert) = server_with_users().await;
     let old = Uuid::from_u128(7);
