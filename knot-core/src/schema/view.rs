@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Fields, MergeRule, Scalar};
+use super::{Fields, MergeRule, Scalar, item_keys};
 use crate::{
     clock::Timestamp,
     id::{Author, ServerId},
@@ -65,7 +65,7 @@ impl View {
         if values.len() > 1 && rule != MergeRule::LargestWins && values.iter().any(is_edit) {
             values.retain(is_edit);
         }
-        let Some(winner) = winner(rule, &values) else { return };
+        let Some(winner) = winner(key, rule, &values) else { return };
         let (value, id) = values.swap_remove(winner);
         let others = values.iter().any(|(other, _)| *other != value);
         let is_decided = match rule {
@@ -92,9 +92,13 @@ impl View {
     }
 }
 
-fn winner<I>(rule: MergeRule, values: &[(Scalar, I)]) -> Option<usize> {
+fn winner<I>(key: &str, rule: MergeRule, values: &[(Scalar, I)]) -> Option<usize> {
     let last = values.len().checked_sub(1)?;
     Some(match rule {
+        // The removal of an entry clears its members. If a concurrent creation wins, the entry needs them all.
+        MergeRule::Register if last > 0 && item_keys::depth(key) > 0 => {
+            values.iter().rposition(|(value, _)| *value != Scalar::Null).unwrap_or(last)
+        }
         MergeRule::Register => last,
         MergeRule::RemovalWins => {
             values.iter().position(|(value, _)| *value == Scalar::Null).unwrap_or(last)

@@ -100,6 +100,29 @@ async fn nodes_that_create_a_key_share_its_entry_and_can_resolve_its_conflict() 
 }
 
 #[tokio::test]
+async fn an_entry_that_outlasts_a_concurrent_removal_has_its_members() {
+    let mut outlasted = 0;
+    // Each earlier edit makes the writes of the creation later than one more write of the removal.
+    for lead in 0..30 {
+        let [one, other] = &filled().await;
+        for _ in 0..lead {
+            edit(other, |pool| pool.hosts[0].weight += 1).await;
+        }
+        edit(one, |pool| _ = pool.named.insert("new".into(), host("first"))).await;
+        edit(one, |pool| _ = pool.named.remove("new")).await;
+        let new = Host { admins: [].into(), order: vec![].into(), calls: 0, ..host("second") };
+        let create = |pool: &mut Pool| drop(pool.named.insert("new".into(), new.clone()));
+        other.all::<Pool>().edit("web", create).await.unwrap();
+        exchange(one, other).await;
+        if let Some(entry) = read(one).named.get("new") {
+            assert_eq!(*entry, new, "after {lead} edits");
+            outlasted += 1;
+        }
+    }
+    assert!((1..30).contains(&outlasted), "{outlasted}");
+}
+
+#[tokio::test]
 async fn a_removal_wins_and_a_new_entry_has_none_of_the_earlier_members() {
     let [one, other] = &filled().await;
     edit(one, |pool| *pool = Pool::default()).await;
