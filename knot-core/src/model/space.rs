@@ -32,7 +32,7 @@ pub use self::{
     volume::{Reattach, Volume, VolumeStatus},
     workspace::{Omission, Repository, WorkspaceStatus},
 };
-use super::{Server, Template, Token, User, string_enum};
+use super::{Server, Snapshot, Template, Token, User, string_enum};
 use crate::{
     clock::Timestamp,
     generation::Generation,
@@ -262,7 +262,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 14) {
+    pub struct Space("space", 15) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -351,6 +351,8 @@ crate::entity! {
         recoveries: Map<String, Fill> [LargestWins],
         /// The placements of the copies whose newer work users have fetched or dismissed.
         settled_copies: Set<String>,
+        /// The users who have given the space away, by the time of that. Releases up to 0.2 record none.
+        former_owners: Map<Timestamp, Id<User>> [LargestWins],
     }
 }
 
@@ -364,6 +366,12 @@ impl Space {
     /// Returns the number of seconds after which the home deletes the space, if there is one.
     pub fn time_to_live(&self) -> Option<u64> {
         (1..Self::FOR_EVER).contains(&self.ttl).then_some(self.ttl)
+    }
+
+    /// Returns who owned the space at the time of a snapshot. `None` if the snapshot names nobody, and no later change of
+    /// owner is recorded.
+    pub fn owner_of(&self, snapshot: &Snapshot) -> Option<Id<User>> {
+        snapshot.owner.or_else(|| Some(*self.former_owners.range(snapshot.time..).next()?.1))
     }
 
     /// Returns the owner.

@@ -7,7 +7,7 @@ pub mod copies;
 pub mod duplicate;
 pub mod edit;
 mod former_archives;
-mod former_owners;
+pub(crate) mod former_owners;
 pub(crate) mod kept;
 pub mod lifecycle;
 pub mod lifetime;

@@ -135,7 +135,7 @@ async fn incomplete_overdue_and_failed_backups_are_troubles() {
 }
 
 #[tokio::test]
-async fn a_new_owner_reads_only_the_backup_of_the_files_that_were_given() {
+async fn a_new_owner_gets_no_backup_of_a_former_one() {
     let server = start_server().await;
     let (root, anna, bert) =
         (server.root().await, server.create_user("anna").await, server.create_user("bert").await);
@@ -143,26 +143,33 @@ async fn a_new_owner_reads_only_the_backup_of_the_files_that_were_given() {
     let (mut stored, space) =
         (Stored::create(&server).await, anna.create_space("dev", "box").await);
     let (before, path) = (server.space(&space), format!("/spaces/{space}"));
-    anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
-    bert.post(&format!("{path}/accept"), json!({})).await.ok();
-    // Release 0.2 recorded no owner.
+    stored.snapshot.files_of = before.volumes_reset_at;
+    // The clock of the home is an hour ahead.
+    stored.snapshot.time = Timestamp(Timestamp::now().0 + 3_600_000);
     let backup = format!("{path}/backups/{}", stored.give_to(&server, &space).await);
     let files = format!("{backup}/directory?path=home");
-    bert.get(&files).await.ok();
+    anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    bert.post(&format!("{path}/accept"), json!({})).await.ok();
 
-    (stored.snapshot.owner, stored.snapshot.files_of) =
-        (Some(before.owner()), before.volumes_reset_at);
-    stored.snapshot.problems.clear();
-    stored.give_to(&server, &space).await;
-    bert.get(&files).await.problem("not_found");
-    for body in [json!({}), json!({"name": "copy"})] {
-        bert.post(&format!("{backup}/restore"), body).await.problem("not_found");
+    // Release 0.2 records no owner.
+    for owner in [Some(before.owner()), None] {
+        stored.snapshot.owner = owner;
+        stored.give_to(&server, &space).await;
+        bert.get(&files).await.problem("not_found");
+        for body in [json!({}), json!({"name": "copy"})] {
+            bert.post(&format!("{backup}/restore"), body).await.problem("not_found");
+        }
+        root.get(&files).await.ok();
     }
-    root.get(&files).await.ok();
-
-    let (snapshots, ended) = (vec![stored.snapshot.clone()], Generation { term: 1, n: 1 });
-    let record = SpaceBackups { snapshots, ended, ..SpaceBackups::default() };
-    let subject = SpaceBackups::subject(space.parse().unwrap());
-    server.replica.publish_record(subject, &record).await.unwrap();
+    stored.snapshot.time.0 += 1;
+    stored.give_to(&server, &space).await;
     bert.get(&files).await.ok();
+
+    stored.snapshot.time.0 -= 1;
+    stored.give_to(&server, &space).await;
+    bert.delete(&path).await.ok();
+    let undelete = format!("{path}/undelete");
+    bert.post(&undelete, json!({})).await.problem("forbidden");
+    let done = root.post(&undelete, json!({})).await.ok().to_string();
+    assert!(done.contains("files that a former owner has deleted"), "{done}");
 }

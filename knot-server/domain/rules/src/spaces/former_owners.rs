@@ -15,13 +15,13 @@ const MAX_IDS: usize = 16;
 
 /// Returns whether a backup may have files that the owner of a space was never given. That includes one from after
 /// the last run, because `knot rm` also works on a stopped space.
-pub(super) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
+pub(crate) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
     snapshot.owner.is_some_and(|user| !is_owner(space, user))
         && !is_chosen(replica, space, snapshot)
 }
 
 /// Returns whether a caller may use a [private](is_private) backup.
-pub(super) fn may_use(caller: &Caller, snapshot: &Snapshot) -> bool {
+pub(crate) fn may_use(caller: &Caller, snapshot: &Snapshot) -> bool {
     snapshot.owner == Some(caller.user) || may_use_all(caller)
 }
 

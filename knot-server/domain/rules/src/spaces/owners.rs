@@ -3,7 +3,9 @@
 //! Either begins a new ownership. Shares, public ports and other offers name the old one, so they
 //! end, even if another server grants them at the same time. Secret parameters are cleared.
 
+use knot_backups::volumes::catalogue;
 use knot_core::{
+    clock::Timestamp,
     id::Id,
     model::{
         DesiredState, ObservedState, Ownership, Secret, SecretKind, Space, SpaceStatus, User,
@@ -104,11 +106,12 @@ pub async fn accept(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>,
         let change = Change::Accept(&space);
         let _quota = quota::admit(app, Some(caller), caller.user, change).await?;
         let (to, takeovers) = (caller.user, user.takeover_count());
+        let time = time_of_change(app, &space);
         let edit = app.replica.edit(space.id(), caller.author(), move |edit| {
             if !edit.is_offered_to(to) {
                 return Err(EditError::Refused("the offer has just ended".to_owned()));
             }
-            begin_ownership(edit, to, takeovers);
+            begin_ownership(edit, to, takeovers, time);
             Ok(())
         });
         edit.await.map_err(|error| match error {
@@ -224,7 +227,17 @@ fn has_secret_variables(app: &App, user: Id<User>) -> bool {
     all.any(|secret| secret.owner == Some(user) && secret.secret_kind == Some(SecretKind::Variable))
 }
 
-fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>, takeovers: u64) {
+/// Returns the time of a change of owner. No backup so far is later, even if the clock of its writer was ahead.
+fn time_of_change(app: &App, space: &Doc<Space>) -> Timestamp {
+    let backups = catalogue::of_space(&app.replica, space.id());
+    backups.iter().map(|one| one.time).fold(Timestamp::now(), Timestamp::max)
+}
+
+fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>, takeovers: u64, time: Timestamp) {
+    if !edit.former_owners.contains_key(&time) {
+        let former = edit.owner();
+        edit.put(Space::former_owners, &time, former);
+    }
     parameters::clear(edit);
     let term = edit.ownership.term.saturating_add(1);
     Space::begin_ownership(edit, Ownership { term, user }, takeovers);
@@ -292,10 +305,11 @@ impl Belongings {
         self.check_stopped(app, from, to)?;
         let (from, takeovers, to) = (from.id(), to.takeover_count(), to.id());
         for space in self.spaces {
+            let time = time_of_change(app, &space);
             batch.edit(space.id(), move |edit| {
                 // Unless another user has accepted it in the meantime.
                 if edit.owner() == from {
-                    begin_ownership(edit, to, takeovers);
+                    begin_ownership(edit, to, takeovers, time);
                 }
                 Ok(())
             });

@@ -31,7 +31,7 @@ use super::{
     undelete::{Plan, Undeletable, UndeleteError},
 };
 use crate::spaces::{
-    lifecycle,
+    former_owners, lifecycle,
     quota::{self, Change},
 };
 
@@ -54,6 +54,16 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
             old.name
         );
         return Err(Problem::new(Code::StillDeleting, detail));
+    }
+    if let Files::Backup(backup) = Files::of(&app.replica, &old)
+        && former_owners::is_private(&app.replica, &old, &backup)
+        && !former_owners::may_use(caller, &backup)
+    {
+        let detail = format!(
+            "the last backup of {} can have files that a former owner has deleted: ask an admin to undelete it",
+            old.name
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
     }
     let new = plan.document();
     let template = app

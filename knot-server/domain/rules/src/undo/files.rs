@@ -23,7 +23,7 @@ use knot_reconciler::{
 use knot_server_monitoring::health::{keepers::leaving::is_online, minute};
 
 use super::{fields::set, undelete::Plan};
-use crate::spaces::kept;
+use crate::spaces::{former_owners, kept};
 
 /// The newest files that are left of a deleted space.
 #[derive(Debug)]
@@ -51,6 +51,7 @@ impl Files {
                 && snapshot.is_complete()
                 && kept::can_read(replica, space.placement.server, &snapshot.reference)
                 && is_at_hand(snapshot)
+                && !former_owners::is_private(replica, space, snapshot)
                 && snapshot.generation >= status.generation
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };
@@ -76,6 +77,10 @@ impl Files {
                         "The backup is incomplete: {}.",
                         gaps::describe(&snapshot, &all)
                     ));
+                }
+                if former_owners::is_private(replica, &plan.old, &snapshot) {
+                    let note = "The backup can have files that a former owner has deleted.";
+                    plan.notes.push(note.to_owned());
                 }
                 if !kept::can_read(replica, plan.old.placement.server, &snapshot.reference) {
                     let note = "Its home is too old to read the backup from a keeper: run `knot space recover` before the start.";

@@ -38,9 +38,10 @@ pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
     let mut snapshots: Vec<_> = written.filter(|one| !keepers::is_gone(replica, one)).collect();
     snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
-    if snapshots.iter().any(is_on_keeper) {
+    if snapshots.iter().any(|one| is_on_keeper(one) || one.owner.is_none()) {
         let last = lineage::last_id(replica, space);
         if let Some(current) = replica.get(last).or_else(|| replica.deleted(last)) {
+            snapshots.iter_mut().for_each(|one| one.owner = current.owner_of(one));
             hide_former_owners(&mut snapshots, &current, last == space);
         }
     }

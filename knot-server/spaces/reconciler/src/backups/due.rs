@@ -187,7 +187,7 @@ impl Facts {
         if !self.uses_keepers {
             return self.newest().is_some_and(|one| {
                 keeper_of(&one.reference).is_some()
-                    || one.owner.is_some_and(|owner| owner != space.owner())
+                    || space.owner_of(one).is_some_and(|owner| owner != space.owner())
             });
         }
         let is_current = |one: &Snapshot| {
