@@ -67,18 +67,13 @@ fn a_folder_of_a_monorepo_opens_and_is_initialised_at_each_start() {
 
 #[test]
 #[ignore = "slow"]
-fn pull_never_uses_an_image_that_was_built_or_shared_on_the_engine() {
+fn pull_never_uses_an_image_that_was_built_or_fetched_on_the_engine() {
     let Some(scene) = Scene::shared() else { return };
     // The registry has no such image.
     let name = format!("{}/{}:1", scene.image.split_once('/').unwrap().0, scene.name);
     let container = scene.docker(&["create", &scene.template_image, "true"]);
     scene.docker(&["commit", "--change=ENV IMAGE=local", container.trim(), &name]);
     scene.docker(&["rm", container.trim()]);
-    let shared = format!("localhost/knot-shared:{}", scene.name);
-    // That image store does not record that an image was built.
-    if scene.docker(&["info", "--format={{.DriverStatus}}"]).contains("io.containerd.snapshotter") {
-        scene.docker(&["tag", &name, &shared]);
-    }
     scene.commit(&json!({"image": name}), &[]);
     assert_has(scene.wait_for_notice(&scene.create()), &["fetch the image"]);
     scene.apply(&format!("{DEVCONTAINER}pull: never\n")).unwrap();
@@ -87,7 +82,6 @@ fn pull_never_uses_an_image_that_was_built_or_shared_on_the_engine() {
     assert_eq!(scene.shell(&space, "echo $IMAGE"), "local\n");
 
     scene.docker(&["pull", &scene.image]);
-    scene.docker(&["tag", &scene.image, &shared]);
     scene.commit(&json!({"image": scene.image}), &[]);
     let space = scene.create();
     scene.wait_until_running(&space);

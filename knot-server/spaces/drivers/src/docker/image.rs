@@ -247,6 +247,9 @@ pub(super) async fn fetch(
     if let Some(line) = pull.end() {
         progress.line(line);
     }
+    if login.is_some() {
+        pulled::note_private(client, &name).await?;
+    }
     pulled::note(client, &name).await;
     Ok(())
 }

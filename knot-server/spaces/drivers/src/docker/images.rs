@@ -172,7 +172,7 @@ impl Images for Docker {
     fn is_preloaded<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(self.ask("look for an image", move |client| async move {
             let Some(image) = client.find_image(name).await? else { return Ok(false) };
-            Ok(!pulled::may_be_private(&client, &image).await)
+            Ok(!pulled::may_be_private(name, &image))
         }))
     }
 

@@ -6,11 +6,11 @@
 use bollard::models::ImageInspect;
 use sha2::{Digest as _, Sha256};
 
-use super::engine::{Client, Flavour};
+use super::engine::{Client, EngineResult, Flavour};
 
 const REPOSITORY: &str = "localhost/knot/pulled";
-/// The start of the tags with which an operator offers images to all users. knot never sets one.
-const SHARED: &str = "localhost/knot-shared:";
+/// The start of the tag that a pull with a login leaves, on every engine.
+const PRIVATE: &str = "private-";
 
 /// Returns whether the image with a name, an id and a digest came from the registry in that name.
 pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> bool {
@@ -22,12 +22,19 @@ pub(super) async fn is_from_registry(client: &Client, name: &str, id: &str) -> b
     marked.is_ok_and(|image| image.id.as_deref() == Some(id))
 }
 
-/// Returns whether an image may need a login. No engine records who has pulled an image, so only an operator's tag
-/// or the proof that it was never pulled rules that out.
-pub(super) async fn may_be_private(client: &Client, image: &ImageInspect) -> bool {
-    let is_shared = image.repo_tags.iter().flatten().any(|one| one.starts_with(SHARED));
-    let has_origin = image.repo_digests.as_ref().is_some_and(|all| !all.is_empty());
-    !is_shared && (has_origin || digests_prove_nothing(client).await)
+/// Returns whether knot may have pulled the image with this name with a login.
+pub(super) fn may_be_private(name: &str, image: &ImageInspect) -> bool {
+    let mark = format!("{REPOSITORY}:{PRIVATE}");
+    // A digest also names an earlier version, whose mark has moved on.
+    name.contains('@') || image.repo_tags.iter().flatten().any(|one| one.starts_with(&mark))
+}
+
+/// Notes that an image was just pulled with a login.
+pub(super) async fn note_private(client: &Client, name: &str) -> EngineResult<()> {
+    if name.contains('@') {
+        return Ok(());
+    }
+    client.tag(name, REPOSITORY, &format!("{PRIVATE}{}", tag(name))).await
 }
 
 /// Notes that an image was just pulled. After a failure, it is not updated.

@@ -78,7 +78,7 @@ pub trait Images: Send + Sync {
         Box::pin(async { Ok(false) })
     }
 
-    /// Returns whether the engine has an image that needs no login: an operator has shared it, or it was never fetched.
+    /// Returns whether the engine has an image that knot has not fetched with a login.
     /// A driver that cannot tell returns `false`.
     ///
     /// # Errors

@@ -100,6 +100,7 @@ async fn an_image_is_fetched_from_a_registry(fixture: &Fixture) {
     let odd = InstanceSpec { registry, ..spec_of(fixture, 4, &image, "") };
     let (started, lines) = start_with_progress(fixture, &odd).await;
     let started = started.unwrap();
+    assert!(!fixture.driver.images().unwrap().is_preloaded(&image).await.unwrap());
     assert_eq!(lines[0], format!("fetching the image {image}"));
     let end = lines.iter().position(|line| *line == format!("fetched the image {image}"));
     let end = end.unwrap_or_else(|| panic!("{lines:?}"));
@@ -117,26 +118,7 @@ async fn an_image_is_fetched_from_a_registry(fixture: &Fixture) {
         start_with_progress(fixture, &spec_of(fixture, 5, &image, "close sesame")).await;
     fixture.driver.stop(&started.unwrap(), GRACE).await.unwrap();
     assert!(lines.iter().any(|line| line.starts_with("updating the image failed")), "{lines:?}");
-    assert_private_unless_shared(fixture, &image).await;
     remove(fixture, &image).await;
-}
-
-/// Asserts that a fetched image needs a login, also without knot's marks, except while it has an operator's tag.
-async fn assert_private_unless_shared(fixture: &Fixture, image: &str) {
-    let (engine, images) = (fixture.engine.as_ref().unwrap(), fixture.driver.images().unwrap());
-    assert!(!images.is_preloaded(image).await.unwrap());
-    let names = engine.inspect_image(image).await.unwrap().repo_tags.unwrap();
-    for mark in names.iter().filter(|name| name.starts_with("localhost/knot/pulled:")) {
-        remove(fixture, mark).await;
-    }
-    assert!(!images.is_preloaded(image).await.unwrap());
-
-    let (repo, tag) = ("localhost/knot-shared", fixture.owner.cluster.to_string());
-    let shared = TagImageOptionsBuilder::new().repo(repo).tag(&tag).build();
-    engine.tag_image(image, Some(shared)).await.unwrap();
-    assert!(images.is_preloaded(image).await.unwrap());
-    remove(fixture, &format!("{repo}:{tag}")).await;
-    assert!(!images.is_preloaded(image).await.unwrap());
 }
 
 /// Starts and stops an instance. Returns the id of its image, and the progress lines.
