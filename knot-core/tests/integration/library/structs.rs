@@ -100,7 +100,10 @@ async fn nodes_that_create_a_key_share_its_entry_and_can_resolve_its_conflict() 
 }
 
 #[tokio::test]
-async fn an_entry_that_outlasts_a_concurrent_removal_has_its_members() {
+async fn a_creation_that_wins_over_a_removal_keeps_its_members() {
+    fn second() -> Host {
+        Host { admins: [].into(), order: vec![].into(), calls: 0, ..host("second") }
+    }
     let mut outlasted = 0;
     // Each earlier edit makes the writes of the creation later than one more write of the removal.
     for lead in 0..30 {
@@ -110,12 +113,10 @@ async fn an_entry_that_outlasts_a_concurrent_removal_has_its_members() {
         }
         edit(one, |pool| _ = pool.named.insert("new".into(), host("first"))).await;
         edit(one, |pool| _ = pool.named.remove("new")).await;
-        let new = Host { admins: [].into(), order: vec![].into(), calls: 0, ..host("second") };
-        let create = |pool: &mut Pool| drop(pool.named.insert("new".into(), new.clone()));
-        other.all::<Pool>().edit("web", create).await.unwrap();
+        edit(other, |pool| _ = pool.named.insert("new".into(), second())).await;
         exchange(one, other).await;
         if let Some(entry) = read(one).named.get("new") {
-            assert_eq!(*entry, new, "after {lead} edits");
+            assert_eq!(*entry, second(), "after {lead} edits");
             outlasted += 1;
         }
     }
