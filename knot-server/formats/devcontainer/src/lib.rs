@@ -43,6 +43,6 @@ pub use self::{
     plan::{Ceiling, Hook, Plan, Service, VolumeMount},
     project::{Base, Project},
     recipe::Recipe,
-    report::{Error, Omission},
+    report::{Error, Omission, as_harmless, harmless},
     variables::Variables,
 };

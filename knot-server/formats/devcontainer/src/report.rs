@@ -13,6 +13,20 @@ const MAX_REASON: usize = 600;
 /// The reason for leaving out what knot has no equivalent of.
 pub(crate) const UNSUPPORTED: &str = "knot does not support it";
 
+/// The mark before the reason of an omission that needs no action. Images and records store it, so it
+/// never changes. Releases that do not know it show it as text.
+const HARMLESS: &str = "no action needed: ";
+
+/// Marks the reason of an omission that needs no action.
+pub fn harmless(why: &str) -> String {
+    format!("{HARMLESS}{why}")
+}
+
+/// Returns a reason without the mark of [`harmless`]; `None` if it lacks the mark.
+pub fn as_harmless(why: &str) -> Option<&str> {
+    why.strip_prefix(HARMLESS)
+}
+
 /// A configuration that cannot be used. The message has the file, the position if there is one, the
 /// cause and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,6 +76,10 @@ pub(crate) struct Omissions(pub(crate) Vec<Omission>);
 
 impl Omissions {
     pub(crate) fn add(&mut self, source: &str, what: &str, why: &str) {
+        // The rest of the room is for those that need an action.
+        if as_harmless(why).is_some() && self.0.len() >= MAX_OMISSIONS / 2 {
+            return;
+        }
         let (what, why) = match MAX_OMISSIONS.saturating_sub(self.0.len()) {
             0 => return,
             1 => ("further settings", "this list is full; mend the entries above to see them"),
