@@ -1,11 +1,12 @@
 #!/bin/bash
 # Writes an image layer with programs of this machine to stdout, as a tar archive.
 #
-#     layer.sh base|postgres|docker|glibc
+#     layer.sh base|postgres|docker|glibc|redis|django|vite
 #
 # `base` has BusyBox, git and ssh, and the users `dev` (1500, also in the group `tools`) and `postgres`. The others
-# go on top of it.
+# go on top of it. `django` and `vite` need the packages of knot-server/tests/integration/project/packages.sh.
 set -euo pipefail
+packages=$(realpath -m "$(dirname "$0")/../../../target/tools/project")
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 chmod 755 "$root"
@@ -40,7 +41,7 @@ postgres() {
     local versions=(/usr/lib/postgresql/*/bin/postgres)
     local prefix=${versions[-1]%/bin/postgres}
     programs "$prefix"/bin/{postgres,initdb,psql,pg_isready} "$prefix"/lib/{plpgsql,dict_snowball}.so
-    copy "/usr/share/postgresql/${prefix##*/}"/{*.*,timezonesets,tsearch_data,extension/plpgsql*}
+    copy "/usr/share/postgresql/${prefix##*/}"/{*.*,timezonesets,tsearch_data,extension/plpgsql*} /usr/share/zoneinfo/UTC
     mkdir -p usr/local/bin var/lib/postgresql/data
     chown 70:70 var/lib/postgresql/data
     ln -s "$prefix"/bin/* usr/local/bin
@@ -49,7 +50,7 @@ postgres() {
 data=/var/lib/postgresql/data
 chmod 700 $data
 [ -e $data/PG_VERSION ] || initdb --auth=trust --no-locale --no-sync --wal-segsize=1 $data
-exec postgres -D $data -k /tmp
+exec postgres -D $data -k /tmp "$@"
 END
     chmod +x usr/local/bin/run-postgres
 }
@@ -64,6 +65,34 @@ docker() {
 # The parts that git does not need.
 glibc() {
     copy /lib/*-linux-gnu/lib{m.so.6,dl.so.2,pthread.so.0,rt.so.1,util.so.1}
+}
+
+redis() {
+    programs /usr/bin/redis-server
+    mkdir data
+}
+
+django() {
+    local library
+    library=/usr/lib/$(basename "$(realpath /usr/bin/python3)")
+    tar --create --dereference --directory / --exclude={'config-*',test,lib2to3,pydoc_data} "${library#/}" | tar --extract
+    programs /usr/bin/python3 "$library"/lib-dynload/*.so
+    glibc
+    copy /usr/share/zoneinfo/UTC
+    mkdir -p usr/lib/python3
+    cp --archive "$packages/python" usr/lib/python3/dist-packages
+}
+
+vite() {
+    local module
+    programs /usr/bin/node
+    glibc
+    # Debian's build loads these parts of itself from files.
+    for module in /usr/share/nodejs/{acorn,acorn-walk,cjs-module-lexer,minimatch,undici}; do
+        [ ! -e "$module" ] || copy "$module"
+    done
+    mkdir opt
+    cp --archive "$packages/node_modules" opt
 }
 
 "$1"

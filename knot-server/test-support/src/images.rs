@@ -38,6 +38,9 @@ pub enum Layer {
     Postgres,
     Docker,
     Glibc,
+    Redis,
+    Django,
+    Vite,
     /// One small file that no other image has. An engine must download all layers above it again.
     Unique,
 }
