@@ -147,7 +147,7 @@ fn variables(
     for path in paths {
         let text = checkout.optional(path)?.unwrap_or_default();
         if text.lines().any(|line| line.starts_with("name:")) {
-            let documents = yaml::parse(path, &text)?;
+            let documents = yaml::parse(path, &text, &mut Omissions::default())?;
             let spent = checkout.budget.spend(documents.iter().map(Node::weight).sum());
             spent.map_err(|why| Error::new(path, &why))?;
             let own = documents.iter().rev().find_map(|document| document.get("name").word());
@@ -211,8 +211,12 @@ fn choose<'a>(
     [main.as_str()].into_iter().chain(chosen).try_for_each(|name| order.visit(name))?;
     let running = order.done.clone();
     // Compose refuses the mistakes of an active service even if it does not start.
-    active.into_iter().try_for_each(|name| order.visit(name))?;
-    references::check(model, &order.done, &of_main.source, budget).map(|()| running)
+    if let Err(error) = active.into_iter().try_for_each(|name| order.visit(name)) {
+        omissions.add_mistake(&of_main.source, &error.to_string());
+    }
+    let names = (order.done.as_slice(), running.as_slice());
+    references::check(model, names, &of_main.source, budget, omissions)?;
+    Ok(running)
 }
 
 /// Puts services behind those that they depend on.

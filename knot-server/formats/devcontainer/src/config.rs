@@ -35,7 +35,7 @@ pub fn choose(found: &[String], wanted: Option<&str>) -> Result<Option<String>, 
         (None, [] | [_]) => Ok(found.first().cloned()),
         (None, several) => {
             let why = format!(
-                "there are several configurations; create the space with --config and one of {}",
+                "there are several configurations, so a rebuild needs --config with one of {}",
                 several.join(", ")
             );
             Err(Error::new(".devcontainer", &why))
@@ -58,6 +58,8 @@ pub fn alternatives(path: &str) -> Vec<String> {
 pub struct Config {
     path: String,
     properties: Node,
+    /// The mistakes that leave its meaning clear.
+    mistakes: Omissions,
 }
 
 /// The result of [`Config::read`].
@@ -75,10 +77,10 @@ impl Config {
     /// # Errors
     /// The content is not a JSON object, or is too large.
     pub fn parse(path: &str, content: &[u8]) -> Result<Self, Error> {
-        Ok(Self {
-            path: path.to_owned(),
-            properties: modernised(json::configuration(path, content)?),
-        })
+        let mut mistakes = Omissions::default();
+        let mut properties = modernised(json::configuration(path, content, &mut mistakes)?);
+        make_lists(path, &mut properties, &mut mistakes);
+        Ok(Self { path: path.to_owned(), properties, mistakes })
     }
 
     /// Returns the programs of `initializeCommand`, which run in parallel.
@@ -140,6 +142,7 @@ impl Config {
         };
         let lock = self.read_lock(checkout, &mut project);
         let (stored, omissions) = (&mut project.stored, &mut Omissions::default());
+        omissions.extend(&self.mistakes);
         stored.path = path.to_owned();
         stored.folder = given.map(|folder| join(&place.opened(), &folder));
         let initialize = self.properties.get(Stage::Initialize.name());
@@ -280,6 +283,21 @@ impl Config {
         }
         (project.lock, project.lock_path) = (digests, path);
         Ok(())
+    }
+}
+
+/// Puts a single value into a list, for the properties that need one.
+fn make_lists(path: &str, properties: &mut Node, mistakes: &mut Omissions) {
+    const LISTS: &str =
+        "forwardPorts mounts runArgs runServices capAdd securityOpt overrideFeatureInstallOrder";
+    let Node::Map(entries) = properties else { return };
+    for (key, value) in entries {
+        if LISTS.split(' ').any(|list| list == key.as_str()) && !value.is_list() && !value.is_null()
+        {
+            let why = "knot reads it as a list of one, but other tools do not; put it in [ ]";
+            mistakes.add(path, &value.describe(key), why);
+            *value = Node::List(vec![std::mem::take(value)]);
+        }
     }
 }
 

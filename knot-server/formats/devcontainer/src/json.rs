@@ -7,41 +7,48 @@ use knot_input::text;
 
 use crate::{
     node::{MAX_DEPTH, MAX_KEYS, Node},
-    report::{Error, quote},
+    report::{Error, Omissions, quote},
 };
 
 /// The properties that belong to editors. These read the last value of a repeated key.
 const OF_EDITORS: [&str; 2] = ["customizations", "settings"];
 
-/// The effect of a repeated key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeated {
-    Fails,
-    LastWins,
-}
+/// Maximum number of repeated keys that are listed.
+const MAX_REPEATED: usize = 10;
+
+/// A key that has two values, with the offsets of both.
+type Repeated = (String, [usize; 2]);
 
 /// Parses a file that a program has written. One without a value gives `Null`.
 pub(crate) fn parse(file: &str, text: &str) -> Result<Node, Error> {
-    parse_with(file, text, Repeated::LastWins)
+    parse_with(file, text, &mut Vec::new())
 }
 
 /// Decodes and parses the metadata of a Feature, which its users cannot correct.
 pub(crate) fn object(file: &str, content: &[u8]) -> Result<Node, Error> {
-    object_with(file, content, Repeated::LastWins)
+    configuration(file, content, &mut Omissions::default())
 }
 
-/// Decodes and parses a `devcontainer.json`. A repeated key is an error if a value would be lost.
-pub(crate) fn configuration(file: &str, content: &[u8]) -> Result<Node, Error> {
-    object_with(file, content, Repeated::Fails)
-}
-
-fn object_with(file: &str, content: &[u8], repeated: Repeated) -> Result<Node, Error> {
+/// Decodes and parses a `devcontainer.json`. Lists the values that a repeated key replaces.
+pub(crate) fn configuration(
+    file: &str,
+    content: &[u8],
+    omissions: &mut Omissions,
+) -> Result<Node, Error> {
     let text = text::decode(content).map_err(|error| Error::new(file, &error.to_string()))?;
-    let node = Some(parse_with(file, &text, repeated)?).filter(Node::is_map);
+    let mut repeated = Vec::new();
+    let node = Some(parse_with(file, &text, &mut repeated)?).filter(Node::is_map);
+    for (key, offsets) in repeated {
+        let [first, later] = offsets.map(|offset| text::line_at(&text, offset).0);
+        let why = format!(
+            "line {later} has this key too, and the last value counts; join the two, or remove one"
+        );
+        omissions.add(file, &format!("{key} in line {first}"), &why);
+    }
     node.ok_or_else(|| Error::new(file, "expected a JSON object: put the properties in { }"))
 }
 
-fn parse_with(file: &str, text: &str, repeated: Repeated) -> Result<Node, Error> {
+fn parse_with(file: &str, text: &str, repeated: &mut Vec<Repeated>) -> Result<Node, Error> {
     let options = ParseOptions {
         allow_comments: true,
         allow_trailing_commas: true,
@@ -63,16 +70,15 @@ fn parse_with(file: &str, text: &str, repeated: Repeated) -> Result<Node, Error>
         let why = format!("invalid JSON in column {column}: {cause}; {remedy}");
         Error::syntax(file, text, error.line_display(), &why)
     })?;
-    let node = parsed.value.map_or(Ok(Node::Null), |value| convert(text, value, 0, repeated));
+    let node = parsed.value.map_or(Ok(Node::Null), |value| convert(value, 0, repeated));
     node.map_err(|(offset, why)| Error::at(file, text::line_at(text, offset).0, &why))
 }
 
 /// Converts a value, or returns the offset and the cause of an error.
 fn convert(
-    text: &str,
     value: ast::Value<'_>,
     depth: usize,
-    repeated: Repeated,
+    repeated: &mut Vec<Repeated>,
 ) -> Result<Node, (usize, String)> {
     let start = value.start();
     Ok(match value {
@@ -87,8 +93,7 @@ fn convert(
         }
         ast::Value::StringLit(literal) => Node::Text(literal.value.into_owned()),
         ast::Value::Array(array) => {
-            let items =
-                array.elements.into_iter().map(|item| convert(text, item, depth + 1, repeated));
+            let items = array.elements.into_iter().map(|item| convert(item, depth + 1, repeated));
             Node::List(items.collect::<Result<_, _>>()?)
         }
         ast::Value::Object(object) if object.properties.len() > MAX_KEYS => {
@@ -99,19 +104,16 @@ fn convert(
             for property in object.properties {
                 let (start, key) = (property.start(), property.name.into_string());
                 let is_foreign = depth == 0 && OF_EDITORS.contains(&key.as_str());
-                let inside = if is_foreign { Repeated::LastWins } else { repeated };
-                let value = convert(text, property.value, depth + 1, inside)?;
+                let mut unlisted = Vec::new();
+                let inside = if is_foreign { &mut unlisted } else { &mut *repeated };
+                let value = convert(property.value, depth + 1, inside)?;
                 let (index, offset) = *first.entry(key.clone()).or_insert((entries.len(), start));
                 // Comments have keys such as `//`.
-                if repeated == Repeated::Fails
+                if repeated.len() < MAX_REPEATED
                     && !key.starts_with(['/', '#'])
                     && entries.get(index).is_some_and(|(_, earlier)| *earlier != value)
                 {
-                    let (key, line) = (quote(&key), text::line_at(text, offset).0);
-                    let why = format!(
-                        "duplicate key `{key}`: line {line} has it too; join the two, or remove one"
-                    );
-                    return Err((start, why));
+                    repeated.push((quote(&key), [offset, start]));
                 }
                 entries.push((key, value));
             }

@@ -92,6 +92,11 @@ impl Omissions {
         }
     }
 
+    /// Adds a mistake for which Compose refuses a file. knot reads on, because a release has done so.
+    pub(crate) fn add_mistake(&mut self, source: &str, why: &str) {
+        self.add(source, "a mistake that Compose refuses", why);
+    }
+
     pub(crate) fn extend(&mut self, others: &Self) {
         others.0.iter().for_each(|other| self.add(&other.source, &other.what, &other.why));
     }

@@ -6,7 +6,7 @@ use knot_yaml::{Event, ScalarStyle, Tag};
 
 use crate::{
     node::{MAX_DEPTH, MAX_KEYS, Node},
-    report::Error,
+    report::{Error, Omissions},
 };
 
 /// Maximum size of the copies that anchors and aliases need, in bytes.
@@ -32,17 +32,27 @@ struct Reader {
     anchors: BTreeMap<usize, Node>,
     copied: usize,
     documents: Vec<Node>,
+    /// The mistake in the last event, if its meaning is clear.
+    mistake: Option<&'static str>,
 }
 
-/// Parses a file, and returns its documents.
-pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<Node>, Error> {
+/// Parses a file, and returns its documents. Lists the `mistakes` that leave its meaning clear.
+pub(crate) fn parse(file: &str, text: &str, mistakes: &mut Omissions) -> Result<Vec<Node>, Error> {
     if let Some(problem) = knot_yaml::problem(text) {
         let line = usize::try_from(problem.position.0).unwrap_or_default();
-        return Err(Error::at(file, line, &problem.why));
+        if knot_yaml::events(text).any(|event| event.is_err()) {
+            return Err(Error::at(file, line, &problem.why));
+        }
+        // The syntax is valid, so a key is repeated.
+        mistakes
+            .add_mistake(file, &format!("line {line}: {}; knot takes the last value", problem.why));
     }
     let mut reader = Reader::default();
     for (event, span) in knot_yaml::events(text).map_while(Result::ok) {
         reader.handle(event).map_err(|why| Error::at(file, span.start.line(), &why))?;
+        if let Some(why) = reader.mistake.take() {
+            mistakes.add_mistake(file, &format!("line {}: {why}", span.start.line()));
+        }
     }
     Ok(reader.documents)
 }
@@ -74,7 +84,11 @@ impl Reader {
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 let Some(open) = self.open.pop() else { return Ok(()) };
-                let node = if open.is_map { map(open.items)? } else { Node::List(open.items) };
+                let node = if open.is_map {
+                    map(open.items, &mut self.mistake)?
+                } else {
+                    Node::List(open.items)
+                };
                 (node, open.anchor, open.tag)
             }
             Event::Alias(anchor) => {
@@ -99,7 +113,11 @@ impl Reader {
             Some(open) if !open.is_map && node.is_reset() => {}
             Some(open) if open.is_map && open.items.len().is_multiple_of(2) => match node {
                 Node::Text(_) => open.items.push(node),
-                _ => return Err("a key is not a string: put it in quotes".to_owned()),
+                _ => {
+                    let why = "a key is not a string: put it in quotes";
+                    open.items.push(Node::Text(node.text().ok_or(why)?.to_owned()));
+                    self.mistake = Some(why);
+                }
             },
             Some(open) => open.items.push(node),
             None if node.is_null() => {}
@@ -133,18 +151,20 @@ fn replacement(tag: Option<&Tag>) -> Option<Replacement> {
 }
 
 /// Returns the map with these keys and values. Its own keys win over those that `<<` adds.
-fn map(items: Vec<Node>) -> Result<Node, String> {
-    let (mut entries, mut merged) = (Vec::new(), None);
+fn map(items: Vec<Node>, mistake: &mut Option<&'static str>) -> Result<Node, String> {
+    let (mut entries, mut merged) = (Vec::new(), Vec::<Node>::new());
     let mut items = items.into_iter();
     while let (Some(Node::Text(key)), Some(value)) = (items.next(), items.next()) {
         if key != "<<" {
             entries.push((key, value));
         } else if value.is_null() || !value.one_or_many().iter().all(Node::is_map) {
-            return Err(
-                "a `<<` above has no map: expected an alias, such as `<<: *name`".to_owned()
-            );
-        } else if merged.replace(value).is_some() {
-            return Err("a map above has `<<` twice: write `<<: [*one, *other]`".to_owned());
+            *mistake = Some("a `<<` above has no map: expected an alias, such as `<<: *name`");
+            merged.push(value);
+        } else {
+            if !merged.is_empty() {
+                *mistake = Some("a map above has `<<` twice: write `<<: [*one, *other]`");
+            }
+            merged.push(value);
         }
     }
     let merged = merged.iter().flat_map(Node::one_or_many).flat_map(Node::entries).cloned();

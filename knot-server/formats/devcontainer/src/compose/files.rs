@@ -44,7 +44,7 @@ pub(super) struct Defined {
     pub(super) source: String,
     /// Its settings, each in its [one form](normal).
     pub(super) merged: Node,
-    /// Why it cannot run: a setting needs a variable that is not set.
+    /// Why it cannot run: a setting needs a variable that is not set, or `extends` fails.
     pub(super) failure: Option<Error>,
     pub(super) unset: Missed,
     /// The warnings of Compose about it.
@@ -66,8 +66,8 @@ struct Loader<'a> {
     dotenv: &'a str,
     parsed: BTreeMap<String, Rc<Vec<Node>>>,
     documents: usize,
-    /// The first error of a service. It waits, so that one round asks for the files of all services.
-    invalid: Option<Error>,
+    /// The mistakes in all files, also in services that do not run.
+    mistakes: Omissions,
     model: Model,
 }
 
@@ -82,11 +82,19 @@ impl Model {
         omissions: &mut Omissions,
     ) -> Result<Self, Error> {
         let (parsed, model) = (BTreeMap::new(), Self::default());
-        let mut loader =
-            Loader { checkout, scope, dotenv, parsed, documents: 0, invalid: None, model };
+        let mut loader = Loader {
+            checkout,
+            scope,
+            dotenv,
+            parsed,
+            documents: 0,
+            mistakes: Omissions::default(),
+            model,
+        };
         let directory = checkout.place.directory_of(dotenv);
         paths.iter().try_for_each(|path| loader.add_file(source, path, &directory, omissions))?;
-        loader.invalid.map_or(Ok(loader.model), Err)
+        omissions.extend(&loader.mistakes);
+        Ok(loader.model)
     }
 }
 
@@ -105,9 +113,12 @@ impl Loader<'_> {
             return Ok(Rc::clone(parsed));
         }
         let failure = |why: String| Error::new(path, &why);
-        let documents = Rc::new(yaml::parse(path, &self.checkout.required(source, path)?)?);
+        let text = self.checkout.required(source, path)?;
+        let documents = Rc::new(yaml::parse(path, &text, &mut self.mistakes)?);
         self.scope.budget.spend(documents.iter().map(Node::weight).sum()).map_err(failure)?;
-        documents.iter().try_for_each(check_variables).map_err(failure)?;
+        if let Err(why) = documents.iter().try_for_each(check_variables) {
+            self.mistakes.add_mistake(path, &why);
+        }
         self.parsed.insert(path.to_owned(), Rc::clone(&documents));
         Ok(documents)
     }
@@ -131,9 +142,10 @@ impl Loader<'_> {
             } else if !root.is_map() {
                 return Err(failure("expected a Compose file, with `services:`".to_owned()));
             }
-            let mut checker = Checker { scope: self.scope, warnings: Vec::new() };
+            let mut checker = Checker::new(self.scope);
             let earlier = [&self.model.resources, &Node::Null];
             checker.check("", root, &schema::DOCUMENT, earlier).map_err(failure)?;
+            checker.mistakes.iter().for_each(|why| self.mistakes.add_mistake(path, why));
             checker.warnings.iter().for_each(|(what, why)| omissions.add(path, what, why));
             let document = Document { path, root, directory };
             self.add_includes(document, omissions)?;
@@ -173,7 +185,7 @@ impl Loader<'_> {
     ) -> Result<(), Error> {
         let Document { path, directory, .. } = document;
         let (place, failure) = (self.checkout.place, |why: String| Error::new(path, &why));
-        for include in self.section(document, "include", omissions)?.items() {
+        for include in self.section(document, "include", omissions)?.one_or_many() {
             let paths = if include.is_map() { include.get("path") } else { include };
             let mut own = include.get("project_directory").word().map(|own| join(directory, own));
             own.as_deref().map_or(Ok(()), check_length).map_err(failure)?;
@@ -213,7 +225,9 @@ impl Loader<'_> {
                 }
             }
         }
-        merge(&mut self.model.resources, Node::Map(vec![(key.to_owned(), section)]));
+        if section.is_map() || section.is_null() {
+            merge(&mut self.model.resources, Node::Map(vec![(key.to_owned(), section)]));
+        }
         Ok(())
     }
 
@@ -231,7 +245,10 @@ impl Loader<'_> {
                 &format!("{}{path}", if defined.source.is_empty() { "" } else { ", " });
             match self.definition(document, name, &mut defined, 0) {
                 Ok(definition) => merge(&mut defined.merged, definition),
-                Err(error) => drop(self.invalid.get_or_insert(error)),
+                Err(error) => {
+                    self.mistakes.add_mistake(path, &error.to_string());
+                    defined.failure = Some(error);
+                }
             }
             self.model.services.insert(name.clone(), defined);
             if self.model.services.len() > MAX_DEFINED {
@@ -262,8 +279,9 @@ impl Loader<'_> {
             let why = "services extend each other in a circle: remove one `extends`";
             return Err(failure(why.to_owned()));
         }
-        let mut own = Vec::new();
-        for (key, value) in written.entries() {
+        let (mut own, mut mended) = (Vec::new(), written.clone());
+        schema::SERVICE.make_lists(&mut mended);
+        for (key, value) in mended.entries() {
             let unset = Unset::default();
             let normal = normal::setting(key, value.plain(), directory, self.scope.noting(&unset));
             let normal = normal.unwrap_or_else(|why| {
@@ -291,10 +309,11 @@ impl Loader<'_> {
                 self.definition(Document { path: file, root, directory }, base, defined, depth + 1)?
             }
         };
-        let mut checker = Checker { scope: self.scope, warnings: Vec::new() };
+        let mut checker = Checker::new(self.scope);
         let (location, earlier) = (format!("services.{}", quote(name)), [&merged, &defined.merged]);
         let checked = checker.check(&location, written, &schema::SERVICE, earlier);
         checked.map_err(|why| Error::new(path, &why))?;
+        checker.mistakes.iter().for_each(|why| self.mistakes.add_mistake(path, why));
         checker.warnings.iter().for_each(|(what, why)| defined.warnings.add(path, what, why));
         merge(&mut merged, own);
         Ok(merged)

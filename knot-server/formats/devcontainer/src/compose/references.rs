@@ -10,31 +10,40 @@ use super::{
 };
 use crate::{
     node::Node,
-    report::{Error, quote},
+    report::{Error, Omissions, quote},
     shell::{Budget, COPIES_PER_BYTE},
 };
 
-/// Checks the services with these names, and the resources of the files `source`.
+/// Checks the services with these names, and the resources of the files `source`. Only a contradiction
+/// in a service that is `running` is an error.
 pub(super) fn check(
     model: &Model,
-    names: &[&str],
+    (names, running): (&[&str], &[&str]),
     source: &str,
     budget: &Budget,
+    omissions: &mut Omissions,
 ) -> Result<(), Error> {
-    check_resources(&model.resources).map_err(|why| Error::new(source, &why))?;
+    if let Err(why) = check_resources(&model.resources) {
+        omissions.add_mistake(source, &why);
+    }
     let mut containers = BTreeMap::new();
     for (name, defined) in names.iter().filter_map(|name| model.services.get_key_value(*name)) {
-        let failure =
-            |why: String| Error::new(&defined.source, &format!("service {}: {why}", quote(name)));
+        let of_service = |why: &str| format!("service {}: {why}", quote(name));
+        let container = complete(defined, "container_name").word();
+        let other = container.and_then(|container| containers.insert(container, name));
+        let mut unclear = other
+            .map(|other| format!("the service {other} has this `container_name` too; change one"));
+        let mut mistakes = Vec::<String>::new();
         if defined.failure.is_none() {
-            check_names(model, defined, budget).map_err(failure)?;
-            check_settings(defined).map_err(|why| failure(why.to_owned()))?;
+            mistakes.extend(check_names(model, defined, budget).err());
+            mistakes.extend(check_settings(defined).err().map(str::to_owned));
+            unclear = contradiction(defined).map(str::to_owned).or(unclear);
         }
-        if let Some(container) = complete(defined, "container_name").word()
-            && let Some(other) = containers.insert(container, name)
-        {
-            let why = format!("the service {other} has this `container_name` too; change one");
-            return Err(failure(why));
+        if let Some(why) = unclear.as_deref().filter(|_| running.contains(&name.as_str())) {
+            return Err(Error::new(&defined.source, &of_service(why)));
+        }
+        for why in unclear.into_iter().chain(mistakes) {
+            omissions.add_mistake(&defined.source, &of_service(&why));
         }
     }
     Ok(())
@@ -108,19 +117,28 @@ fn check_names(model: &Model, defined: &Defined, budget: &Budget) -> Result<(), 
     Ok(())
 }
 
+/// Returns the cause and the remedy if two settings leave a service without one clear meaning.
+fn contradiction(defined: &Defined) -> Option<&'static str> {
+    let get = |key| complete(defined, key);
+    let build = get("build");
+    if !build.get("dockerfile").is_null() && !build.get("dockerfile_inline").is_null() {
+        Some("it has both `dockerfile` and `dockerfile_inline`; remove one")
+    } else if get("network_mode").word().is_some() && !get("networks").entries().is_empty() {
+        Some("it has both `network_mode` and `networks`; remove one")
+    } else {
+        None
+    }
+}
+
 fn check_settings(defined: &Defined) -> Result<(), &'static str> {
     let get = |key| complete(defined, key);
-    let (build, test) = (get("build"), get("healthcheck").get("test"));
+    let test = get("healthcheck").get("test");
     let (scale, replicas) = (get("scale").text(), get("deploy").get("replicas").text());
     let has = |key| !defined.merged.get(key).is_null();
     let is_test = |kind: &str| kind.contains('$') || ["CMD", "CMD-SHELL", "NONE"].contains(&kind);
     let has_image = get("image").word().is_some() || defined.unset.contains_key("image");
     if !has_image && !has("build") && !has("provider") {
         Err("it has neither `image` nor `build`; add one")
-    } else if !build.get("dockerfile").is_null() && !build.get("dockerfile_inline").is_null() {
-        Err("it has both `dockerfile` and `dockerfile_inline`; remove one")
-    } else if get("network_mode").word().is_some() && !get("networks").entries().is_empty() {
-        Err("it has both `network_mode` and `networks`; remove one")
     } else if scale.zip(replicas).is_some_and(|(scale, replicas)| scale != replicas) {
         Err("`scale` and `deploy.replicas` differ; remove one")
     } else if has("container_name") && !matches!(scale.or(replicas), None | Some("0" | "1")) {

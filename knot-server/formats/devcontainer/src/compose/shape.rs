@@ -7,6 +7,9 @@ use knot_input::lookalike;
 use super::values::{self, Checked};
 use crate::{node::Node, report::quote, shell::COPIES_PER_BYTE, unset::Unset, variables::Scope};
 
+/// Maximum number of mistakes that one check lists.
+const MAX_MISTAKES: usize = 10;
+
 pub(super) enum Shape {
     Any,
     Null,
@@ -42,10 +45,23 @@ pub(super) struct Checker<'a> {
     pub(super) scope: Scope<'a>,
     /// The settings that Compose accepts with a warning, each with the remedy.
     pub(super) warnings: Vec<(String, &'static str)>,
+    /// The causes for which Compose refuses the value. Each begins with its path.
+    pub(super) mistakes: Vec<String>,
 }
 
-impl Checker<'_> {
-    /// Checks the value at `path`, such as `services.db`. An error begins with the path of its cause.
+impl<'a> Checker<'a> {
+    pub(super) fn new(scope: Scope<'a>) -> Self {
+        Self { scope, warnings: Vec::new(), mistakes: Vec::new() }
+    }
+
+    fn note(&mut self, path: &str, why: &str, text: Option<&str>) {
+        if self.mistakes.len() < MAX_MISTAKES {
+            self.mistakes
+                .push(lookalike::explain(&format!("{path}: {why}"), text.unwrap_or_default()));
+        }
+    }
+
+    /// Checks the value at `path`, such as `services.db`. It fails only if the budget is spent.
     pub(super) fn check(
         &mut self,
         path: &str,
@@ -58,7 +74,8 @@ impl Checker<'_> {
             return Ok(());
         }
         let Some(shape) = shape.of_type(value.plain()) else {
-            return Err(explain(path, &shape.mismatch(value.plain()), value.text()));
+            self.note(path, &shape.mismatch(value.plain()), value.text());
+            return Ok(());
         };
         match shape {
             Shape::List(of) | Shape::Set(of) => {
@@ -68,7 +85,11 @@ impl Checker<'_> {
                     if let (Shape::Set(_), Some(text)) = (shape, item.text())
                         && !seen.insert(text)
                     {
-                        return Err(format!("{path}: it has `{}` twice; remove one", quote(text)));
+                        self.note(
+                            path,
+                            &format!("it has `{}` twice; remove one", quote(text)),
+                            None,
+                        );
                     }
                 }
                 Ok(())
@@ -76,7 +97,10 @@ impl Checker<'_> {
             Shape::Map(_) | Shape::Named(_) | Shape::Fields(_) => {
                 self.check_map(path, value, shape, earlier)
             }
-            _ => self.check_text(path, value.text().unwrap_or_default(), shape),
+            _ => {
+                self.check_text(path, value.text().unwrap_or_default(), shape);
+                Ok(())
+            }
         }
     }
 
@@ -101,24 +125,28 @@ impl Checker<'_> {
                     field.map(|(_, of)| of).ok_or(why)
                 }
             };
-            let of = of.map_err(|why| explain(path, why, Some(key)))?;
-            self.check(path, value, of, earlier.map(|node| node.get(key)))?;
+            match of {
+                Ok(of) => self.check(path, value, of, earlier.map(|node| node.get(key)))?,
+                Err(why) => self.note(path, why, Some(key)),
+            }
         }
         let is_missing = |key: &&str| earlier.iter().chain([&map]).all(|it| it.get(key).is_null());
-        match shape.fields().filter_map(|(name, _)| name.strip_suffix('!')).find(is_missing) {
-            Some(key) => Err(format!("{path}: `{key}` is missing; add it")),
-            None => Ok(()),
+        if let Some(key) =
+            shape.fields().filter_map(|(name, _)| name.strip_suffix('!')).find(is_missing)
+        {
+            self.note(path, &format!("`{key}` is missing; add it"), None);
         }
+        Ok(())
     }
 
-    fn check_text(&mut self, path: &str, written: &str, shape: &Shape) -> Result<(), String> {
+    fn check_text(&mut self, path: &str, written: &str, shape: &Shape) {
         if !matches!(shape, Shape::Flag | Shape::Parsed(_) | Shape::Value(_) | Shape::Word(_)) {
-            return Ok(());
+            return;
         }
         // A variable that is not set is the fault of the checkout's `.env`, and not of this file.
         let unset = Unset::default();
         let text = self.scope.noting(&unset).interpolate(written);
-        let Some(text) = text.ok().filter(|_| unset.take().is_empty()) else { return Ok(()) };
+        let Some(text) = text.ok().filter(|_| unset.take().is_empty()) else { return };
         let why = match shape {
             Shape::Flag => match text.to_ascii_lowercase().as_str() {
                 "true" | "false" => None,
@@ -135,18 +163,36 @@ impl Checker<'_> {
             }
             _ => None,
         };
-        why.map_or(Ok(()), |why| {
-            let why = format!("invalid value `{}`: {why}", quote(written));
-            Err(explain(path, &why, Some(written)))
-        })
+        if let Some(why) = why {
+            self.note(path, &format!("invalid value `{}`: {why}", quote(written)), Some(written));
+        }
     }
 }
 
-fn explain(path: &str, why: &str, text: Option<&str>) -> String {
-    lookalike::explain(&format!("{path}: {why}"), text.unwrap_or_default())
-}
-
 impl Shape {
+    /// Puts each single value into a list, if its setting needs one.
+    pub(super) fn make_lists(&self, value: &mut Node) {
+        let is_text = value.text().is_some() && self.of_type(&Node::Text(String::new())).is_some();
+        let takes_list = self.of_type(&Node::List(Vec::new())).is_some();
+        match (self.of_type(value), value) {
+            (_, Node::Override(inner)) => self.make_lists(inner),
+            (None, single) if takes_list && !is_text && !single.is_null() => {
+                *single = Node::List(vec![std::mem::take(single)]);
+            }
+            (Some(Self::Map(of) | Self::Named(of)), Node::Map(entries)) => {
+                entries.iter_mut().for_each(|(_, entry)| of.make_lists(entry));
+            }
+            (Some(shape), Node::Map(entries)) => {
+                for (key, entry) in entries {
+                    if let Some((_, of)) = shape.fields().find(|(name, _)| *name == key.as_str()) {
+                        of.make_lists(entry);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the shape or its alternative that is for the type of a value.
     fn of_type(&self, value: &Node) -> Option<&Self> {
         match (self, value) {

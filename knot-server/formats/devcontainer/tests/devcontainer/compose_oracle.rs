@@ -17,7 +17,7 @@ use std::{
 use knot_devcontainer::Plan;
 use serde_json::{Value, json};
 
-use crate::{fixture::Repository, oracle::NAMESPACE};
+use crate::{fixture::Repository, mistakes::mistakes, oracle::NAMESPACE};
 
 /// The Compose files of a project. The second one is optional.
 const FILES: [&str; 2] = ["compose.yml", "later.yml"];
@@ -82,12 +82,15 @@ impl Compose {
         let context = format!("\n{}# Compose\n{stderr}", files.collect::<String>());
         match (&config, repository.try_plan()) {
             (Some(config), Ok(plan)) => {
+                assert_eq!(mistakes(&plan), "", "only knot finds a mistake{context}");
                 let recipe = serde_json::from_str(&repository.label().unwrap()).unwrap();
                 values::compare(config, &repository.project().unwrap(), (&recipe, &plan), &context);
                 compare_warnings(&stderr, &plan, &context);
             }
             (Some(_), Err(error)) => panic!("only knot refuses it: {error}{context}"),
-            (None, Ok(_)) => panic!("only Compose refuses it{context}"),
+            (None, Ok(plan)) => {
+                assert_ne!(mistakes(&plan), "", "only Compose finds a mistake{context}")
+            }
             (None, Err(_)) => {}
         }
         config.is_some()

@@ -1,12 +1,18 @@
 //! Variables that are not set, and mistakes in files: none is accepted in silence.
 
-use knot_devcontainer::Recipe;
+use knot_devcontainer::{Plan, Recipe};
 use serde_json::json;
 
 use crate::{
     compose::repository,
     fixture::{Repository, omitted},
 };
+
+/// Returns the causes for which Compose would refuse the files of a plan.
+pub(crate) fn mistakes(plan: &Plan) -> String {
+    let listed = plan.omissions.iter().filter(|it| it.what == "a mistake that Compose refuses");
+    Vec::from_iter(listed.map(|it| it.why.as_str())).join("\n")
+}
 
 #[test]
 fn a_variable_that_a_secret_would_fill_is_a_missing_secret() {
@@ -94,11 +100,10 @@ fn a_local_variable_of_a_stored_property_is_listed_with_its_remedy() {
 }
 
 #[test]
-fn an_error_of_a_compose_file_names_its_place_and_its_cause() {
+fn a_mistake_in_a_compose_file_names_its_place_and_its_cause() {
     for (rest, expected) in [
         ("    user: a\n    image: b", "line 5: duplicate key `image`: line 3 has it too"),
         ("  app: {image: j}", "line 4: duplicate key `app`: line 2 has it too"),
-        ("    user:\u{a0}a\n    tty: true", "line 4: this line has a no-break space (U+00A0)"),
         (
             "  db:\n    image:\u{a0}a",
             "services.db: expected lines of `name: value`; it has a no-break",
@@ -109,9 +114,54 @@ fn an_error_of_a_compose_file_names_its_place_and_its_cause() {
         ("    volumes: ./a:/a", "services.app.volumes: expected a list"),
         ("    volumes: [data:/a]", "`data` is not declared; add it to the top-level `volumes`"),
     ] {
-        repository("", &format!("services:\n  app:\n    image: i\n{rest}\n"))
+        let plan = repository("", &format!("services:\n  app:\n    image: i\n{rest}\n")).plan();
+        assert!(mistakes(&plan).contains(expected), "{rest}: {}", mistakes(&plan));
+    }
+}
+
+#[test]
+fn a_compose_file_without_one_clear_meaning_is_an_error() {
+    for (rest, expected) in [
+        ("user:\u{a0}a\n    tty: true", "line 4: this line has a no-break space (U+00A0)"),
+        ("network_mode: host\n    networks: [default]", "both `network_mode` and `networks`"),
+        ("container_name: one\n  db: {image: i, container_name: one}", "`container_name` too"),
+        ("extends: absent", "`extends` names it"),
+    ] {
+        repository("", &format!("services:\n  app:\n    image: i\n    {rest}\n"))
             .assert_fails(expected);
     }
+}
+
+#[test]
+fn a_compose_file_that_a_release_accepted_keeps_its_meaning() {
+    let compose = "version: 3
+services:
+  app:
+    <<: {user: 1000}
+    <<: {working_dir: /w}
+    environment: A=1
+    ports: 80
+  db: {image: i, volumes: 'undeclared:/data', command: [sleep, 1]}
+  broken: {extends: absent}";
+    let repository = repository("", compose);
+    assert_eq!(repository.project().unwrap().base, None);
+    let plan = repository.plan();
+    assert!(mistakes(&plan).contains("service app: it has neither `image` nor `build`"));
+    assert_eq!(
+        [&plan.container_user, &plan.directory, &plan.environment["A"]],
+        ["1000", "/w", "1"]
+    );
+    assert!(plan.ports.contains_key(&80) && omitted(&plan).contains(&"service broken"));
+    assert_eq!((plan.services.len(), plan.services[0].volumes.len()), (1, 1));
+    assert_eq!(plan.services[0].command.as_ref().unwrap().join(" "), "sleep 1");
+}
+
+#[test]
+fn the_last_value_of_a_repeated_key_counts_and_the_first_is_listed() {
+    let plan = Repository::new("{\"containerEnv\": {\n\"A\": \"1\",\n\"A\": \"2\"}}").plan();
+    assert_eq!(plan.environment["A"], "2");
+    assert_eq!(omitted(&plan), ["A in line 2"]);
+    assert!(plan.omissions[0].why.starts_with("line 3 has this key too"));
 }
 
 #[test]
@@ -120,8 +170,6 @@ fn json_that_would_be_misread_is_an_error() {
         ("{\n\"postCreateCommand\": \"sed 's/\\./_/'\"}", "line 2: invalid JSON in column"),
         (r#"{"postCreateCommand": "\x41"}"#, r"write \\ for a backslash"),
         (r#"{"forwardPorts": [0x50]}"#, "invalid JSON"),
-        ("{\"mounts\": [\"a\"],\n\"mounts\": []}", "line 2: duplicate key `mounts`: line 1 has it"),
-        ("{\"remoteEnv\": {\n\"A\": \"1\",\n\"A\": \"2\"}}", "line 3: duplicate key `A`: line 2"),
     ] {
         Repository::new(content).assert_fails(expected);
     }
@@ -131,12 +179,15 @@ fn json_that_would_be_misread_is_an_error() {
 }
 
 #[test]
-fn one_value_is_not_a_list() {
-    let config =
-        json!({"forwardPorts": 80, "appPort": 81, "mounts": {"target": "/a"}, "runArgs": "--init"});
+fn one_value_counts_as_a_list_with_a_notice() {
+    let config = json!({"forwardPorts": 80, "appPort": 81, "mounts": "type=volume,source=a,target=/a", "runArgs": "--init"});
     let plan = Repository::new(config.to_string()).plan();
-    assert_eq!(omitted(&plan), ["forwardPorts: 80", r#"mounts: {"target":"/a"}"#, "runArgs"]);
-    assert_eq!(Vec::from_iter(plan.ports.into_keys()), [81]);
+    assert_eq!(
+        omitted(&plan),
+        ["forwardPorts: 80", "mounts: type=volume,source=a,target=/a", "runArgs: --init"]
+    );
+    assert_eq!(plan.volumes.len(), 1);
+    assert_eq!(Vec::from_iter(plan.ports.into_keys()), [80, 81]);
 }
 
 #[test]

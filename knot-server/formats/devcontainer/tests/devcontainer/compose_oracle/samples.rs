@@ -202,7 +202,7 @@ fn samples_are_read_as_compose_reads_them() {
 }
 
 #[test]
-fn mistakes_are_refused_as_compose_refuses_them() {
+fn what_compose_refuses_is_listed_or_refused() {
     let Some(compose) = Compose::find() else { return };
     let start = "services:\n  app: {image: debian}\n";
     let of_services = MISTAKES.map(|mistake| format!("  db:\n    image: a\n    {mistake}"));
