@@ -59,7 +59,28 @@ pub(super) async fn clone_with(
     move_up(&complete, path).and_then(|()| fs::remove_dir_all(&unfinished)).map_err(failed)
 }
 
+/// Returns the failure of a clone with its remedy.
 fn explain(url: &str, error: &Error) -> String {
+    match repository_of_page(url) {
+        Some(repository) => format!(
+            "if {url} is a page, create a space from {repository}, and name a branch as \
+             the ref; {}",
+            cause(url, error)
+        ),
+        None => cause(url, error),
+    }
+}
+
+/// Returns the repository whose page an address may be. This is only advice: a host with subgroups can
+/// have a repository at the same path.
+fn repository_of_page(url: &str) -> Option<String> {
+    const PAGES: [&str; 7] = ["tree", "blob", "src", "commit", "commits", "pull", "pulls"];
+    // The first five parts are those of `https://HOST/TEAM/NAME`.
+    let page = url.split('/').skip(5).position(|part| PAGES.contains(&part))?;
+    url.starts_with("http").then(|| Vec::from_iter(url.split('/').take(5 + page)).join("/"))
+}
+
+fn cause(url: &str, error: &Error) -> String {
     match error {
         Error::Start(process::Error::Program(_)) => {
             format!(
@@ -175,6 +196,16 @@ fn move_up(from: &Path, to: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::workspace::checkout::{is_complete, tests::write};
+
+    #[test]
+    fn the_address_of_a_page_suggests_its_repository() {
+        let repository = "https://git.example/src/app";
+        for page in ["src/branch/main", "pulls/1"] {
+            let found = repository_of_page(&format!("{repository}/{page}"));
+            assert_eq!(found.as_deref(), Some(repository));
+        }
+        assert_eq!(repository_of_page(repository), None);
+    }
 
     #[test]
     fn only_full_refs_and_commits_are_fetched() {

@@ -54,7 +54,7 @@ impl Workspace {
             self.journal.end(STEP, !extras.can_fetch(&git));
         }
         for files in &extras.large_files {
-            files.set_up_filter(&git, root).await;
+            files.set_up(&git, root).await;
         }
         extras.problems(&git, root).into_iter().for_each(|problem| self.journal.problem(problem));
     }

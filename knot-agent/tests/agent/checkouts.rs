@@ -122,6 +122,21 @@ async fn large_files_are_fetched_once_also_in_nested_submodules() {
 }
 
 #[tokio::test]
+async fn a_checkout_and_its_submodules_get_the_hooks_of_lfs_and_keep_their_own() {
+    let Some(space) = Space::new().await else { return };
+    space.host.create("library", "echo library >b.bin");
+    space.host.create("app", "echo app >a.bin; submodule library");
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    for directory in [".git", ".git/modules/library"] {
+        let hooks = space.sh(&format!("ls {directory}/hooks | grep -v sample"));
+        assert_eq!(hooks, "post-checkout\npost-commit\npost-merge\npre-push\n");
+    }
+    space.sh("echo mine >.git/hooks/pre-push");
+    assert_eq!(space.problems(Image::WithLfs).await, "");
+    assert_eq!(space.sh("cat .git/hooks/pre-push"), "mine\n");
+}
+
+#[tokio::test]
 async fn pointers_are_reported_until_an_image_has_the_program_and_changes_stay() {
     let Some(space) = Space::new().await else { return };
     let files = r#"mkdir in

@@ -50,12 +50,14 @@ pub(super) struct LargeFiles {
 }
 
 impl LargeFiles {
-    /// Looks for pointers in a new clone, unless the space's variables ask to keep them.
+    /// Looks for pointers in a new clone. They count as fetched if the space's variables ask to keep them.
     pub(super) async fn find(git: &Git, root: &Path, repository: &str) -> Option<Self> {
-        if git.is_switched_on(SKIP_SMUDGE) {
-            return None;
-        }
         let tracked = tracked(git, &root.join(repository)).await;
+        if git.is_switched_on(SKIP_SMUDGE) {
+            let kept =
+                Self { repository: repository.to_owned(), is_fetched: true, ..Self::default() };
+            return (!tracked.is_empty()).then_some(kept);
+        }
         let paths = tracked.iter().map(|path| joined(repository, path));
         let samples = Vec::from_iter(paths.filter(|path| is_pointer(root, path)).take(MAX_SAMPLES));
         (!samples.is_empty()).then(|| Self {
@@ -78,17 +80,19 @@ impl LargeFiles {
         }
     }
 
-    /// Makes the space's git use the program, if its image has only installed it. Otherwise git would
-    /// take each fetched file for a change.
-    pub(super) async fn set_up_filter(&self, git: &Git, root: &Path) {
+    /// Makes the space's git use the program. Without the filter, git takes each fetched file for a change.
+    /// Without the hooks, a push uploads no file.
+    pub(super) async fn set_up(&self, git: &Git, root: &Path) {
         let directory = root.join(&self.repository);
-        if git.has_program(PROGRAM)
-            && is_repository(&directory)
-            && git.query(&directory, &["config", "filter.lfs.clean"]).await.is_none()
-        {
-            // If this fails, its output in the log says why.
+        if !git.has_program(PROGRAM) || !is_repository(&directory) {
+            return;
+        }
+        // If a command fails, its output in the log says why.
+        if git.query(&directory, &["config", "filter.lfs.clean"]).await.is_none() {
             let _ = git.run(&directory, &["lfs", "install", "--local", "--skip-repo"]).await;
         }
+        // It replaces no hook of the user.
+        let _ = git.run(&directory, &["lfs", "update"]).await;
     }
 
     /// Returns what users of this image must know.
