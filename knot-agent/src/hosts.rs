@@ -4,32 +4,59 @@ use std::{
     ffi::OsString,
     fs,
     io::{self, Write as _},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
     process::ExitCode,
 };
 
 pub use knot_protocol::agent::workspace::SET_HOSTS;
 
+/// The variable with the host names that a system gets at its boot: words of the form `NAME:ADDRESS`.
+pub(crate) const OF_BOOT: &str = "KNOT_BOOT_HOSTS";
+/// The address of a service that does not run. A connection to it fails at once.
+pub(crate) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 const FILE: &str = "/etc/hosts";
 
 /// Gives the names in the arguments the address that comes first in them.
 pub fn set(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<_> = arguments.filter_map(|one| one.into_string().ok()).collect();
     let Some((address, names)) = arguments.split_first() else { return ExitCode::FAILURE };
-    // The file is a mount point, so it cannot be replaced. Readers must never find it empty.
-    let written = fs::read_to_string(FILE).and_then(|before| {
-        let after = with_address(&before, address, names);
-        let mut file = fs::File::options().write(true).open(FILE)?;
-        file.write_all(after.as_bytes())?;
-        file.set_len(after.len() as u64)
-    });
-    written.map_or_else(
+    change(address, names).map_or_else(
         |error| {
             writeln!(io::stderr(), "knot-agent: cannot change {FILE}: {error}").ok();
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,
     )
+}
+
+/// Gives names an address.
+pub(crate) fn change(address: &str, names: &[String]) -> io::Result<()> {
+    rewrite(|before| with_address(&before, address, names))
+}
+
+/// Makes names reach nothing.
+pub(crate) fn withdraw(names: &[String]) -> io::Result<()> {
+    if names.is_empty() { Ok(()) } else { change(&NOWHERE.to_string(), names) }
+}
+
+/// Adds the names in the value of [`OF_BOOT`].
+pub(crate) fn add(words: &str) -> io::Result<()> {
+    rewrite(|before| {
+        let pairs = words.split(' ').filter_map(|word| word.split_once(':'));
+        pairs.fold(before, |hosts, (name, address)| {
+            with_address(&hosts, address, &[name.to_owned()])
+        })
+    })
+}
+
+/// The file is a mount point, so it cannot be replaced. Readers must never find it empty.
+fn rewrite(edit: impl FnOnce(String) -> String) -> io::Result<()> {
+    let mut file = fs::File::options().write(true).open(FILE)?;
+    // The home and the agent may both change it.
+    file.lock().ok();
+    let after = edit(fs::read_to_string(FILE)?);
+    file.write_all(after.as_bytes())?;
+    file.set_len(after.len() as u64)
 }
 
 /// Returns the address that a name has in the file.

@@ -24,6 +24,7 @@
 //! - `image_files` brings the files of a new image into the volumes that hide them.
 //! - `trial` tries out an engine from inside a throwaway container.
 //! - `supervisor` starts a service again when it ends.
+//! - `neighbours` finds the ports of services with addresses of their own, through an `attendant` in each.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
 //! - [`log_receiver`] accepts log lines from programs in the space.
@@ -41,6 +42,8 @@ pub mod activity;
 pub mod addresses;
 mod advice;
 pub mod agent;
+#[doc(hidden)]
+pub mod attendant;
 mod authorities;
 mod builder;
 pub mod checks;
@@ -73,6 +76,7 @@ mod listeners;
 pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
+mod neighbours;
 pub mod output;
 pub mod ownership;
 pub mod probe;

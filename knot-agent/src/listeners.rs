@@ -23,7 +23,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::processes;
+use crate::{neighbours, processes};
 
 /// The programs that get no probe: databases, and tools that end after their first connection.
 const WITHOUT_HTTP: &str = "dlv gdbserver lldb-server mariadbd memcached mongod mysqld nc nc.openbsd \
@@ -54,7 +54,16 @@ impl Listeners {
     /// Returns the listeners, sorted by port.
     pub(crate) async fn list(&self) -> Vec<Listener> {
         let known: BTreeSet<_> = self.sockets.lock().keys().copied().collect();
-        let (sockets, mut owners) = spawn_blocking(move || look(&known)).await.unwrap_or_default();
+        let (mut sockets, mut owners) =
+            spawn_blocking(move || look(&known)).await.unwrap_or_default();
+        if let Some(services) = neighbours::OF_SPACE.get() {
+            for (inode, address, name) in services.sockets().await {
+                if sockets.values().all(|own| own.port() != address.port()) {
+                    sockets.insert(inode, address);
+                    owners.insert(inode, Owner::Program(name));
+                }
+            }
+        }
         let mut probes = JoinSet::new();
         {
             let mut all = self.sockets.lock();
@@ -115,12 +124,17 @@ async fn probe(all: Arc<Mutex<HashMap<u64, Option<Listener>>>>, inode: u64, addr
     }
 }
 
-/// Returns the listening sockets, and the owners of those that are not `known`.
-fn look(known: &BTreeSet<u64>) -> (BTreeMap<u64, SocketAddr>, HashMap<u64, Owner>) {
+/// Returns the inodes and addresses of the listening sockets in this network namespace.
+pub(crate) fn sockets() -> Vec<(u64, SocketAddr)> {
     let tables = ["tcp", "tcp6"]
         .map(|name| fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default());
-    let sockets = tables.iter().flat_map(|table| table.lines()).filter_map(parse);
-    let sockets: BTreeMap<_, _> = sockets.take(16 * MAX_LISTENERS).collect();
+    let all = tables.iter().flat_map(|table| table.lines()).filter_map(parse);
+    all.take(16 * MAX_LISTENERS).collect()
+}
+
+/// Returns the sockets that loopback reaches, and the owners of those that are not `known`.
+fn look(known: &BTreeSet<u64>) -> (BTreeMap<u64, SocketAddr>, HashMap<u64, Owner>) {
+    let sockets: BTreeMap<_, _> = sockets().into_iter().filter_map(on_loopback).collect();
     let mut owners = HashMap::new();
     if sockets.keys().all(|inode| known.contains(inode)) {
         return (sockets, owners);
@@ -142,7 +156,7 @@ fn look(known: &BTreeSet<u64>) -> (BTreeMap<u64, SocketAddr>, HashMap<u64, Owner
     (sockets, owners)
 }
 
-/// Reads a line of `/proc/net/tcp`. Returns the inode and the address of a listener that loopback reaches.
+/// Reads a line of `/proc/net/tcp`. Returns the inode and the address of a listener.
 fn parse(line: &str) -> Option<(u64, SocketAddr)> {
     const LISTENS: &str = "0A";
     let fields: Vec<_> = line.split_ascii_whitespace().collect();
@@ -154,13 +168,18 @@ fn parse(line: &str) -> Option<(u64, SocketAddr)> {
     let host = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
     let host =
         host.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?.to_canonical();
-    let host = match host {
-        IpAddr::V6(Ipv6Addr::LOCALHOST) => host,
+    Some((inode.parse().ok()?, SocketAddr::new(host, u16::from_str_radix(port, 16).ok()?)))
+}
+
+/// Returns a socket with the loopback address that reaches it, if one does.
+fn on_loopback((inode, address): (u64, SocketAddr)) -> Option<(u64, SocketAddr)> {
+    let host = match address.ip() {
+        host @ IpAddr::V6(Ipv6Addr::LOCALHOST) => host,
         // A container may lack `::1`, and still listen on `::`.
-        _ if host.is_unspecified() || host == Ipv4Addr::LOCALHOST => Ipv4Addr::LOCALHOST.into(),
+        host if host.is_unspecified() || host == Ipv4Addr::LOCALHOST => Ipv4Addr::LOCALHOST.into(),
         _ => return None,
     };
-    Some((inode.parse().ok()?, SocketAddr::new(host, u16::from_str_radix(port, 16).ok()?)))
+    Some((inode, SocketAddr::new(host, address.port())))
 }
 
 /// Returns the inodes of a process's sockets.
@@ -215,7 +234,7 @@ mod tests {
             let line = format!(
                 "0: {local} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000 0 0 77 1"
             );
-            parse(&line).map(|(inode, address)| format!("{inode} {address}"))
+            parse(&line).and_then(on_loopback).map(|(inode, address)| format!("{inode} {address}"))
         };
         assert_eq!(port("00000000:1F40", "0A").unwrap(), "77 127.0.0.1:8000");
         assert_eq!(port("00000000000000000000000001000000:0050", "0A").unwrap(), "77 [::1]:80");

@@ -8,7 +8,7 @@ use std::{
 };
 
 use knot_agent::{
-    addresses, agent, disk_usage, gate, git_credential, hosts, image_files, launch,
+    addresses, agent, attendant, disk_usage, gate, git_credential, hosts, image_files, launch,
     launch::Settings, ownership, probe, session_leader, sessions, supervisor, system, trial,
 };
 use tracing_subscriber::{
@@ -48,6 +48,7 @@ fn main() -> ExitCode {
         Some(first) if first == gate::ARGUMENT => return gate::run(),
         Some(first) if first == gate::TUNNEL => return gate::tunnel(arguments),
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
+        Some(first) if first == attendant::ARGUMENT => return attendant::run(arguments),
         Some(first) if first == probe::ARGUMENT => return probe::check_service(arguments),
         Some(first) if first == system::ENTER => return system::enter(),
         Some(first) if first == system::JOB => return system::carry_out(arguments),

@@ -20,7 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Disconnected, Refused, Shared, answer};
-use crate::{activity::Activity, dns};
+use crate::{activity::Activity, dns, neighbours};
 
 /// How long a connection may take to be established.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,6 +77,16 @@ async fn tcp(host: &str, port: u16) -> Result<TcpStream, Refused> {
             // Report the error of the first address, which users are most likely to know.
             Err(error) => first_error = first_error.or(Some(error)),
         }
+    }
+    // The name of a service must never lead to another one, so this does not go by the address.
+    if ["", "localhost", "127.0.0.1", "::1", "[::1]"]
+        .iter()
+        .any(|own| host.eq_ignore_ascii_case(own))
+        && let Some(services) = neighbours::OF_SPACE.get()
+        && let Some(address) = services.address_for(port).await
+        && let Ok(stream) = TcpStream::connect((address, port)).await
+    {
+        return Ok(stream);
     }
     let error = first_error.unwrap_or_else(|| io::ErrorKind::NotFound.into());
     Err(refused(&format!("{host}:{port}"), &error))

@@ -21,6 +21,7 @@ use rustix::{
 use super::{TEMPORARY, baseline::Baseline, mounts, read_file, remove, write_file};
 use crate::{
     account::Account,
+    hosts,
     tree::{directory, read::join},
     user::{self, User},
 };
@@ -38,8 +39,12 @@ const MAX_USERS_SIZE: u64 = 64 << 10;
 pub fn enter() -> ExitCode {
     let entered = match take_boot() {
         Some(Boot::Wait { status }) => Ok(ExitCode::from(status)),
-        Some(Boot::Run { command, user, directory, environment }) => {
+        Some(Boot::Run { command, user, directory, mut environment }) => {
             eprint!("{START_LINE}");
+            if let Some(Err(error)) = environment.remove(hosts::OF_BOOT).map(|all| hosts::add(&all))
+            {
+                eprintln!("knot-agent: cannot add the other services to /etc/hosts: {error}");
+            }
             run(&command, &user, &directory, &environment).map(|never| match never {})
         }
         _ => Err(io::Error::other("only knot can start this container: run `knot space start`")),

@@ -12,7 +12,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::hosts;
+use crate::{
+    hosts,
+    neighbours::{self, Neighbourhood, Neighbours},
+};
 
 /// How long the home may take. It has shorter limits of its own, and reports what has failed.
 const HOME_LIMIT: Duration = Duration::from_secs(3_600);
@@ -39,7 +42,8 @@ pub(super) async fn started() -> ServicePorts {
     let started = async {
         loop {
             let json = fs::read(SERVICES_PATH).unwrap_or_default();
-            if let Ok(ports) = serde_json::from_slice::<ServicePorts>(&json) {
+            if let Ok((ports, apart)) = announcement(&json) {
+                neighbours::OF_SPACE.get_or_init(|| Neighbours::start(apart));
                 // An agent that is not root may not remove it, and its container is never saved.
                 let _ = fs::remove_file(SERVICES_PATH);
                 return ports;
@@ -50,13 +54,19 @@ pub(super) async fn started() -> ServicePorts {
     timeout(HOME_LIMIT, started).await.unwrap_or_default()
 }
 
+/// Reads the ports of the services. If some have addresses of their own, the home writes a pair.
+fn announcement(json: &[u8]) -> serde_json::Result<(ServicePorts, Neighbourhood)> {
+    let plain = serde_json::from_slice::<ServicePorts>(json);
+    plain.map(|ports| (ports, Neighbourhood::default())).or_else(|_| serde_json::from_slice(json))
+}
+
 /// Waits until each service listens on one of its ports. Many databases have no health check, or pass it
 /// while they still initialise their files.
 pub(super) async fn listening(services: &ServicePorts) {
     let listening = async {
         for (name, ports) in services.iter().filter(|(_, ports)| !ports.is_empty()) {
-            let address = hosts::address_of(name).unwrap_or(Ipv4Addr::LOCALHOST.into());
-            while !accepts(address, ports).await {
+            let address = || hosts::address_of(name).unwrap_or(Ipv4Addr::LOCALHOST.into());
+            while address() != hosts::NOWHERE && !accepts(address(), ports).await {
                 sleep(POLL_INTERVAL).await;
             }
         }

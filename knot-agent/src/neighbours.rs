@@ -1,0 +1,171 @@
+//! The services that have addresses of their own. Users open their ports as those of the space.
+//!
+//! The agent keeps a connection to the `attendant` of each. When that ends, the service's names reach nothing.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    sync::{mpsc, oneshot},
+    task::spawn_blocking,
+    time::{Instant, timeout, timeout_at},
+};
+
+use crate::hosts;
+
+/// How long the attendants may take to list their ports. A backup pauses services.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a request to withdraw names waits for a paused service.
+const PAUSE_LIMIT: Duration = Duration::from_secs(120);
+/// Maximum number of requests that wait for one attendant.
+const MAX_REQUESTS: usize = 16;
+
+/// The neighbours of this space, once the home has announced them.
+pub(crate) static OF_SPACE: OnceLock<Arc<Neighbours>> = OnceLock::new();
+
+/// The inodes and ports of listening sockets.
+type Sockets = Vec<(u64, u16)>;
+/// The host names to withdraw, and the receiver of the response.
+type Request = (Vec<String>, oneshot::Sender<Sockets>);
+
+/// The home's announcement.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Neighbourhood {
+    services: Vec<Neighbour>,
+    /// The service that each declared port belongs to; empty for the space.
+    owners: BTreeMap<u16, String>,
+}
+
+#[derive(Clone, Deserialize)]
+struct Neighbour {
+    name: String,
+    address: IpAddr,
+    /// All host names with this address.
+    #[serde(default)]
+    names: Vec<String>,
+    /// The port of its attendant.
+    attendant: Option<u16>,
+}
+
+/// The services with addresses of their own, in the order of their start.
+pub(crate) struct Neighbours {
+    services: Vec<(Neighbour, mpsc::Sender<Request>)>,
+    /// A port keeps its owner, so that it never leads to another database while one restarts.
+    owners: Mutex<BTreeMap<u16, String>>,
+}
+
+impl Neighbours {
+    /// Connects to the attendants in the background.
+    pub(crate) fn start(Neighbourhood { services, owners }: Neighbourhood) -> Arc<Self> {
+        let (senders, receivers): (Vec<_>, Vec<_>) =
+            services.iter().map(|_| mpsc::channel::<Request>(MAX_REQUESTS)).unzip();
+        let all = Arc::new(Self {
+            services: services.iter().cloned().zip(senders).collect(),
+            owners: Mutex::new(owners),
+        });
+        for (service, requests) in services.into_iter().zip(receivers) {
+            tokio::spawn(Arc::clone(&all).follow(service, requests));
+        }
+        all
+    }
+
+    async fn follow(self: Arc<Self>, service: Neighbour, requests: mpsc::Receiver<Request>) {
+        let Neighbour { name, address, names, attendant: Some(port) } = service else { return };
+        if let Err(error) = converse((address, port).into(), requests).await {
+            tracing::debug!(%name, %error, "a service has ended");
+        }
+        // If the agent is not root, only the home can change the file.
+        let own = names.clone();
+        spawn_blocking(move || hosts::withdraw(&own)).await.ok();
+        for (_, other) in &self.services {
+            timeout(PAUSE_LIMIT, other.send((names.clone(), oneshot::channel().0))).await.ok();
+        }
+    }
+
+    /// Returns the sockets that users can open, each with its inode and the name of its service.
+    pub(crate) async fn sockets(&self) -> Vec<(u64, SocketAddr, String)> {
+        let (deadline, mut asked, mut found) = (Instant::now() + PATIENCE, Vec::new(), Vec::new());
+        for (service, requests) in &self.services {
+            let (sender, response) = oneshot::channel();
+            requests.try_send((Vec::new(), sender)).ok();
+            asked.push((service, response));
+        }
+        for (Neighbour { name, address, .. }, response) in asked {
+            let Ok(Ok(sockets)) = timeout_at(deadline, response).await else { continue };
+            for (inode, port) in sockets {
+                if *self.owners.lock().entry(port).or_insert_with(|| name.clone()) == *name {
+                    found.push((inode, SocketAddr::new(*address, port), name.clone()));
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the address of the running service that a port belongs to.
+    pub(crate) async fn address_for(&self, port: u16) -> Option<IpAddr> {
+        let has_owner = self.owners.lock().contains_key(&port);
+        if !has_owner {
+            self.sockets().await;
+        }
+        let owner = self.owners.lock().get(&port)?.clone();
+        let (service, requests) = self.services.iter().find(|(one, _)| one.name == owner)?;
+        (service.attendant.is_none() || !requests.is_closed()).then_some(service.address)
+    }
+}
+
+/// Passes requests to an attendant, until its service ends.
+async fn converse(attendant: SocketAddr, mut requests: mpsc::Receiver<Request>) -> io::Result<()> {
+    let mut stream = TcpStream::connect(attendant).await?;
+    loop {
+        let request = tokio::select! {
+            request = requests.recv() => request,
+            // It sends nothing unasked.
+            _ = stream.read_u8() => None,
+        };
+        let Some((names, response)) = request else { return Ok(()) };
+        let line = names.join(" ") + "\n";
+        stream.write_all(line.as_bytes()).await?;
+        let (count, mut sockets) = (stream.read_u16().await?, Sockets::new());
+        for _ in 0..count {
+            sockets.push((stream.read_u64().await?, stream.read_u16().await?));
+        }
+        response.send(sockets).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_leads_to_its_owner_and_to_nothing_once_that_has_ended() {
+        let attendant = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = attendant.local_addr().unwrap();
+        let announced = serde_json::json!({
+            "services": [
+                {"name": "test-db", "address": "127.0.0.2"},
+                {"name": "db", "address": "127.0.0.1", "attendant": at.port()},
+            ],
+            "owners": {"5432": "db", "3000": ""},
+        });
+        let all = Neighbours::start(serde_json::from_value(announced).unwrap());
+        let connection = attendant.accept().await.unwrap();
+        assert_eq!(all.address_for(5432).await, Some(at.ip()));
+        assert_eq!(all.address_for(3000).await, None);
+        drop(connection);
+        all.services[1].1.closed().await;
+        assert_eq!(all.address_for(5432).await, None);
+    }
+}
