@@ -110,7 +110,6 @@ pub(crate) fn read(
     }
     add_links(&model, &running, project);
     list_waits_for_space(main, project, omissions);
-    list_shared_ports(project, omissions);
     of_main
 }
 
@@ -283,20 +282,6 @@ fn add_links(model: &Model, running: &[&str], project: &mut Project) {
         if let Some(container) = all.find(|container| container.name == name && is_host_name(alias))
         {
             container.aliases.push(alias.to_owned());
-        }
-    }
-}
-
-/// Lists the ports that both the space and a service declare. Two services get a network each.
-fn list_shared_ports(project: &Project, omissions: &mut Omissions) {
-    let Some(main) = &project.stored.main else { return };
-    for service in &project.stored.services {
-        for port in service.layer.ports.keys().filter(|port| main.layer.ports.contains_key(port)) {
-            let why = format!(
-                "the service {} has this port too, and the space shares its network; change one port",
-                main.name
-            );
-            omissions.add(&service.layer.source, &format!("{}: port {port}", service.name), &why);
         }
     }
 }

@@ -172,6 +172,12 @@ pub(crate) struct Container {
     pub(crate) health: Health,
     /// Its host names.
     pub(crate) aliases: Vec<String>,
+    /// The service that its `network_mode` names, or else itself. 0.2.0 did not store that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) network: Option<String>,
+    /// The services that must have started first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) started: Vec<String>,
     /// The sources of the writable binds, as they were in the checkout when the space was built.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sources: BTreeMap<String, BindSource>,

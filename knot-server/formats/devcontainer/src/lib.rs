@@ -20,6 +20,7 @@ mod image;
 mod json;
 mod layer;
 mod mount;
+mod networking;
 mod node;
 mod plan;
 mod project;
@@ -40,6 +41,7 @@ pub use self::{
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},
     layer::{BindSource, Health, Restart, Stage},
+    networking::Networking,
     plan::{Ceiling, Hook, Plan, Service, VolumeMount},
     project::{Base, Project},
     recipe::Recipe,

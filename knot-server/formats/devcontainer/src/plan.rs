@@ -353,7 +353,7 @@ fn hooks(layers: &[&Layer], scope: Scope<'_>, omissions: &mut Omissions) -> Vec<
     hooks
 }
 
-/// Returns the host names. All containers of a space share them, because they share its network.
+/// Returns the host names. All containers of a space know them. Loopback stands for any container of the project.
 fn hosts(
     layers: &[&Layer],
     main: Option<&Container>,

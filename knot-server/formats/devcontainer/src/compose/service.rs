@@ -19,7 +19,7 @@ use crate::{
     mount::Spelling,
     node::Node,
     project::Base,
-    report::{Error, Omissions, UNSUPPORTED, quote},
+    report::{Error, Omissions, UNSUPPORTED, harmless, quote},
     shell::COPIES_PER_BYTE,
     variables::{Late, Scope},
 };
@@ -56,6 +56,8 @@ pub(super) fn translate(
     let mut container = Container {
         name: name.to_owned(),
         layer: Layer::new(&defined.source),
+        network: Some(name.to_owned()),
+        started: dependencies(&|key| definition.get(key)).into_iter().map(str::to_owned).collect(),
         ..Container::default()
     };
     container.aliases.extend(is_host_name(name).then(|| name.to_owned()));
@@ -170,7 +172,9 @@ impl Translator<'_> {
                 aliases.push(text()?.to_owned())
             }
             "hostname" | "container_name" => return Err("invalid host name".to_owned()),
-            "network_mode" if text()?.starts_with("service:") => {}
+            "network_mode" if text()?.starts_with("service:") => {
+                self.container.network = text()?.strip_prefix("service:").map(str::to_owned);
+            }
             "network_mode" => layer.request(what, Request::Network(text()?.to_owned())),
             "privileged" | "read_only" if value.boolean() == Some(false) => {}
             "privileged" => layer.request(what, Request::Privileged),
@@ -264,13 +268,11 @@ impl Translator<'_> {
                         .layer
                         .request(&format!("{}: networks: {name}", container.name), request);
                 }
-                if value.entries().iter().any(|(key, _)| key != "aliases")
-                    || network.get("internal").boolean() == Some(true)
-                {
-                    return Err(
-                        "all services share the space's network, without addresses of their own"
-                            .to_owned(),
-                    );
+                if value.entries().iter().any(|(key, _)| key != "aliases") {
+                    return Err("the engine chooses the address; connect by name".to_owned());
+                }
+                if network.get("internal").boolean() == Some(true) {
+                    return Err(harmless("each service reaches all that the space reaches"));
                 }
             }
             "volumes" => {

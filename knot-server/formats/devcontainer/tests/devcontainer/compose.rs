@@ -237,7 +237,6 @@ fn a_broken_service_is_listed_and_a_broken_space_is_an_error() {
             "service local",
             "service unset",
             "variable A",
-            "web: port 80",
             "web: ports: 8080:80",
             "web: privileged: true",
         ]

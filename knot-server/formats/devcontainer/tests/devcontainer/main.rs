@@ -17,5 +17,6 @@ mod fixture;
 mod hostile;
 mod invariants;
 mod mistakes;
+mod networking;
 mod oracle;
 mod properties;

@@ -1,0 +1,30 @@
+//! The addresses, names and ports of services.
+
+use knot_devcontainer::Recipe;
+
+use crate::compose::repository;
+
+#[test]
+fn containers_share_an_address_exactly_by_network_mode() {
+    let compose = "services:
+  app: {image: i, network_mode: 'service:cache'}
+  cache: {image: i, network_mode: 'service:db'}
+  db: {image: i, hostname: localhost}
+  test-db: {image: i, expose: [1], networks: {default: {aliases: [db, testing]}}}";
+    let label = repository(r#""forwardPorts": [3000, "testing:5432"]"#, compose).label().unwrap();
+    let recipe: Recipe = serde_json::from_str(&label).unwrap();
+    let all =
+        [None, Some("cache"), Some("db"), Some("test-db")].map(|one| recipe.networking_of(one));
+    assert_eq!(all.clone().map(|one| one.group.unwrap()), ["db", "db", "db", "test-db"]);
+    let [app, _, db, test] = all;
+    assert_eq!(app.started, ["cache"]);
+    assert_eq!([db.names.join(" "), test.names.join(" ")], ["db", "test-db testing"]);
+    assert_eq!(
+        [app.forwarded, test.forwarded, test.ports].map(Vec::from_iter),
+        [[3000], [5432], [1]]
+    );
+
+    let earlier: Recipe =
+        serde_json::from_str(r#"{"project": {"services": [{"name": "db"}]}}"#).unwrap();
+    assert_eq!(earlier.networking_of(Some("db")).group, None);
+}
