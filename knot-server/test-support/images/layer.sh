@@ -78,7 +78,8 @@ django() {
     tar --create --dereference --directory / --exclude={'config-*',test,lib2to3,pydoc_data} "${library#/}" | tar --extract
     programs /usr/bin/python3 "$library"/lib-dynload/*.so
     glibc
-    copy /usr/share/zoneinfo/UTC
+    # glibc loads libgcc when a thread exits, as during a reload.
+    copy /usr/share/zoneinfo/UTC /lib/*-linux-gnu/libgcc_s.so.1
     mkdir -p usr/lib/python3
     cp --archive "$packages/python" usr/lib/python3/dist-packages
 }
