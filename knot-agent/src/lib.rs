@@ -45,6 +45,8 @@ pub mod agent;
 #[doc(hidden)]
 pub mod attendant;
 mod authorities;
+#[doc(hidden)]
+pub mod bind_volume;
 mod builder;
 pub mod checks;
 pub mod children;

@@ -8,8 +8,9 @@ use std::{
 };
 
 use knot_agent::{
-    addresses, agent, attendant, disk_usage, gate, git_credential, hosts, image_files, launch,
-    launch::Settings, ownership, probe, session_leader, sessions, supervisor, system, trial,
+    addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, hosts, image_files,
+    launch, launch::Settings, ownership, probe, session_leader, sessions, supervisor, system,
+    trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -54,6 +55,7 @@ fn main() -> ExitCode {
         Some(first) if first == system::JOB => return system::carry_out(arguments),
         Some(first) if first == system::MEASURE => return system::measure(),
         Some(first) if first == supervisor::SUPERVISE => return supervisor::run(arguments),
+        Some(first) if first == bind_volume::ARGUMENT => return bind_volume::run(arguments),
         Some(first) if first == image_files::UPDATE_VOLUME => return image_files::run(arguments),
         Some(first) if first == ownership::SHOW_USER => return ownership::show_user(arguments),
         Some(first) if first == ownership::GIVE_VOLUMES => {

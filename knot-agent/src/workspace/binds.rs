@@ -1,4 +1,4 @@
-//! Provides the files of the checkout that a repository wants mounted elsewhere, as links. Only the engine could
+//! Provides the files of the checkout that a repository wants mounted elsewhere, as links, if the engine cannot
 //! mount them.
 //!
 //! A mount hides its target, and destroys nothing. So a file that outlasts a stop is never overwritten:
@@ -23,6 +23,7 @@ const ROOT_RECORD: &str = ".knot/binds";
 const ASIDE: &str = ".before-bind";
 /// Maximum number of such files for one target.
 const MAX_ASIDE: usize = 100;
+const REMEDY: &str = "a rebuild on Docker 26 or later mounts it";
 
 /// The file system of a space.
 pub(super) struct Binds<'a> {
@@ -79,6 +80,10 @@ impl Binds<'_> {
         links: &mut BTreeSet<PathBuf>,
     ) -> io::Result<Option<String>> {
         let source = checkout::inside(self.checkout, source)?;
+        if !target.canonicalize().is_ok_and(|target| target == source) && !is_copy(target, &source)
+        {
+            self.check_link(target)?;
+        }
         target.parent().map_or(Ok(()), fs::create_dir_all)?;
         let target = real_path(target)?;
         let (ground, mut remark) = (self.ground(&target), None);
@@ -98,9 +103,9 @@ impl Binds<'_> {
                 return Ok(None);
             }
             Ground::Untouchable => {
-                let why =
-                    "that would change a file which must stay; move it away, and restart the space";
-                return Err(io::Error::other(why));
+                return Err(io::Error::other(format!(
+                    "that would change a file which must stay; {REMEDY}"
+                )));
             }
             Ground::Own(top) => {
                 let new = step_aside(&target, self.mounts)?;
@@ -116,6 +121,23 @@ impl Binds<'_> {
         }
         symlink(source, &target)?;
         self.context.give(&target).map(|()| remark)
+    }
+
+    /// Fails if a link at the target would change the checkout, or displace a mount.
+    fn check_link(&self, target: &Path) -> io::Result<()> {
+        let above = target.ancestors().skip(1).find_map(|above| above.canonicalize().ok());
+        let (above, checkout) = (above.unwrap_or_default(), self.checkout.canonicalize()?);
+        let real = real_path(target).unwrap_or_else(|_| target.to_owned());
+        let why = if let Some(mount) = self.mounts.iter().find(|mount| mount.starts_with(&real)) {
+            format!("a link would displace the volume at {}", mount.display())
+        } else if above.starts_with(checkout)
+            && matches!(self.ground(&above.join("_")), Ground::Untouchable)
+        {
+            "that would change a file of the checkout".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::other(format!("{why}; {REMEDY}")))
     }
 
     fn ground(&self, path: &Path) -> Ground<'_> {
@@ -279,6 +301,24 @@ mod tests {
         assert_eq!(["home/.bashrc", "home/.config/kept"].map(content), ["own", "kept"]);
         assert!(!path("home").join(RECORD).exists());
         assert_eq!(content("etc/plain"), "image");
+    }
+
+    #[test]
+    fn no_link_enters_the_checkout_or_displaces_a_volume() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = &directory.path().canonicalize().unwrap();
+        let (checkout, packages) = (&root.join("app"), root.join("srv/packages"));
+        fs::create_dir_all(checkout.join("web")).unwrap();
+        fs::create_dir_all(&packages).unwrap();
+        let volumes = &BTreeSet::from([checkout.clone(), packages.clone()]);
+        let context = &CommandContext::new(String::new(), [].into());
+        let binds = Binds { root, checkout, volumes, mounts: volumes, context };
+        for target in ["app/.vscode", "app/new/inner", "srv"] {
+            let all = [(root.join(target).display().to_string(), "web".to_owned())].into();
+            let [problem] = binds.provide_all(&all).try_into().unwrap();
+            assert!(problem.ends_with(REMEDY), "{problem}");
+        }
+        assert!(packages.is_dir() && fs::read_dir(checkout).unwrap().count() == 1);
     }
 
     #[test]

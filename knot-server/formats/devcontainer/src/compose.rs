@@ -113,6 +113,18 @@ pub(crate) fn read(
     of_main
 }
 
+/// Returns the absolute directory of the first Compose file, if `properties` names one.
+pub(crate) fn first_directory(
+    source: &str,
+    properties: &Node,
+    checkout: &Checkout<'_>,
+) -> Option<String> {
+    if properties.get("dockerComposeFile").is_null() {
+        return None;
+    }
+    Some(checkout.place.directory_of(paths(source, properties, checkout).ok()?.first()?))
+}
+
 /// Returns the paths of the Compose files in the checkout.
 fn paths(source: &str, properties: &Node, checkout: &Checkout<'_>) -> Result<Vec<String>, Error> {
     let (place, failure) = (checkout.place, |why: String| Error::new(source, &why));

@@ -133,7 +133,10 @@ impl Config {
         let folder = given.clone().unwrap_or_else(|| place.opened());
         let scope = Scope::early(place, &folder, budget);
         let early = scope.substitute_all(&self.properties);
+        let directory = compose::first_directory(path, &early, checkout);
+        let scope = Scope { compose_directory: directory.as_deref(), ..scope };
         let mut project = Project {
+            compose_directory: directory.clone(),
             place: place.clone(),
             folder: folder.clone(),
             features: early.get("features").clone(),

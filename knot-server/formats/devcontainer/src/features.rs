@@ -142,7 +142,7 @@ impl Resolver {
         }
         let order = order::order(&mut self.features, &self.project, &mut self.omissions)?;
         let budget = Budget::default();
-        let scope = Scope::early(&self.project.place, &self.project.folder, &budget);
+        let scope = self.project.scope(&budget);
         let ordered = order.into_iter().filter_map(|index| self.features.get(index));
         let ordered = ordered.map(|feature| feature.resolved(scope, &mut self.omissions)).collect();
         Ok(Features { ordered, omissions: self.omissions })

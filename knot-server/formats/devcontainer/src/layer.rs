@@ -117,6 +117,9 @@ pub(crate) struct Layer {
     pub(crate) environment: Vec<(String, Late)>,
     pub(crate) remote_environment: Vec<(String, Option<String>)>,
     pub(crate) mounts: Vec<Mount>,
+    /// The targets of secrets and configs. No directory can replace their missing sources.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) files: Vec<String>,
     pub(crate) ports: BTreeMap<u16, String>,
     /// Labels for ranges of ports, each with its first and last port.
     pub(crate) labels: Vec<(u16, u16, String)>,
@@ -178,9 +181,12 @@ pub(crate) struct Container {
     /// The services that must have started first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) started: Vec<String>,
-    /// The sources of the writable binds, as they were in the checkout when the space was built.
+    /// The sources of the writable binds, as release 0.2.0 has found them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sources: BTreeMap<String, BindSource>,
+    /// The volumes that take the place of binds, by target.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) replaced_binds: BTreeMap<String, String>,
 }
 
 /// The content of a path in the checkout that a service mounts.

@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod binds;
 mod checkout;
 mod compose;
 mod conduct;
@@ -33,6 +34,7 @@ mod words;
 mod yaml;
 
 pub use self::{
+    binds::{BindOptions, volume_for_bind},
     checkout::{Files, Place},
     conduct::Conduct,
     config::{Config, Reading, alternatives, choose},

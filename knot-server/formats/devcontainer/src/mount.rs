@@ -42,6 +42,23 @@ pub(crate) enum Content {
     Volume(String),
 }
 
+/// The way in which containers get paths of the checkout.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Binding {
+    /// That of a recipe which release 0.2.0 or an earlier one has stored.
+    #[default]
+    Earlier,
+    Links,
+    Mounts,
+}
+
+impl Binding {
+    pub(crate) fn is_earlier(&self) -> bool {
+        *self == Self::Earlier
+    }
+}
+
 /// A mount as a file spells it.
 #[derive(Default)]
 pub(crate) struct Spelling {

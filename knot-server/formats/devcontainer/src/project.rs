@@ -9,7 +9,7 @@ use crate::{
     dockerfile::{Build, Dockerfile, Dockerfiles},
     image::{ImageConfig, ImageName},
     layer::{BindSource, Container, Layer, properties},
-    mount::{Content, Mount},
+    mount::{Binding, Content, Mount},
     node::Node,
     report::Omissions,
     shell::Budget,
@@ -36,6 +36,8 @@ pub struct Project {
     pub(crate) place: Place,
     /// The value of `${containerWorkspaceFolder}`.
     pub(crate) folder: String,
+    /// The absolute directory of the first Compose file.
+    pub(crate) compose_directory: Option<String>,
     /// The properties `features` and `overrideFeatureInstallOrder`, and the lock file.
     pub(crate) features: Node,
     pub(crate) order: Node,
@@ -63,6 +65,8 @@ pub(crate) struct Stored {
     /// The variables of the Compose files.
     pub(crate) compose_variables: Vec<(String, Late)>,
     pub(crate) omissions: Omissions,
+    #[serde(skip_serializing_if = "Binding::is_earlier")]
+    pub(crate) binding: Binding,
 }
 
 impl Project {
@@ -77,7 +81,7 @@ impl Project {
         self.stored.services.iter().flat_map(writable_sources).cloned().collect()
     }
 
-    /// Records what the checkout has at one of the [`Project::writable_sources`].
+    /// Records what the checkout has at one of the [`Project::writable_sources`]. The plan does not depend on it.
     pub fn note_source(&mut self, path: &str, content: BindSource) {
         for service in &mut self.stored.services {
             if writable_sources(service).any(|source| source == path) {
@@ -89,7 +93,13 @@ impl Project {
     /// Returns the layers of an image's metadata.
     pub(crate) fn layers_of(&self, image: &ImageConfig, omissions: &mut Omissions) -> Vec<Layer> {
         let budget = Budget::default();
-        properties::of_image(image, Scope::early(&self.place, &self.folder, &budget), omissions)
+        properties::of_image(image, self.scope(&budget), omissions)
+    }
+
+    /// Returns the scope for the metadata of images and Features.
+    pub(crate) fn scope<'a>(&'a self, budget: &'a Budget) -> Scope<'a> {
+        let compose_directory = self.compose_directory.as_deref();
+        Scope { compose_directory, ..Scope::early(&self.place, &self.folder, budget) }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::{
     features::Features,
     image::ImageConfig,
     layer::{Container, Layer},
+    mount::Binding,
     project::{Project, Stored},
     variables::Variables,
 };
@@ -53,6 +54,7 @@ impl Recipe {
     /// Combines a project with the configuration of its base image, and the Features that were installed.
     pub fn new(project: &Project, image: &ImageConfig, features: &Features) -> Self {
         let mut stored = project.stored.clone();
+        stored.binding = Binding::Links;
         stored.services.retain(|service| project.services.contains_key(&service.name));
         stored.omissions.extend(&features.omissions);
         let mut inherited = project.layers_of(image, &mut stored.omissions);

@@ -48,6 +48,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) container: Option<&'a Variables>,
     /// The values of a Compose file's variables, unless `local` has them.
     pub(crate) compose: &'a Variables,
+    /// The absolute directory of the first Compose file. Relative sources of `mounts` start there.
+    pub(crate) compose_directory: Option<&'a str>,
     /// The list that gets the variables which are not set and have no default.
     pub(crate) unset: Option<&'a Unset>,
     pub(crate) budget: &'a Budget,
@@ -57,7 +59,16 @@ impl<'a> Scope<'a> {
     /// Returns a scope without secrets.
     pub(crate) fn early(place: &'a Place, folder: &'a str, budget: &'a Budget) -> Self {
         const NONE: &Variables = &BTreeMap::new();
-        Self { place, folder, local: NONE, container: None, compose: NONE, unset: None, budget }
+        Self {
+            place,
+            folder,
+            local: NONE,
+            container: None,
+            compose: NONE,
+            compose_directory: None,
+            unset: None,
+            budget,
+        }
     }
 
     /// Returns the scope with another list for the variables that are not set.

@@ -31,6 +31,7 @@ mod loopback;
 mod names;
 mod network;
 mod ownership;
+mod parts;
 mod pause;
 mod pull;
 mod pulled;

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use knot_core::{
     agent::files::{Pulse, Request, Stamp},
     id::Id,
-    model::{ObservedState, Placement, Repository, Space, SpaceStatus, SystemVolume, Tree},
+    model::{ObservedState, Placement, Space, SpaceStatus, SystemVolume, Tree},
     net::Agents,
 };
 use quinn::{RecvStream, SendStream};
@@ -206,9 +206,8 @@ impl Files {
 
     /// Returns whether [`Self::freeze`] can pause a service for a tree.
     pub(crate) fn is_open_to_services(&self, tree: &Tree) -> bool {
-        // A service may have the checkout too, but the space itself is never paused.
-        let own = [Repository::VOLUME.to_owned(), SystemVolume::Current("").to_string()];
-        self.services.is_some() && !own.map(Tree::Volume).contains(tree)
+        // The space itself is never paused.
+        self.services.is_some() && *tree != Tree::Volume(SystemVolume::Current("").to_string())
     }
 
     /// Pauses the services that write to a tree, until the result is dropped.

@@ -3,6 +3,8 @@
 //! A repository is hostile, and the template is the ceiling of what it gets. Whatever it gets wrong, the
 //! space still starts, from an earlier image or the template's, and its record names the cause.
 
+mod bind_volumes;
+mod binds;
 mod builder;
 mod check;
 mod construct;

@@ -250,7 +250,9 @@ impl Reader<'_> {
     fn item(&mut self, key: &str, what: &str, item: &Node) -> Result<(), String> {
         let (layer, place) = (&mut self.layer, self.scope.place);
         if key == "mounts" {
-            layer.mount(what, &Spelling::long(item), (place, &place.opened()), self.omissions);
+            let directory =
+                self.scope.compose_directory.map_or_else(|| place.opened(), str::to_owned);
+            layer.mount(what, &Spelling::long(item), (place, &directory), self.omissions);
             return Ok(());
         }
         let text = item.text().ok_or("expected a string or a number")?;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::access::{Ceiling, Docker};
 use crate::{
+    binds::earlier_volume,
     checkout::{Place, below, join},
     engine::{self, NO_DOCKER, OWN_ENGINE},
-    layer::{BindSource, Container, Layer},
-    mount::{self, Content, Mount, volume_name},
+    layer::{Container, Layer},
+    mount::{self, Binding, Content, Mount, volume_name},
     project::Stored,
     report::Omissions,
 };
@@ -49,13 +50,14 @@ pub(super) struct Workspace {
 pub(super) struct Mounts<'a> {
     place: &'a Place,
     ceiling: &'a Ceiling,
+    binding: Binding,
     /// The names of the volumes so far.
     names: BTreeSet<String>,
 }
 
 impl<'a> Mounts<'a> {
-    pub(super) fn new(place: &'a Place, ceiling: &'a Ceiling) -> Self {
-        Self { place, ceiling, names: BTreeSet::new() }
+    pub(super) fn new(place: &'a Place, ceiling: &'a Ceiling, binding: Binding) -> Self {
+        Self { place, ceiling, binding, names: BTreeSet::new() }
     }
 
     pub(super) fn of_space(
@@ -73,7 +75,8 @@ impl<'a> Mounts<'a> {
         let (checkout, folder) = self.locate(project, &all, omissions);
         let (mut mounted, owner) =
             (Mounted::default(), project.main.as_ref().map_or("", |main| &main.name));
-        for (source, mount) in all {
+        let can_mount = self.binding == Binding::Mounts;
+        for &(source, mount) in &all {
             let Mount { content, target, .. } = mount;
             let result = match content {
                 Content::Checkout | Content::Parent if mount.what.is_empty() => Ok(()),
@@ -90,7 +93,18 @@ impl<'a> Mounts<'a> {
                         &mut mounted,
                     )
                 }
-                Content::Part(path) if *target == join(&checkout, path) => Ok(()),
+                Content::Part(path)
+                    if *target == join(&checkout, path)
+                        && (!can_mount || is_plain(mount, &all, &checkout)) =>
+                {
+                    Ok(())
+                }
+                Content::Checkout if self.can_bind(target, &checkout) => {
+                    self.add(owner, &as_part(mount), &mut mounted)
+                }
+                Content::Checkout if !can_mount => {
+                    Err(format!("the space has the checkout only at {checkout}; {NEEDS_MOUNTS}"))
+                }
                 Content::Checkout | Content::Parent => {
                     Err(format!("the space has the checkout only at {checkout}"))
                 }
@@ -130,6 +144,9 @@ impl<'a> Mounts<'a> {
             by_target(layer.mounts.iter().map(|mount| (layer.source.as_str(), mount)), omissions);
         for (source, mount) in &all {
             let result = match &mount.content {
+                Content::Checkout if mount.read_only && self.binding == Binding::Mounts => {
+                    self.add(&service.name, &as_part(mount), &mut mounted)
+                }
                 Content::Checkout | Content::Parent => {
                     self.checkout_in(mount, None).and_then(|path| {
                         if path != mount.target && all.iter().any(|(_, other)| other.target == path)
@@ -144,32 +161,49 @@ impl<'a> Mounts<'a> {
                         if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
                     })
                 }
-                // Backups pause a service only for its own volumes, and git must not see a database.
-                Content::Part(_) if !mount.read_only && holds_data(&mount.target) => {
-                    let volume =
-                        Mount { content: Content::Volume(String::new()), ..(*mount).clone() };
-                    self.add(&service.name, &volume, &mut mounted).and(Err(IN_VOLUME.to_owned()))
+                Content::Part(path) => {
+                    let there = self.in_checkout(mount, &all);
+                    self.add_part(service, mount, path, there.as_deref(), &mut mounted)
                 }
-                Content::Part(path) => match self.in_checkout(mount, &all) {
-                    Some(there) if there == *path => Ok(()),
-                    Some(_) => Err("the service has the checkout there".to_owned()),
-                    None if mount.read_only => self.add(&service.name, mount, &mut mounted),
-                    None => match service.sources.get(path) {
-                        Some(BindSource::Empty) => {
-                            let content = Content::Volume(format!("./{path}"));
-                            let volume = Mount { content, ..(*mount).clone() };
-                            self.add(&service.name, &volume, &mut mounted)
-                                .and(Err(IN_VOLUME.to_owned()))
-                        }
-                        _ => self.add(&service.name, mount, &mut mounted),
-                    },
-                },
                 _ if mount.is_engine_socket() => Err(NO_ENGINE_FOR_SERVICES.to_owned()),
                 _ => self.add(&service.name, mount, &mut mounted),
             };
             result.unwrap_or_else(|why| omissions.add(source, &mount.what, &why));
         }
         mounted
+    }
+
+    /// Adds a service's bind of `path`. `there` is the path of the checkout that it would cover.
+    fn add_part(
+        &mut self,
+        service: &Container,
+        mount: &Mount,
+        path: &str,
+        there: Option<&str>,
+        mounted: &mut Mounted,
+    ) -> Result<(), String> {
+        let volume = |name| Mount { content: Content::Volume(name), ..mount.clone() };
+        if let Some(name) = service.replaced_binds.get(&mount.target) {
+            return self.add(&service.name, &volume(name.clone()), mounted);
+        }
+        if self.binding.is_earlier()
+            && !mount.read_only
+            && let Some(name) = earlier_volume(service, (&mount.target, path), there.is_some())
+        {
+            return self.add(&service.name, &volume(name), mounted).and(Err(IN_VOLUME.to_owned()));
+        }
+        match there.filter(|_| self.binding != Binding::Mounts) {
+            Some(there) if there == path => Ok(()),
+            Some(_) => Err(format!("the service has the checkout there; {NEEDS_MOUNTS}")),
+            None => self.add(&service.name, mount, mounted),
+        }
+    }
+
+    /// Returns whether the engine mounts a bind of the space at a target.
+    fn can_bind(&self, target: &str, checkout: &str) -> bool {
+        self.binding == Binding::Mounts
+            && below(checkout, target).is_none()
+            && !self.is_taken(target)
     }
 
     /// Returns the path in the checkout that a target is, if the container has the checkout around it.
@@ -257,6 +291,7 @@ impl<'a> Mounts<'a> {
         };
         let wanted = wanted.unwrap_or_else(|| root.clone());
         let checkout = if self.is_taken(&wanted) { root } else { wanted.clone() };
+        let part = part.filter(|(mount, _)| !self.can_bind(&mount.target, &checkout));
         let folder = match (part, folder) {
             (Some((_, path)), _) => join(&checkout, &path),
             (None, Some(folder))
@@ -284,7 +319,8 @@ impl<'a> Mounts<'a> {
 }
 
 const IN_VOLUME: &str =
-    "the service keeps these files in a volume of the space, and not in the checkout";
+    "the service has a volume there, without the checkout's files; rebuild the space to join them";
+const NEEDS_MOUNTS: &str = "a rebuild on Docker 26 or later adds this mount";
 const NO_ENGINE_FOR_SERVICES: &str =
     "a service gets no engine; run it with `docker compose` inside a space that has Docker";
 const WRITABLE: &str = "the volume is mounted, but not read-only";
@@ -323,11 +359,14 @@ fn by_target<'a>(
     merged
 }
 
-/// Returns whether a path is one in which databases and object stores usually keep their files.
-fn holds_data(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or(path);
-    let is_below = |directory| below(path, directory).is_some();
-    !name.contains('.')
-        && (name == "data"
-            || ["/var/lib", "/var/opt", "/data", "/bitnami"].into_iter().any(is_below))
+/// Returns a mount of the checkout as a bind of its top directory.
+fn as_part(mount: &Mount) -> Mount {
+    Mount { content: Content::Part(String::new()), ..mount.clone() }
+}
+
+/// Returns whether a mount is writable, and no other one lies between it and the checkout.
+fn is_plain(mount: &Mount, all: &[(&str, &Mount)], checkout: &str) -> bool {
+    let is_inside = |inner: &str, outer: &str| inner != outer && below(inner, outer).is_some();
+    let is_between = |path: &str| is_inside(&mount.target, path) && is_inside(path, checkout);
+    !mount.read_only && !all.iter().any(|(_, other)| is_between(&other.target))
 }

@@ -99,11 +99,11 @@ fn one_service_is_the_space_and_the_others_run_beside_it() {
         Health::Command(["/bin/sh", "-c", "pg_isready -U $NAME"].map(String::from).into())
     );
     assert_eq!(
-        (&cache.depends_on[..], &*cache.volumes[1].name),
+        (&cache.depends_on[..], &*cache.volumes[0].name),
         (&["db".to_owned()][..], "checkout")
     );
     assert!(
-        cache.volumes[0].name.starts_with("repo-cache-data-")
+        pairs(&cache.binds) == ["/data=.devcontainer/redis"]
             && !db.environment.contains_key("TOKEN")
     );
     assert_eq!(
@@ -111,7 +111,6 @@ fn one_service_is_the_space_and_the_others_run_beside_it() {
         [
             "app: volumes: /var/run/docker.sock:/var/run/docker.sock",
             "cache: ports: 127.0.0.1:16379:6379",
-            "cache: volumes: ./redis:/data",
             r#"db: ulimits: {"nofile":1}"#
         ]
     );

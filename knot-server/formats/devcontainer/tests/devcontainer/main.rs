@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod binds;
 mod buildkit;
 mod compose;
 mod compose_oracle;

@@ -13,9 +13,10 @@ use uuid::Uuid;
 use super::{
     Docker,
     copies::Copy,
-    engine::{Client, EngineResult, Flavour, Kind},
+    engine::{Client, EngineResult, Flavour},
     image::Image,
-    scratch::{bare, mount_as_is},
+    parts::{Part, View, mount},
+    scratch::bare,
     volume,
 };
 
@@ -44,17 +45,15 @@ impl Docker {
         progress: &Progress,
     ) -> EngineResult<Binds> {
         let (mut binds, checkout) = (Binds::default(), spec.container.checkout.as_ref());
+        let view = View { client, container: from, spec: &spec.container };
         for (target, source) in spec.copies.clone() {
-            let (source, kind) = match client.kind(from, &source).await? {
-                Kind::Link(real) => (real.clone(), client.kind(from, &real).await?),
-                kind => (source, kind),
+            let Part { path: source, is_directory } = match view.find(&source).await? {
+                Ok(part) => part,
+                Err(why) => {
+                    progress.shortfall(&format!("{target} lacks {source}, which {why}"));
+                    continue;
+                }
             };
-            if kind == Kind::Missing {
-                progress.shortfall(&format!(
-                    "{target} lacks {source}, which does not exist; create it, and restart the space"
-                ));
-                continue;
-            }
             let (path, is_read_only) =
                 (Path::new(&target), spec.container.read_only.contains(&target));
             let is_in_volume =
@@ -75,24 +74,19 @@ impl Docker {
                     .any(|one| *one != target && Path::new(one).starts_with(path));
             match part {
                 Some((volume, part)) if client.about.mounts_parts() => {
-                    mounts.push(mount(volume, Some(part), &target, is_read_only));
+                    mounts.push(mount(volume, &part, &target, is_read_only));
                 }
                 Some((volume, part)) if can_link => {
                     let top = if is_read_only { READABLE } else { WRITABLE };
                     if !mounts.iter().any(|mount| mount.target.as_deref() == Some(top)) {
-                        mounts.push(mount(volume, None, top, is_read_only));
+                        mounts.push(mount(volume, "", top, is_read_only));
                     }
                     let destination = format!("{top}/{part}");
                     self.follow_link(client, image, mounts, &target, &destination).await?;
                     binds.links.push((target, destination));
                 }
                 _ => {
-                    let copy = Copy {
-                        source,
-                        target,
-                        is_directory: kind == Kind::Directory,
-                        is_in_volume,
-                    };
+                    let copy = Copy { source, target, is_directory, is_in_volume };
                     mounts.extend(copy.cover());
                     binds.copies.push(copy);
                 }
@@ -144,10 +138,4 @@ impl Binds {
             self.links.iter().map(|(link, to)| (link.as_str(), to.as_str())).collect();
         if links.is_empty() { Ok(()) } else { client.link(to, &links).await }
     }
-}
-
-fn mount(volume: String, part: Option<String>, target: &str, is_read_only: bool) -> Mount {
-    let mut mount = Mount { read_only: Some(is_read_only), ..mount_as_is(volume, target) };
-    mount.volume_options.get_or_insert_default().subpath = part;
-    mount
 }

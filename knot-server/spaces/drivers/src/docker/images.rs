@@ -176,6 +176,12 @@ impl Images for Docker {
         }))
     }
 
+    fn mounts_parts(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(self.ask("read the engine's version", |client| async move {
+            Ok(client.about.mounts_parts())
+        }))
+    }
+
     fn blocking_file<'a>(
         &'a self,
         image: &'a str,

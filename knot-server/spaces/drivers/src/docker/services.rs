@@ -362,7 +362,11 @@ impl Services for Docker {
         Box::pin(self.ask("pause a service", move |client| async move {
             let name = Some(volume::name(self.owner, volume));
             for service in of_space(&client, space).await? {
-                let uses_it = service.mounts.iter().flatten().any(|mount| mount.name == name)
+                let uses_it = service
+                    .mounts
+                    .iter()
+                    .flatten()
+                    .any(|mount| mount.name == name && mount.rw != Some(false))
                     || SystemName::among(service.names.as_ref())
                         .is_some_and(|system| system.id == volume);
                 if let Some(id) = service.id.filter(|_| uses_it) {

@@ -177,6 +177,8 @@ impl Docker {
         if let Some(visit) = visit {
             visit.equip(&mut container);
         }
+        let parts = Box::pin(self.mount_parts(client, spec, &image.id, progress)).await;
+        container.mounts.extend(parts.map_err(self.failed("prepare the binds"))?);
         let resolved = self.resolve_mount_points(client, &image, &mut container.mounts).await;
         resolved.map_err(self.failed("read the image"))?;
         let name = instance_name(spec, labels);

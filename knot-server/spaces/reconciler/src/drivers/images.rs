@@ -87,6 +87,14 @@ pub trait Images: Send + Sync {
         Box::pin(async { Ok(false) })
     }
 
+    /// Returns whether the engine can mount a part of a volume, without following a link out of it.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn mounts_parts(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async { Ok(false) })
+    }
+
     /// Returns the file of an image, at or above a path, that keeps a volume from being mounted there.
     ///
     /// # Errors

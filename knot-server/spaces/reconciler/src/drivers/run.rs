@@ -98,10 +98,15 @@ pub struct InstanceSpec {
     pub shares_editor: bool,
     /// When the program of a service starts again.
     pub restart: Restart,
-    /// For a service, the volume with the sources of its binds, and where its instance has that.
+    /// The volume with the sources of binds, and where the instance has that.
     pub checkout: Option<Mount>,
-    /// The targets of the binds that a service may only read.
+    /// The targets of the binds that are read-only.
     pub read_only: BTreeSet<String>,
+    /// The absolute paths in the checkout that an instance mounts, by target. The engine must
+    /// [mount parts](super::Images::mounts_parts).
+    pub binds: BTreeMap<String, String>,
+    /// The sources of binds that become directories if they are missing.
+    pub new_sources: BTreeSet<String>,
     /// The rules of the instance's gate, if its outgoing traffic is limited. Only for drivers with
     /// [`Gates`](super::Gates).
     pub outgoing: Option<gate::Rules>,

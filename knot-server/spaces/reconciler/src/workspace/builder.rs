@@ -1,7 +1,7 @@
 //! The server's end of a builder: a helper that clones a repository and runs its commands. Everything that
 //! it sends may be hostile.
 
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use knot_core::{
@@ -12,7 +12,6 @@ use knot_core::{
     },
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use knot_devcontainer::BindSource;
 use quinn::RecvStream;
 
 use super::Setup;
@@ -25,8 +24,6 @@ use crate::{
 
 /// Maximum length of the name of a branch or a commit, in characters.
 const MAX_NAME_LEN: usize = 250;
-/// Maximum size of the archive of a directory that counts as empty, in bytes.
-const MAX_EMPTY_ARCHIVE: usize = 32 << 10;
 
 /// A running builder. Dropping it removes its container in the background.
 pub(super) struct Builder {
@@ -112,30 +109,6 @@ impl Builder {
             .collect(MAX_FILE)
             .await
             .map_err(|Failure(why)| Failure(format!("cannot read {path}: {why}")))
-    }
-
-    /// Returns what the checkout has at a path.
-    pub(super) async fn look_at(&self, path: &str) -> BindSource {
-        match self.read(path).await {
-            Ok(None) => return BindSource::Empty,
-            Ok(Some(_)) => return BindSource::File,
-            Err(_) => {}
-        }
-        let pack = Pack { directory: path.to_owned(), ..Pack::default() };
-        let archive = async { self.pack(pack).await?.collect(MAX_EMPTY_ARCHIVE).await };
-        let archive = archive.await.ok().flatten();
-        // git knows no empty directory, so repositories put a hidden file into it.
-        let is_placeholder = |entry: io::Result<tar::Entry<'_, &[u8]>>| {
-            entry.is_ok_and(|entry| {
-                let names = [".gitkeep", ".gitignore", ".keep", ".empty"];
-                entry.header().entry_type().is_dir()
-                    || entry.path().is_ok_and(|path| names.iter().any(|name| path.ends_with(name)))
-            })
-        };
-        let is_empty = archive.is_some_and(|bytes| {
-            tar::Archive::new(&bytes[..]).entries().is_ok_and(|mut all| all.all(is_placeholder))
-        });
-        if is_empty { BindSource::Empty } else { BindSource::Directory }
     }
 
     /// Returns the chunks of an archive.

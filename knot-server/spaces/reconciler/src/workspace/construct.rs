@@ -142,9 +142,6 @@ impl Construction<'_> {
         };
         let services = self.service_images(&project, &path, &mut omissions).await?;
         project.services.retain(|name, _| services.contains_key(name));
-        for path in project.writable_sources() {
-            project.note_source(&path, self.builder.look_at(&path).await);
-        }
         let ImageDetails {
             id, user, environment, entrypoint, command, directory, metadata, ..
         } = base;
@@ -168,6 +165,7 @@ impl Construction<'_> {
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
         saved.description()?;
+        Box::pin(setup.settle_binds(images, self.builder, &image, &mut saved)).await?;
         Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
     }
 

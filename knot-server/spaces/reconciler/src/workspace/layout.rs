@@ -42,6 +42,8 @@ struct Draft {
     /// Mount points by volume name, including those of the template.
     volumes: BTreeMap<String, String>,
     caches: BTreeSet<String>,
+    /// The targets of the binds that the engine mounts.
+    bound: Vec<String>,
     services: Vec<Wanted>,
     /// The services that the space's own command waits for.
     dependencies: Dependencies,
@@ -60,6 +62,7 @@ impl Setup<'_> {
             spec: self.plain.clone(),
             volumes: self.template.volumes.clone(),
             caches: BTreeSet::new(),
+            bound: Vec::new(),
             services: self.template_services(),
             dependencies: Dependencies::default(),
             container: None,
@@ -87,6 +90,7 @@ impl Setup<'_> {
             dependencies,
             mut container,
             checkout,
+            ..
         } = draft;
         let mut homes = volumes.clone();
         homes.retain(|name, path| {
@@ -145,6 +149,7 @@ impl Setup<'_> {
         if !spec.runs_as_root() {
             spec.mounts.retain(|mount| !mount.path.starts_with(OTHER_VOLUMES));
         }
+        self.add_binds(origin, &checkout, &mut spec, &mut services).await?;
         let apart =
             services.iter().filter(|one| one.is_apart).map(|one| one.spec.name.clone()).collect();
         let (mut services, awaited): (Vec<_>, Vec<_>) =
@@ -177,7 +182,7 @@ impl Setup<'_> {
         draft.spec.pull = Some(PullPolicy::Never);
         let attached = volumes_of(&self.context.replica, self.space.id());
         let is_taken = |path: &str| {
-            let bound = draft.spec.bind_mounts.iter().map(|mount| &mount.path);
+            let bound = draft.spec.bind_mounts.iter().map(|mount| &mount.path).chain(&draft.bound);
             let checkout = self.space.repository.as_ref().map(|_| &draft.checkout);
             let others = attached.iter().map(|volume| &volume.path).chain(checkout);
             draft.volumes.values().chain(bound).chain(others).any(|taken| taken == path)
@@ -278,7 +283,13 @@ impl Setup<'_> {
             draft.caches.extend(volume.is_cache.then(|| volume.name.clone()));
             draft.volumes.entry(volume.name).or_insert(volume.path);
         }
+        if saved.recipe.has_mounted_binds() {
+            draft.bound.extend(plan.binds.keys().cloned());
+        }
         let is_free = |home: &&String| {
+            if draft.bound.contains(*home) && !self.has_existed(HOME_VOLUME) {
+                return false;
+            }
             let bound = spec.bind_mounts.iter().map(|mount| &mount.path);
             let mut taken = draft.volumes.values().chain(bound).chain([&plan.checkout]);
             is_path(home) && !image_volumes::is_system(home) && !taken.any(|path| path == *home)

@@ -59,8 +59,10 @@ impl Docker {
             self.machine(client),
         );
         let (mut system, (), network, none) = (system?, volumes?, network?, Ownership::default());
-        let container =
+        let mut container =
             self.instance_container(spec, &network.mode, &Source::Own, &none, machine.memory, None);
+        let parts = Box::pin(self.mount_parts(client, spec, &system.base.id, progress)).await;
+        container.mounts.extend(parts.map_err(self.failed("prepare the binds"))?);
         let head = format!("knot-{}", spec.slug(40));
         let kept = self.provide(client, &mut system, container, &head, progress).await?;
         progress.line("the container is ready");

@@ -1,0 +1,80 @@
+//! Binds of paths in the checkout.
+
+use knot_devcontainer::{Ceiling, Place, Plan, Recipe, Variables, volume_for_bind};
+use serde_json::json;
+
+use crate::{
+    compose::repository,
+    fixture::{Repository, omitted, pairs},
+};
+
+const DATA: &str = "
+secrets: {key: {file: ./key}}
+services:
+  app: {image: i}
+  db: {image: i, volumes: ['../fixtures:/data', '../uploads:/srv/uploads'], secrets: [key]}
+";
+
+fn recipe(properties: &str, compose: &str) -> Recipe {
+    let project = repository(properties, compose).project().unwrap();
+    Recipe::new(&project, &Default::default(), &Default::default())
+}
+
+fn plan(recipe: &Recipe) -> Plan {
+    let place = Place { name: "app".into(), id: String::new() };
+    recipe.plan(&place, &Variables::new(), &Ceiling::default())
+}
+
+#[test]
+fn no_target_turns_a_bind_into_a_volume() {
+    let recipe = recipe("", DATA);
+    let db = &plan(&recipe).services[0];
+    assert_eq!(
+        pairs(&db.binds),
+        ["/data=fixtures", "/run/secrets/key=.devcontainer/key", "/srv/uploads=uploads"]
+    );
+    assert!(db.volumes.is_empty());
+    assert_eq!(Vec::from_iter(recipe.bind_options(Some("db")).created), ["/data", "/srv/uploads"]);
+}
+
+#[test]
+fn an_earlier_recipe_keeps_its_volumes_and_a_rebuild_finds_them() {
+    let mut recipe = recipe("", DATA);
+    let mut stored = serde_json::to_value(&recipe).unwrap();
+    stored["project"].as_object_mut().unwrap().remove("binding").unwrap();
+    stored["project"]["services"][0]["sources"] = json!({"uploads": "empty"});
+    let earlier = plan(&serde_json::from_value(stored).unwrap()).services.remove(0);
+    assert_eq!(earlier.volumes.len(), 2);
+    assert!(earlier.volumes[0].name.starts_with("repo-db-data-"));
+    for (target, source) in [("/data", "fixtures"), ("/srv/uploads", "uploads")] {
+        recipe.replace_bind("db", target, &volume_for_bind("db", target, source, |_| true));
+    }
+    assert_eq!(plan(&recipe).services, [earlier]);
+}
+
+#[test]
+fn an_engine_that_mounts_parts_gets_every_bind() {
+    let compose = "
+services:
+  app: {image: i, volumes: ['..:/w', '..:/again', '../web:/app', '../docs:/w/docs:ro']}
+  job: {image: i, volumes: ['..:/src:ro', './db.yml:/src/db.yml']}
+";
+    let mut recipe = recipe(r#""workspaceFolder": "/app""#, compose);
+    assert_eq!(plan(&recipe).folder, "/w/web");
+    recipe.mount_binds();
+    let plan = plan(&recipe);
+    assert_eq!([&plan.checkout, &plan.folder], ["/w", "/app"]);
+    assert_eq!(pairs(&plan.binds), ["/again=", "/app=web", "/w/docs=docs"]);
+    assert_eq!(pairs(&plan.services[0].binds), ["/src=", "/src/db.yml=.devcontainer/db.yml"]);
+    assert_eq!(Vec::from_iter(recipe.bind_options(None).read_only), ["/w/docs"]);
+    assert_eq!(omitted(&plan), [""; 0]);
+}
+
+#[test]
+fn with_compose_a_relative_source_starts_at_the_first_file() {
+    let mounts = r#""mounts": ["type=bind,source=../keys,target=/keys", "type=bind,source=./rc,target=/rc"]"#;
+    let plan = repository(mounts, "services: {app: {image: i}}").plan();
+    assert_eq!(pairs(&plan.binds), ["/keys=keys", "/rc=.devcontainer/rc"]);
+    let plan = Repository::new(format!(r#"{{"image": "i", {mounts}}}"#)).plan();
+    assert_eq!(pairs(&plan.binds), ["/rc=rc"]);
+}
