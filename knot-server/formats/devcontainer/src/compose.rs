@@ -1,6 +1,7 @@
 //! Translates Compose files: one service becomes the space, and the others run beside it.
 
 mod files;
+mod images;
 mod normal;
 mod references;
 mod schema;
@@ -61,6 +62,7 @@ pub(crate) fn read(
     let profiles = variables.get("COMPOSE_PROFILES").map_or("", String::as_str);
     let listed = properties.get("runServices");
     let running = choose(&model, main, listed, profiles, (&source, scope.budget), omissions)?;
+    images::name_builds(&model, &running, scope, &mut project.dockerfiles);
     let mut of_main = Ok(());
     for (name, defined) in running.iter().filter_map(|name| model.services.get_key_value(*name)) {
         let mut translate = || {
@@ -108,6 +110,7 @@ pub(crate) fn read(
         };
         omissions.add(&defined.source, &format!("service {name}"), &why);
     }
+    images::complete(&model, checkout, scope, project, omissions);
     add_links(&model, &running, project);
     list_waits_for_space(main, project, omissions);
     of_main

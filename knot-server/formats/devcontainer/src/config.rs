@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     checkout::{Checkout, Files, Place, join},
     compose,
-    dockerfile::{Dockerfile, Dockerfiles, Settings},
+    dockerfile::{Dockerfile, Dockerfiles, Settings, names::Names},
     image::{ImageName, is_digest},
     json,
     layer::{
@@ -254,6 +254,7 @@ impl Config {
             source,
             path: &path,
             inline: None,
+            names: &Names::of_options(build.get("options")),
             context: &context,
             arguments,
             target,

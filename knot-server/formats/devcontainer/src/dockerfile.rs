@@ -4,7 +4,9 @@
 //! cannot resolve a variable or a name in another way than the checks did. Like BuildKit, knot builds
 //! only the stages that the target needs.
 
+mod attachment;
 mod copy;
+pub(crate) mod names;
 mod owners;
 mod preparation;
 mod run;
@@ -16,10 +18,15 @@ mod syntax;
 mod words;
 mod writer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-pub use self::preparation::Preparation;
+pub use self::{attachment::Attachment, preparation::Preparation};
 use self::{
+    copy::MAX_DOWNLOADS,
+    names::{Named, Names},
     stages::{Inputs, Stage},
     syntax::Syntax,
     writer::Writer,
@@ -61,14 +68,59 @@ pub struct Build {
 /// A Dockerfile as the checkout has it, with the [`Build`] that follows from it alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dockerfile {
-    build: Build,
+    pub(crate) build: Build,
+    /// Whether the last stage has `ONBUILD` instructions.
+    pub(crate) has_triggers: bool,
+    attachments: Vec<Attachment>,
+    wildcards: BTreeSet<String>,
+    names: Names,
     text: String,
     /// The stage to build, by its name in `text`.
     target: Option<String>,
 }
 
-/// Dockerfiles by the name of their Compose service, which is empty without Compose.
-pub(crate) type Dockerfiles = BTreeMap<String, Dockerfile>;
+/// The builds of a project. The name of a service is empty without Compose.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dockerfiles {
+    pub(crate) by_service: BTreeMap<String, Dockerfile>,
+    /// The placeholders of the images that services build, by their canonical names.
+    pub(crate) names: Arc<BTreeMap<String, ImageName>>,
+    /// The service that builds each placeholder.
+    pub(crate) builders: BTreeMap<ImageName, String>,
+    /// The errors of builds that other services need, by service.
+    pub(crate) failures: BTreeMap<String, Error>,
+}
+
+/// The result of [`Dockerfile::prepared`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Prepared {
+    /// The build. It names attachments and the builds of other services by placeholders.
+    pub build: Build,
+    /// The omissions that the settings of the base images cause.
+    pub omissions: Vec<Omission>,
+    /// The files that the build needs from outside its context.
+    pub attachments: Vec<Attachment>,
+    /// The patterns that can fail the build if nothing in the context matches them. Each begins with a slash.
+    pub wildcards: BTreeSet<String>,
+}
+
+impl Build {
+    /// Makes the Dockerfile use the image with an id in place of a placeholder.
+    pub fn replace_image(&mut self, placeholder: &str, id: &str) {
+        let replace = |line: &str| {
+            // Only the paths of `COPY` follow a bracket.
+            let (head, paths) = line.split_at(line.find(" [").map_or(line.len(), |at| at + 1));
+            let before = match line.split(' ').next() {
+                Some("FROM") => "FROM ",
+                Some("COPY") => " --from=",
+                _ => return line.to_owned(),
+            };
+            head.replace(&format!("{before}{placeholder} "), &format!("{before}{id} ")) + paths
+        };
+        self.dockerfile = self.dockerfile.split_inclusive('\n').map(replace).collect();
+    }
+}
 
 /// The settings of an image on which the instructions of a Dockerfile depend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,6 +156,7 @@ pub(crate) struct Settings<'a> {
     pub(crate) context: &'a str,
     pub(crate) arguments: &'a Node,
     pub(crate) target: Option<&'a str>,
+    pub(crate) names: &'a Names,
 }
 
 impl Dockerfile {
@@ -117,17 +170,23 @@ impl Dockerfile {
         defaults: BTreeMap<String, String>,
         is_for_space: bool,
     ) -> Result<(Build, Vec<Omission>), Error> {
-        self.prepared(bases, defaults, is_for_space, &Preparation::default())
+        let Prepared { build, omissions, attachments, .. } =
+            self.prepared(bases, defaults, is_for_space, &Preparation::default())?;
+        if let Some(Attachment { source, .. }) = attachments.first() {
+            let why = format!("{source} is outside the context: use `Dockerfile::prepared`");
+            return Err(Error::new(&build.source, &why));
+        }
+        Ok((build, omissions))
     }
 
-    /// Like [`Dockerfile::for_bases`], for a network with a proxy or further CAs.
+    /// Like [`Dockerfile::for_bases`], but also for files from outside the context, a proxy and further CAs.
     pub fn prepared(
         &self,
         bases: &[BaseImage],
         defaults: BTreeMap<String, String>,
         is_for_space: bool,
         preparation: &Preparation,
-    ) -> Result<(Build, Vec<Omission>), Error> {
+    ) -> Result<Prepared, Error> {
         let mut again = self.clone();
         again.build.arguments = defaults.into_iter().chain(self.build.arguments.clone()).collect();
         again.build.arguments.extend(preparation.proxies.clone());
@@ -139,7 +198,7 @@ impl Dockerfile {
             &Budget::default(),
             &mut Omissions::default(),
         )?;
-        let build = again.build;
+        let Self { build, attachments, wildcards, .. } = again;
         if let Some(other) = build.images.iter().find(|image| !bases.contains_key(image)) {
             let why = format!(
                 "the image {} depends on a variable that is not set in the file; spell out its name",
@@ -155,7 +214,7 @@ impl Dockerfile {
             );
             omissions.add(&build.source, &format!("what RUN writes to {volume}"), &why);
         }
-        Ok((build, omissions.0))
+        Ok(Prepared { build, omissions: omissions.0, attachments, wildcards })
     }
 
     /// Returns the cause and the remedy, if an engine's error would not happen with BuildKit.
@@ -204,10 +263,18 @@ impl Dockerfile {
         }
         let (source, context) = (path.to_owned(), context.to_owned());
         let build = Build { source, context, ignore, arguments, ..Build::default() };
-        let mut dockerfile = Self { build, text, target: settings.target.map(str::to_owned) };
+        let mut dockerfile = Self {
+            build,
+            has_triggers: false,
+            attachments: Vec::new(),
+            wildcards: BTreeSet::new(),
+            names: settings.names.clone(),
+            text,
+            target: settings.target.map(str::to_owned),
+        };
         dockerfile.rewrite(&BTreeMap::new(), false, &Preparation::default(), budget, omissions)?;
         let build = dockerfile.build.clone();
-        all.insert(settings.service.to_owned(), dockerfile);
+        all.by_service.insert(settings.service.to_owned(), dockerfile);
         Ok(build)
     }
 
@@ -228,7 +295,7 @@ impl Dockerfile {
             let why = format!("{CLASSIC}, so it reads the file as an ordinary Dockerfile");
             omissions.add(path, &format!("# syntax={other}"), &why);
         }
-        let inputs = Inputs { path, syntax, given, bases, budget };
+        let inputs = Inputs { path, syntax, names: &self.names, given, bases, budget };
         let stages = stages::read(&inputs)?;
         let stages = needed(&stages, self.target.as_deref());
         let Some((last, result)) = stages.last_key_value() else {
@@ -256,10 +323,38 @@ impl Dockerfile {
         self.build.dockerfile = steps::finish(writer, &result.state).map_err(failed)?;
         self.build.target = self.target.as_ref().map(|_| state::name(*last));
         self.build.images = images.into_iter().collect();
-        let only: BTreeSet<_> = needs().flat_map(|needs| needs.paths.clone()).collect();
-        self.build.only = (!only.contains("")).then(|| only.into_iter().collect());
+        self.build.only = only(needs().flat_map(|needs| needs.paths.clone()).collect());
+        self.has_triggers = !result.triggers.is_empty();
+        self.wildcards = needs().flat_map(|needs| needs.wildcards.clone()).collect();
+        self.attachments = attachments(&stages, &self.names).map_err(failed)?;
         Ok(needs().flat_map(|needs| needs.volumes.clone()).collect())
     }
+}
+
+/// Returns the needed paths of a context, or `None` for all.
+fn only(paths: BTreeSet<String>) -> Option<Vec<String>> {
+    (!paths.contains("")).then(|| paths.into_iter().collect())
+}
+
+/// Returns the downloads and the additional contexts that these stages use.
+fn attachments(
+    stages: &BTreeMap<usize, &Stage<'_>>,
+    names: &Names,
+) -> Result<Vec<Attachment>, String> {
+    let mut all: Vec<_> = stages.values().flat_map(|stage| stage.needs.downloads.clone()).collect();
+    if all.len() > MAX_DOWNLOADS {
+        return Err(format!("too many URLs: expected at most {MAX_DOWNLOADS}"));
+    }
+    for context in names.contexts.values() {
+        let Ok(Named::Directory(directory)) = context else { continue };
+        let uses = stages.values().filter_map(|stage| stage.needs.contexts.get(&directory.name));
+        let uses: Vec<_> = uses.collect();
+        if !uses.is_empty() {
+            let only = only(uses.into_iter().flatten().cloned().collect());
+            all.push(Attachment { only, ..Attachment::clone(directory) });
+        }
+    }
+    Ok(all)
 }
 
 /// Returns the target, or else the last stage, and all stages that it needs, by index.

@@ -18,7 +18,7 @@ use crate::{
     },
     node::Node,
     project::{Project, users},
-    report::{Error, Omissions},
+    report::{Error, Omission, Omissions},
     shell::Budget,
     variables::{self, Late, Scope, Variables},
 };
@@ -294,6 +294,11 @@ pub struct Install {
 }
 
 impl Features {
+    /// Returns the Features and the options that were left out. A plan has them too.
+    pub fn omissions(&self) -> &[Omission] {
+        &self.omissions.0
+    }
+
     /// Returns the steps that install the Features into an image.
     pub fn installs(&self, project: &Project, image: &ImageConfig) -> Installs {
         // The recipe lists what is omitted here.

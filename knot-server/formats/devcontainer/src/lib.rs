@@ -18,6 +18,7 @@ mod engine;
 mod env_file;
 mod features;
 mod image;
+mod image_steps;
 mod json;
 mod layer;
 mod mount;
@@ -38,10 +39,11 @@ pub use self::{
     checkout::{Files, Place},
     conduct::Conduct,
     config::{Config, Reading, alternatives, choose},
-    dockerfile::{BaseImage, Build, Dockerfile, Preparation},
+    dockerfile::{Attachment, BaseImage, Build, Dockerfile, Preparation, Prepared},
     engine::STORAGE as DOCKER_STORAGE,
     features::{Features, Install, Installs, Resolver, Source, Wanted},
     image::{ImageConfig, ImageName},
+    image_steps::ImageStep,
     layer::{BindSource, Health, Restart, Stage},
     networking::Networking,
     plan::{Ceiling, Hook, Plan, Service, VolumeMount},

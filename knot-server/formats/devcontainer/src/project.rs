@@ -11,7 +11,7 @@ use crate::{
     layer::{BindSource, Container, Layer, properties},
     mount::{Binding, Content, Mount},
     node::Node,
-    report::Omissions,
+    report::{Omission, Omissions},
     shell::Budget,
     variables::{Late, Scope},
 };
@@ -19,7 +19,7 @@ use crate::{
 /// Where the image of a container comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Base {
-    /// A registry has it.
+    /// A registry has it, or another service builds it: see [`Project::image_steps`].
     Image(ImageName),
     /// A Dockerfile describes it.
     Build(Build),
@@ -33,6 +33,8 @@ pub struct Project {
     /// The images of the services, by service name. Remove an entry to leave that service out.
     pub services: BTreeMap<String, Base>,
     pub(crate) dockerfiles: Dockerfiles,
+    /// The images that at least one service may pull; `None` for all.
+    pub(crate) pulled: Option<BTreeSet<ImageName>>,
     pub(crate) place: Place,
     /// The value of `${containerWorkspaceFolder}`.
     pub(crate) folder: String,
@@ -73,7 +75,12 @@ impl Project {
     /// Returns the Dockerfile of a service's [`Base::Build`], or of the space's.
     pub fn dockerfile(&self, service: Option<&str>) -> Option<&Dockerfile> {
         let own = self.stored.main.as_ref().map_or("", |main| &main.name);
-        self.dockerfiles.get(service.unwrap_or(own))
+        self.dockerfiles.by_service.get(service.unwrap_or(own))
+    }
+
+    /// Returns the omissions that follow from the files alone. A plan has them too.
+    pub fn omissions(&self) -> &[Omission] {
+        &self.stored.omissions.0
     }
 
     /// Returns the paths in the checkout that services mount, and may write to.

@@ -57,13 +57,23 @@ pub(super) fn setting(
         }
         "build" => {
             let mut build = with_key("context", &value);
-            let arguments = build.get("args");
-            if !arguments.is_map() && !arguments.is_null() {
-                let pairs = arguments.items().iter().filter_map(Node::text).map(|pair| {
-                    pair.split_once('=').map_or((pair, Node::Null), |(name, it)| (name, text(it)))
-                });
-                build =
-                    Node::map([build.entries(), map([("args", map(pairs))]).entries()].concat());
+            for key in ["args", "additional_contexts"] {
+                let list = build.get(key);
+                if !list.is_map() && !list.is_null() {
+                    let pairs = list.items().iter().filter_map(Node::text).map(|pair| {
+                        pair.split_once('=')
+                            .map_or((pair, Node::Null), |(name, it)| (name, text(it)))
+                    });
+                    build =
+                        Node::map([build.entries(), map([(key, map(pairs))]).entries()].concat());
+                }
+            }
+            if let Node::Map(entries) = &mut build
+                && let Some((_, contexts)) =
+                    entries.iter_mut().find(|(key, _)| key == "additional_contexts")
+            {
+                scope.budget.spend(contexts.entries().len() * directory.len())?;
+                *contexts = contexts.replaced(&mut |path| absolute(path, directory));
             }
             make_absolute(&mut build, "context", directory);
             merge(&mut build, map([("x-directory", text(directory))]));
@@ -82,10 +92,15 @@ pub(super) fn spelling(volume: &Node) -> Spelling {
 pub(super) fn make_absolute(map: &mut Node, key: &str, directory: &str) {
     if let Node::Map(entries) = map
         && let Some((_, Node::Text(path))) = entries.iter_mut().find(|(name, _)| name == key)
-        && !path.starts_with('~')
-        && !path.contains(':')
     {
-        *path = join(directory, &path.replace('\\', "/"));
+        *path = absolute(path, directory);
+    }
+}
+
+fn absolute(path: &str, directory: &str) -> String {
+    match path.starts_with('~') || path.contains(':') {
+        true => path.to_owned(),
+        false => join(directory, &path.replace('\\', "/")),
     }
 }
 

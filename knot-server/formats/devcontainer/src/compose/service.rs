@@ -1,17 +1,15 @@
 //! Translates the merged definition of one service.
 
-use knot_input::lookalike;
-
 use super::{
     files::{Defined, Model},
+    images,
     normal::spelling,
     values,
 };
 use crate::{
     checkout::{Checkout, join},
-    dockerfile::{Dockerfile, Dockerfiles, Settings},
+    dockerfile::Dockerfiles,
     env_file,
-    image::ImageName,
     layer::{
         CommandLine, Container, Health, Layer, Request, Resource, Restart, UNPUBLISHED,
         VOLUME_OPTIONS, is_host_name,
@@ -72,7 +70,8 @@ pub(super) fn translate(
         translator.setting("deploy.restart_policy", policy);
     }
     translator.check_input(definition);
-    Ok((translator.base(definition, dockerfiles)?, translator.container))
+    let container = translator.container;
+    Ok((images::base(name, defined, checkout, scope, dockerfiles, omissions)?, container))
 }
 
 struct Translator<'a> {
@@ -162,7 +161,8 @@ impl Translator<'_> {
             "stop_signal" | "stop_grace_period" => {
                 return Err("knot chooses the signal and the time for a stop".to_owned());
             }
-            "pull_policy" if ["missing", "if_not_present", "build"].contains(&text()?) => {}
+            "pull_policy" if ["missing", "if_not_present", "build", "never"].contains(&text()?) => {
+            }
             "pull_policy" => {
                 return Err("knot pulls an image when it builds or rebuilds the space".to_owned());
             }
@@ -344,73 +344,6 @@ impl Translator<'_> {
             }
         }
         Ok(())
-    }
-
-    fn base(
-        &mut self,
-        definition: &Node,
-        dockerfiles: &mut Dockerfiles,
-    ) -> Result<Option<Base>, Error> {
-        let (source, place) = (self.container.layer.source.clone(), self.scope.place);
-        let name = quote(&self.container.name);
-        let failure = |why: String| Error::new(&source, &format!("service {name}: {why}"));
-        let build = definition.get("build");
-        if build.is_null() {
-            let parse = |name| ImageName::parse(name).map_err(|why| lookalike::explain(&why, name));
-            let image = definition.get("image").text().map(parse);
-            return Ok(image.transpose().map_err(failure)?.map(Base::Image));
-        }
-        let known = [
-            "context",
-            "dockerfile",
-            "dockerfile_inline",
-            "args",
-            "target",
-            "tags",
-            "labels",
-            "pull",
-        ];
-        for (key, value) in build.entries() {
-            if !known.contains(&key.as_str()) && !key.starts_with("x-") {
-                self.omit(&self.what(&format!("build.{key}"), value), UNSUPPORTED);
-            }
-        }
-        let directory = build
-            .get("context")
-            .word()
-            .or_else(|| build.get("x-directory").word())
-            .unwrap_or_default();
-        let context =
-            place.resolve("", directory).map_err(|why| failure(format!("build.context: {why}")))?;
-        let path = place
-            .resolve(directory, build.get("dockerfile").word().unwrap_or("Dockerfile"))
-            .map_err(failure)?;
-        let inherit = |(name, value): &(String, Node)| match self.scope.compose.get(name) {
-            Some(inherited)
-                if value.is_null() && self.scope.budget.spend(inherited.len()).is_ok() =>
-            {
-                (name.clone(), Node::Text(inherited.clone()))
-            }
-            _ => (name.clone(), value.clone()),
-        };
-        let arguments = &Node::Map(build.get("args").entries().iter().map(inherit).collect());
-        let (inline, target) = (build.get("dockerfile_inline").word(), build.get("target").word());
-        let settings = Settings {
-            service: &self.container.name,
-            source: &source,
-            path: &path,
-            inline,
-            context: &context,
-            arguments,
-            target,
-        };
-        Ok(Some(Base::Build(Dockerfile::read(
-            &settings,
-            self.checkout,
-            self.scope.budget,
-            dockerfiles,
-            self.omissions,
-        )?)))
     }
 }
 

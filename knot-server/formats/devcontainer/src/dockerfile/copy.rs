@@ -1,8 +1,12 @@
 //! Reads `COPY` and `ADD`. An auxiliary stage prepares the files if the classic builder cannot.
 
+use std::collections::BTreeSet;
+
 use super::{
+    attachment::Remote,
+    names::placeholder,
     owners::Placement,
-    state::Context,
+    state::{Context, ENTRY_BYTES},
     syntax::Instruction,
     unsupported,
     writer::{Writer, escaped, json, quoted},
@@ -12,8 +16,8 @@ use crate::{checkout::join, report::quote};
 /// The directory in which an auxiliary stage prepares files.
 const STAGING: &str = "/.knot-files";
 
-const ADD_URL: &str = "ADD with a URL is not allowed, because the engine would download it \
-                       outside the space's network; use RUN with curl";
+/// Maximum number of URLs in a build.
+pub(super) const MAX_DOWNLOADS: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Copy {
@@ -41,19 +45,19 @@ impl Copy {
     pub(super) fn read(
         instruction: &Instruction,
         context: &mut Context<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Vec<Self>, String> {
         let keyword = instruction.keyword;
         let mut copy = Self { unpacks: keyword == "ADD", ..Self::default() };
         let words = instruction.list(context.scope.escape);
         copy.sources = words.iter().map(|it| context.scope.expand(it)).collect::<Result<_, _>>()?;
         let destination = copy.sources.pop().unwrap_or_default();
         let is_url = |source: &String| source.contains("://") || source.starts_with("git@");
-        if copy.sources.iter().any(is_url) {
-            let why = "COPY cannot read a URL: use RUN with curl";
-            return Err(if copy.unpacks { ADD_URL } else { why }.to_owned());
+        if !copy.unpacks && copy.sources.iter().any(is_url) {
+            return Err("COPY cannot read a URL: use ADD".to_owned());
         }
+        let mut remote = Remote::default();
         for (name, value) in &instruction.flags {
-            copy.flag(keyword, name, context.scope.expand(value)?, context)?;
+            copy.flag(keyword, name, context.scope.expand(value)?, &mut remote, context)?;
         }
         for document in &instruction.documents {
             let content = match document.expands {
@@ -65,9 +69,6 @@ impl Copy {
         if copy.count() == 0 {
             return Err(format!("invalid {keyword}: expected sources and a destination"));
         }
-        if copy.origin.is_none() {
-            copy.sources.iter().for_each(|source| context.read(source));
-        }
         let is_directory = copy.count() > 1
             || copy.keeps_parents
             || matches!(destination.rsplit('/').next(), Some("" | "." | ".."));
@@ -75,7 +76,59 @@ impl Copy {
         if is_directory && copy.destination != "/" {
             copy.destination.push('/');
         }
-        Ok(copy)
+        let urls: Vec<String>;
+        (urls, copy.sources) = std::mem::take(&mut copy.sources).into_iter().partition(is_url);
+        if urls.is_empty() && !remote.checksum.is_empty() && !context.scope.is_incomplete {
+            return Err("invalid ADD: --checksum needs a URL; remove the flag".to_owned());
+        }
+        copy.sources.iter().for_each(|source| context.read(copy.origin.as_deref(), source));
+        if copy.has_only_wildcards() {
+            context.needs.wildcards.extend(copy.sources.iter().map(|source| join("", source)));
+        }
+        let downloads = urls.iter().map(|url| copy.download(url, &remote, context));
+        let mut all = downloads.collect::<Result<Vec<_>, _>>()?;
+        if copy.count() > 0 {
+            all.push(copy);
+        }
+        Ok(all)
+    }
+
+    /// Returns the copy that replaces a URL among the sources.
+    fn download(
+        &self,
+        url: &str,
+        remote: &Remote,
+        context: &mut Context<'_>,
+    ) -> Result<Self, String> {
+        let number = context.needs.downloads.len();
+        if number == MAX_DOWNLOADS {
+            return Err(format!("too many URLs: expected at most {MAX_DOWNLOADS}"));
+        }
+        let name = placeholder("download", context.earlier * MAX_DOWNLOADS + number).full;
+        let (owner, mut mode, excluded) =
+            (self.owner.clone(), self.mode.clone(), self.excluded.clone());
+        let (attachment, source) = remote.attach(name.clone(), url, &mut mode)?;
+        let texts = attachment.program.iter().chain(&owner).chain(&mode).chain(&excluded);
+        context.scope.budget.spend(texts.map(|text| ENTRY_BYTES + text.len()).sum())?;
+        context.needs.downloads.push(attachment);
+        Ok(Self {
+            owner,
+            mode,
+            excluded,
+            ..Self::plain(Some(name), source, self.destination.clone())
+        })
+    }
+
+    fn has_only_wildcards(&self) -> bool {
+        self.origin.is_none()
+            && self.documents.is_empty()
+            && self.sources.iter().all(|source| has_wildcard(source))
+    }
+
+    /// Returns whether there is nothing to copy, if these wildcards match nothing in the context.
+    pub(super) fn is_void(&self, unmatched: &BTreeSet<String>) -> bool {
+        self.has_only_wildcards()
+            && self.sources.iter().all(|source| unmatched.contains(&join("", source)))
     }
 
     fn flag(
@@ -83,6 +136,7 @@ impl Copy {
         keyword: &str,
         name: &str,
         value: String,
+        remote: &mut Remote,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let is_on = !value.eq_ignore_ascii_case("false");
@@ -91,7 +145,9 @@ impl Copy {
         match (keyword, name) {
             ("COPY", "from") => self.origin = value.map(|it| context.origin(&it)).transpose()?,
             ("COPY", "parents") => self.keeps_parents = is_on,
-            ("ADD", "unpack") => self.unpacks = is_on,
+            ("ADD", "unpack") => (self.unpacks, remote.unpacks) = (is_on, is_on),
+            ("ADD", "checksum") => remote.checksum = value.unwrap_or_default(),
+            ("ADD", "keep-git-dir") => remote.keeps_git = is_on,
             (_, "chown") => self.owner = value,
             (_, "chmod") if is_mode => self.mode = value,
             (_, "chmod") => return Err("invalid --chmod: expected a mode such as 755".to_owned()),

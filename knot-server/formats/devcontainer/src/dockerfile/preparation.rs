@@ -19,6 +19,8 @@ pub struct Preparation {
     pub scripts: Vec<String>,
     /// The images that are known to have `/bin/sh`.
     pub shells: BTreeSet<ImageName>,
+    /// The [wildcards](crate::Prepared::wildcards) that match nothing. As in BuildKit, they are not an error.
+    pub unmatched: BTreeSet<String>,
 }
 
 impl Preparation {

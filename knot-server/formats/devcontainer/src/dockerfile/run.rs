@@ -93,9 +93,7 @@ impl Run {
             ("bind" | "cache", origin) => {
                 let source = format!(".{}", join("", get(&["source", "src"]).unwrap_or_default()));
                 let origin = origin.map(|origin| context.origin(origin)).transpose()?;
-                if origin.is_none() {
-                    context.read(&source);
-                }
+                context.read(origin.as_deref(), &source);
                 self.binds.push((target.clone(), Copy::plain(origin, source, target)));
             }
             _ => return Err(unsupported(&what)),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{
     BaseImage,
     copy::Copy,
+    names::{Named, Names},
     run::Run,
     settings::{automatic, native_platform, pairs, verbatim},
     state::{Context, ENTRY_BYTES, Needs, State, name},
@@ -27,6 +28,7 @@ const MAX_STAGES: usize = 200;
 pub(super) struct Inputs<'a> {
     pub(super) path: &'a str,
     pub(super) syntax: &'a Syntax,
+    pub(super) names: &'a Names,
     /// The build arguments of the configuration.
     pub(super) given: &'a Variables,
     /// The base images whose settings are known.
@@ -48,7 +50,7 @@ pub(super) struct Stage<'a> {
     /// Why it cannot be built. That matters only if the target needs it.
     pub(super) failure: Option<Error>,
     /// The instructions that `ONBUILD` adds to a stage that is based on this one.
-    triggers: Vec<&'a Instruction>,
+    pub(super) triggers: Vec<&'a Instruction>,
 }
 
 pub(super) enum Step {
@@ -61,7 +63,8 @@ pub(super) enum Step {
     User(String),
     /// `WORKDIR`, with an absolute path.
     Directory(String),
-    Copy(Copy),
+    /// `COPY` or `ADD`. Each URL is a copy of its own.
+    Copy(Vec<Copy>),
     Run(Run),
 }
 
@@ -167,7 +170,8 @@ impl<'a> Reader<'a> {
             }
         }
         let base = scope.expand(base)?;
-        let index = find(&self.stages, &base);
+        let named = self.inputs.names.context(&base)?;
+        let index = find(&self.stages, &base).filter(|_| named.is_none());
         let mut triggers = Vec::new();
         if let Some((index, earlier)) = index.zip(index.and_then(|index| self.stages.get(index))) {
             scope.budget.spend(earlier.state.size())?;
@@ -180,7 +184,15 @@ impl<'a> Reader<'a> {
             let steps = arguments.clone().into_iter().map(|pair| Step::Pairs("ARG", vec![pair]));
             stage.steps.extend(steps);
         } else {
-            let image = (base != "scratch").then(|| ImageName::parse(&base)).transpose()?;
+            let (base, image) = match named {
+                Some(Named::Image(image)) => (base, Some(image.clone())),
+                Some(Named::Directory(directory)) => {
+                    stage.needs.contexts.insert(directory.name.clone(), [String::new()].into());
+                    (directory.name.clone(), None)
+                }
+                None if base == "scratch" => (base, None),
+                None => (String::new(), Some(self.inputs.names.image(&base)?)),
+            };
             stage.base = image.as_ref().map_or(base, |image| image.full.clone());
             stage.needs.images.extend(image.clone());
             let settings = image.as_ref().and_then(|image| self.inputs.bases.get(image));
@@ -217,7 +229,8 @@ impl<'a> Reader<'a> {
             let scope = Scope { variables, is_incomplete, ..self.global_scope() };
             let (path, earlier) = (self.inputs.path, self.stages.len());
             let find = &|name: &str| find(&self.stages, name);
-            let mut context = Context { scope, state, path, earlier, find, needs };
+            let mut context =
+                Context { scope, state, path, names: self.inputs.names, earlier, find, needs };
             match self.evaluate(instruction, part, &mut context)? {
                 Effect::Step(step) => self.apply(stage, step)?,
                 Effect::Volumes(paths) => stage.state.volumes.extend(paths),
@@ -283,7 +296,7 @@ impl<'a> Reader<'a> {
                 state.user.clone_from(user);
             }
             Step::Directory(path) => state.directory.clone_from(path),
-            Step::Copy(copy) => state.has_copied_shell |= copy.has_shell(),
+            Step::Copy(all) => state.has_copied_shell |= all.iter().any(Copy::has_shell),
             Step::Run(run) => {
                 if run.needs_usual_shell && needs.shell.is_none() {
                     needs.shell = state.image_with_shell();

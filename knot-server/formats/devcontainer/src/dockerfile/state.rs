@@ -1,8 +1,13 @@
 //! The state of a stage, as its instructions read and change it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{BaseImage, words::Scope};
+use super::{
+    BaseImage,
+    attachment::Attachment,
+    names::{Named, Names},
+    words::Scope,
+};
 use crate::{
     checkout::{check_length, join},
     image::{ImageConfig, ImageName},
@@ -42,6 +47,11 @@ pub(super) struct Needs {
     pub(super) shell: Option<ImageName>,
     /// The paths in the context; an empty one stands for all.
     pub(super) paths: BTreeSet<String>,
+    /// The same for additional contexts, by their placeholders.
+    pub(super) contexts: BTreeMap<String, BTreeSet<String>>,
+    pub(super) downloads: Vec<Attachment>,
+    /// The sources of each instruction that copies nothing unless a wildcard matches in the context.
+    pub(super) wildcards: BTreeSet<String>,
     pub(super) omissions: Omissions,
     /// The volumes of the image at the bottom that a `RUN` seems to use.
     pub(super) volumes: BTreeSet<String>,
@@ -52,6 +62,7 @@ pub(super) struct Context<'a> {
     pub(super) scope: Scope<'a>,
     pub(super) state: &'a State,
     pub(super) path: &'a str,
+    pub(super) names: &'a Names,
     /// The number of earlier stages.
     pub(super) earlier: usize,
     /// Returns the index of the earlier stage with a name.
@@ -87,6 +98,17 @@ impl State {
 impl Context<'_> {
     /// Returns the name in the rewritten file for the stage or image that `from` names.
     pub(super) fn origin(&mut self, origin: &str) -> Result<String, String> {
+        match self.names.context(origin)? {
+            Some(Named::Image(image)) => {
+                self.needs.images.insert(image.clone());
+                return Ok(image.full.clone());
+            }
+            Some(Named::Directory(directory)) => {
+                self.needs.contexts.entry(directory.name.clone()).or_default();
+                return Ok(directory.name.clone());
+            }
+            None => {}
+        }
         match (self.find)(origin).or_else(|| origin.parse().ok()) {
             Some(index) if index < self.earlier => {
                 self.needs.stages.insert(index);
@@ -94,19 +116,25 @@ impl Context<'_> {
             }
             Some(_) => Err(format!("from={} is not an earlier stage: correct it", quote(origin))),
             None => {
-                let image = ImageName::parse(origin)?;
+                let image = self.names.image(origin)?;
                 self.needs.images.insert(image.clone());
                 Ok(image.full)
             }
         }
     }
 
-    /// Notes that the build reads a path of the context, which can have wildcards.
-    pub(super) fn read(&mut self, path: &str) {
+    /// Notes that the build reads a path of an origin or of the context. The path can have wildcards.
+    pub(super) fn read(&mut self, origin: Option<&str>, path: &str) {
         let path = join("", path);
         let is_plain = |segment: &&str| !segment.contains(['*', '?', '[', '\\']);
         let segments: Vec<_> = path.split('/').skip(1).take_while(is_plain).collect();
-        self.needs.paths.insert(segments.join("/"));
+        let paths = match origin {
+            Some(origin) => self.needs.contexts.get_mut(origin),
+            None => Some(&mut self.needs.paths),
+        };
+        if let Some(paths) = paths {
+            paths.insert(segments.join("/"));
+        }
     }
 
     pub(super) fn omit(&mut self, what: &str, why: &str) {

@@ -90,7 +90,10 @@ fn write_step(
             }
             writer.set_directory(path)
         }
-        Step::Copy(copy) => copy.write(writer),
+        Step::Copy(all) => {
+            let mut needed = all.iter().filter(|copy| !copy.is_void(&preparation.unmatched));
+            needed.try_for_each(|copy| copy.write(writer))
+        }
         Step::Run(run) => run.write(writer),
     }
 }

@@ -137,7 +137,9 @@ impl Marker<'_> {
             }
             content.extend([line, "\n"]);
         }
-        Err(format!("the here-document has no end; add the line `{}`", quote(&name)))
+        let is_padded = content.lines().any(|line| line.trim() == name);
+        let remedy = if is_padded { "remove the white space around" } else { "add the line" };
+        Err(format!("the here-document has no end; {remedy} `{}`", quote(&name)))
     }
 }
 

@@ -1,0 +1,77 @@
+//! The names in `image`, `FROM` and `--from` that stand for a part of the project instead of a registry's image.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::attachment::Attachment;
+use crate::{
+    image::{ImageName, Reference},
+    node::Node,
+    report::quote,
+};
+
+/// The host of placeholders. DNS never resolves it, so no registry can answer for one.
+const NOWHERE: &str = "knot.invalid";
+
+/// The names that one service sees. All keys are [`canonical`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Names {
+    /// The placeholders of the images that the project builds.
+    pub(crate) built: Arc<BTreeMap<String, ImageName>>,
+    /// The names of the service's own build. In its Dockerfile they can only mean a registry's image.
+    pub(crate) own: BTreeSet<String>,
+    /// The additional contexts. An error counts only if the build uses that context.
+    pub(crate) contexts: BTreeMap<String, Result<Named, String>>,
+}
+
+/// The content of an additional context.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Named {
+    Image(ImageName),
+    Directory(Box<Attachment>),
+}
+
+impl Names {
+    /// Returns the names that `--build-context` defines in the `build.options` of a `devcontainer.json`.
+    pub(crate) fn of_options(options: &Node) -> Self {
+        let options = options.items().iter().filter_map(Node::text);
+        let mut words = options.flat_map(|option| option.split(['=', ' ']));
+        let mut contexts = BTreeMap::new();
+        while words.any(|word| word == "--build-context") {
+            let why =
+                "knot leaves out `build.options`; use `additional_contexts` in a Compose file";
+            contexts.extend(words.next().map(|name| (canonical(name), Err(why.to_owned()))));
+        }
+        Self { contexts, ..Self::default() }
+    }
+
+    /// Returns the placeholder of the build with a name, or else the image in a registry.
+    pub(crate) fn image(&self, name: &str) -> Result<ImageName, String> {
+        let key = canonical(name);
+        match self.built.get(&key) {
+            Some(built) if !self.own.contains(&key) => Ok(built.clone()),
+            _ => ImageName::parse(name),
+        }
+    }
+
+    /// Returns the additional context with a name. As in BuildKit, it overrides stages and images.
+    pub(super) fn context(&self, name: &str) -> Result<Option<&Named>, String> {
+        let found = self.contexts.get(&canonical(name)).map(Result::as_ref).transpose();
+        found.map_err(|why| format!("cannot provide the context `{}`: {why}", quote(name)))
+    }
+}
+
+/// Returns the same string for all spellings of an image's name.
+pub(crate) fn canonical(name: &str) -> String {
+    match Reference::parse(name.trim()) {
+        Some(Reference { host, repository, version }) => format!("{host}/{repository}:{version}"),
+        None => name.to_owned(),
+    }
+}
+
+/// Returns the name of an image that does not exist yet.
+pub(crate) fn placeholder(kind: &str, number: usize) -> ImageName {
+    ImageName { host: NOWHERE.to_owned(), full: format!("{NOWHERE}/{kind}:{number}") }
+}
