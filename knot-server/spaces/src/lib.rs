@@ -18,9 +18,9 @@ pub mod drivers {
         BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedCheck,
         FailedService, FoundVolume, HomeDirectory, INSTANCE_VARIABLE, ImageDetails, Images,
         Instance, InstanceId, InstanceSpec, InvalidSpec, Inventory, Job, Kept, Labels,
-        LeftoversError, MAX_LOG, MilliCpus, Mount, OwnImage, Owner, ParsePlatformError, Platform,
-        Progress, Readiness, RegistryAuth, Service, ServiceSpec, Services, StartError, State,
-        StopError, Stopped, VolumeError, VolumeSpec,
+        LeftoversError, MAX_LOG, MilliCpus, Mount, Neighbour, Neighbourhood, OwnImage, Owner,
+        ParsePlatformError, Platform, Progress, Readiness, RegistryAuth, Service, ServiceSpec,
+        Services, StartError, State, StopError, Stopped, VolumeError, VolumeSpec,
     };
 
     /// The settings that choose the drivers.

@@ -7,6 +7,7 @@
 //!
 //! `container` creates every container, `sweep` removes orphans, and `engine` sends all requests.
 
+mod addresses;
 mod agent;
 mod architecture;
 mod authorities;

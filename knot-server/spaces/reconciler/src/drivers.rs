@@ -46,7 +46,10 @@ pub use self::{
         BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
         RegistryAuth, SystemSpec, VolumeSpec,
     },
-    services::{Check, FailedCheck, FailedService, Readiness, Service, ServiceSpec, Services},
+    services::{
+        Check, FailedCheck, FailedService, Neighbour, Neighbourhood, Readiness, Service,
+        ServiceSpec, Services,
+    },
     shared::{DesiredChanges, Inventory, Job},
     shipping::{Cargo, ImageArchive, Shipping},
     systems::{Fit, Room, Systems},

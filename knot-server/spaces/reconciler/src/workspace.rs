@@ -3,11 +3,13 @@
 //! A repository is hostile, and the template is the ceiling of what it gets. Whatever it gets wrong, the
 //! space still starts, from an earlier image or the template's, and its record names the cause.
 
+mod addresses;
 mod bind_volumes;
 mod binds;
 mod builder;
 mod check;
 mod construct;
+mod directory;
 mod dockerfile;
 mod downloads;
 mod image_files;

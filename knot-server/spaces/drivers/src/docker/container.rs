@@ -50,6 +50,8 @@ pub(super) struct Container<'a> {
     pub(super) network: String,
     /// Further host names, each `NAME:ADDRESS`.
     pub(super) hosts: Option<Vec<String>>,
+    /// The host name of a service with its own address.
+    pub(super) host_name: Option<String>,
     pub(super) sysctls: Option<HashMap<String, String>>,
     pub(super) mounts: Vec<Mount>,
     /// The system that the container will keep.
@@ -115,6 +117,7 @@ impl<'a> Container<'a> {
             program,
             network,
             hosts: None,
+            host_name: None,
             sysctls: None,
             mounts,
             system: None,
@@ -183,6 +186,7 @@ impl<'a> Container<'a> {
         });
         (host.network_mode, host.mounts) = (Some(self.network.clone()), Some(self.mounts.clone()));
         (host.extra_hosts, host.sysctls) = (self.hosts.clone(), self.sysctls.clone());
+        body.hostname = self.host_name.clone().or(body.hostname);
         // Nothing reads the result of the image's check, and its runs would count as use.
         body.healthcheck =
             Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() });

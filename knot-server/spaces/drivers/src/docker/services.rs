@@ -1,6 +1,4 @@
-//! Services: containers in the network namespace of a space's container.
-//!
-//! A user's spaces share a network, so aliases on it could not tell two services `db` apart.
+//! Services: containers that run next to the container of a space.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -8,20 +6,21 @@ use std::{
 };
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
     system::MEASURE,
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SET_HOSTS, ServicePorts},
 };
 use knot_reconciler::drivers::{
-    Check, Ended, Error, FailedCheck, FailedService, Instance, Progress, Readiness, Service,
-    ServiceSpec, Services, StartError, State,
+    Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Neighbourhood,
+    Progress, Readiness, Service, ServiceSpec, Services, StartError, State,
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
     Docker,
+    addresses::{ATTEND, Place, may_be_apart},
     agent::AGENT_PATH,
     authorities,
     engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
@@ -41,18 +40,6 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// How much of a service's output is read, in bytes.
 const MAX_OUTPUT: usize = 16 << 10;
 
-/// The place of a container in a network of the engine.
-struct Address {
-    network: String,
-    ip: IpAddr,
-}
-
-/// Returns `false` if a service is known to have no network of its own.
-fn may_be_apart(service: &ContainerSummary) -> bool {
-    let networks = service.network_settings.as_ref().and_then(|all| all.networks.as_ref());
-    networks.is_none_or(|networks| !networks.is_empty())
-}
-
 impl Docker {
     /// Stops and removes the services of an instance.
     pub(super) async fn stop_services(
@@ -62,32 +49,26 @@ impl Docker {
         grace: Duration,
     ) -> EngineResult<()> {
         let services = of_instance(client, instance).await?;
-        let stops =
-            services.iter().filter_map(|service| service.id.as_deref()).map(|id| async move {
-                client.stop(id, grace).await?;
-                stop::dismiss(client, id).await
-            });
-        try_join_all(stops).await.map(drop)
+        let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
+        try_join_all(ids.iter().map(|id| client.stop(id, grace))).await?;
+        dismiss_all(client, &ids).await
     }
 
     async fn bring_up_service(
         &self,
         instance: &Instance,
         spec: &ServiceSpec,
-        apart: Option<Address>,
+        place: Place,
         progress: &Progress,
     ) -> Result<Service, StartError> {
         spec.container.check()?;
         let failed = self.failed("prepare the service");
         let client = self.client().await.map_err(failed)?;
         // The service of a container that has vanished may still use the volumes.
-        for old in of_space(&client, instance.labels.space).await.map_err(failed)? {
-            if let Some(id) =
-                old.id.as_ref().filter(|_| label(&old, SERVICE_CONTAINER) != Some(&instance.id.0))
-            {
-                stop::dismiss(&client, id).await.map_err(failed)?;
-            }
-        }
+        let mut old = of_space(&client, instance.labels.space).await.map_err(failed)?;
+        old.retain(|one| label(one, SERVICE_CONTAINER) != Some(&instance.id.0));
+        let old = Vec::from_iter(old.into_iter().filter_map(|one| one.id));
+        dismiss_all(&client, &old).await.map_err(failed)?;
         let image = image::ensure(&client, &spec.container, progress).await?;
         let system = match &spec.container.system {
             Some(system) => {
@@ -104,7 +85,7 @@ impl Docker {
         // A system has the agent anyway, and gets its command at each start.
         let is_supervised = supervision::is_wanted(spec) && system.is_none();
         // In a network of its own, the agent changes the service's host names.
-        let needs_agent = apart.is_some() || spec.check.needs_agent();
+        let needs_agent = matches!(place, Place::Own(_)) || spec.check.needs_agent();
         let agent = (is_supervised || (needs_agent && system.is_none()))
             .then(|| self.agent_source(&spec.container, &Ownership::default()));
         if is_supervised {
@@ -115,14 +96,7 @@ impl Docker {
         let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
         let binds = binds.await.map_err(failed)?;
         mounts.extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
-        if let Some(Address { network, ip }) = apart {
-            let line = |(name, address): (&String, &IpAddr)| {
-                format!("{name}:{}", if address.is_loopback() { ip } else { *address })
-            };
-            let own = format!("{}:127.0.0.1", spec.name);
-            container.hosts = Some(spec.container.hosts.iter().map(line).chain([own]).collect());
-            container.network = network;
-        }
+        self.place_service(&mut container, spec, place);
         let id = match system {
             Some(system) => {
                 self.prepare_service_system(&client, system, spec, container, progress).await?
@@ -186,14 +160,30 @@ impl Docker {
         })
     }
 
-    /// Returns the address of a running container, unless it uses the host's network.
-    async fn address_of(&self, id: &str) -> Result<Option<Address>, Error> {
-        let found = self
-            .ask("read a container's address", |client| async move { client.inspect(id).await });
-        let networks = found.await?.and_then(|container| container.network_settings?.networks);
-        Ok(networks.into_iter().flatten().find_map(|(network, settings)| {
-            Some(Address { network, ip: settings.ip_address?.parse().ok()? })
-        }))
+    /// Gives host names an address in an instance and its services, except for the container `skipped`.
+    async fn spread_names(
+        &self,
+        client: &Client,
+        instance: &Instance,
+        (names, address): (&[String], IpAddr),
+        skipped: &str,
+    ) -> EngineResult<()> {
+        let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
+        let command = [&words[..], names].concat();
+        let (services, mut others) = (running(client, instance).await?, Vec::new());
+        for service in &services {
+            // The containers of one network namespace share the file.
+            if let Some(id) = &service.id
+                && id != skipped
+                && may_be_apart(service)
+            {
+                others.push(self.run_as_root(client, id, &command, HOSTS_TIMEOUT));
+            }
+        }
+        let own = self.run_as_root(client, &instance.id.0, &command, HOSTS_TIMEOUT);
+        // A service may just have ended.
+        let (own, _) = tokio::join!(own, join_all(others));
+        Ok(own?.map(drop).map_err(std::io::Error::other)?)
     }
 }
 
@@ -204,7 +194,7 @@ impl Services for Docker {
         spec: &'a ServiceSpec,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Service, StartError>> {
-        Box::pin(self.bring_up_service(instance, spec, None, progress))
+        Box::pin(self.bring_up_service(instance, spec, Place::Shared, progress))
     }
 
     fn start_service_apart<'a>(
@@ -216,12 +206,62 @@ impl Services for Docker {
         Box::pin(async move {
             let none = |cause: &str| StartError::Network { cause: cause.to_owned() };
             let of_space = self.address_of(&instance.id.0).await?.ok_or_else(|| {
-                none("another service has the same port, and the space has no network of its own")
+                none("the space has no address on a network of the engine; remove `network` from the template")
             })?;
-            let service = self.bring_up_service(instance, spec, Some(of_space), progress).await?;
+            let service =
+                self.bring_up_service(instance, spec, Place::Own(of_space), progress).await?;
             let own = self.address_of(&service.id).await?;
             Ok((service, own.map_or(Ipv4Addr::BROADCAST.into(), |own| own.ip)))
         })
+    }
+
+    fn gives_addresses(&self, spec: &InstanceSpec) -> bool {
+        spec.outgoing.is_none() && spec.network.as_deref() != Some("host")
+    }
+
+    fn start_service_beside<'a>(
+        &'a self,
+        instance: &'a Instance,
+        spec: &'a ServiceSpec,
+        other: &'a Service,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Service, StartError>> {
+        Box::pin(self.bring_up_service(instance, spec, Place::Beside(other.id.clone()), progress))
+    }
+
+    fn introduce_service<'a>(
+        &'a self,
+        instance: &'a Instance,
+        service: &'a Service,
+        names: &'a [String],
+        address: IpAddr,
+    ) -> BoxFuture<'a, Result<Option<u16>, Error>> {
+        Box::pin(self.ask("set the names of a service", move |client| async move {
+            let attended = async {
+                let space = self.address_of(&instance.id.0).await.ok()??.ip.to_string();
+                let words = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, address.to_string()];
+                let command = [&words[..], names].concat();
+                // The service may have ended already.
+                let output = self.run_as_root(&client, &service.id, &command, HOSTS_TIMEOUT).await;
+                let output = output.ok()?.ok()?;
+                output.lines().find_map(|line| line.parse::<u16>().ok())
+            };
+            let spread = self.spread_names(&client, instance, (names, address), &service.id);
+            let (port, spread) = tokio::join!(attended, spread);
+            spread.map(|()| port)
+        }))
+    }
+
+    fn announce_neighbours<'a>(
+        &'a self,
+        instance: &'a Instance,
+        ports: &'a ServicePorts,
+        neighbourhood: &'a Neighbourhood,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("tell the space about its services", move |client| async move {
+            let json = serde_json::to_vec(&(ports, neighbourhood))?;
+            tell(&client, instance, SERVICES_PATH, &json).await
+        }))
     }
 
     fn set_hosts<'a>(
@@ -231,17 +271,7 @@ impl Services for Docker {
         address: IpAddr,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("change the names of a service", move |client| async move {
-            let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
-            let command = [&words[..], names].concat();
-            let set = |id| self.run_as_root(&client, id, &command, HOSTS_TIMEOUT);
-            let services = of_instance(&client, instance).await?;
-            // The others share the file of the instance. One that has ended needs no names.
-            for id in
-                services.iter().filter(|one| may_be_apart(one)).filter_map(|one| one.id.as_ref())
-            {
-                set(id).await.ok();
-            }
-            Ok(set(&instance.id.0).await?.map(drop).map_err(std::io::Error::other)?)
+            self.spread_names(&client, instance, (names, address), "").await
         }))
     }
 
@@ -376,6 +406,17 @@ impl Services for Docker {
             Ok(())
         }))
     }
+}
+
+/// Dismisses services. Podman refuses to remove one while another has its network, so a failure is retried once.
+async fn dismiss_all(client: &Client, ids: &[String]) -> EngineResult<()> {
+    let results = join_all(ids.iter().map(|id| stop::dismiss(client, id))).await;
+    for (id, result) in ids.iter().zip(results) {
+        if result.is_err() {
+            stop::dismiss(client, id).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn of_space(client: &Client, space: Uuid) -> EngineResult<Vec<ContainerSummary>> {

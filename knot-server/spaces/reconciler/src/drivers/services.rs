@@ -1,9 +1,10 @@
-//! Operations on services: containers that share the network of an instance.
+//! Operations on services: containers that run next to an instance.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{Probe, workspace::ServicePorts};
+use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -40,7 +41,55 @@ pub trait Services: Send + Sync {
         Box::pin(async { Err(StartError::Network { cause }) })
     }
 
-    /// Gives host names another address, in a running instance and the services that share its network.
+    /// Returns whether the services of such an instance can have addresses of their own.
+    fn gives_addresses(&self, _spec: &InstanceSpec) -> bool {
+        false
+    }
+
+    /// Starts a service at the address of another one, which [has its own](Services::start_service_apart).
+    ///
+    /// # Errors
+    /// As [`Driver::start`](super::Driver::start).
+    fn start_service_beside<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _spec: &'a ServiceSpec,
+        _other: &'a Service,
+        _progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Service, StartError>> {
+        let cause = "two services cannot share an address here; remove `network_mode`".to_owned();
+        Box::pin(async { Err(StartError::Network { cause }) })
+    }
+
+    /// Like [`Services::set_hosts`], for a service that has just got its own address. Also starts its attendant, a
+    /// process that reports to the instance's agent, and returns the port of that.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn introduce_service<'a>(
+        &'a self,
+        instance: &'a Instance,
+        _service: &'a Service,
+        names: &'a [String],
+        address: IpAddr,
+    ) -> BoxFuture<'a, Result<Option<u16>, Error>> {
+        Box::pin(async move { self.set_hosts(instance, names, address).await.map(|()| None) })
+    }
+
+    /// Like [`Services::announce_services`], if some have addresses of their own.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn announce_neighbours<'a>(
+        &'a self,
+        instance: &'a Instance,
+        ports: &'a ServicePorts,
+        _neighbourhood: &'a Neighbourhood,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.announce_services(instance, ports)
+    }
+
+    /// Gives host names another address, in a running instance and its services.
     ///
     /// # Errors
     /// The engine fails.
@@ -211,6 +260,30 @@ pub struct Service {
     pub ports: Vec<u16>,
     /// The program of its health check; empty for none.
     pub check: Vec<String>,
+}
+
+/// The services with addresses of their own. The agent reads this as JSON.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Neighbourhood {
+    /// The services, in the order of their start.
+    pub services: Vec<Neighbour>,
+    /// The name of the service that each declared port leads to; empty for the instance.
+    pub owners: BTreeMap<u16, String>,
+}
+
+/// A service with an address of its own.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Neighbour {
+    /// Its name in the space.
+    pub name: String,
+    /// Its address.
+    pub address: IpAddr,
+    /// All host names with this address.
+    pub names: Vec<String>,
+    /// The port of its [attendant](Services::introduce_service).
+    pub attendant: Option<u16>,
 }
 
 /// A service that has exited with a failure.

@@ -11,13 +11,15 @@ use knot_core::{
     agent::workspace::{DevContainer, Hook, Stage, line},
     model::{NoticeTopic, Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
-use knot_devcontainer::{Ceiling, Plan, Recipe};
+use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 
 use super::{
-    Origin, Setup, Watched, image_volumes, limits,
+    Origin, Setup, Watched,
+    directory::NOWHERE,
+    image_volumes, limits,
     saved::Saved,
     services::{self, Wanted},
-    starter::{Dependencies, NOWHERE, Startup},
+    starter::{Dependencies, Startup},
 };
 use crate::{
     drivers::{InstanceSpec, Progress},
@@ -47,6 +49,9 @@ struct Draft {
     services: Vec<Wanted>,
     /// The services that the space's own command waits for.
     dependencies: Dependencies,
+    networking: Networking,
+    /// The ports that the image of the space declares.
+    exposed: BTreeSet<u16>,
     container: Option<DevContainer>,
     checkout: String,
 }
@@ -65,6 +70,8 @@ impl Setup<'_> {
             bound: Vec::new(),
             services: self.template_services(),
             dependencies: Dependencies::default(),
+            networking: Networking::default(),
+            exposed: BTreeSet::new(),
             container: None,
             checkout: self.checkout_path(),
         };
@@ -88,10 +95,16 @@ impl Setup<'_> {
             caches,
             mut services,
             dependencies,
+            networking,
+            exposed,
             mut container,
             checkout,
             ..
         } = draft;
+        let addresses = self.place_services(&spec, &networking, &services);
+        let last_needed = services.iter().rposition(|one| {
+            dependencies.has(&one.spec.name) || networking.started.contains(&one.spec.name)
+        });
         let mut homes = volumes.clone();
         homes.retain(|name, path| {
             container.is_some()
@@ -102,16 +115,10 @@ impl Setup<'_> {
             homes.into_iter().partition(|(name, _)| self.has_existed(name));
         if let Some(container) = &mut container {
             container.filled = filled.into_iter().map(|(_, path)| path).collect();
-            container.has_dependencies =
-                services.iter().any(|one| dependencies.has(&one.spec.name));
+            container.has_dependencies = last_needed.is_some();
         }
         let systems = self.add_systems(origin, &mut spec, &mut services, progress).await?;
         volumes.extend(systems.volumes);
-        let has_commands = !self.template.startup_script.is_empty()
-            || !self.template.command.is_empty()
-            || container.as_ref().is_some_and(|one| {
-                one.is_new || one.hooks.iter().any(|hook| hook.stage > Stage::PostCreate)
-            });
         let mut workspace = self.workspace(checkout.clone(), may_clone);
         workspace.dotfiles.clone_from(&self.grants.dotfiles);
         workspace.container = container;
@@ -122,7 +129,7 @@ impl Setup<'_> {
         spec.hosts
             .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));
         self.add_outbound_to_all(&mut spec, &mut services);
-        for service in services.iter().filter(|service| service.is_apart) {
+        for service in services.iter().filter(|service| addresses.is_apart(&service.spec.name)) {
             spec.hosts.extend(service.names().into_iter().map(|name| (name, NOWHERE)));
         }
         let template = Template { volumes, ..self.template.template.clone() };
@@ -150,8 +157,6 @@ impl Setup<'_> {
             spec.mounts.retain(|mount| !mount.path.starts_with(OTHER_VOLUMES));
         }
         self.add_binds(origin, &checkout, &mut spec, &mut services).await?;
-        let apart =
-            services.iter().filter(|one| one.is_apart).map(|one| one.spec.name.clone()).collect();
         let (mut services, awaited): (Vec<_>, Vec<_>) =
             services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
         limits::divide(&mut spec, &mut services);
@@ -162,7 +167,7 @@ impl Setup<'_> {
         let hosts = spec.hosts.clone();
         Ok(Layout {
             spec,
-            services: Startup { services, dependencies, has_commands, apart, hosts },
+            services: Startup { services, dependencies, last_needed, addresses, exposed, hosts },
         })
     }
 
@@ -180,6 +185,7 @@ impl Setup<'_> {
             image => image?,
         };
         draft.spec.pull = Some(PullPolicy::Never);
+        draft.exposed.extend(&image.ports);
         let attached = volumes_of(&self.context.replica, self.space.id());
         let is_taken = |path: &str| {
             let bound = draft.spec.bind_mounts.iter().map(|mount| &mount.path).chain(&draft.bound);
@@ -303,6 +309,7 @@ impl Setup<'_> {
         );
         draft.checkout = plan.checkout;
         let conduct = saved.recipe.conduct_of(None);
+        draft.networking = saved.recipe.networking_of(None);
         draft.dependencies = self.dependencies(&conduct);
         let hook = |knot_devcontainer::Hook { stage: at, name, programs }| Hook {
             stage: stage(at),

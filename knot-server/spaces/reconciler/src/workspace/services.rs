@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
-    agent::workspace::Restart,
+    agent::{Probe, workspace::Restart},
     model::{self, Omission, Persist, PullPolicy, WorkspaceStatus},
 };
-use knot_devcontainer::{Conduct, Health};
+use knot_devcontainer::{Conduct, Health, Networking};
 
 use super::{
-    Setup, image_volumes,
+    Setup,
+    addresses::{Addresses, Member},
+    image_volumes,
     saved::Saved,
     starter::{Dependencies, STEP},
 };
@@ -18,7 +20,7 @@ use crate::{
     images::{self, registry_of},
 };
 
-/// Maximum number of further names of a service that follow its address.
+/// Maximum number of further names of a service in a record.
 const MAX_ALIASES: usize = 16;
 
 /// A service whose volumes have only names yet.
@@ -29,30 +31,17 @@ pub(super) struct Wanted {
     pub(super) dependencies: Dependencies,
     /// Its further host names.
     pub(super) aliases: Vec<String>,
-    /// The ports that its Compose file declares.
-    ports: BTreeSet<u16>,
+    networking: Networking,
+    /// The ports that its image declares.
+    exposed: BTreeSet<u16>,
     /// Whether a repository asks for it.
     pub(super) is_of_repository: bool,
-    /// Whether it gets an address of its own, because an earlier service has one of its ports.
-    pub(super) is_apart: bool,
 }
 
 impl Wanted {
     /// Returns all its host names.
     pub(super) fn names(&self) -> Vec<String> {
-        [&[self.spec.name.clone()][..], &self.aliases].concat()
-    }
-
-    /// Returns whether its settings may give it other ports than those of its image.
-    fn may_choose_ports(&self) -> bool {
-        let ServiceSpec { container, entrypoint, command, .. } = &self.spec;
-        let words = entrypoint.iter().chain(command).flatten().flat_map(|line| line.split(' '));
-        let is_about_ports = |word: &str| {
-            let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());
-            word == "-p"
-                || parts.any(|part| ["port", "pgport"].contains(&&*part.to_ascii_lowercase()))
-        };
-        container.environment.keys().map(String::as_str).chain(words).any(is_about_ports)
+        self.networking.names.clone()
     }
 
     /// Takes the service's volumes from those of the space, which has its checkout at this path.
@@ -111,6 +100,11 @@ impl Setup<'_> {
             memory,
             ..self.service_rights()
         };
+        let mut networking = Networking::default();
+        networking.names.push(name.clone());
+        if let Ok(Probe::Tcp(port) | Probe::Http { port, .. }) = health.parse::<Probe>() {
+            networking.ports.insert(port);
+        }
         let check = Check::of_template(health);
         let given = |words: Vec<String>| Some(words).filter(|words| !words.is_empty());
         let volumes = volumes
@@ -120,9 +114,9 @@ impl Setup<'_> {
             volumes: volumes.collect(),
             dependencies: Dependencies { healthy: depends_on, completed: Vec::new() },
             aliases: Vec::new(),
-            ports: BTreeSet::new(),
+            networking,
+            exposed: BTreeSet::new(),
             is_of_repository: false,
-            is_apart: false,
             spec: ServiceSpec {
                 name,
                 container,
@@ -171,14 +165,13 @@ impl Setup<'_> {
             .into_iter()
             .map(|(target, source)| (target, format!("{checkout}/{source}")));
         let copies = copies.collect();
-        let (mut aliases, ports) = saved.recipe.addresses_of(&name);
-        aliases.retain(|alias| *alias != name);
-        aliases.truncate(MAX_ALIASES);
+        let networking = saved.recipe.networking_of(Some(&name));
+        let aliases = networking.names.iter().skip(1).take(MAX_ALIASES).cloned().collect();
         Wanted {
             aliases,
-            ports: ports.into_iter().collect(),
+            networking,
+            exposed: BTreeSet::new(),
             is_of_repository: true,
-            is_apart: false,
             spec: ServiceSpec {
                 name,
                 container,
@@ -203,14 +196,14 @@ impl Setup<'_> {
         Dependencies { healthy: conduct.healthy.clone(), completed }
     }
 
-    /// Provides the images of services, and gives each service the volumes and the network that its image needs.
+    /// Provides the images of services, and gives each service the volumes that its image needs.
     pub(super) async fn examine_services(
         &self,
         services: &mut [Wanted],
         caches: &mut BTreeSet<String>,
     ) {
         let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else { return };
-        let (progress, mut shared_ports) = (self.journal.progress(STEP), BTreeSet::new());
+        let progress = self.journal.progress(STEP);
         for service in services {
             // The start of the service reports a failure.
             let Ok(image) = images.provide(&service.spec.container, &progress).await else {
@@ -239,12 +232,36 @@ impl Setup<'_> {
                         .to_owned(),
                 }]);
             }
-            if !service.may_choose_ports() {
-                service.ports.extend(image.ports);
-            }
-            service.is_apart = !shared_ports.is_disjoint(&service.ports);
-            shared_ports.extend(service.ports.iter().filter(|_| !service.is_apart));
+            service.exposed.extend(image.ports);
         }
+    }
+
+    /// Decides the addresses of the services of a space, and records what users must know of them.
+    pub(super) fn place_services(
+        &self,
+        spec: &InstanceSpec,
+        space: &Networking,
+        services: &[Wanted],
+    ) -> Addresses {
+        let members = Vec::from_iter(services.iter().map(|one| Member {
+            name: one.spec.name.clone(),
+            networking: one.networking.clone(),
+            exposed: one.exposed.clone(),
+        }));
+        let has_network = self.driver.services().is_some_and(|one| one.gives_addresses(spec));
+        let addresses = Addresses::of(space, &members, has_network);
+        self.journal.omit(addresses.omissions.iter().cloned());
+        // A port must not have the name of a service that it does not lead to.
+        self.journal.update(|status| {
+            for (port, label) in &mut status.ports {
+                if addresses.is_apart(label)
+                    && addresses.owners.get(port).is_some_and(String::is_empty)
+                {
+                    label.clear();
+                }
+            }
+        });
+        addresses
     }
 
     fn service_rights(&self) -> InstanceSpec {

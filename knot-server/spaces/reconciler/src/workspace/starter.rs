@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -18,7 +18,12 @@ use knot_core::{
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::{Setup, journal::Journal};
+use super::{
+    Setup,
+    addresses::Addresses,
+    directory::{Directory, NOWHERE},
+    journal::Journal,
+};
 use crate::{
     context::Context,
     drivers::{
@@ -29,8 +34,6 @@ use crate::{
 
 /// The name of the step.
 pub(super) const STEP: &str = "services";
-/// The address of a service that does not run. A connection to it fails at once.
-pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);
 /// How long a service may run if another one waits for its end.
@@ -60,10 +63,11 @@ pub(crate) struct Startup {
     pub(super) services: Vec<(ServiceSpec, Dependencies)>,
     /// Those of the space's own command.
     pub(super) dependencies: Dependencies,
-    /// Whether a command of the space may need its services.
-    pub(super) has_commands: bool,
-    /// The names of the services that get an address of their own.
-    pub(super) apart: BTreeSet<String>,
+    /// The position of the last service that this command needs. A later one may need the command to become healthy.
+    pub(super) last_needed: Option<usize>,
+    pub(super) addresses: Addresses,
+    /// The ports that the image of the space declares.
+    pub(super) exposed: BTreeSet<u16>,
     /// The host names of the space.
     pub(super) hosts: BTreeMap<String, IpAddr>,
 }
@@ -85,14 +89,17 @@ impl Setup<'_> {
             start_deadline: self.context.options.start_deadline,
             instance,
             startup,
-            hosts: startup.hosts.clone(),
+            directory: Directory {
+                engine,
+                instance,
+                addresses: &startup.addresses,
+                hosts: startup.hosts.clone(),
+                neighbours: Vec::new(),
+            },
             engine,
             progress: &step.progress,
             states: BTreeMap::new(),
         };
-        // A later service may need the space's command to become healthy.
-        let last_needed =
-            startup.services.iter().rposition(|(one, _)| startup.dependencies.has(&one.name));
         for (position, (spec, dependencies)) in startup.services.iter().enumerate() {
             match starter.wait_for(dependencies).await {
                 Ok(()) => starter.start(spec).await,
@@ -105,17 +112,16 @@ impl Setup<'_> {
                         .await;
                 }
             }
-            if last_needed == Some(position) {
+            if startup.last_needed == Some(position) {
                 starter.wait_for(&startup.dependencies).await.ok();
                 engine.announce_dependencies(instance).await?;
             }
         }
-        if startup.has_commands {
-            let healthy = startup.services.iter().map(|(one, _)| one.name.clone()).collect();
-            starter.wait_for(&Dependencies { healthy, completed: Vec::new() }).await.ok();
-        }
+        // The first command may come from outside, as soon as the space runs.
+        let healthy = startup.services.iter().map(|(one, _)| one.name.clone()).collect();
+        starter.wait_for(&Dependencies { healthy, completed: Vec::new() }).await.ok();
         let ports = starter.ports();
-        engine.announce_services(instance, &ports).await?;
+        starter.directory.announce(&ports).await?;
         step.end(ports.len() == startup.services.len());
         Ok(())
     }
@@ -146,8 +152,7 @@ struct Starter<'a> {
     start_deadline: Duration,
     instance: &'a Instance,
     startup: &'a Startup,
-    /// The host names of the space, as they are now.
-    hosts: BTreeMap<String, IpAddr>,
+    directory: Directory<'a>,
     engine: &'a dyn Services,
     progress: &'a Progress,
     states: BTreeMap<String, State>,
@@ -161,7 +166,7 @@ impl Starter<'_> {
         let shared = Arc::clone(&shortfalls);
         let progress =
             self.progress.clone().with_shortfalls(move |why| shared.lock().push(why.to_owned()));
-        let launched = timeout(limit, self.launch(spec, &progress)).await;
+        let launched = timeout(limit, self.directory.launch(spec, &progress)).await;
         let omission =
             |why| Omission { source: format!("service {name}"), what: "a bind".to_owned(), why };
         self.journal.omit(std::mem::take(&mut *shortfalls.lock()).into_iter().map(omission));
@@ -173,26 +178,6 @@ impl Starter<'_> {
             Err(_) => format!("did not start within {} s", limit.as_secs()),
         };
         self.fail(name, &why).await;
-    }
-
-    async fn launch(
-        &mut self,
-        spec: &ServiceSpec,
-        progress: &Progress,
-    ) -> Result<Service, Failure> {
-        let Self { engine, instance, .. } = *self;
-        if !self.startup.apart.contains(&spec.name) {
-            return Ok(engine.start_service(instance, spec, progress).await?);
-        }
-        let (mut spec, names) = (spec.clone(), names_of(self.journal, &spec.name));
-        spec.container.hosts.clone_from(&self.hosts);
-        spec.container.hosts.retain(|name, _| !names.contains(name));
-        let (service, address) = engine.start_service_apart(instance, &spec, progress).await?;
-        engine.set_hosts(instance, &names, address).await?;
-        progress
-            .line(format!("{} has the address {address}: another service has its port", spec.name));
-        self.hosts.extend(names.into_iter().map(|name| (name, address)));
-        Ok(service)
     }
 
     /// Waits until the dependencies hold, or have failed. The error is a service that has not completed.
@@ -215,6 +200,7 @@ impl Starter<'_> {
         let state = match self.outcome(&service, must_end).await {
             Outcome::Reached(Readiness::Ended(0)) => {
                 self.progress.line(format!("{name} has finished"));
+                self.directory.release(name).await;
                 State::Completed
             }
             Outcome::Reached(Readiness::Ended(status)) => {
@@ -299,18 +285,26 @@ impl Starter<'_> {
 
     async fn fail(&mut self, name: &str, why: &str) {
         self.states.insert(name.to_owned(), State::Failed);
+        self.directory.release(name).await;
+        self.directory.note(&names_of(self.journal, name), NOWHERE);
         withdraw_names(self.journal, self.engine, self.instance, name).await;
         record_failure(self.journal, name, why);
     }
 
     /// Returns the ports of all services that have not failed.
-    fn ports(self) -> ServicePorts {
-        let ports = |(name, state)| match state {
-            State::Started(service) | State::Healthy(service) => Some((name, service.ports)),
-            State::Completed => Some((name, Vec::new())),
-            State::Failed => None,
+    fn ports(&self) -> ServicePorts {
+        let Startup { addresses, exposed, .. } = self.startup;
+        let ports = |(name, state): (&String, &State)| {
+            let mut ports = match state {
+                State::Started(service) | State::Healthy(service) => service.ports.clone(),
+                State::Completed => Vec::new(),
+                State::Failed => return None,
+            };
+            // The agent waits for these ports, and a worker on the space's image never listens on them.
+            ports.retain(|port| !(addresses.is_apart(name) && exposed.contains(port)));
+            Some((name.clone(), ports))
         };
-        self.states.into_iter().filter_map(ports).collect()
+        self.states.iter().filter_map(ports).collect()
     }
 }
 

@@ -15,7 +15,9 @@ use crate::docker::{
     container::SystemLabels,
     empty,
     engine::{Client, EngineResult, failure::refusal},
-    labels::{SCRATCH, SERVICE_CONTAINER, SYSTEM, SYSTEM_ORIGIN, SYSTEM_SETTINGS, VISITED},
+    labels::{
+        SCRATCH, SERVICE_CONTAINER, SERVICE_SPACE, SYSTEM, SYSTEM_ORIGIN, SYSTEM_SETTINGS, VISITED,
+    },
     names::{Claim, SystemName},
     scratch::{Scratch, bare},
     stop,
@@ -125,8 +127,25 @@ impl Docker {
                     self.detach_service(client, service.name.id).await?;
                 }
             }
+            self.detach_sharers(client, one).await?;
             remove_visitors(client, one).await?;
             client.remove(&one.container).await?;
+        }
+        Ok(())
+    }
+
+    /// On Podman, detaches the systems that have the network of a service's container.
+    async fn detach_sharers(&self, client: &Client, service: &Kept) -> EngineResult<()> {
+        let space = service.label(SERVICE_SPACE);
+        if !client.about.is_podman || space.is_empty() {
+            return Ok(());
+        }
+        let shared = Some(format!("container:{}", service.container));
+        for other in Kept::all(client, &[format!("{SERVICE_SPACE}={space}")]).await? {
+            let details = client.inspect(&other.container).await?;
+            if details.and_then(|details| details.host_config?.network_mode) == shared {
+                self.detach_service(client, other.name.id).await?;
+            }
         }
         Ok(())
     }

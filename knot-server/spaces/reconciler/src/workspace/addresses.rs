@@ -1,0 +1,177 @@
+//! Decides which address each service has, and which container a port of the space leads to.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_core::model::Omission;
+use knot_devcontainer::Networking;
+
+/// A service, as far as its address is concerned.
+#[derive(Clone, Default)]
+pub(super) struct Member {
+    pub(super) name: String,
+    /// Without a group for a service of the template, or of a space that was built by 0.2.0 or earlier.
+    pub(super) networking: Networking,
+    /// The ports that its image declares.
+    pub(super) exposed: BTreeSet<u16>,
+}
+
+impl Member {
+    /// Returns the ports that it needs at a shared address. Declaring another port replaces those of the image.
+    fn ports(&self) -> &BTreeSet<u16> {
+        if self.networking.ports.is_subset(&self.exposed) {
+            &self.exposed
+        } else {
+            &self.networking.ports
+        }
+    }
+}
+
+/// The address of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// That of the space.
+    Shared,
+    /// One of its own. Contains the host names of all services at this address.
+    Own(Vec<String>),
+    /// That of this earlier service.
+    Beside(String),
+    /// None, for this reason. The service must not start.
+    Refused(String),
+}
+
+/// The addresses of a space's services.
+#[derive(Default)]
+pub(super) struct Addresses {
+    pub(super) places: BTreeMap<String, Place>,
+    /// The service with a [`Place::Own`] that each declared port leads to; empty for the space.
+    pub(super) owners: BTreeMap<u16, String>,
+    pub(super) omissions: Vec<Omission>,
+}
+
+impl Addresses {
+    /// Places services, which are in the order of their start. `has_network` says whether the engine can give them
+    /// addresses of their own.
+    pub(super) fn of(space: &Networking, services: &[Member], has_network: bool) -> Self {
+        let mut all = Self::default();
+        for service in services {
+            let place = match &service.networking.group {
+                Some(group) if has_network => all.in_group(service, group, space, services),
+                _ => all.next_to_space(service, space, services, has_network),
+            };
+            if let Place::Beside(first) = &place
+                && let Some(Place::Own(names)) = all.places.get_mut(first)
+            {
+                names.extend_from_slice(&service.networking.names);
+            }
+            all.places.insert(service.name.clone(), place);
+        }
+        all.assign_ports(space, services);
+        all
+    }
+
+    /// Returns whether a service lacks the address of the space.
+    pub(super) fn is_apart(&self, service: &str) -> bool {
+        self.places.get(service).is_some_and(|place| *place != Place::Shared)
+    }
+
+    fn in_group(&self, service: &Member, group: &str, space: &Networking, all: &[Member]) -> Place {
+        if space.group.as_deref() == Some(group) {
+            return Place::Shared;
+        }
+        // A service of the template may have taken the place of the one that `network_mode` names.
+        let first =
+            all.iter().find(|one| one.networking.group.as_deref().unwrap_or(&one.name) == group);
+        match first.and_then(|one| self.places.get_key_value(&one.name)) {
+            Some((name, Place::Own(_))) => Place::Beside(name.clone()),
+            Some((_, place)) => place.clone(),
+            None => Place::Own(service.networking.names.clone()),
+        }
+    }
+
+    /// Gives a service the address of the space, unless one of its ports is taken there.
+    fn next_to_space(
+        &mut self,
+        service: &Member,
+        space: &Networking,
+        all: &[Member],
+        has_network: bool,
+    ) -> Place {
+        let Networking { group, names, ports, .. } = &service.networking;
+        // The author of a `network_mode` has chosen ports that fit together.
+        let mut others = all.iter().filter(|one| {
+            self.places.get(&one.name) == Some(&Place::Shared)
+                && (group.is_none() || one.networking.group != *group)
+        });
+        let of_service = others
+            .find_map(|one| Some((&one.name, *one.ports().intersection(service.ports()).next()?)));
+        let main = space.names.first().filter(|_| group.is_some() && *group != space.group);
+        let of_space = main.zip(space.ports.intersection(ports).next().copied());
+        let Some((other, port)) = of_service.or(of_space) else {
+            let is_taken =
+                |port: &&u16| space.ports.contains(port) || space.forwarded.contains(port);
+            if let Some((main, port)) = main.zip(service.ports().iter().find(is_taken)) {
+                let why = format!(
+                    "{main} has this port too, and the template gives both one address; if both \
+                     listen on it, change one port"
+                );
+                self.omit(service, format!("port {port}"), why);
+            }
+            return Place::Shared;
+        };
+        let remedy =
+            "name its real port in `expose` of the Compose file, or in `health` of the template";
+        if !has_network {
+            return Place::Refused(format!(
+                "{} and {other} both have port {port}, and share one address because the space has \
+                 no network of its own; let one listen elsewhere, and {remedy}",
+                service.name
+            ));
+        }
+        let why =
+            format!("{other} has port {port} too; connect to the service by name, or {remedy}");
+        self.omit(service, "its ports on localhost".to_owned(), why);
+        Place::Own(names.clone())
+    }
+
+    /// Gives each port to the first container that declares it: `forwardPorts` with a service's name comes before
+    /// the space, that before the Compose file, and that before images.
+    fn assign_ports(&mut self, space: &Networking, services: &[Member]) {
+        services.iter().for_each(|one| self.claim(&one.name, &one.networking.forwarded));
+        let mut of_space = &space.ports | &space.forwarded;
+        of_space.retain(|port| !self.owners.contains_key(port));
+        self.claim("", &of_space);
+        services.iter().for_each(|one| self.claim(&one.name, &one.networking.ports));
+        services.iter().for_each(|one| self.claim(&one.name, &one.exposed));
+        for service in services {
+            let name = &service.name;
+            if matches!(self.places.get(name), Some(Place::Own(_) | Place::Beside(_)))
+                && let Some(port) = service.ports().intersection(&of_space).next()
+            {
+                let why = format!(
+                    "this number opens the space's own port; to open the service's, write \
+                     \"{name}:{port}\" in forwardPorts"
+                );
+                let why = knot_devcontainer::harmless(&why);
+                self.omit(service, format!("forwarding port {port}"), why);
+            }
+        }
+    }
+
+    fn claim(&mut self, service: &str, ports: &BTreeSet<u16>) {
+        let owner = match self.places.get(service) {
+            Some(Place::Own(_)) => service,
+            Some(Place::Beside(first)) => first.as_str(),
+            Some(Place::Shared | Place::Refused(_)) | None => "",
+        };
+        for port in ports {
+            self.owners.entry(*port).or_insert_with(|| owner.to_owned());
+        }
+    }
+
+    fn omit(&mut self, service: &Member, what: String, why: String) {
+        self.omissions.push(Omission { source: format!("service {}", service.name), what, why });
+    }
+}

@@ -1,0 +1,72 @@
+//! Tests of the addresses of services.
+
+use super::*;
+
+fn member(name: &str, group: Option<&str>, exposed: u16) -> Member {
+    let mut one = Member { name: name.to_owned(), exposed: [exposed].into(), ..Member::default() };
+    one.networking.names.push(name.to_owned());
+    one.networking.group = group.map(str::to_owned);
+    one
+}
+
+fn alone(name: &str, exposed: u16) -> Member {
+    member(name, Some(name), exposed)
+}
+
+fn own(names: &str) -> Place {
+    Place::Own(names.split(' ').map(str::to_owned).collect())
+}
+
+#[test]
+fn only_network_mode_shares_an_address() {
+    let services = [
+        alone("db", 5432),
+        alone("test-db", 5432),
+        member("pool", Some("db"), 6432),
+        member("cache", Some("app"), 6379),
+        member("second", Some("app"), 6379),
+    ];
+    let all = Addresses::of(&alone("app", 1).networking, &services, true);
+    let beside = Place::Beside("db".to_owned());
+    assert_eq!(
+        services.map(|one| all.places[&one.name].clone()),
+        [own("db pool"), own("test-db"), beside, Place::Shared, Place::Shared]
+    );
+    assert_eq!([5432, 6432, 6379].map(|port| all.owners[&port].as_str()), ["db", "db", ""]);
+    assert!(all.omissions.is_empty());
+}
+
+#[test]
+fn a_forwarded_port_belongs_to_the_container_that_it_names() {
+    let (mut space, mut test) = (alone("app", 1).networking, alone("test-db", 5432));
+    space.forwarded.insert(3000);
+    test.networking.forwarded.insert(5432);
+    let all = Addresses::of(&space, &[alone("charts", 3000), alone("db", 5432), test], true);
+    assert_eq!([3000, 5432].map(|port| all.owners[&port].as_str()), ["", "test-db"]);
+    assert!(all.omissions[0].why.contains("charts:3000"));
+}
+
+#[test]
+fn without_a_network_a_clash_names_both_services() {
+    let (mut space, mut web, mut moved) =
+        (alone("app", 1).networking, alone("web", 1), alone("moved", 5432));
+    space.ports.insert(80);
+    web.networking.ports.insert(80);
+    moved.networking.ports.insert(5433);
+    let all = Addresses::of(&space, &[alone("db", 5432), alone("test", 5432), web, moved], false);
+    for (name, part) in [("test", "test and db both have port 5432"), ("web", "web and app")] {
+        assert!(matches!(&all.places[name], Place::Refused(why) if why.contains(part)), "{name}");
+    }
+    assert!(!all.is_apart("db") && !all.is_apart("moved"));
+}
+
+#[test]
+fn services_of_templates_and_earlier_builds_stay_on_localhost_unless_they_clash() {
+    let services =
+        [member("db", None, 5432), member("test", None, 5432), member("pool", Some("db"), 6432)];
+    let all = Addresses::of(&Networking::default(), &services, true);
+    assert_eq!(
+        services.map(|one| all.places[&one.name].clone()),
+        [Place::Shared, own("test"), Place::Shared]
+    );
+}

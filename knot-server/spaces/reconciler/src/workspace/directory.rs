@@ -1,0 +1,109 @@
+//! Starts each service at its address, and keeps the host names of a space up to date during that.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
+
+use knot_core::agent::workspace::ServicePorts;
+
+use super::addresses::{Addresses, Place};
+use crate::{
+    drivers::{
+        Error, Instance, Neighbour, Neighbourhood, Progress, Service, ServiceSpec, Services,
+    },
+    failure::Failure,
+};
+
+/// The address of a service that does not run. A connection to it fails at once.
+pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+
+/// The addresses that the services of an instance have got so far.
+pub(super) struct Directory<'a> {
+    pub(super) engine: &'a dyn Services,
+    pub(super) instance: &'a Instance,
+    pub(super) addresses: &'a Addresses,
+    /// The host names of the space, as they are now.
+    pub(super) hosts: BTreeMap<String, IpAddr>,
+    pub(super) neighbours: Vec<(Neighbour, Service)>,
+}
+
+impl Directory<'_> {
+    pub(super) async fn launch(
+        &mut self,
+        spec: &ServiceSpec,
+        progress: &Progress,
+    ) -> Result<Service, Failure> {
+        let Self { engine, instance, addresses, .. } = *self;
+        match addresses.places.get(&spec.name) {
+            None | Some(Place::Shared) => {
+                Ok(engine.start_service(instance, spec, progress).await?)
+            }
+            Some(Place::Own(names)) => self.launch_apart(spec, names, progress).await,
+            Some(Place::Beside(first)) => {
+                let Some((_, other)) = self.neighbours.iter().find(|(one, _)| one.name == *first)
+                else {
+                    return Err(Failure(format!(
+                        "it needs the network of {first}, which does not run"
+                    )));
+                };
+                Ok(engine.start_service_beside(instance, spec, other, progress).await?)
+            }
+            Some(Place::Refused(why)) => Err(Failure(why.clone())),
+        }
+    }
+
+    async fn launch_apart(
+        &mut self,
+        spec: &ServiceSpec,
+        names: &[String],
+        progress: &Progress,
+    ) -> Result<Service, Failure> {
+        let Self { engine, instance, .. } = *self;
+        let mut spec = spec.clone();
+        spec.container.hosts.clone_from(&self.hosts);
+        // Its address is not known yet. A program can both listen on this one and connect to it.
+        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        spec.container.hosts.extend(names.iter().map(|name| (name.clone(), any)));
+        let (service, address) = engine.start_service_apart(instance, &spec, progress).await?;
+        if address == NOWHERE {
+            return Ok(service);
+        }
+        // An engine reuses the address of a service that has ended.
+        let ended = self.neighbours.iter().find(|(one, _)| one.address == address);
+        if let Some(name) = ended.map(|(one, _)| one.name.clone()) {
+            self.release(&name).await;
+        }
+        let attendant = engine.introduce_service(instance, &service, names, address).await?;
+        progress.line(format!("{} has the address {address}", spec.name));
+        self.note(names, address);
+        let neighbour = Neighbour { name: spec.name, address, names: names.to_vec(), attendant };
+        self.neighbours.push((neighbour, service.clone()));
+        Ok(service)
+    }
+
+    /// Records the address that later services get for these names.
+    pub(super) fn note(&mut self, names: &[String], address: IpAddr) {
+        self.hosts.extend(names.iter().map(|name| (name.clone(), address)));
+    }
+
+    /// Makes the names of a service that has ended reach nothing, if it had an address of its own.
+    pub(super) async fn release(&mut self, service: &str) {
+        if let Some(position) = self.neighbours.iter().position(|(one, _)| one.name == service) {
+            let (ended, _) = self.neighbours.remove(position);
+            // An engine that fails here also fails the announcement.
+            self.engine.set_hosts(self.instance, &ended.names, NOWHERE).await.ok();
+            self.note(&ended.names, NOWHERE);
+        }
+    }
+
+    /// Tells the agent that the services have started.
+    pub(super) async fn announce(&self, ports: &ServicePorts) -> Result<(), Error> {
+        if self.neighbours.is_empty() {
+            return self.engine.announce_services(self.instance, ports).await;
+        }
+        let services = self.neighbours.iter().map(|(one, _)| one.clone()).collect();
+        let all = Neighbourhood { services, owners: self.addresses.owners.clone() };
+        self.engine.announce_neighbours(self.instance, ports, &all).await
+    }
+}
