@@ -9,6 +9,7 @@ mod binds;
 mod builder;
 mod check;
 mod construct;
+mod described;
 mod directory;
 mod dockerfile;
 mod downloads;
@@ -20,11 +21,13 @@ mod install;
 mod journal;
 mod layout;
 mod limits;
+mod notices;
 mod saved;
 mod saving;
 mod services;
 mod starter;
 mod systems;
+mod wildcards;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,15 +1,12 @@
 //! The steps from a repository to the image in which its creation commands run.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use knot_core::{
     agent::workspace::digest,
-    model::{EngineAccess, Omission, PullPolicy, Repository, SetupProblemKind, Template},
+    model::{EngineAccess, PullPolicy, Repository, SetupProblemKind, Template},
 };
-use knot_devcontainer::{Base, Config, Files, ImageConfig, ImageName, Project, Reading, Recipe};
+use knot_devcontainer::{Config, Files, ImageConfig, Project, Reading, Recipe};
 use knot_input::{
     address::HostPort,
     outgoing::{Entry, destination},
@@ -17,7 +14,9 @@ use knot_input::{
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{Origin, Setup, Watched, builder::Builder, saved::Saved};
+use super::{
+    Origin, Setup, Watched, builder::Builder, described::Provided, notices::Notices, saved::Saved,
+};
 use crate::{
     drivers::{ImageDetails, Images, InstanceSpec, Progress},
     failure::Failure,
@@ -91,17 +90,22 @@ impl Setup<'_> {
         }
     }
 
-    /// Starts a builder from the template's image. Certificates and proxies may be in its mounts and variables.
+    /// Returns a builder with the template's image. Certificates and proxies may be in its mounts and variables.
+    pub(super) fn template_builder(&self) -> InstanceSpec {
+        let InstanceSpec { image, pull, registry, environment, bind_mounts, .. } =
+            self.plain.clone();
+        let pull = pull.filter(|pull| *pull == PullPolicy::Never).or(Some(PullPolicy::Missing));
+
+        InstanceSpec { image, pull, registry, environment, bind_mounts, ..self.builder_spec() }
+    }
+
+    /// Starts such a builder with the checkout.
     pub(super) async fn start_with_checkout(
         &self,
         images: &dyn Images,
         progress: &Progress,
     ) -> Result<Builder, Failure> {
-        let InstanceSpec { image, pull, registry, environment, bind_mounts, .. } =
-            self.plain.clone();
-        let pull = pull.filter(|pull| *pull == PullPolicy::Never).or(Some(PullPolicy::Missing));
-        let mut spec =
-            InstanceSpec { image, pull, registry, environment, bind_mounts, ..self.builder_spec() };
+        let mut spec = self.template_builder();
         images.provide(&spec, progress).await?;
         let path = self.checkout_path();
         let volumes = [(Repository::VOLUME.to_owned(), path.clone())].into();
@@ -125,13 +129,12 @@ impl Construction<'_> {
             return Ok(Origin::unread(true));
         };
         let initialized = setup.initialize(self.builder, &path, &config).await;
-        let (initializes, mut omissions) =
-            (initialized == Ok(true), Vec::from_iter(initialized.err()));
+        let (initializes, mut notices) = (initialized == Ok(true), Notices::new(&setup.journal));
+        notices.own.extend(initialized.err());
         let mut project = self.read(&path, config, watched).await?;
-        let described = match &project.base {
-            Some(base) => self.image(&project, base, "", &path, &mut omissions).await?,
-            None => None,
-        };
+        notices.add_of_files(project.omissions());
+        let provided = &mut Provided::new();
+        let described = self.image(&project, "", &path, provided, &mut notices.own).await?;
         let template_image = described.is_none().then(|| setup.template.image.clone());
         let (name, base) = match described {
             Some(described) => described,
@@ -140,14 +143,14 @@ impl Construction<'_> {
                 images.provide(&setup.plain, &Progress::ignored()).await?,
             ),
         };
-        let services = self.service_images(&project, &path, &mut omissions).await?;
+        let services = self.service_images(&project, &path, provided, &mut notices.own).await?;
         project.services.retain(|name, _| services.contains_key(name));
         let ImageDetails {
             id, user, environment, entrypoint, command, directory, metadata, ..
         } = base;
         let config =
             ImageConfig { name, user, environment, entrypoint, command, directory, metadata };
-        let (features, image) = self.add_features(&project, &config, id, &mut omissions).await?;
+        let (features, image) = self.add_features(&project, &config, id, &mut notices).await?;
         for (name, image) in &services {
             images.keep(image, &images::of_service(setup.space.id(), name)).await?;
         }
@@ -159,12 +162,13 @@ impl Construction<'_> {
             volumes_reset_at: setup.space.volumes_reset_at,
             template_image,
             home: None,
-            omissions,
+            omissions: notices.own.clone(),
             initializes,
             access: std::mem::take(&mut self.access.lock()),
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
         saved.description()?;
+        notices.discard();
         Box::pin(setup.settle_binds(images, self.builder, &image, &mut saved)).await?;
         Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
     }
@@ -237,117 +241,6 @@ impl Construction<'_> {
         let content = self.builder.read(&path).await?;
         watched.insert(path, content.as_deref().map(digest));
         Ok(content)
-    }
-
-    /// Returns the ids of the services' images. The space starts without a service whose image fails, unless
-    /// that would reset the service's system.
-    async fn service_images(
-        &self,
-        project: &Project,
-        path: &str,
-        omissions: &mut Vec<Omission>,
-    ) -> Result<BTreeMap<String, String>, Failure> {
-        let mut ids = BTreeMap::new();
-        for (name, base) in &project.services {
-            match self.image(project, base, name, path, omissions).await {
-                Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
-                Err(Failure(why)) => {
-                    if self.setup.needs_described_image(name).await? {
-                        return Err(Failure(format!("service {name} has no image: {why}")));
-                    }
-                    let why = format!("{why}; then rebuild the space");
-                    let message = format!("service {name} has no image: {why}");
-                    self.setup.journal.problem(SetupProblemKind::NoImage, name, message);
-                    omissions.push(Omission {
-                        source: path.to_owned(),
-                        what: format!("service {name}"),
-                        why,
-                    });
-                }
-            }
-        }
-        Ok(ids)
-    }
-
-    /// Fetches or builds the image of the space, or of the `service` with this name. Returns it with its
-    /// name for users, or `None` if the host policy does not allow it.
-    async fn image(
-        &self,
-        project: &Project,
-        base: &Base,
-        service: &str,
-        source: &str,
-        omissions: &mut Vec<Omission>,
-    ) -> Result<Option<(String, ImageDetails)>, Failure> {
-        let (name, bases, is_build) = match base {
-            Base::Image(image) => (&image.full, std::slice::from_ref(image), false),
-            Base::Build(build) => (&build.source, &build.images[..], true),
-        };
-        let registries = bases.iter().map(|image| EngineAccess::Registry(image.host.clone()));
-        let wanted = is_build.then_some(EngineAccess::Build).into_iter().chain(registries);
-        let beyond = "the template drops capabilities, chooses a runtime or limits `outgoing`, and a build would \
-                      ignore that; name an image, or use another template";
-        let beyond = (is_build && !self.setup.allows_builds()).then(|| beyond.to_owned());
-        let is_needed = self.setup.needs_described_image(service).await?;
-        if let Some(why) =
-            beyond.or_else(|| self.denial(wanted, if is_needed { "restart" } else { "rebuild" }))
-        {
-            if is_needed {
-                return Err(Failure(format!("{name}: {why}")));
-            }
-            let what = match service {
-                "" => format!("{name}, in whose place the space runs the template's image"),
-                _ => format!("service {service}, from {name}"),
-            };
-            omissions.push(Omission { source: source.to_owned(), what, why });
-            return Ok(None);
-        }
-        let mut pulled = Vec::new();
-        if !bases.is_empty() {
-            let step = self.setup.journal.begin(format!("pull {service}").trim_end()).await;
-            let all = self.pull(bases, &step.progress).await;
-            pulled = step.with(all)?;
-        }
-        let file = project.dockerfile(Some(service).filter(|name| !name.is_empty()));
-        let (Base::Build(build), Some(file)) = (base, file) else {
-            return Ok(pulled.pop().map(|image| (name.clone(), image)));
-        };
-        let step = self.setup.journal.begin(format!("build {service}").trim_end()).await;
-        let built =
-            self.build((build, file), &pulled, service.is_empty(), omissions, &step.progress).await;
-        Ok(Some((name.clone(), step.with(built)?)))
-    }
-
-    /// Fetches images with the owner's logins. That proves the owner's right to those that the engine has.
-    async fn pull(
-        &self,
-        names: &[ImageName],
-        progress: &Progress,
-    ) -> Result<Vec<ImageDetails>, Failure> {
-        let mut pulled = Vec::new();
-        for ImageName { host, full, .. } in names {
-            if let Some(image) = self.present(full).await? {
-                progress.line(format!("using the engine's {full}: the template has `pull: never`"));
-                pulled.push(image);
-                continue;
-            }
-            pulled.push(
-                self.images.pull(full, self.setup.grants.registries.get(host), progress).await?,
-            );
-        }
-        Ok(pulled)
-    }
-
-    /// Under `pull: never`, returns an image of the engine that needs no proof: the template's, or an operator's.
-    async fn present(&self, name: &str) -> Result<Option<ImageDetails>, Failure> {
-        if self.setup.template.pull != Some(PullPolicy::Never) {
-            return Ok(None);
-        }
-        let Some(image) = self.images.inspect(name).await? else { return Ok(None) };
-        let of_template = self.images.inspect(&self.setup.plain.image).await?;
-        let is_free = of_template.is_some_and(|own| own.id == image.id)
-            || self.images.is_preloaded(name).await?;
-        Ok(is_free.then_some(image))
     }
 
     /// Returns a host that the engine or this server would dial for the repository, although the space may not.

@@ -3,14 +3,17 @@
 use std::{collections::BTreeMap, io};
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-use knot_core::{agent::builder::Pack, model::Omission};
-use knot_devcontainer::{BaseImage, Build, Dockerfile, ImageConfig};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use knot_core::{
+    agent::builder::{Pack, Request},
+    model::Omission,
+};
+use knot_devcontainer::{Attachment, BaseImage, Build, Dockerfile, ImageConfig};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::{construct::Construction, downloads::advise};
+use super::{builder::Builder, construct::Construction, downloads::advise, notices::converted};
 use crate::{
     drivers::{BuildSpec, ImageDetails, Progress},
     failure::Failure,
@@ -21,13 +24,16 @@ use crate::{
 const MAX_CONTEXT: usize = 2 << 30;
 /// Number of chunks between the builder and the engine.
 const QUEUE_CAPACITY: usize = 16;
+/// The directory that a builder for downloads has in place of a checkout.
+const DOWNLOAD: &str = "/.knot-download";
 
 impl Construction<'_> {
-    /// `bases` are the images that the Dockerfile names.
+    /// `bases` are the images that the Dockerfile names. `ids` has the placeholders and ids of those that services build.
     pub(super) async fn build(
         &self,
         (build, file): (&Build, &Dockerfile),
         bases: &[ImageDetails],
+        mut ids: Vec<(String, String)>,
         is_for_space: bool,
         omissions: &mut Vec<Omission>,
         progress: &Progress,
@@ -40,17 +46,70 @@ impl Construction<'_> {
             )));
         }
         let settings: Vec<_> = bases.iter().map(settings).collect();
-        let preparation = self.setup.preparation(self.images, build, bases).await?;
+        let mut preparation = self.setup.preparation(self.images, build, bases).await?;
         let secret = self.setup.secret_arguments(build);
-        let (build, omitted) =
+        let mut prepared =
             file.prepared(&settings, self.setup.proxies(), is_for_space, &preparation)?;
-        let (build, arguments) = (&build, &build.arguments);
-        omissions.extend(omitted.into_iter().map(|omission| Omission {
-            source: omission.source,
-            what: omission.what,
-            why: omission.why,
-        }));
-        let context = self.read_context(build, None).await?;
+        preparation.unmatched = self.builder.unmatched(&prepared, progress).await;
+        if !preparation.unmatched.is_empty() {
+            prepared =
+                file.prepared(&settings, self.setup.proxies(), is_for_space, &preparation)?;
+        }
+        omissions.extend(prepared.omissions.into_iter().map(converted));
+        ids.extend(self.attach(prepared.attachments, progress).await?);
+        let mut build = prepared.build;
+        for (placeholder, id) in &ids {
+            build.replace_image(placeholder, id);
+        }
+        self.run_build(self.builder, &build, bases, secret, progress).await
+    }
+
+    /// Turns attachments into images, and returns their placeholders and ids.
+    async fn attach(
+        &self,
+        attachments: Vec<Attachment>,
+        progress: &Progress,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let (mut ids, mut downloader) = (Vec::new(), None::<Builder>);
+        for attachment in attachments {
+            let Attachment { name, source, dockerfile, program, context, ignore, only, .. } =
+                attachment;
+            progress.line(format!("reading {source}"));
+            let build = Build { source, dockerfile, context, ignore, only, ..Build::default() };
+            let mut builder = self.builder;
+            if !program.is_empty() {
+                let running = match downloader.take() {
+                    Some(running) => running,
+                    None => self.start_downloader().boxed().await?,
+                };
+                builder = &*downloader.insert(running);
+                download(builder, program, progress).await.map_err(|Failure(why)| {
+                    advise(&format!("cannot download {}: {why}", build.source))
+                })?;
+            }
+            let image = self.run_build(builder, &build, &[], BTreeMap::new(), progress).await?;
+            ids.push((name, image.id));
+        }
+        Ok(ids)
+    }
+
+    /// Starts a builder that has the space's network, but neither the checkout nor the owner's credentials.
+    async fn start_downloader(&self) -> Result<Builder, Failure> {
+        let mut spec = self.setup.template_builder();
+        spec.launch.workspace = Some(Box::new(self.setup.workspace(DOWNLOAD.to_owned(), false)));
+        self.setup.start_builder(spec).await
+    }
+
+    /// Builds a rewritten Dockerfile whose context is in `builder`. Only the engine gets the `secret` arguments.
+    async fn run_build(
+        &self,
+        builder: &Builder,
+        build: &Build,
+        bases: &[ImageDetails],
+        secret: BTreeMap<String, String>,
+        progress: &Progress,
+    ) -> Result<ImageDetails, Failure> {
+        let (context, arguments) = (builder.read_context(build, None).await?, &build.arguments);
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
         let inputs = (&build.dockerfile, arguments, &build.target, ids, &context);
         let inputs = [serde_json::to_vec(&inputs)?, self.setup.outbound_inputs()].concat();
@@ -69,7 +128,7 @@ impl Construction<'_> {
         let spec = BuildSpec { like, dockerfile: &dockerfile, arguments, target, short: &short };
         let built = async { Ok(self.images.build(spec, archive, progress).await?) };
         let sent = async move {
-            match self.read_context(build, Some(&sender)).await? == context {
+            match builder.read_context(build, Some(&sender)).await? == context {
                 true => Ok(()),
                 false => Err(Failure(format!(
                     "the context of {} changed during its build",
@@ -87,7 +146,9 @@ impl Construction<'_> {
             None => advise(&why),
         })
     }
+}
 
+impl Builder {
     /// Returns the hash of the context's archive, and sends the archive to `engine`.
     async fn read_context(
         &self,
@@ -101,7 +162,7 @@ impl Construction<'_> {
             only: build.only.clone(),
             ignore: build.ignore.clone(),
         };
-        let mut archive = self.builder.pack(pack).await?;
+        let mut archive = self.pack(pack).await?;
         let (mut hash, mut size) = (Sha256::new(), 0);
         while let Some(chunk) = archive.chunk().await.map_err(failed)? {
             hash.update(&chunk);
@@ -120,6 +181,19 @@ impl Construction<'_> {
         }
         Ok(hash.finalize().to_vec())
     }
+}
+
+/// Empties the directory for downloads, and runs a program there.
+async fn download(
+    builder: &Builder,
+    program: Vec<String>,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let script = r#"rm -rf "$0"; mkdir "$0"; cd "$0"; exec "$@""#;
+    let programs =
+        vec![[["/bin/sh", "-ec", script, DOWNLOAD].map(str::to_owned).to_vec(), program].concat()];
+    let run = Request::Run { programs, environment: BTreeMap::new(), directory: "/".to_owned() };
+    builder.perform(run, &[], progress).await
 }
 
 fn settings(image: &ImageDetails) -> BaseImage {

@@ -11,7 +11,7 @@ use knot_core::{
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
 use tokio::task::spawn_blocking;
 
-use super::{builder::Builder, construct::Construction, downloads::advise};
+use super::{builder::Builder, construct::Construction, downloads::advise, notices::Notices};
 use crate::{
     drivers::{InstanceSpec, Progress},
     failure::Failure,
@@ -43,7 +43,7 @@ impl Construction<'_> {
         project: &Project,
         config: &ImageConfig,
         base: String,
-        omissions: &mut Vec<Omission>,
+        notices: &mut Notices<'_>,
     ) -> Result<(Features, String), Failure> {
         let resolver = Resolver::new(project);
         let own_engine = |features: &Features| {
@@ -60,12 +60,13 @@ impl Construction<'_> {
         };
         let added = async {
             let asked = self.fetch(resolver, &step.progress).await?;
+            notices.add_of_files(asked.0.omissions());
             if let Some(resolver) = own_engine(&asked.0) {
                 step.progress.line("the space gets an engine of its own, in place of the host's");
                 // The repository has not chosen this Feature, so it must not cost the space its image.
                 match async { install(self.fetch(resolver, &step.progress).await?).await }.await {
                     Ok(added) => return Ok(added),
-                    Err(Failure(why)) => omissions.push(Omission {
+                    Err(Failure(why)) => notices.own.push(Omission {
                         source: "the repository".to_owned(),
                         what: "an engine in place of the host's".to_owned(),
                         why: format!("Docker is not available here: {why}"),
