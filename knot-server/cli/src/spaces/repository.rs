@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use knot_api::{NewRepository, SetupStep, Space};
+use knot_api::{NewRepository, Setup, SetupStep, Space};
 use knot_input::repository::Url;
 
 use super::arguments::Repository;
@@ -82,6 +82,9 @@ pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
     }
     let findings = findings(space).into_iter();
     lines.extend(findings.map(|(label, text, colour)| (label, Cell::coloured(text, Some(colour)))));
+    if let Some(count @ 1..) = space.setup.as_ref().map(Setup::harmless_count) {
+        lines.push(("Harmless", format!("{count} left out; --json has the details").into()));
+    }
     lines
 }
 
@@ -107,7 +110,8 @@ fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
         let cause = space.cause.as_deref().unwrap_or_default();
         let problems = setup.problems.iter().filter(|problem| !cause.contains(*problem));
         all.extend(problems.map(|problem| ("Problem", problem.clone(), Colour::Bad)));
-        all.extend(setup.omissions.iter().map(|one| ("Left out", one.to_string(), Colour::Busy)));
+        let urgent = setup.omissions.iter().filter(|one| !one.harmless);
+        all.extend(urgent.map(|one| ("Left out", one.to_string(), Colour::Busy)));
     }
     if space.rebuild_available() {
         let text = format!("available; run `knot space rebuild {}`", space.name);

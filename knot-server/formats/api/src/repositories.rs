@@ -98,7 +98,7 @@ impl SpaceRepository {
 pub struct Setup {
     /// The steps so far.
     pub steps: Vec<SetupStep>,
-    /// What the repository asks for, and does not get.
+    /// What the repository asks for, and does not get. Those that need an action come first.
     pub omissions: Vec<Omission>,
     /// What has failed, each with its cause and remedy.
     pub problems: Vec<String>,
@@ -107,6 +107,11 @@ pub struct Setup {
 }
 
 impl Setup {
+    /// Returns the number of omissions that need no action.
+    pub fn harmless_count(&self) -> usize {
+        self.omissions.iter().filter(|one| one.harmless).count()
+    }
+
     /// Returns the newest step that is still running.
     pub fn current_step(&self) -> Option<&SetupStep> {
         self.steps.iter().rfind(|step| step.running)
@@ -139,6 +144,8 @@ pub struct Omission {
     pub what: String,
     /// Why it is left out, and what to do.
     pub why: String,
+    /// Whether it needs no action.
+    pub harmless: bool,
 }
 
 impl fmt::Display for Omission {

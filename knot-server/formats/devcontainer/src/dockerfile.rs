@@ -23,6 +23,7 @@ use std::{
     sync::Arc,
 };
 
+pub(crate) use self::settings::native_platform;
 pub use self::{attachment::Attachment, preparation::Preparation};
 use self::{
     copy::MAX_DOWNLOADS,

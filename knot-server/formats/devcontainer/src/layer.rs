@@ -171,6 +171,9 @@ pub(crate) struct Container {
     /// The services that must have ended with success first.
     pub(crate) after: Vec<String>,
     pub(crate) restart: Restart,
+    /// Its `pids_limit`. Earlier releases could not read a recipe with a further [`Resource`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) processes: Option<u64>,
     /// The check. Its arguments still have Compose's variables.
     pub(crate) health: Health,
     /// Its host names.

@@ -21,6 +21,7 @@ mod image;
 mod image_steps;
 mod json;
 mod layer;
+mod limits;
 mod mount;
 mod networking;
 mod node;
@@ -45,6 +46,7 @@ pub use self::{
     image::{ImageConfig, ImageName},
     image_steps::ImageStep,
     layer::{BindSource, Health, Restart, Stage},
+    limits::Limits,
     networking::Networking,
     plan::{Ceiling, Hook, Plan, Service, VolumeMount},
     project::{Base, Project},

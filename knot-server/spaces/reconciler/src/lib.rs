@@ -62,6 +62,7 @@ mod workspace;
 use std::time::Duration;
 
 pub use engines::Engines;
+pub use knot_devcontainer::as_harmless;
 pub use persistence::persistent_paths;
 pub use service::Service;
 pub use survey::last_backup;

@@ -287,7 +287,15 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
     let start = async |n| {
         let is_asked = || space().is_some_and(|space| space.rebuild.n + 1 == n);
         wait_until(&server.replica, is_asked).await;
-        server.publish_status(&space().unwrap().id().to_string(), running(n, HOSTILE)).await;
+        let mut status = running(n, HOSTILE);
+        let (what, why) = ("ports: 81:80".to_owned(), "no action needed: private".to_owned());
+        status
+            .workspace
+            .as_mut()
+            .unwrap()
+            .omissions
+            .insert(0, Omission { source: HOSTILE.to_owned(), what, why });
+        server.publish_status(&space().unwrap().id().to_string(), status).await;
     };
     let create = format!("space create --repo {APP} --ref fix --token-stdin");
     let (created, ()) = tokio::join!(run(&create, "s3cret\n"), start(1));
@@ -296,6 +304,8 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
     has(&run("space ls", "").await, &["git.example/team/app (fix-<img", "rebuild available"]);
     let shown = run("space show app", "").await;
     has(&shown, &[APP, "clone (1.2s)", "build (failed after 1m23s)", "API_KEY", "3000 web <img"]);
+    has(&shown, &["1 left out; --json"]);
+    assert!(!created.contains("ports: 81") && !shown.contains("ports: 81"));
     let (rebuilt, ()) = tokio::join!(run("space rebuild app --config b.json", ""), start(2));
     has(&rebuilt, &["generation 1.2"]);
 
@@ -307,6 +317,8 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
         &["Rebuild available", "1 min 23 s", "API_KEY", "capAdd", "the dotfiles failed"],
     );
     has(&overview, &["/spaces/new?repo=https%3A//git.example/team/app.git&#38;config=b.json)"]);
+    let (open, folded) = overview.split_once("No action needed (1)").unwrap();
+    assert!(open.contains("capAdd") && !open.contains("ports: 81") && folded.contains("ports: 81"));
     assert!(!list.contains("<img") && !overview.contains("<img"));
     let form = page(&browser, "/spaces/new?repo=git@git.example:team/app").await;
     has(&form, &["You already have 1 space", "value=\"app-2\"", "needs an SSH key"]);

@@ -24,6 +24,8 @@ use crate::{
 
 /// The settings that are read elsewhere, or that only describe a container or its log.
 const ELSEWHERE: &str = "image build extends profiles links labels annotations logging attach";
+/// The reason for leaving out a reservation.
+const UNRESERVED: &str = "knot reserves nothing; ask for memory with `mem_limit`, for CPUs with `cpus`, and for devices in the template";
 /// The longest `start_period` or `timeout` of a health check that a start allows for, in seconds.
 const PATIENCE: [(&str, f64); 2] = [("start_period", 300.0), ("timeout", 30.0)];
 
@@ -182,6 +184,10 @@ impl Translator<'_> {
             "shm_size" => layer.request_amount(what, Resource::SharedMemory, text()?)?,
             "mem_limit" => layer.request_amount(what, Resource::Memory, text()?)?,
             "cpus" => layer.request_amount(what, Resource::Cpus, text()?)?,
+            // -1 asks for no limit.
+            "pids_limit" if !self.is_space => self.container.processes = text()?.parse().ok(),
+            "mem_reservation" => return Err(UNRESERVED.to_owned()),
+            "platform" if text()?.starts_with(&crate::dockerfile::native_platform()) => {}
             "scale" if text()? == "1" => {}
             _ => return Err(UNSUPPORTED.to_owned()),
         }
@@ -293,13 +299,28 @@ impl Translator<'_> {
                 }
             }
             _ if name == "restart_policy" || (name == "replicas" && value.text() == Some("1")) => {}
-            _ => {
-                return Err(
-                    "the template sets the resources of a space and its services".to_owned()
-                );
-            }
+            _ if name == "resources" => self.resources(value),
+            _ => return Err(UNSUPPORTED.to_owned()),
         }
         Ok(())
+    }
+
+    /// Reads `deploy.resources`, whose limits are other spellings of a service's settings.
+    fn resources(&mut self, resources: &Node) {
+        for section in ["limits", "reservations"] {
+            let amounts = resources.get(section);
+            for (name, amount) in amounts.entries().iter().filter(|(_, amount)| !amount.is_null()) {
+                let what = self.what(&format!("deploy.resources.{section}.{name}"), amount);
+                let read = match (section, name.as_str()) {
+                    ("limits", "memory") => self.single("mem_limit", &what, amount),
+                    ("limits", "cpus") => self.single("cpus", &what, amount),
+                    ("limits", "pids") => self.single("pids_limit", &what, amount),
+                    ("reservations", _) => Err(UNRESERVED.to_owned()),
+                    _ => Err(UNSUPPORTED.to_owned()),
+                };
+                read.unwrap_or_else(|why| self.omit(&what, &why));
+            }
+        }
     }
 
     /// Reads an item of the list `key`.
@@ -314,9 +335,9 @@ impl Translator<'_> {
                     port.unwrap_or_default(),
                     protocol.unwrap_or("tcp")
                 ))?;
-                return Err(UNPUBLISHED.to_owned());
+                return Err(harmless(UNPUBLISHED));
             }
-            "ports" => layer.add_ports(text()?).and(Err(UNPUBLISHED.to_owned()))?,
+            "ports" => layer.add_ports(text()?).and(Err(harmless(UNPUBLISHED)))?,
             "expose" => layer.add_ports(text()?)?,
             "extra_hosts" => layer.add_host(text()?)?,
             "cap_add" => layer.request(what, Request::Capability(text()?.to_owned())),

@@ -69,7 +69,7 @@ pub(super) fn automatic(given: &Variables) -> Variables {
     ["BUILD", "TARGET"].into_iter().flat_map(of).map(pair).collect()
 }
 
-pub(super) fn native_platform() -> String {
+pub(crate) fn native_platform() -> String {
     format!("linux/{}", architecture())
 }
 

@@ -6,7 +6,7 @@ use crate::{
     env_file,
     mount::{Mount, Spelling},
     node::Node,
-    report::{Omissions, UNSUPPORTED},
+    report::{Omissions, UNSUPPORTED, harmless},
     variables::{Late, Scope},
 };
 
@@ -62,7 +62,7 @@ pub(crate) fn read(
             "--user" | "-u" => result = layer.set_user(value),
             "--workdir" | "-w" if value.starts_with('/') => layer.directory = Some(value.clone()),
             "--add-host" => result = layer.add_host(value),
-            "--publish" | "-p" => result = layer.add_ports(value).and(Err(UNPUBLISHED.to_owned())),
+            "--publish" | "-p" => result = layer.add_ports(value).and(Err(harmless(UNPUBLISHED))),
             "--expose" => result = layer.add_ports(value),
             "--volume" | "-v" => {
                 layer.mount(what, &Spelling::short(value), (place, &root), omissions)

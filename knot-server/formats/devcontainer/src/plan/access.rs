@@ -181,9 +181,8 @@ pub(super) fn check_service(layer: &Layer, ceiling: &Ceiling, omissions: &mut Om
     for (what, request) in &layer.requests {
         let why = match request {
             Request::Network(_) => ceiling.lacks(request).map(refusal),
-            Request::Amount(..) => {
-                Some("a service gets a fixed share of the template's limits".to_owned())
-            }
+            // The home divides the limits, and lists what does not fit.
+            Request::Amount(..) => None,
             _ => Some("a service gets no access to the host".to_owned()),
         };
         if let Some(why) = why {

@@ -17,6 +17,7 @@ mod features;
 mod fixture;
 mod hostile;
 mod invariants;
+mod limits;
 mod mistakes;
 mod networking;
 mod oracle;

@@ -7,6 +7,7 @@ use knot_core::{
         NoticeTopic, ObservedState, Persist, Space, SpaceStatus, Stage, Template, WorkspaceStatus,
     },
 };
+use knot_reconciler::as_harmless;
 use knot_server_rules::secrets::consent;
 
 /// Returns the repository of a space, if it has one.
@@ -52,12 +53,16 @@ pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
     let mut steps: Vec<_> = first.into_iter().map(|step| shown(step, "provision")).collect();
     steps.extend(workspace.reported.steps.iter().map(|step| shown(step, "container")));
     steps.extend(last.into_iter().map(|step| shown(step, "provision")));
-    let omissions = workspace.omissions.iter().cloned();
+    let mut omissions = Vec::from_iter(workspace.omissions.iter().map(|one| Omission {
+        source: one.source.clone(),
+        what: one.what.clone(),
+        why: as_harmless(&one.why).unwrap_or(&one.why).to_owned(),
+        harmless: as_harmless(&one.why).is_some(),
+    }));
+    omissions.sort_by_key(|one| one.harmless);
     Some(Setup {
         steps,
-        omissions: omissions
-            .map(|one| Omission { source: one.source, what: one.what, why: one.why })
-            .collect(),
+        omissions,
         problems: workspace.all_problems().cloned().collect(),
         services: workspace.services.clone(),
     })

@@ -272,7 +272,10 @@ impl Role<'_> {
                 // An engine that shuts down waits this long for the agent.
                 body.stop_timeout = Some(signed(spec.launch.stop_limit().as_secs()));
             }
-            Self::Service { spec, .. } => host = restrictions(&spec.container),
+            Self::Service { spec, .. } => {
+                host = restrictions(&spec.container);
+                host.shm_size = spec.container.shm_size.map(signed);
+            }
             Self::Gate { .. } => {
                 host.cap_drop = Some(vec!["ALL".to_owned()]);
                 host.security_opt = Some(vec!["no-new-privileges".to_owned()]);

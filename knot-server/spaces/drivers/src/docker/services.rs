@@ -369,6 +369,19 @@ impl Services for Docker {
         }))
     }
 
+    fn service_memory<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(u64, bool)>, Error>> {
+        Box::pin(self.ask("read a service's memory limit", move |client| async move {
+            Ok(client.inspect(id).await?.and_then(|container| {
+                let limit = u64::try_from(container.host_config?.memory?).ok()?;
+                let is_exceeded = container.state?.oom_killed == Some(true);
+                (limit > 0).then_some((limit, is_exceeded))
+            }))
+        }))
+    }
+
     fn service_log<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(self.ask("read a service's output", move |_| self.read_log(id, MAX_OUTPUT)))
     }

@@ -162,6 +162,18 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Returns the memory limit of a service in bytes, if it has one, and whether the engine has seen the
+    /// service exceed it.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn service_memory<'a>(
+        &'a self,
+        _id: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(u64, bool)>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Returns the last output of a service, by the id of its container.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ use knot_core::{
     id::Id,
     model::{Omission, SetupProblem, SetupProblemKind, Space, WorkspaceStatus},
 };
+use knot_devcontainer::as_harmless;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -132,23 +133,33 @@ impl<'a> Journal<'a> {
                 [source, what, why].map(|part| line(&self.mask().text(&part), MAX_OMISSION_LEN));
             self.log()
                 .line(&format!("{}  WARN left out {what}, from {source}: {why}", Timestamp::now()));
-            self.update(|status| {
-                let omission = match status.omissions.len() {
-                    ..MAX_OMISSIONS => Omission { source, what, why },
-                    MAX_OMISSIONS => Omission {
-                        source: "the repository".to_owned(),
-                        what: "further requests".to_owned(),
-                        why: "the log of the provisioning lists them".to_owned(),
-                    },
-                    _ => return,
-                };
-                status.omissions.push(omission);
-            });
+            self.update(|status| add(&mut status.omissions, Omission { source, what, why }));
         }
     }
 
     fn log(&self) -> Log {
         self.context.logs.open(self.space.uuid(), self.generation, Kind::Provision)
+    }
+}
+
+/// Adds an omission that a list lacks. In a full list, one that needs an action replaces a harmless one.
+fn add(list: &mut Vec<Omission>, new: Omission) {
+    let is_harmless = |one: &Omission| as_harmless(&one.why).is_some();
+    let is_full = list.len() >= MAX_OMISSIONS;
+    if list.contains(&new) || (is_full && is_harmless(&new)) {
+        return;
+    }
+    if !is_full {
+        list.push(new);
+    } else if let Some(position) = list.iter().rposition(is_harmless) {
+        list.remove(position);
+        list.push(new);
+    } else if list.len() == MAX_OMISSIONS {
+        list.push(Omission {
+            source: "the repository".to_owned(),
+            what: "further requests".to_owned(),
+            why: "the log of the provisioning lists them".to_owned(),
+        });
     }
 }
 
@@ -177,5 +188,28 @@ impl Drop for Running<'_> {
                 (step.millis, step.failed) = (Some(millis), !self.has_succeeded);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn harmless_omissions_give_way_and_none_is_listed_twice() {
+        let mut list = Vec::new();
+        for why in [knot_devcontainer::harmless("fine"), "act".to_owned()] {
+            for n in 0..200 {
+                add(
+                    &mut list,
+                    Omission { source: String::new(), what: (n / 2).to_string(), why: why.clone() },
+                );
+            }
+        }
+        assert_eq!(list.pop().unwrap().what, "further requests");
+        assert_eq!(list.len(), MAX_OMISSIONS);
+        assert!(
+            list.iter().enumerate().all(|(n, one)| one.what.parse() == Ok(n) && one.why == "act")
+        );
     }
 }

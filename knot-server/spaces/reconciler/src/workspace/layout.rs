@@ -159,7 +159,7 @@ impl Setup<'_> {
         self.add_binds(origin, &checkout, &mut spec, &mut services).await?;
         let (mut services, awaited): (Vec<_>, Vec<_>) =
             services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
-        limits::divide(&mut spec, &mut services);
+        self.journal.omit(limits::divide(&mut spec, &mut services, self.template.shm_size));
         for service in services.iter_mut().filter(|_| spec.outgoing.is_some()) {
             gate::add_variables(&mut service.container.environment, spec.hosts.keys());
         }

@@ -11,7 +11,7 @@ use knot_devcontainer::{Conduct, Health, Networking};
 use super::{
     Setup,
     addresses::{Addresses, Member},
-    image_volumes,
+    image_volumes, limits,
     saved::Saved,
     starter::{Dependencies, STEP},
 };
@@ -155,6 +155,7 @@ impl Setup<'_> {
             environment,
             ..self.service_rights()
         };
+        let container = limits::asking(saved.recipe.limits_of(&name), container);
         let check = match service.health {
             Health::OfImage => Check::OfImage,
             Health::None => Check::Command(Vec::new()),
