@@ -178,3 +178,26 @@ fn podman_runs_a_dockerfile_a_feature_and_a_service_from_a_private_registry() {
     push(&scene, &space, "first");
     scene.knot(&format!("space delete {space}"));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_service_gets_its_memory_and_the_space_names_an_exceeded_limit() {
+    let Some(scene) = Scene::shared() else { return };
+    scene.apply(&format!("{DEVCONTAINER}\nmemory: 512m\n")).unwrap();
+    // Without a request, each service would get 128 MiB.
+    let file = "services:
+  app:
+    image: IMAGE
+    command: sleep 9999
+    depends_on:
+      large: {condition: service_completed_successfully}
+      small: {condition: service_completed_successfully}
+  large: {image: IMAGE, mem_limit: 256m, shm_size: 200m, command: dd if=/dev/zero of=/dev/shm/a bs=1M count=150}
+  small: {image: IMAGE, mem_limit: 32m, command: dd if=/dev/zero of=/dev/null bs=150M count=1}
+";
+    scene.commit(&with_compose(json!({})), &[(COMPOSE, &file.replace("IMAGE", &scene.image))]);
+    let space = scene.create();
+    let problems = problems(&scene.wait_until(&space, "the space to run", |_| true));
+    assert_has(&problems, &["service small", "exceeded its 32 MiB of memory", "`mem_limit`"]);
+    assert!(!problems.contains("service large"), "{problems}");
+}

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     checkout::{Checkout, join},
     dockerfile::Dockerfiles,
+    dockerfile::native_platform,
     env_file,
     layer::{
         CommandLine, Container, Health, Layer, Request, Resource, Restart, UNPUBLISHED,
@@ -187,7 +188,7 @@ impl Translator<'_> {
             // -1 asks for no limit.
             "pids_limit" if !self.is_space => self.container.processes = text()?.parse().ok(),
             "mem_reservation" => return Err(UNRESERVED.to_owned()),
-            "platform" if text()?.starts_with(&crate::dockerfile::native_platform()) => {}
+            "platform" if text()?.starts_with(&native_platform()) => {}
             "scale" if text()? == "1" => {}
             _ => return Err(UNSUPPORTED.to_owned()),
         }

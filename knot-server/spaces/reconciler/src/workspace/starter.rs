@@ -23,6 +23,7 @@ use super::{
     addresses::Addresses,
     directory::{Directory, NOWHERE},
     journal::Journal,
+    limits::memory_advice,
 };
 use crate::{
     context::Context,
@@ -108,6 +109,7 @@ impl Setup<'_> {
                         .fail(
                             &spec.name,
                             &format!("was not started, because {name} has not succeeded"),
+                            None,
                         )
                         .await;
                 }
@@ -177,7 +179,7 @@ impl Starter<'_> {
             Ok(Err(Failure(why))) => format!("could not start: {why}"),
             Err(_) => format!("did not start within {} s", limit.as_secs()),
         };
-        self.fail(name, &why).await;
+        self.fail(name, &why, None).await;
     }
 
     /// Waits until the dependencies hold, or have failed. The error is a service that has not completed.
@@ -205,7 +207,9 @@ impl Starter<'_> {
             }
             Outcome::Reached(Readiness::Ended(status)) => {
                 let output = log_output(self.engine, name, &service.id, self.progress).await;
-                return self.fail(name, &format!("exited with status {status}{output}")).await;
+                let advice = memory_advice(self.engine, &service.id, Some(status)).await;
+                let why = format!("exited with status {status}{output}");
+                return self.fail(name, &why, advice).await;
             }
             Outcome::Reached(_) => {
                 self.progress.line(format!("{name} is ready"));
@@ -230,7 +234,7 @@ impl Starter<'_> {
                 let check = printed.map(|printed| self.log_check(name, &service, &printed));
                 let (minutes, check) = (limit.as_secs() / 60, check.unwrap_or_default());
                 let why = format!("did not {goal} within {minutes} min{check}{output}");
-                record_failure(self.journal, name, &why);
+                record_failure(self.journal, name, &why, None);
                 State::Failed
             }
         };
@@ -283,12 +287,12 @@ impl Starter<'_> {
         }
     }
 
-    async fn fail(&mut self, name: &str, why: &str) {
+    async fn fail(&mut self, name: &str, why: &str, advice: Option<String>) {
         self.states.insert(name.to_owned(), State::Failed);
         self.directory.release(name).await;
         self.directory.note(&names_of(self.journal, name), NOWHERE);
         withdraw_names(self.journal, self.engine, self.instance, name).await;
-        record_failure(self.journal, name, why);
+        record_failure(self.journal, name, why, advice);
     }
 
     /// Returns the ports of all services that have not failed.
@@ -336,7 +340,8 @@ pub(crate) async fn report_services(
             ServiceNews::Failed(FailedService { name, id, ended }) => {
                 withdraw_names(&journal, engine, instance, &name).await;
                 let output = log_output(engine, &name, &id, &journal.progress(STEP)).await;
-                record_failure(&journal, &name, &format!("{ended}{output}"));
+                let advice = memory_advice(engine, &id, ended.status).await;
+                record_failure(&journal, &name, &format!("{ended}{output}"), advice);
             }
             ServiceNews::Restarting(FailedService { name, id, .. }) => {
                 record_restarts(&journal, engine, &name, &id).await;
@@ -350,14 +355,17 @@ pub(crate) async fn report_services(
     journal.publish().await;
 }
 
-fn record_failure(journal: &Journal<'_>, name: &str, why: &str) {
-    let message = format!("service {name} {why}; a restart of the space tries again");
+fn record_failure(journal: &Journal<'_>, name: &str, why: &str, advice: Option<String>) {
+    let advice = advice.as_deref().unwrap_or("a restart of the space tries again");
+    let message = format!("service {name} {why}; {advice}");
     journal.problem(SetupProblemKind::ServiceFailed, name, message);
 }
 
 async fn record_restarts(journal: &Journal<'_>, engine: &dyn Services, name: &str, id: &str) {
     let output = log_output(engine, name, id, &journal.progress(STEP)).await;
-    let message = format!("service {name} keeps ending{output}; it starts again for half an hour");
+    let advice = memory_advice(engine, id, None).await;
+    let advice = advice.as_deref().unwrap_or("it starts again for half an hour");
+    let message = format!("service {name} keeps ending{output}; {advice}");
     journal.problem(SetupProblemKind::ServiceRestarting, name, message);
 }
 
