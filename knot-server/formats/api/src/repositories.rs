@@ -98,7 +98,7 @@ impl SpaceRepository {
 pub struct Setup {
     /// The steps so far.
     pub steps: Vec<SetupStep>,
-    /// What the repository asks for, and does not get. Those that need an action come first.
+    /// The repository's requests that knot leaves out. Those that need an action come first.
     pub omissions: Vec<Omission>,
     /// What has failed, each with its cause and remedy.
     pub problems: Vec<String>,

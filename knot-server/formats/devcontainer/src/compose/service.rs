@@ -8,8 +8,7 @@ use super::{
 };
 use crate::{
     checkout::{Checkout, join},
-    dockerfile::Dockerfiles,
-    dockerfile::native_platform,
+    dockerfile::{Dockerfiles, native_platform},
     env_file,
     layer::{
         CommandLine, Container, Health, Layer, Request, Resource, Restart, UNPUBLISHED,
@@ -26,7 +25,8 @@ use crate::{
 /// The settings that are read elsewhere, or that only describe a container or its log.
 const ELSEWHERE: &str = "image build extends profiles links labels annotations logging attach";
 /// The reason for leaving out a reservation.
-const UNRESERVED: &str = "knot reserves nothing; ask for memory with `mem_limit`, for CPUs with `cpus`, and for devices in the template";
+const UNRESERVED: &str = "knot reserves nothing; ask for memory with `mem_limit`, for CPUs with \
+                          `cpus`, and for devices in the template";
 /// The longest `start_period` or `timeout` of a health check that a start allows for, in seconds.
 const PATIENCE: [(&str, f64); 2] = [("start_period", 300.0), ("timeout", 30.0)];
 
