@@ -119,6 +119,11 @@ impl Setup<'_> {
         }
         let systems = self.add_systems(origin, &mut spec, &mut services, progress).await?;
         volumes.extend(systems.volumes);
+        let has_commands = !self.template.startup_script.is_empty()
+            || !self.template.command.is_empty()
+            || container.as_ref().is_some_and(|one| {
+                one.is_new || one.hooks.iter().any(|hook| hook.stage > Stage::PostCreate)
+            });
         let mut workspace = self.workspace(checkout.clone(), may_clone);
         workspace.dotfiles.clone_from(&self.grants.dotfiles);
         workspace.container = container;
@@ -167,7 +172,15 @@ impl Setup<'_> {
         let hosts = spec.hosts.clone();
         Ok(Layout {
             spec,
-            services: Startup { services, dependencies, last_needed, addresses, exposed, hosts },
+            services: Startup {
+                services,
+                dependencies,
+                last_needed,
+                has_commands,
+                addresses,
+                exposed,
+                hosts,
+            },
         })
     }
 

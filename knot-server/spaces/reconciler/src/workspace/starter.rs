@@ -28,7 +28,8 @@ use super::{
 use crate::{
     context::Context,
     drivers::{
-        FailedCheck, FailedService, Instance, Progress, Readiness, Service, ServiceSpec, Services,
+        Check, FailedCheck, FailedService, Instance, Progress, Readiness, Service, ServiceSpec,
+        Services,
     },
     failure::Failure,
 };
@@ -66,6 +67,8 @@ pub(crate) struct Startup {
     pub(super) dependencies: Dependencies,
     /// The position of the last service that this command needs. A later one may need the command to become healthy.
     pub(super) last_needed: Option<usize>,
+    /// Whether the space has a command that may need its services.
+    pub(super) has_commands: bool,
     pub(super) addresses: Addresses,
     /// The ports that the image of the space declares.
     pub(super) exposed: BTreeSet<u16>,
@@ -119,8 +122,14 @@ impl Setup<'_> {
                 engine.announce_dependencies(instance).await?;
             }
         }
-        // The first command may come from outside, as soon as the space runs.
-        let healthy = startup.services.iter().map(|(one, _)| one.name.clone()).collect();
+        // The first command may come from outside, as soon as the space runs. But a worker may never pass the
+        // check that it inherits from the image of a server.
+        let mut healthy = Vec::new();
+        for (spec, _) in &startup.services {
+            if startup.has_commands || spec.check != Check::OfImage {
+                healthy.push(spec.name.clone());
+            }
+        }
         starter.wait_for(&Dependencies { healthy, completed: Vec::new() }).await.ok();
         let ports = starter.ports();
         starter.directory.announce(&ports).await?;
