@@ -31,6 +31,7 @@ fn publish(scene: &Scene) {
     build: .
     command: sleep infinity
     volumes: ['..:/workspaces/app:cached']
+    network_mode: service:db
   db:
     image: {postgres}
     volumes: ['data:/var/lib/postgresql/data']

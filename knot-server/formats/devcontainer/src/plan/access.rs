@@ -176,7 +176,7 @@ pub(super) fn check(
     largest.get(&Resource::SharedMemory).map(|(amount, ..)| *amount).filter(|amount| *amount > 0)
 }
 
-/// Lists the requests of a service. It shares the space's network, and gets nothing else.
+/// Lists the requests of a service. It is on the space's network, and gets nothing else.
 pub(super) fn check_service(layer: &Layer, ceiling: &Ceiling, omissions: &mut Omissions) {
     for (what, request) in &layer.requests {
         let why = match request {
