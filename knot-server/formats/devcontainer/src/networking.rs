@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{layer::Container, recipe::Recipe};
 
-/// Maximum number of further names of a container. A plan has no more host names than that.
+/// Maximum number of further names of a container. A plan has the same limit for all its host names.
 const MAX_ALIASES: usize = 128;
 
 /// The place of one container in the network of its project.
