@@ -23,6 +23,8 @@ const ROOT_RECORD: &str = ".knot/binds";
 const ASIDE: &str = ".before-bind";
 /// Maximum number of such files for one target.
 const MAX_ASIDE: usize = 100;
+/// Maximum number of entries of a directory that get a link each.
+const MAX_ENTRIES: usize = 1_000;
 const REMEDY: &str = "a rebuild on Docker 26 or later mounts it";
 
 /// The file system of a space.
@@ -79,6 +81,20 @@ impl Binds<'_> {
         target: &Path,
         links: &mut BTreeSet<PathBuf>,
     ) -> io::Result<Option<String>> {
+        let real = real_path(target).unwrap_or_else(|_| target.to_owned());
+        match self.mounts.iter().find(|mount| mount.starts_with(&real)) {
+            Some(mount) if *mount == real => {
+                return Err(io::Error::other(format!("a volume is mounted there; {REMEDY}")));
+            }
+            Some(mount) => {
+                self.provide_entries(source, &real, links)?;
+                let (target, mount) = (target.display(), mount.display());
+                return Ok(Some(format!(
+                    "{target} has only links to the present entries of {source}, because of the volume at {mount}; {REMEDY}"
+                )));
+            }
+            None => {}
+        }
         let source = checkout::inside(self.checkout, source)?;
         if !target.canonicalize().is_ok_and(|target| target == source) && !is_copy(target, &source)
         {
@@ -123,21 +139,34 @@ impl Binds<'_> {
         self.context.give(&target).map(|()| remark)
     }
 
-    /// Fails if a link at the target would change the checkout, or displace a mount.
+    /// Provides each entry of a directory. A link in place of the target would displace the mounts in it.
+    fn provide_entries(
+        &self,
+        source: &str,
+        target: &Path,
+        links: &mut BTreeSet<PathBuf>,
+    ) -> io::Result<()> {
+        let mut result = Ok(());
+        for entry in fs::read_dir(checkout::inside(self.checkout, source)?)?.take(MAX_ENTRIES) {
+            let name = entry?.file_name();
+            let (source, target) = (format!("{source}/{}", name.display()), target.join(&name));
+            if !self.mounts.contains(&target) {
+                result = result.and(self.provide(&source, &target, links).map(drop));
+            }
+        }
+        result
+    }
+
+    /// Fails if a link at the target would lie in the checkout, where git could commit it.
     fn check_link(&self, target: &Path) -> io::Result<()> {
         let above = target.ancestors().skip(1).find_map(|above| above.canonicalize().ok());
-        let (above, checkout) = (above.unwrap_or_default(), self.checkout.canonicalize()?);
-        let real = real_path(target).unwrap_or_else(|_| target.to_owned());
-        let why = if let Some(mount) = self.mounts.iter().find(|mount| mount.starts_with(&real)) {
-            format!("a link would displace the volume at {}", mount.display())
-        } else if above.starts_with(checkout)
-            && matches!(self.ground(&above.join("_")), Ground::Untouchable)
-        {
-            "that would change a file of the checkout".to_owned()
-        } else {
-            return Ok(());
-        };
-        Err(io::Error::other(format!("{why}; {REMEDY}")))
+        let entry = above.unwrap_or_default().join("entry");
+        match self.ground(&entry) {
+            Ground::Untouchable if entry.starts_with(self.checkout.canonicalize()?) => {
+                Err(io::Error::other(format!("that would change a file of the checkout; {REMEDY}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn ground(&self, path: &Path) -> Ground<'_> {
@@ -308,7 +337,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let root = &directory.path().canonicalize().unwrap();
         let (checkout, packages) = (&root.join("app"), root.join("srv/packages"));
-        fs::create_dir_all(checkout.join("web")).unwrap();
+        fs::create_dir_all(checkout.join("web/src")).unwrap();
         fs::create_dir_all(&packages).unwrap();
         let volumes = &BTreeSet::from([checkout.clone(), packages.clone()]);
         let context = &CommandContext::new(String::new(), [].into());
@@ -318,6 +347,7 @@ mod tests {
             let [problem] = binds.provide_all(&all).try_into().unwrap();
             assert!(problem.ends_with(REMEDY), "{problem}");
         }
+        assert!(root.join("srv/src").is_dir());
         assert!(packages.is_dir() && fs::read_dir(checkout).unwrap().count() == 1);
     }
 

@@ -7,6 +7,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{
+    binds::mounts_parts,
     scene::{APP, COMPOSE, DEVCONTAINER, DOCKERFILE, Scene, assert_has, omission, problems},
     services::with_compose,
     site::Site,
@@ -146,7 +147,9 @@ fn play_binds(scene: &Scene, is_judged: bool) {
     scene.commit(&with_compose(json!({})), &files);
     let space = scene.create_saved();
     assert_eq!(shell(scene, &space, EDIT), EDITED);
-    assert_eq!(scene.shell(&space, "cat /app.before-bind/packages/left"), "installed\n");
+    if scene.try_shell(&space, "test -L /app").is_ok() {
+        assert_eq!(scene.shell(&space, "cat /app.before-bind/packages/left"), "installed\n");
+    }
     scene.shell(&space, "git checkout .; dd if=/dev/zero of=web/large bs=1M count=40");
     scene.knot(&format!("space restart {space}"));
     assert_eq!(shell(scene, &space, EDIT), EDITED);
@@ -186,11 +189,15 @@ services:
     scene.commit(&with_compose(json!({"remoteUser": "root"})), &files);
     let space = scene.create_saved();
     assert_eq!(shell(&scene, &space, "wget -qO- web:8000/notes"), "note\n");
-    // Newer engines mount the file into the service, and leave the volume's own alone.
-    let is_copied = scene.shell(&space, "cat /shared/notes") == "note\n";
+    if mounts_parts(&scene) {
+        // The engine leaves the volume's own file alone, and no program can replace a mounted one.
+        assert_eq!(scene.shell(&space, "cat /shared/notes /etc/notes"), "note\n");
+        scene.try_shell(&space, "sed -i s/note/edited/ /etc/notes").unwrap_err();
+        return;
+    }
     scene.shell(&space, "sed -i s/note/edited/ /etc/notes; echo edited > /shared/notes");
     scene.knot(&format!("space restart {space}"));
-    for path in ["/etc/notes"].into_iter().chain(is_copied.then_some("/shared/notes")) {
+    for path in ["/etc/notes", "/shared/notes"] {
         let remark = format!("is now {path}.before-bind");
         scene.wait_until(&space, &remark, |shown| shown["setup"].to_string().contains(&remark));
         assert_eq!(scene.shell(&space, &format!("cat {path}.before-bind")), "edited\n");
@@ -251,8 +258,10 @@ services:
   worker:
     image: IMAGE
     command: sh -c 'cat /src/installed && exec sleep 9999'
-    volumes: ['../src:/src:ro', '../gone:/gone:ro']
+    volumes: ['../src:/src:ro']
+    secrets: [gone]
     restart: always
+secrets: {gone: {file: ../gone}}
 ";
     let files = [(COMPOSE, &*compose.replace("IMAGE", &scene.image)), ("src/main", "")];
     scene.commit(&with_compose(json!({"overrideCommand": true})), &files);

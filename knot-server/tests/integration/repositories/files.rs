@@ -4,6 +4,7 @@ use knot_test_support::{debian::try_docker, images::Layer, wait::eventually};
 use serde_json::json;
 
 use super::{
+    binds::mounts_parts,
     scene::{COMPOSE, DEVCONTAINER, Scene, assert_has},
     services::with_compose,
     site::Site,
@@ -27,6 +28,12 @@ fn a_bind_overwrites_no_file() {
     ];
     scene.commit(&json!({"image": scene.image, "mounts": mounts}), &files);
     let space = scene.create();
+    if mounts_parts(&scene) {
+        scene.wait_until_running(&space);
+        // Backups read the second path.
+        assert_eq!(scene.shell(&space, "cat db.yml /.volumes/checkout/db.yml"), "bound\ntracked\n");
+        return;
+    }
     assert_has(scene.wait_for_notice(&space), &["/workspaces/app/db.yml"]);
     assert_eq!(scene.shell(&space, "git status --short"), "");
     scene.shell(&space, "echo mine >> db.yml; echo alias >> /root/.bashrc");

@@ -1,0 +1,86 @@
+//! Binds of paths in the checkout. Older engines must list what they cannot mount.
+
+use knot_test_support::{images::Layer, wait::eventually};
+use serde_json::json;
+
+use super::{
+    scene::{COMPOSE, DOCKERFILE, Scene, assert_has, omission, problems},
+    services::with_compose,
+};
+
+/// Returns whether the scene's Docker can mount a part of a volume.
+pub(super) fn mounts_parts(scene: &Scene) -> bool {
+    let version = scene.docker(&["version", "--format={{.Server.Version}}"]);
+    version.split('.').next().unwrap().parse::<u32>().unwrap() >= 26
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_usual_binds_of_a_space_are_mounts() {
+    let Some(scene) = Scene::shared() else { return };
+    let compose = "
+services:
+  app:
+    build: .
+    command: sleep 9999
+    volumes: ['..:/w', '../web:/app', /app/packages, '../logs:/var/log/app', './editor:/w/.vscode']
+";
+    let dockerfile =
+        format!("FROM {}\nRUN mkdir -p /app/packages && echo left > /app/packages/a", scene.image);
+    let files = [
+        (COMPOSE, compose),
+        (DOCKERFILE, &dockerfile),
+        ("web/index", "index\n"),
+        (".devcontainer/editor/settings", "settings\n"),
+    ];
+    scene.commit(&with_compose(json!({"workspaceFolder": "/app"})), &files);
+    let space = scene.create_saved();
+    let read =
+        "echo line > /var/log/app/a; cat /app/index /app/packages/a /w/logs/a; find /w -type l";
+    assert_eq!(scene.shell(&space, read), "index\nleft\nline\n");
+    if !mounts_parts(&scene) {
+        assert_has(problems(&scene.space(&space)), &["/app/packages", "/w/.vscode", "Docker 26"]);
+        return;
+    }
+    assert_eq!(scene.shell(&space, "pwd; cat /w/.vscode/settings"), "/app\nsettings\n");
+
+    scene.shell(&space, "rm -r /w/logs; ln -s /elsewhere /w/logs");
+    scene.knot(&format!("space restart {space}"));
+    assert_has(scene.knot(&format!("space show {space}")), &["leads out of the repository"]);
+    assert_eq!(scene.shell(&space, "cat index"), "index\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_service_sees_its_sources_and_keeps_its_files_over_a_rebuild() {
+    let Some(scene) = Scene::shared() else { return };
+    let declares =
+        scene.registry.push_image("store", &[Layer::Base], json!({"Volumes": {"/data": {}}}));
+    let compose = |image: &str| {
+        format!(
+            "services:
+  app: {{image: '{}', command: sleep 9999, volumes: ['..:/workspaces/app']}}
+  store:
+    image: {image}
+    command: sh -c 'echo start >> /data/starts; exec busybox httpd -fp 8000 -h /'
+    volumes: ['../fixtures:/data', '../dist:/html']
+",
+            scene.image
+        )
+    };
+    let config = with_compose(json!({"postCreateCommand": "echo page > dist/page"}));
+    scene.commit(&config, &[(COMPOSE, &*compose(&declares)), ("fixtures/row", "row\n")]);
+    let space = scene.create_saved();
+    let read = "wget -qO- store:8000/data/row store:8000/html/page store:8000/data/starts";
+    let read = || eventually("the service", || scene.try_shell(&space, read).ok());
+    assert_eq!(read(), "row\npage\nstart\n");
+    if !mounts_parts(&scene) {
+        assert_has(omission(&scene.space(&space), "the bind of fixtures"), &["Docker 26"]);
+    }
+
+    // Without the `VOLUME`, every engine can share the directory.
+    scene.write(&space, COMPOSE, compose(&scene.image));
+    scene.rebuild(&space);
+    assert_eq!(read(), "row\npage\nstart\nstart\n");
+    assert_eq!(scene.shell(&space, "cat fixtures/starts"), "start\nstart\n");
+}
