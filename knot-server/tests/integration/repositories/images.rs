@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use super::scene::{APP, DEVCONTAINER, DOCKERFILE, Scene, assert_has, omission};
+use super::{
+    scene::{APP, COMPOSE, DEVCONTAINER, DOCKERFILE, Scene, assert_has, omission},
+    services::with_compose,
+};
 
 #[test]
 #[ignore = "slow"]
@@ -81,9 +84,69 @@ fn pull_never_uses_an_image_that_was_built_or_fetched_on_the_engine() {
     scene.wait_until_running(&space);
     assert_eq!(scene.shell(&space, "echo $IMAGE"), "local\n");
 
-    scene.docker(&["pull", &scene.image]);
     scene.commit(&json!({"image": scene.image}), &[]);
+    assert_has(scene.wait_for_notice(&scene.create()), &["`pull: never`"]);
+    scene.docker(&["pull", &scene.image]);
     let space = scene.create();
     scene.wait_until_running(&space);
     assert_has(scene.knot(&format!("space logs {space} --provision")), &["using the engine's"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn services_run_the_projects_build_although_a_registry_has_its_name() {
+    let Some(scene) = Scene::shared() else { return };
+    let (base, name, url) = (&scene.image, &scene.template_image, scene.forge.url("signal/tool"));
+    let compose = format!(
+        "x-report: &report
+  command: sh -c 'cat /made >> /shared/seen'
+  volumes: ['shared:/shared']
+volumes: {{shared: {{}}}}
+services:
+  app:
+    build: {{context: ., additional_contexts: {{library: ../lib}}}}
+    image: {name}
+    command: sleep 9999
+    volumes: ['..:/workspaces/app', 'shared:/shared']
+    depends_on:
+      worker: {{condition: service_completed_successfully}}
+      child: {{condition: service_completed_successfully}}
+  worker: {{<<: *report, image: '{name}', pull_policy: never}}
+  child: {{<<: *report, build: {{dockerfile_inline: 'FROM {name}'}}}}
+"
+    );
+    let dockerfile = format!(
+        "FROM scratch AS tools\nADD --chmod=750 {url} /opt/\nFROM {base}\nCOPY --from=tools /opt /opt\n\
+         COPY --from=library made /\nCOPY absent* /opt/\nCOPY compose.* /opt/\n"
+    );
+    scene.commit(
+        &with_compose(json!({})),
+        &[(COMPOSE, &compose), (DOCKERFILE, &dockerfile), ("lib/made", "own\n")],
+    );
+    let space = scene.create_saved();
+    let facts = "cat /shared/seen; stat -c %a /opt/tool; test -f /opt/compose.yaml";
+    assert_eq!(scene.shell(&space, facts), "own\nown\n750\n");
+    assert_eq!(scene.forge.requests("signal/tool").len(), 1);
+
+    scene.write(&space, DOCKERFILE, format!("FROM {base}\nADD --checksum=sha256:00 {url} /"));
+    scene.rebuild(&space);
+    assert_has(scene.wait_for_notice(&space), &["cannot download", "has the checksum"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_build_keeps_the_notices_that_explain_it() {
+    let Some(scene) = Scene::shared() else { return };
+    let build = json!({"dockerfile": "Dockerfile", "args": {"NAME": "${localEnv:USER}"}});
+    let dockerfile =
+        format!("FROM {}\nARG NAME\nRUN --mount=type=secret,id=a test $NAME\n", scene.image);
+    scene.commit(
+        &json!({"build": build, "initializeCommand": "false"}),
+        &[(DOCKERFILE, &dockerfile)],
+    );
+    let space = scene.create();
+    assert_has(scene.wait_for_notice(&space), &["template's image"]);
+    for what in ["localEnv:USER", "type=secret", "initializeCommand"] {
+        omission(&scene.space(&space), what);
+    }
 }

@@ -150,7 +150,7 @@ RUN two
     preparation.shells.extend(repository.build().images);
     let (project, bases) = (repository.project().unwrap(), [BaseImage::default()]);
     let file = project.dockerfile(None).unwrap();
-    let text = file.prepared(&bases, BTreeMap::new(), true, &preparation).unwrap().0.dockerfile;
+    let text = file.prepared(&bases, BTreeMap::new(), true, &preparation).unwrap().build.dockerfile;
     for (part, count) in [
         ("HTTP_PROXY", 0),
         ("ENV OTHER=http://proxy:1\n", 1),
@@ -166,7 +166,7 @@ RUN two
 fn the_variables_of_a_base_image_pass_the_same_checks() {
     assert_eq!(for_base("ADD ${A:?} /", "a/b").unwrap().0.only.unwrap(), ["a/b"]);
     for (line, value, expected) in [
-        ("ADD $A /", "http://files.example/a", "ADD with a URL"),
+        ("ADD $A /", "http://files.example/a", "is outside the context"),
         ("COPY --from=${A:-debian} / /", "private.example/a", "private.example/a:latest depends"),
         ("ENV B=${B:?}", "", "B is not set"),
     ] {
@@ -213,13 +213,10 @@ fn here_documents_print_what_they_print_in_a_shell() {
 #[test]
 fn what_the_engine_must_not_do_or_cannot_do_is_an_error() {
     for (lines, expected) in [
-        ("ADD http://files.example/a /", "line 2: ADD with a URL"),
-        ("ADD [\"h\\u0074tps://files.example/a\", \"/\"]", "use RUN with curl"),
-        ("ADD \"http\":\\/\\\n/files.example/a /", "use RUN with curl"),
-        ("ARG A=http:\nENV B ${A}//files.example\nADD $B /", "use RUN with curl"),
-        ("ADD git@git.example:a.git /", "use RUN with curl"),
-        ("ADD ${UNSET:-http:}//files.example /", "use RUN with curl"),
-        ("ADD --chmod=755 http://files.example/a /", "use RUN with curl"),
+        ("ADD git@git.example:a.git /", "line 2: cannot download"),
+        ("ADD file:///etc/passwd /", "expected an http or https URL"),
+        ("COPY http://files.example/a /", "use ADD"),
+        (&"ADD http://files.example/a /\n".repeat(33), "too many URLs"),
         ("RUN --mount=from=3f2a,target=/a true", "could be an id"),
         ("COPY --chown='a --from=b' a /", "invalid owner"),
         ("COPY --chmod='1;id' a /", "invalid --chmod"),
@@ -228,7 +225,7 @@ fn what_the_engine_must_not_do_or_cannot_do_is_an_error() {
         ("COPY --from=0 / /", "not an earlier stage"),
         ("FROM ${UNSET:-localhost}/knot-saved", "the engine's own images"),
         ("FROM $UNSET", "invalid image"),
-        ("ONBUILD ADD http://files.example/a /\nFROM base", "line 2: ADD with a URL"),
+        ("RUN <<EOF\ntrue\nEOF ", "remove the white space around `EOF`"),
         ("RUN --mount=type=secret,id=a,required true", "classic builder, which has no secrets"),
         ("RUN --network=host true", "RUN --network=host needs BuildKit"),
         ("RUN --security=insecure true", "needs BuildKit"),

@@ -38,8 +38,14 @@ pub(crate) fn check_base(base: &Base) {
         origins.extend(words.next().filter(|_| keyword == "FROM"));
         for origin in origins {
             let is_listed = build.images.iter().any(|image| image.full == origin);
+            let is_attached = ["download", "context"]
+                .iter()
+                .any(|kind| origin.starts_with(&format!("knot.invalid/{kind}:")));
             assert!(
-                is_listed || origin == "scratch" || origin.starts_with("knot-stage-"),
+                is_listed
+                    || is_attached
+                    || origin == "scratch"
+                    || origin.starts_with("knot-stage-"),
                 "{line}"
             );
         }

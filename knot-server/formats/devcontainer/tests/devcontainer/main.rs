@@ -16,6 +16,7 @@ mod engine;
 mod features;
 mod fixture;
 mod hostile;
+mod images;
 mod invariants;
 mod limits;
 mod mistakes;

@@ -1,6 +1,9 @@
 //! The steps from a repository to the image in which its creation commands run.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use knot_core::{
     agent::workspace::digest,
@@ -14,9 +17,7 @@ use knot_input::{
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{
-    Origin, Setup, Watched, builder::Builder, described::Provided, notices::Notices, saved::Saved,
-};
+use super::{Origin, Setup, Watched, builder::Builder, notices::Notices, saved::Saved};
 use crate::{
     drivers::{ImageDetails, Images, InstanceSpec, Progress},
     failure::Failure,
@@ -25,6 +26,9 @@ use crate::{
 
 /// Maximum number of files that one configuration may need.
 const MAX_FILES: usize = 64;
+
+/// The images so far, by service. A build runs once, however many services need it.
+pub(super) type Provided = BTreeMap<String, Result<ImageDetails, String>>;
 
 /// The state of one construction.
 pub(super) struct Construction<'a> {
@@ -95,7 +99,6 @@ impl Setup<'_> {
         let InstanceSpec { image, pull, registry, environment, bind_mounts, .. } =
             self.plain.clone();
         let pull = pull.filter(|pull| *pull == PullPolicy::Never).or(Some(PullPolicy::Missing));
-
         InstanceSpec { image, pull, registry, environment, bind_mounts, ..self.builder_spec() }
     }
 
@@ -168,8 +171,8 @@ impl Construction<'_> {
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
         saved.description()?;
-        notices.discard();
         Box::pin(setup.settle_binds(images, self.builder, &image, &mut saved)).await?;
+        notices.discard();
         Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
     }
 

@@ -6,14 +6,11 @@ use futures_util::FutureExt as _;
 use knot_core::model::{EngineAccess, Omission, PullPolicy, SetupProblemKind};
 use knot_devcontainer::{Base, ImageName, ImageStep, Project};
 
-use super::construct::Construction;
+use super::construct::{Construction, Provided};
 use crate::{
     drivers::{ImageDetails, Progress},
     failure::Failure,
 };
-
-/// The results of the steps so far, by service. A build runs once, however many services need it.
-pub(super) type Provided = BTreeMap<String, Result<ImageDetails, String>>;
 
 impl Construction<'_> {
     /// Returns the ids of the services' images. The space starts without a service whose image fails, unless

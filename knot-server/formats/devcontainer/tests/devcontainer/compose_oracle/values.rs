@@ -22,7 +22,7 @@ pub(super) fn compare(
         "restart": conduct.restart, "awaited": [sorted(&conduct.healthy), sorted(&conduct.completed)],
     });
     assert_eq!((actual, json!(plan.command)), (shared(app, all), json!(command)), "{context}");
-    compare_base(app, project.base.as_ref().unwrap(), context);
+    compare_base(config, app, project.base.as_ref().unwrap(), context);
     compare_mounts(app, &plan.volumes, &plan.binds, plan, context);
 
     for (index, service) in plan.services.iter().enumerate() {
@@ -38,7 +38,7 @@ pub(super) fn compare(
         assert_eq!(service.health, health(&expected["healthcheck"]), "{context}");
         let starts_later = |name| plan.services[index..].iter().any(|it| it.name == name);
         assert!(!entries(&expected["depends_on"]).any(|(name, _)| starts_later(name)), "{context}");
-        compare_base(expected, &project.services[&service.name], context);
+        compare_base(config, expected, &project.services[&service.name], context);
         compare_mounts(expected, &service.volumes, &service.binds, plan, context);
         for mount in items(&expected["volumes"]) {
             let target = text(&mount["target"]);
@@ -90,9 +90,15 @@ fn health(check: &Value) -> Health {
 }
 
 /// Compares the image. Each Dockerfile of the tests takes the tag of its base from the argument `TAG`.
-fn compare_base(service: &Value, base: &Base, context: &str) {
+fn compare_base(config: &Value, service: &Value, base: &Base, context: &str) {
     let build = &service["build"];
+    let mut all = config["services"].as_object().unwrap().values();
+    let is_built = all.any(|other| other["image"] == service["image"] && !other["build"].is_null());
     match base {
+        // Compose does not show the services of inactive profiles, whose builds count too.
+        Base::Image(image) if is_built || image.host == "knot.invalid" => {
+            assert!(build.is_null() && image.host == "knot.invalid", "{context}");
+        }
         Base::Image(image) => {
             let full = image.full.trim_start_matches("docker.io/library/");
             let written = text(&service["image"]);
