@@ -33,7 +33,9 @@ services:
         ("web/index", "index\n"),
         (".devcontainer/editor/settings", "settings\n"),
     ];
-    scene.commit(&with_compose(json!({"workspaceFolder": "/app"})), &files);
+    let mut config = with_compose(json!({}));
+    config["workspaceFolder"] = json!("/app");
+    scene.commit(&config, &files);
     let space = scene.create_saved();
     let read =
         "echo line > /var/log/app/a; cat /app/index /app/packages/a /w/logs/a; find /w -type l";

@@ -10,7 +10,7 @@ use knot_reconciler::drivers::{InstanceSpec, Progress};
 
 use super::{
     Docker,
-    engine::{Access, Client, EngineResult, Entry, Kind},
+    engine::{Access, Client, EngineResult, Entry, Kind, failure::is_internal},
     scratch::{Scratch, bare, mount_as_is},
     volume,
 };
@@ -31,7 +31,7 @@ pub(super) struct Part {
 pub(super) struct View<'a> {
     pub(super) client: &'a Client,
     pub(super) container: &'a str,
-    /// The specification whose binds are wanted.
+    /// The specification that has the binds.
     pub(super) spec: &'a InstanceSpec,
 }
 
@@ -67,7 +67,15 @@ impl View<'_> {
                     return Ok(Err("is a broken link; mend it, and restart the space"));
                 }
                 let directory = Entry { path: name, access: OPEN, content: None };
-                client.unpack(container, parent, &[directory]).await?;
+                match client.unpack(container, parent, &[directory]).await {
+                    // Podman reports a link that leads out as missing, and does not replace it.
+                    Err(failure) if is_internal(&failure) => {
+                        return Ok(Err(
+                            "cannot be created; put a directory there, and restart the space",
+                        ));
+                    }
+                    created => created?,
+                }
                 kind = Kind::Directory;
             }
         }

@@ -28,7 +28,7 @@ use crate::{
 
 /// The argument of the agent's module `bind_volume`.
 const ARGUMENT: &str = "--bind-volume";
-/// The number of such volumes at which a space gets no new one.
+/// Maximum number of such volumes. Existing ones always stay.
 const MAX_VOLUMES: usize = 16;
 const NO_MOUNT: &str = "this engine cannot mount the directory there, but Docker 26 and later can; with `:ro`, the \
                         service gets a new copy at each start";
