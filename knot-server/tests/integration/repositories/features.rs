@@ -127,10 +127,10 @@ fn inward_redirect() {
     scene.rebuild(&space);
     assert_has(scene.wait_for_notice(&space), &["realm/tool"]);
 
-    // The engine would send this request from the host's network.
+    // The engine would send this request from the host's network. The builder reaches only its own loopback.
     scene.write(&space, CONFIG, json!({"build": {"dockerfile": "Dockerfile"}}));
     scene.rebuild(&space);
-    assert_has(scene.wait_for_notice(&space), &["ADD", "curl"]);
+    assert_has(scene.wait_for_notice(&space), &["cannot download", "refused"]);
 
     assert!(["/redirect/", "/realm/"].iter().all(|path| !registry.requests(path).is_empty()));
     assert!(inner.requests("").is_empty(), "{:?}", inner.requests(""));
