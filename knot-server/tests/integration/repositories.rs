@@ -16,6 +16,7 @@ mod features;
 mod files;
 mod first_day;
 mod gallery;
+mod generated;
 mod images;
 mod outbound;
 mod rebuilds;
