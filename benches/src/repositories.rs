@@ -1,5 +1,8 @@
 //! Spaces of a repository, compared with `devcontainer up` on the same engine. The repository has a Dockerfile,
 //! two Features and a `postCreateCommand`. Each time ends when a command has run in the finished environment.
+//! A second repository also has three Compose services.
+
+mod services;
 
 use std::{
     fs,
@@ -59,8 +62,8 @@ pub(crate) fn measure(rounds: usize) -> BenchResult<()> {
         let base = bench.publish(&ours);
         bench.publish(&theirs);
         for (pair, copy) in [(&mut first, "a"), (&mut second, "b")] {
-            pair.knot.push(bench.create(&ours, &format!("{ours}-{copy}"))?);
-            pair.other.push(bench.reference(&theirs, &format!("{theirs}-{copy}"))?);
+            pair.knot.push(bench.create(&ours, &format!("{ours}-{copy}"), &IS_FINISHED)?);
+            pair.other.push(bench.reference(&theirs, &format!("{theirs}-{copy}"), &IS_FINISHED)?);
         }
         let (space, plain) = (format!("{ours}-a"), format!("plain-{round}"));
         bench
@@ -86,7 +89,7 @@ pub(crate) fn measure(rounds: usize) -> BenchResult<()> {
         restart.knot.median(),
         restart.other.median(),
     );
-    Ok(())
+    services::measure(&bench, rounds)
 }
 
 struct Bench {
@@ -97,6 +100,8 @@ struct Bench {
     features: Value,
     /// The script of `@devcontainers/cli`.
     reference: PathBuf,
+    /// The program of Docker Compose.
+    compose: PathBuf,
     /// The network of that program, which would otherwise fetch a list of banned Features from the internet. It
     /// has only the registry.
     isolated: Namespace,
@@ -135,6 +140,7 @@ impl Bench {
         let Some(reference) = reference.filter(|_| have_docker() && have_privileges()) else {
             return Ok(None);
         };
+        let Some(compose) = tool("compose/bin/docker-compose") else { return Ok(None) };
         let (bridge, isolated) = (Bridge::create(), Namespace::create());
         let (Some(forge), Some(registry)) =
             (Forge::start(bridge.address), Registry::start(&[Vec::new(), isolated.prefix()]))
@@ -159,6 +165,7 @@ impl Bench {
             registry,
             features,
             reference,
+            compose,
             isolated,
             _leftovers: leftovers,
             _bridge: bridge,
@@ -180,21 +187,28 @@ impl Bench {
 
     /// Publishes a repository with a base image that the engine lacks. Returns the image.
     fn publish(&self, name: &str) -> String {
+        self.publish_with(name, json!({"build": {"dockerfile": "Dockerfile"}}), &[])
+    }
+
+    /// Like [`Bench::publish`], with the properties that lead to the Dockerfile, and further files.
+    fn publish_with(&self, name: &str, properties: Value, further: &[(&str, &str)]) -> String {
         let base = self.registry.push_image(name, &[Layer::Unique, Layer::Base], json!({}));
-        let config = json!({
-            "build": {"dockerfile": "Dockerfile"},
+        let mut config = json!({
             "features": self.features,
             "remoteUser": "dev",
             "updateRemoteUserUID": false,
             "postCreateCommand": "cp README /tmp/created",
             "waitFor": "postCreateCommand",
         });
+        if let (Some(config), Value::Object(properties)) = (config.as_object_mut(), properties) {
+            config.extend(properties);
+        }
         let files = [
             (".devcontainer/devcontainer.json", &*config.to_string()),
             (".devcontainer/Dockerfile", &format!("FROM {base}\nRUN cp /bin/busybox /built\n")),
             ("README", "hello\n"),
         ];
-        self.forge.commit(&format!("team/{name}"), &files);
+        self.forge.commit(&format!("team/{name}"), &[files.as_slice(), further].concat());
         base
     }
 
@@ -202,10 +216,10 @@ impl Bench {
         run(self.cluster.knot(0).args(arguments))
     }
 
-    fn create(&self, repository: &str, space: &str) -> BenchResult<Duration> {
+    fn create(&self, repository: &str, space: &str, command: &[&str]) -> BenchResult<Duration> {
         let (url, began) = (self.forge.url(&format!("team/{repository}")), Instant::now());
         self.knot(&["space", "create", space, "--template", "repository", "--repo", &url])?;
-        self.knot(&[&["space", "exec", space, "--"], &IS_FINISHED[..]].concat())?;
+        self.knot(&[&["space", "exec", space, "--"], command].concat())?;
         let time = began.elapsed();
         // The home now saves the image, which must not slow down the reference.
         eventually("the image to be saved", || {
@@ -227,7 +241,12 @@ impl Bench {
     }
 
     /// Uses the classic builder, as knot does, and `docker exec`, which is faster than `devcontainer exec`.
-    fn reference(&self, repository: &str, workspace: &str) -> BenchResult<Duration> {
+    fn reference(
+        &self,
+        repository: &str,
+        workspace: &str,
+        command: &[&str],
+    ) -> BenchResult<Duration> {
         let home = self.cluster.directory().join("reference");
         fs::create_dir_all(&home)?;
         let (folder, began) = (home.join(workspace), Instant::now());
@@ -238,6 +257,7 @@ impl Bench {
         let mut up = Command::new(enter);
         up.args(namespace).arg("node").arg(&self.reference);
         up.args(["up", "--buildkit", "never", "--workspace-folder"]).arg(&folder);
+        up.arg("--docker-compose-path").arg(&self.compose);
         let output =
             up.env("HOME", &home).env("TMPDIR", &home).env("DOCKER_BUILDKIT", "0").output()?;
         let result: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -246,7 +266,7 @@ impl Bench {
         let container = container.ok_or_else(|| {
             format!("devcontainer up failed: {}", String::from_utf8_lossy(&output.stderr))
         })?;
-        run(Command::new("docker").args(["exec", "--user", "dev", container]).args(IS_FINISHED))?;
+        run(Command::new("docker").args(["exec", "--user", "dev", container]).args(command))?;
         Ok(began.elapsed())
     }
 }
