@@ -26,6 +26,7 @@ mod life;
 mod machine;
 mod nomad;
 mod pages;
+mod project;
 mod recovery;
 mod repositories;
 mod sandboxes;

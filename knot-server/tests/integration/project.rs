@@ -1,0 +1,90 @@
+//! A real project on Docker 28: Vite, Django, two PostgreSQL servers on one port, Redis, and a worker on the app's image.
+//!
+//! `project/shop` is its repository, whose script `check` has the assertions. The test reads all of `project` at run time.
+
+use std::{fs, path::Path, process::Command};
+
+use knot_test_support::{daemon::Daemon, images::Layer, tools::tool};
+use serde_json::{Value, json};
+
+use crate::{
+    machine::fixture::stdout,
+    repositories::{
+        scene::{APP, Scene},
+        site::Site,
+    },
+    three::fixture::path,
+};
+
+const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration");
+/// The images of `project/images.json`.
+const IMAGES: [(&str, Layer); 4] = [
+    ("python", Layer::Django),
+    ("node", Layer::Vite),
+    ("postgres", Layer::Postgres),
+    ("redis", Layer::Redis),
+];
+
+#[test]
+#[ignore = "run it with `.ci/release project`"]
+fn a_real_project_works_and_outlasts_a_rebuild_and_a_move() {
+    let (Some(programs), Some(_)) = (tool("docker-28/usr"), tool("project/installed")) else {
+        return;
+    };
+    let site = Site::machines_with(2, "docker", |prefix| start_engine(prefix, &programs));
+    let Some(mut scene) = Scene::new(site, &read("template.yaml")) else { return };
+    publish(&scene);
+
+    let space = scene.create();
+    scene.wait_until_running(&space);
+    scene.wait_until_saved(&space);
+    check(&scene, &space, "created");
+
+    scene.rebuild(&space);
+    scene.wait_until_saved(&space);
+    check(&scene, &space, "rebuilt");
+
+    scene.knot(&format!("space move {space} --to beta"));
+    scene.through = 1;
+    scene.wait_until(&space, "the new home", |shown| shown["home"] == "beta");
+    check(&scene, &space, "moved");
+}
+
+/// Runs a stage of the project's checks. knot may leave out only what is harmless.
+fn check(scene: &Scene, space: &str, stage: &str) {
+    println!("checking the {stage} space");
+    scene.shell(space, &format!("./check {stage}"));
+    let shown = scene.wait_until_running(space);
+    for omission in shown["setup"]["omissions"].as_array().into_iter().flatten() {
+        assert_eq!(omission["harmless"], true, "{omission}");
+    }
+}
+
+/// Publishes the images, and commits the project.
+fn publish(scene: &Scene) {
+    let settings: Value = serde_json::from_str(&read("images.json")).unwrap();
+    for (name, layer) in IMAGES {
+        scene.registry.push_image(name, &[Layer::Base, layer], settings[name].clone());
+    }
+    let variables = format!("IMAGES={}\n", scene.image.rsplit_once('/').unwrap().0);
+    let mut find = Command::new("find");
+    let names =
+        stdout(find.arg(format!("{TESTS}/project/shop")).args(["-type", "f", "-printf", "%P\n"]));
+    let contents: Vec<_> = names.lines().map(|name| read(&format!("shop/{name}"))).collect();
+    let mut files: Vec<_> = names.lines().zip(contents.iter().map(String::as_str)).collect();
+    files.push((".devcontainer/.env", variables.as_str()));
+    scene.forge.commit(APP, &files);
+}
+
+/// Starts Docker from these programs, on the machine that a prefix of commands selects.
+fn start_engine(mut prefix: Vec<String>, programs: &Path) -> Daemon {
+    let machine = format!("{TESTS}/files/pair/machine.sh");
+    let enter =
+        ["unshare", "--mount", "--propagation=slave", machine.as_str(), "--usr", path(programs)];
+    prefix.extend(enter.map(str::to_owned));
+    Daemon::start_with(prefix, json!({"features": {"containerd-snapshotter": true}}))
+}
+
+fn read(file: &str) -> String {
+    fs::read_to_string(format!("{TESTS}/project/{file}")).expect(file)
+}

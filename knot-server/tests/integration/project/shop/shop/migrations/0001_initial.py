@@ -1,0 +1,18 @@
+"""Creates the table of orders."""
+
+# mypy: disable-error-code="import-not-found,misc"
+
+from django.db import migrations, models
+
+
+class Migration(migrations.Migration):
+    operations = (
+        migrations.CreateModel(
+            "Order",
+            [
+                ("id", models.BigAutoField(auto_created=True, primary_key=True, serialize=False, verbose_name="ID")),
+                ("item", models.TextField()),
+                ("packed_by", models.TextField(default="")),
+            ],
+        ),
+    )
