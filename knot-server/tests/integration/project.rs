@@ -2,9 +2,9 @@
 //!
 //! `project/shop` is its repository, whose script `check` has the assertions. The test reads all of `project` at run time.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command, time::Duration};
 
-use knot_test_support::{daemon::Daemon, images::Layer, tools::tool};
+use knot_test_support::{daemon::Daemon, images::Layer, tools::tool, wait::bounded_by};
 use serde_json::{Value, json};
 
 use crate::{
@@ -17,6 +17,8 @@ use crate::{
 };
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration");
+/// How long a start may take. With two builds and six containers, a busy machine comes close to the usual limit.
+const TIMEOUT: Duration = Duration::from_secs(900);
 /// The images of `project/images.json`.
 const IMAGES: [(&str, Layer); 4] = [
     ("python", Layer::Django),
@@ -36,18 +38,25 @@ fn a_real_project_works_and_outlasts_a_rebuild_and_a_move() {
     publish(&scene);
 
     let space = scene.create();
-    scene.wait_until_running(&space);
+    run(&scene, &format!("space start {space}"));
     scene.wait_until_saved(&space);
     check(&scene, &space, "created");
 
-    scene.rebuild(&space);
+    run(&scene, &format!("space rebuild {space}"));
     scene.wait_until_saved(&space);
     check(&scene, &space, "rebuilt");
 
-    scene.knot(&format!("space move {space} --to beta"));
+    run(&scene, &format!("space move {space} --to beta"));
     scene.through = 1;
     scene.wait_until(&space, "the new home", |shown| shown["home"] == "beta");
     check(&scene, &space, "moved");
+}
+
+/// Runs `knot`, which must succeed, and shows its progress.
+fn run(scene: &Scene, line: &str) {
+    let knot = scene.command(line.split(' ')).spawn().unwrap();
+    let status = bounded_by(TIMEOUT, knot.id(), || knot.wait_with_output()).unwrap().status;
+    assert!(status.success(), "{line}: {status}");
 }
 
 /// Runs a stage of the project's checks. knot may leave out only what is harmless.
