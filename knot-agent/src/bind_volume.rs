@@ -10,6 +10,7 @@ use std::{
     process::ExitCode,
     sync::mpsc,
     thread,
+    time::SystemTime,
 };
 
 use knot_protocol::{
@@ -22,7 +23,7 @@ use crate::{
     workspace::checkout,
 };
 
-/// The argument of this task. `empty` or `fill`, the volume, the checkout and a path in the checkout follow it.
+/// The argument of this task. `empty`, `fill` or `resume`, the volume, the checkout and a path in the checkout follow it.
 pub const ARGUMENT: &str = "--bind-volume";
 /// The directory of a copy in progress.
 const UNFINISHED: &str = ".knot-incoming";
@@ -38,7 +39,8 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let has_moved = match task.to_str() {
         Some("empty") => empty(volume, top, &source),
         Some("fill") => fill(volume, top, &source).map(|()| false),
-        _ => Err(io::Error::other("invalid task: expected empty or fill")),
+        Some("resume") => resume(volume, top, &source),
+        _ => Err(io::Error::other("invalid task: expected empty, fill or resume")),
     };
     match has_moved {
         Ok(true) => drop(writeln!(io::stdout(), "{source}")),
@@ -54,11 +56,12 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
 /// Moves all files of a volume into the checkout, or none: a mix of two databases is worthless.
 fn empty(volume: &Path, top: &Path, source: &str) -> io::Result<bool> {
     let (all, mark) = (names(volume)?, volume.join(COPIED));
-    if all.is_empty() && !exists(&mark) {
+    let is_copied = is_copied(volume)?;
+    if all.is_empty() && !is_copied {
         return Ok(false);
     }
     let to = create_inside(top, source)?;
-    if !exists(&mark) {
+    if !is_copied {
         let differs = |name: &&OsString| {
             exists(&to.join(name)) && !is_same(&volume.join(name), &to.join(name))
         };
@@ -74,12 +77,45 @@ fn empty(volume: &Path, top: &Path, source: &str) -> io::Result<bool> {
     fs::remove_file(mark).map(|()| true)
 }
 
-/// Gives a volume those top entries of the source that it lacks.
-fn fill(volume: &Path, top: &Path, source: &str) -> io::Result<()> {
-    if exists(&volume.join(COPIED)) {
+/// Completes an interrupted move, but begins none. Returns whether the volume is empty.
+fn resume(volume: &Path, top: &Path, source: &str) -> io::Result<bool> {
+    if is_copied(volume)? {
         empty(volume, top, source)?;
     }
-    let from = checkout::inside(top, source)?;
+    Ok(names(volume)?.is_empty())
+}
+
+/// Returns whether a volume has the mark [`COPIED`]. Removes the mark if a service has written a file since.
+fn is_copied(volume: &Path) -> io::Result<bool> {
+    let mark = volume.join(COPIED);
+    if let Ok(found) = mark.symlink_metadata()
+        && has_newer_file(volume, found.modified()?)?
+    {
+        remove(&mark)?;
+    }
+    Ok(exists(&mark))
+}
+
+fn has_newer_file(path: &Path, time: SystemTime) -> io::Result<bool> {
+    let found = path.symlink_metadata()?;
+    if !found.is_dir() {
+        return Ok(found.modified()? > time);
+    }
+    for name in names(path)? {
+        if has_newer_file(&path.join(name), time)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Gives a volume those top entries of the source that it lacks.
+fn fill(volume: &Path, top: &Path, source: &str) -> io::Result<()> {
+    resume(volume, top, source)?;
+    let from = match checkout::inside(top, source) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        from => from?,
+    };
     if names(&from)?.iter().all(|name| exists(&volume.join(name))) {
         return Ok(());
     }
@@ -225,15 +261,24 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_was_written_after_an_interrupted_move_stays() {
+        let (_root, volume, top) = scene(&["volume/rows", "app/db/rows"]);
+        File::create(volume.join(COPIED)).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        assert!(!resume(&volume, &top, "db").unwrap());
+        empty(&volume, &top, "db").unwrap_err();
+        assert_eq!(names(&volume).unwrap(), ["rows"]);
+    }
+
+    #[test]
     fn an_interrupted_move_continues() {
         let (_root, volume, top) = scene(&[
-            "volume/.knot-copied",
             "volume/a",
             "volume/b",
+            "volume/.knot-copied",
             "app/db/a",
             "app/db/.knot-incoming/b",
         ]);
-        assert!(empty(&volume, &top, "db").unwrap());
+        assert!(resume(&volume, &top, "db").unwrap());
         assert_eq!(names(&top.join("db")).unwrap(), ["a", "b"]);
         assert_eq!(fs::read_dir(&volume).unwrap().count(), 0);
     }

@@ -49,6 +49,14 @@ impl Recipe {
         options
     }
 
+    /// Gives the services all binds back that volumes have replaced.
+    pub fn restore_binds(&mut self) {
+        if self.project.binding.is_earlier() {
+            self.project.binding = Binding::Links;
+        }
+        self.project.services.iter_mut().for_each(|service| service.replaced_binds.clear());
+    }
+
     /// Gives a service a [volume](volume_for_bind) in place of its bind at a target.
     pub fn replace_bind(&mut self, service: &str, target: &str, volume: &str) {
         let name = volume.strip_prefix("repo-").unwrap_or(volume);

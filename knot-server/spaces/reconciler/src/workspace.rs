@@ -217,7 +217,10 @@ impl<'a> Setup<'a> {
             "{why}. The space runs {instead}; run `knot space {retry} {name}` to try again"
         ));
         match previous {
-            Some((saved, image)) => Origin::Repository { saved, image, is_new: false },
+            Some((mut saved, image)) => {
+                self.follow_moves(images, &mut saved).boxed().await;
+                Origin::Repository { saved, image, is_new: false }
+            }
             None => Origin::Template { may_clone: false, watched },
         }
     }

@@ -50,6 +50,8 @@ fn an_earlier_recipe_keeps_its_volumes_and_a_rebuild_finds_them() {
         recipe.replace_bind("db", target, &volume_for_bind("db", target, source, |_| true));
     }
     assert_eq!(plan(&recipe).services, [earlier]);
+    recipe.restore_binds();
+    assert!(plan(&recipe).services[0].volumes.is_empty());
 }
 
 #[test]

@@ -14,13 +14,14 @@ use std::{
 
 use knot_core::{
     agent::builder::Request,
-    model::{Omission, PullPolicy, Repository, Template},
+    model::{Omission, Repository, Template},
 };
 use knot_devcontainer::{Service, volume_for_bind};
+use tokio::time::timeout;
 
-use super::{Setup, builder::Builder, saved::Saved};
+use super::{BUILD_DEADLINE, Setup, builder::Builder, saved::Saved};
 use crate::{
-    drivers::{Images, InstanceSpec, Progress},
+    drivers::{Images, Progress},
     failure::Failure,
     images,
     volumes::{self, OTHER_VOLUMES},
@@ -46,13 +47,11 @@ struct Substitute {
 }
 
 impl Setup<'_> {
-    /// Completes the recipe of a new `image`. It must be the last step of a build, because the previous image
-    /// does not find files that have moved. `builder` has the checkout.
+    /// Completes the recipe of a new image. It is the last step, so a failed build moves no files. `builder` has the checkout.
     pub(super) async fn settle_binds(
         &self,
         images: &dyn Images,
         builder: &Builder,
-        image: &str,
         saved: &mut Saved,
     ) -> Result<(), Failure> {
         if images.mounts_parts().await? {
@@ -60,7 +59,7 @@ impl Setup<'_> {
         }
         let all = self.substitutes(images, builder, saved).await?;
         let has_work = all.values().any(|one| one.has_source || !one.is_needed);
-        let carrier = if has_work { Some(self.start_carrier(image, &all).await?) } else { None };
+        let carrier = if has_work { Some(self.start_carrier(&all).await?) } else { None };
         let log = self.journal.progress("binds");
         for (name, Substitute { source, has_source, is_needed, binds }) in &all {
             let mut tell = |what: &str, why: String| {
@@ -95,6 +94,90 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// Adapts the recipe of an earlier image. A later build may have moved files, and then not saved its own image.
+    pub(super) async fn follow_moves(&self, images: &dyn Images, saved: &mut Saved) {
+        let why = match timeout(BUILD_DEADLINE, self.bind_emptied(images, saved)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(Failure(why))) => why,
+            Err(_) => "it took too long".to_owned(),
+        };
+        self.journal.omit([Omission {
+            source: saved.config.clone(),
+            what: "files of services that a rebuild may have moved into the checkout".to_owned(),
+            why: format!("looking for them failed: {why}; restart the space"),
+        }]);
+    }
+
+    /// Replaces each empty substitute by its binds, or fills it again if the engine needs it.
+    async fn bind_emptied(&self, images: &dyn Images, saved: &mut Saved) -> Result<(), Failure> {
+        let all = self.planned_substitutes(images, saved).await?;
+        if all.is_empty() {
+            return Ok(());
+        }
+        let (carrier, log) = (self.start_carrier(&all).await?, self.journal.progress("binds"));
+        let (mut next, mut has_changed) = (saved.clone(), false);
+        next.recipe.restore_binds();
+        for (name, Substitute { source, is_needed, binds, .. }) in &all {
+            if carry(&carrier, "resume", name, source, &log).await? {
+                if !is_needed {
+                    let what = format!("the bind of {source}");
+                    next.omissions.retain(|omission| omission.what != what);
+                    has_changed = true;
+                    continue;
+                }
+                carry(&carrier, "fill", name, source, &log).await?;
+            }
+            for (service, target) in binds {
+                next.recipe.replace_bind(service, target, name);
+            }
+        }
+        if has_changed {
+            *saved = next;
+        }
+        Ok(())
+    }
+
+    /// Returns the volumes that replace binds in a complete recipe, by name.
+    async fn planned_substitutes(
+        &self,
+        images: &dyn Images,
+        saved: &Saved,
+    ) -> Result<BTreeMap<String, Substitute>, Failure> {
+        let mut all = BTreeMap::<String, Substitute>::new();
+        for (service, asked) in &self.services_with_binds(saved) {
+            for volume in service.volumes.iter().filter(|one| one.name != Repository::VOLUME) {
+                let Some(source) = asked.binds.get(&volume.path) else { continue };
+                let of_image = self.declared_volumes(images, service).await?;
+                let is_blocked =
+                    !images.mounts_parts().await? && blocks_link(asked, &of_image, &volume.path);
+                let one = all.entry(volume.name.clone()).or_default();
+                one.source.clone_from(source);
+                one.is_needed |= is_blocked;
+                one.binds.push((service.name.clone(), volume.path.clone()));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns each service that asks for binds: as the recipe plans it, and with all of them as mounts.
+    fn services_with_binds(&self, saved: &Saved) -> Vec<(Service, Service)> {
+        let mut mounted = saved.clone();
+        mounted.recipe.restore_binds();
+        mounted.recipe.mount_binds();
+        let both = self.plan(saved).services.into_iter().zip(self.plan(&mounted).services);
+        both.filter(|(_, asked)| !asked.binds.is_empty()).collect()
+    }
+
+    /// Returns the `VOLUME`s of a service's image.
+    async fn declared_volumes(
+        &self,
+        images: &dyn Images,
+        service: &Service,
+    ) -> Result<Vec<String>, Failure> {
+        let name = images.own_name(&images::of_service(self.space.id(), &service.name));
+        Ok(images.inspect(&name).await?.map(|image| image.volumes).unwrap_or_default())
+    }
+
     /// Returns the volumes that exist or are needed, by name.
     async fn substitutes(
         &self,
@@ -102,19 +185,19 @@ impl Setup<'_> {
         builder: &Builder,
         saved: &Saved,
     ) -> Result<BTreeMap<String, Substitute>, Failure> {
-        let (plan, can_mount) = (self.plan(saved), saved.recipe.has_mounted_binds());
+        let can_mount = saved.recipe.has_mounted_binds();
         let mut all = BTreeMap::<String, Substitute>::new();
-        for service in plan.services.iter().filter(|service| !service.binds.is_empty()) {
+        for (service, asked) in &self.services_with_binds(saved) {
             let read_only = saved.recipe.bind_options(Some(&service.name)).read_only;
-            let image = images.own_name(&images::of_service(self.space.id(), &service.name));
-            let image = if can_mount { None } else { images.inspect(&image).await? };
-            let of_image = Vec::from_iter(image.into_iter().flat_map(|image| image.volumes));
-            for (target, source) in &service.binds {
+            let of_image =
+                if can_mount { Vec::new() } else { self.declared_volumes(images, service).await? };
+            for (target, source) in &asked.binds {
                 let name =
                     volume_for_bind(&service.name, target, source, |name| self.has_existed(name));
                 let exists = self.has_existed(&name);
                 let is_blocked = !can_mount && blocks_link(service, &of_image, target);
-                let may_create = is_blocked && all.len() < MAX_VOLUMES;
+                let may_create =
+                    is_blocked && service.binds.contains_key(target) && all.len() < MAX_VOLUMES;
                 if read_only.contains(target) || !(exists || may_create) {
                     continue;
                 }
@@ -132,13 +215,8 @@ impl Setup<'_> {
     }
 
     /// Starts a builder with the checkout and these volumes.
-    async fn start_carrier(
-        &self,
-        image: &str,
-        all: &BTreeMap<String, Substitute>,
-    ) -> Result<Builder, Failure> {
-        let (image, pull) = (image.to_owned(), Some(PullPolicy::Never));
-        let mut spec = InstanceSpec { image, pull, ..self.builder_spec() };
+    async fn start_carrier(&self, all: &BTreeMap<String, Substitute>) -> Result<Builder, Failure> {
+        let mut spec = self.template_builder();
         let names = all.keys().map(String::as_str).chain([Repository::VOLUME]);
         let volumes = names.map(|name| (name.to_owned(), path_of(name))).collect();
         let template = Template { volumes, ..self.template.template.clone() };

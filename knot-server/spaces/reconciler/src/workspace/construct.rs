@@ -171,7 +171,7 @@ impl Construction<'_> {
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
         saved.description()?;
-        Box::pin(setup.settle_binds(images, self.builder, &image, &mut saved)).await?;
+        Box::pin(setup.settle_binds(images, self.builder, &mut saved)).await?;
         notices.discard();
         Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
     }

@@ -25,6 +25,14 @@ impl Setup<'_> {
         if saved.volumes_reset_at != snapshot.files_of || saved.generation > snapshot.generation {
             return None;
         }
+        // Only a build gives a service the volumes that it needs on an older engine.
+        if saved.recipe.has_mounted_binds()
+            && !images.mounts_parts().await.ok()?
+            && self.plan(&saved).services.iter().any(|service| !service.binds.is_empty())
+        {
+            return None;
+        }
+        self.follow_moves(images, &mut saved).boxed().await;
         self.initialize_again(images, &saved).boxed().await;
         // This start saves the image again, with the new volumes. The agent repeats no command in a system.
         saved.volumes_reset_at = space.volumes_reset_at;
