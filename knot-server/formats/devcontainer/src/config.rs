@@ -234,7 +234,9 @@ impl Config {
             omissions.add(source, &format!("image: {image}"), "the Dockerfile takes its place");
         }
         let known = ["dockerfile", "dockerFile", "context", "args", "target"];
+        let (names, options) = Names::of_options(build.get("options"), checkout);
         for (key, value) in build.entries() {
+            let value = if key == "options" { &options } else { value };
             if !known.contains(&key.as_str()) && !value.is_empty() {
                 omissions.add(source, &value.describe(&format!("build.{key}")), UNSUPPORTED);
             }
@@ -254,7 +256,7 @@ impl Config {
             source,
             path: &path,
             inline: None,
-            names: &Names::of_options(build.get("options")),
+            names: &names,
             context: &context,
             arguments,
             target,

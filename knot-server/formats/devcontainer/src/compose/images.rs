@@ -11,7 +11,7 @@ use super::files::{Defined, Model};
 use crate::{
     checkout::Checkout,
     dockerfile::{
-        Attachment, Dockerfile, Dockerfiles, Settings,
+        Dockerfile, Dockerfiles, Settings,
         names::{Named, Names, canonical, placeholder},
     },
     node::Node,
@@ -165,17 +165,10 @@ fn additional_context(
     all: &Dockerfiles,
     checkout: &Checkout<'_>,
 ) -> Result<Named, String> {
-    if let Some(image) = value.strip_prefix("docker-image://") {
-        return names.image(image).map(Named::Image);
-    }
     if let Some(service) = value.strip_prefix("service:") {
         let found = all.builders.iter().find(|(_, name)| name.as_str() == service);
         let why = || format!("no service `{}` has `build`; correct the name", quote(service));
         return found.map(|(image, _)| Named::Image(image.clone())).ok_or_else(why);
     }
-    let path = checkout.place.resolve("", value)?;
-    let ignore = checkout.optional(format!("{path}/.dockerignore").trim_start_matches('/'));
-    let ignore = ignore.map_err(|error| error.to_string())?.unwrap_or_default();
-    let name = placeholder("context", number).full;
-    Ok(Named::Directory(Box::new(Attachment::directory(name, path, ignore))))
+    names.read(number, "", value, checkout)
 }

@@ -7,6 +7,7 @@ use std::{
 
 use super::attachment::Attachment;
 use crate::{
+    checkout::Checkout,
     image::{ImageName, Reference},
     node::Node,
     report::quote,
@@ -34,17 +35,43 @@ pub(crate) enum Named {
 }
 
 impl Names {
-    /// Returns the names that `--build-context` defines in the `build.options` of a `devcontainer.json`.
-    pub(crate) fn of_options(options: &Node) -> Self {
-        let options = options.items().iter().filter_map(Node::text);
-        let mut words = options.flat_map(|option| option.split(['=', ' ']));
-        let mut contexts = BTreeMap::new();
-        while words.any(|word| word == "--build-context") {
-            let why =
-                "knot leaves out `build.options`; use `additional_contexts` in a Compose file";
-            contexts.extend(words.next().map(|name| (canonical(name), Err(why.to_owned()))));
+    /// Reads each `--build-context` in the `build.options` of a `devcontainer.json`. Also returns the other options.
+    pub(crate) fn of_options(options: &Node, checkout: &Checkout<'_>) -> (Self, Node) {
+        let (mut names, mut others) = (Self::default(), Vec::new());
+        let mut rest = options.items().iter().enumerate();
+        while let Some((number, option)) = rest.next() {
+            let pair = match option.text().and_then(|text| text.strip_prefix("--build-context")) {
+                Some("") => rest.next().and_then(|(_, next)| next.text()),
+                joined => joined.and_then(|text| text.strip_prefix(['=', ' '])),
+            };
+            match pair.and_then(|pair| pair.split_once('=')) {
+                Some((name, value)) => {
+                    // The reference runs the build in the opened folder.
+                    let context = names.read(number, &checkout.place.opened(), value, checkout);
+                    names.contexts.insert(canonical(name), context);
+                }
+                None => others.push(option.clone()),
+            }
         }
-        Self { contexts, ..Self::default() }
+        (names, if options.is_list() { Node::List(others) } else { options.clone() })
+    }
+
+    /// Reads the value of an additional context. A relative path starts at `directory`.
+    pub(crate) fn read(
+        &self,
+        number: usize,
+        directory: &str,
+        value: &str,
+        checkout: &Checkout<'_>,
+    ) -> Result<Named, String> {
+        if let Some(image) = value.strip_prefix("docker-image://") {
+            return self.image(image).map(Named::Image);
+        }
+        let path = checkout.place.resolve(directory, value)?;
+        let ignore = checkout.optional(format!("{path}/.dockerignore").trim_start_matches('/'));
+        let ignore = ignore.map_err(|error| error.to_string())?.unwrap_or_default();
+        let name = placeholder("context", number).full;
+        Ok(Named::Directory(Box::new(Attachment::directory(name, path, ignore))))
     }
 
     /// Returns the placeholder of the build with a name, or else the image in a registry.

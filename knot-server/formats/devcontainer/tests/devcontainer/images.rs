@@ -113,11 +113,17 @@ fn an_additional_context_is_never_a_public_image() {
     assert!(build.dockerfile.starts_with("FROM sha256:1 AS knot-stage-0\nCOPY --from=sha256:2 ["));
 
     with("FROM base\nCOPY --from=far / /").assert_fails("outside the repository");
-    Repository::new(
-        r#"{"build": {"dockerfile": "Dockerfile", "options": ["--build-context", "shared=lib"]}}"#,
-    )
-    .with(".devcontainer/Dockerfile", "FROM shared")
-    .assert_fails("cannot provide the context `shared`");
+    for options in [
+        r#""--build-context", "shared=lib""#,
+        r#""--build-context=shared=${localWorkspaceFolder}/lib""#,
+    ] {
+        let config =
+            format!(r#"{{"build": {{"dockerfile": "Dockerfile", "options": [{options}]}}}}"#);
+        let repository = Repository::new(config)
+            .with(".devcontainer/Dockerfile", "FROM debian:1\nCOPY --from=shared a /a");
+        assert_eq!(prepare(&repository, &Preparation::default()).attachments[0].context, "lib");
+        assert_eq!(omitted(&repository.plan()), [""; 0]);
+    }
 }
 
 #[test]
