@@ -15,7 +15,7 @@ use super::{
     copies::Copy,
     engine::{Client, EngineResult, Flavour},
     image::Image,
-    parts::{Part, View, mount},
+    parts::{Part, mount},
     scratch::bare,
     volume,
 };
@@ -45,15 +45,8 @@ impl Docker {
         progress: &Progress,
     ) -> EngineResult<Binds> {
         let (mut binds, checkout) = (Binds::default(), spec.container.checkout.as_ref());
-        let view = View { client, container: from, spec: &spec.container };
-        for (target, source) in spec.copies.clone() {
-            let Part { path: source, is_directory } = match view.find(&source).await? {
-                Ok(part) => part,
-                Err(why) => {
-                    progress.shortfall(&format!("{target} lacks {source}, which {why}"));
-                    continue;
-                }
-            };
+        let parts = Box::pin(self.parts_of_service(client, from, spec, progress)).await?;
+        for (target, Part { path: source, is_directory }) in parts {
             let (path, is_read_only) =
                 (Path::new(&target), spec.container.read_only.contains(&target));
             let is_in_volume =

@@ -2,14 +2,16 @@
 //!
 //! Docker itself refuses a part that is missing or leads out of its volume, but then fails the whole container.
 //! So the checks here only keep one bind from failing a start. Podman 5.8 ignores the part in Docker's API.
+//!
+//! While a mounted part is missing, Docker's archive API fails for the whole container.
 
 use std::path::Path;
 
 use bollard::models::Mount;
-use knot_reconciler::drivers::{InstanceSpec, Progress};
+use knot_reconciler::drivers::{InstanceSpec, Progress, ServiceSpec};
 
 use super::{
-    Docker,
+    Docker, empty,
     engine::{Access, Client, EngineResult, Entry, Kind, failure::is_internal},
     scratch::{Scratch, bare, mount_as_is},
     volume,
@@ -37,7 +39,7 @@ pub(super) struct View<'a> {
 
 impl View<'_> {
     /// Returns the part at an absolute path, or why there is none. Creates it if the specification says so.
-    pub(super) async fn find(&self, source: &str) -> EngineResult<Result<Part, &'static str>> {
+    async fn find(&self, source: &str) -> EngineResult<Result<Part, &'static str>> {
         let Self { client, container, spec } = *self;
         let top = spec.checkout.as_ref().map(|mount| mount.path.as_str());
         let top = top.filter(|top| Path::new(source).starts_with(top)).unwrap_or_default();
@@ -82,6 +84,18 @@ impl View<'_> {
         Ok(Ok(Part { path, is_directory: kind == Kind::Directory }))
     }
 
+    /// Replaces the links that a system has got for its binds on an older engine. A mount would follow them.
+    pub(super) async fn end_links(&self) -> EngineResult<()> {
+        for (target, source) in &self.spec.binds {
+            if matches!(self.client.kind(self.container, target).await?, Kind::Link(_))
+                && let Ok(part) = self.find(source).await?
+            {
+                self.make_room(target, &part).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether a part can be mounted over a path. Replaces the link that an agent has created there.
     async fn make_room(&self, path: &str, part: &Part) -> EngineResult<bool> {
         let Self { client, container, .. } = *self;
@@ -104,6 +118,45 @@ impl View<'_> {
 }
 
 impl Docker {
+    /// Returns the possible binds of a service, each with its target. `instance` is the container of its space.
+    pub(super) async fn parts_of_service(
+        &self,
+        client: &Client,
+        instance: &str,
+        spec: &ServiceSpec,
+        progress: &Progress,
+    ) -> EngineResult<Vec<(String, Part)>> {
+        let scratch = match &spec.container.checkout {
+            // The instance runs already, and may delete the source of one of its own binds.
+            Some(checkout) if client.about.mounts_parts() && !spec.copies.is_empty() => {
+                let mount =
+                    mount_as_is(volume::name(self.owner, checkout.volume.id), &checkout.path);
+                let container = bare(&empty::ensure(client).await?, &["/nothing"], vec![mount]);
+                Some(self.create_scratch(client, &container).await?)
+            }
+            _ => None,
+        };
+        let container = scratch.as_ref().map_or(instance, |scratch| scratch.name.as_str());
+        let view = View { client, container, spec: &spec.container };
+        let found = async {
+            let mut parts = Vec::new();
+            for (target, source) in &spec.copies {
+                match view.find(source).await? {
+                    Ok(part) => parts.push((target.clone(), part)),
+                    Err(why) => {
+                        progress.shortfall(&format!("{target} lacks {source}, which {why}"))
+                    }
+                }
+            }
+            EngineResult::Ok(parts)
+        };
+        let found = found.await;
+        if let Some(scratch) = scratch {
+            scratch.remove(client).await;
+        }
+        found
+    }
+
     /// Returns the mounts for the binds of an instance, and creates their missing sources.
     pub(super) async fn mount_parts(
         &self,

@@ -76,7 +76,11 @@ fn is_hidden(spec: &InstanceSpec, checkout: &str, path: &str) -> bool {
 /// Lets backups and copies read the files that a bind hides. The agent reads a volume at its last mount point.
 fn uncover_volumes(spec: &mut InstanceSpec) {
     let mut covered = spec.mounts.clone();
-    covered.retain(|mount| spec.binds.keys().any(|one| Path::new(one).starts_with(&mount.path)));
+    covered.retain(|mount| {
+        // A link in the image can lead any target into the checkout.
+        let is_checkout = spec.checkout.as_ref() == Some(mount);
+        spec.binds.keys().any(|one| is_checkout || Path::new(one).starts_with(&mount.path))
+    });
     for mount in &covered {
         mount_again(spec, mount);
     }
