@@ -6,7 +6,10 @@ use futures_util::FutureExt as _;
 use knot_core::model::{EngineAccess, Omission, PullPolicy, SetupProblemKind};
 use knot_devcontainer::{Base, ImageName, ImageStep, Project};
 
-use super::construct::{Construction, Provided};
+use super::{
+    construct::{Construction, Provided},
+    saved::Saved,
+};
 use crate::{
     drivers::{ImageDetails, Progress},
     failure::Failure,
@@ -14,7 +17,7 @@ use crate::{
 
 impl Construction<'_> {
     /// Returns the ids of the services' images. The space starts without a service whose image fails, unless
-    /// that would reset the service's system.
+    /// that would reset the service's system, or `never` would cost it a service that it has had.
     pub(super) async fn service_images(
         &self,
         project: &Project,
@@ -27,7 +30,9 @@ impl Construction<'_> {
             match self.image(project, name, path, provided, omissions).await {
                 Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
                 Err(Failure(why)) => {
-                    if self.setup.needs_described_image(name).await? {
+                    if self.setup.needs_described_image(name).await?
+                        || self.needs_previous(project, name).boxed().await
+                    {
                         return Err(Failure(format!("service {name} has no image: {why}")));
                     }
                     let why = format!("{why}; then rebuild the space");
@@ -42,6 +47,24 @@ impl Construction<'_> {
             }
         }
         Ok(ids)
+    }
+
+    /// Returns whether a service may fetch no image, and the space's previous image has that service.
+    async fn needs_previous(&self, project: &Project, service: &str) -> bool {
+        let Self { setup, images, .. } = *self;
+        let steps = project.image_steps(service).unwrap_or_default();
+        if setup.template.pull != Some(PullPolicy::Never) && steps.iter().all(|step| step.may_pull)
+        {
+            return false;
+        }
+        let previous = match Saved::find(images, setup.space).await {
+            None => setup.inherited(images).await,
+            found => found,
+        };
+        previous.is_some_and(|(saved, _)| {
+            setup.is_granted(&saved)
+                && setup.plan(&saved).services.iter().any(|one| one.name == service)
+        })
     }
 
     /// Fetches or builds the image of the space, or of the `service` with this name. Returns it with its
@@ -138,9 +161,8 @@ impl Construction<'_> {
         progress: &Progress,
     ) -> Result<ImageDetails, Failure> {
         let ImageName { host, full } = name;
-        if (!may_pull || self.setup.template.pull == Some(PullPolicy::Never))
-            && let Some(image) = self.present(full).await?
-        {
+        if !may_pull || self.setup.template.pull == Some(PullPolicy::Never) {
+            let image = self.present(full).await?;
             progress.line(format!("using the engine's {full}, without a pull"));
             return Ok(image);
         }
@@ -148,23 +170,24 @@ impl Construction<'_> {
     }
 
     /// Returns an image that must not be fetched, if it needs no proof: the template's, or under `pull: never` an
-    /// operator's. Returns `None` if the engine has the named digest, for which a pull only checks the right.
-    async fn present(&self, name: &str) -> Result<Option<ImageDetails>, Failure> {
+    /// operator's.
+    async fn present(&self, name: &str) -> Result<ImageDetails, Failure> {
         let is_offline = self.setup.template.pull == Some(PullPolicy::Never);
         if let Some(image) = self.images.inspect(name).await? {
             let of_template = self.images.inspect(&self.setup.plain.image).await?;
+            // A digest does not show who has fetched the image, so its tag must name the same one.
+            let tag = name.split_once('@').map_or(name, |(tag, _)| tag);
+            let has_tag = self.images.inspect(tag).await?.is_some_and(|one| one.id == image.id);
             if of_template.is_some_and(|own| own.id == image.id)
-                || (is_offline && self.images.is_preloaded(name).await?)
+                || (is_offline && has_tag && self.images.is_preloaded(tag).await?)
             {
-                return Ok(Some(image));
-            } else if name.contains('@') {
-                return Ok(None);
+                return Ok(image);
             }
         }
         // The message does not reveal whether the engine has another user's image.
         let why = match is_offline {
             true => {
-                "the template has `pull: never`, and the engine has no such image for all users; ask an admin to load it"
+                "the template has `pull: never`, and the engine has no such image for all users; ask an admin to load and tag it"
             }
             false => {
                 "the service has `pull_policy: never`, and no service builds this image; add `build`, or remove the policy"
