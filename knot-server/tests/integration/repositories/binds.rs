@@ -4,8 +4,9 @@ use knot_test_support::{images::Layer, wait::eventually};
 use serde_json::json;
 
 use super::{
-    scene::{COMPOSE, DOCKERFILE, Scene, assert_has, omission, problems},
+    scene::{COMPOSE, CONFIG, DEVCONTAINER, DOCKERFILE, Scene, assert_has, omission, problems},
     services::with_compose,
+    site::Site,
 };
 
 /// Returns whether the scene's Docker can mount a part of a volume.
@@ -17,7 +18,9 @@ pub(super) fn mounts_parts(scene: &Scene) -> bool {
 #[test]
 #[ignore = "slow"]
 fn the_usual_binds_of_a_space_are_mounts() {
-    let Some(scene) = Scene::shared() else { return };
+    let Some(scene) = Scene::new(Site::shared(), &format!("persist: all\n{DEVCONTAINER}")) else {
+        return;
+    };
     let compose = "
 services:
   app:
@@ -31,12 +34,15 @@ services:
         (COMPOSE, compose),
         (DOCKERFILE, &dockerfile),
         ("web/index", "index\n"),
+        (".vscode/hidden", "hidden\n"),
         (".devcontainer/editor/settings", "settings\n"),
     ];
     let mut config = with_compose(json!({}));
     config["workspaceFolder"] = json!("/app");
     scene.commit(&config, &files);
-    let space = scene.create_saved();
+    let space = scene.create();
+    // On an older engine, the space has problems.
+    scene.wait_until(&space, "the space to run", |_| true);
     let read =
         "echo line > /var/log/app/a; cat /app/index /app/packages/a /w/logs/a; find /w -type l";
     assert_eq!(scene.shell(&space, read), "index\nleft\nline\n");
@@ -45,6 +51,14 @@ services:
         return;
     }
     assert_eq!(scene.shell(&space, "pwd; cat /w/.vscode/settings"), "/app\nsettings\n");
+
+    scene.wait_until_saved(&space);
+    scene.shell(&space, "echo mine > /etc/note");
+    scene.knot(&format!("backup now {space}"));
+    scene.knot(&format!("backup restore {space}"));
+    scene.wait_until_saved(&space);
+    let read = "cat /etc/note packages/a /var/log/app/a /.volumes/checkout/.vscode/hidden";
+    assert_eq!(scene.shell(&space, read), "mine\nleft\nline\nhidden\n");
 
     scene.shell(&space, "rm -r /w/logs; ln -s /elsewhere /w/logs");
     scene.knot(&format!("space restart {space}"));
@@ -82,7 +96,14 @@ fn a_service_sees_its_sources_and_keeps_its_files_over_a_rebuild() {
 
     // Without the `VOLUME`, every engine can share the directory.
     scene.write(&space, COMPOSE, compose(&scene.image));
+    // The failed command keeps the space from saving its new image.
+    scene.write(&space, CONFIG, with_compose(json!({"postCreateCommand": "false"})));
     scene.rebuild(&space);
     assert_eq!(read(), "row\npage\nstart\nstart\n");
     assert_eq!(scene.shell(&space, "cat fixtures/starts"), "start\nstart\n");
+
+    scene.write(&space, CONFIG, "?");
+    scene.rebuild(&space);
+    assert_has(scene.wait_for_notice(&space), &["previous image"]);
+    assert_eq!(read(), "row\npage\nstart\nstart\nstart\n");
 }

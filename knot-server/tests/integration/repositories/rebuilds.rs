@@ -26,8 +26,10 @@ const STATE: &str = r"find . -name .git -prune -o -type f -print | sort | while 
 #[ignore = "slow"]
 fn clone_keeps_work() {
     let Some(mut scene) = Scene::new(Site::machines(2, "docker"), DEVCONTAINER) else { return };
-    scene.commit(&json!({"image": scene.image, "remoteUser": "dev"}), &[]);
+    let mounts = ["type=bind,source=${localWorkspaceFolder}/logs,target=/srv/logs"];
+    scene.commit(&json!({"image": scene.image, "remoteUser": "dev", "mounts": mounts}), &[]);
     let space = scene.create_saved();
+    scene.shell(&space, "echo line > /srv/logs/a");
     scene.shell(&space, WORK);
     let before = scene.shell(&space, STATE);
     assert_has(&before, &["./ignored", "A  staged", "refs/stash"]);
@@ -41,6 +43,7 @@ fn clone_keeps_work() {
     scene.knot(&format!("space move {space} --to beta"));
     scene.through = 1;
     assert_eq!(scene.wait_until_saved(&space)["home"], "beta");
+    assert_eq!(scene.shell(&space, "cat /srv/logs/a logs/a"), "line\nline\n");
     assert_eq!(scene.shell(&space, STATE), before);
     assert_eq!(scene.forge.requests("").len(), requests);
 }
