@@ -1,30 +1,47 @@
 //! The attendant: a small process in each service that has an address of its own.
 //!
-//! It accepts one connection, from the agent of its space. Each request is a line with the host names to withdraw.
+//! It accepts connections only from its space. Each begins with a port as `u16`. The attendant connects to that port on
+//! loopback, confirms with one byte, and then relays.
+//!
+//! Port 0 begins the one control connection. Each request there is a line with the host names to withdraw.
 //! The response lists the sockets that listen: their number as `u16`, and for each the inode as `u64` and the port.
-//! The connection ends with the service, before an engine can give its address to another container.
+//! That connection ends with the service, before an engine can give its address to another container.
 
 use std::{
     env,
     ffi::OsString,
-    io::{self, BufRead as _, BufReader, Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener},
+    io::{self, Write as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     os::{
         fd::{AsFd as _, OwnedFd},
         unix::process::CommandExt as _,
     },
     process::{Command, ExitCode, Stdio},
+    time::Duration,
 };
 
-use knot_protocol::agent::query::MAX_LISTENERS;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpStream,
+    sync::mpsc,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
-use crate::{hosts, listeners};
+use crate::{hosts, listeners, neighbours::CONTROL};
 
 /// The first argument that starts an attendant, and prints its port. The address of the space follows, and then the
-/// address and the names of the service.
+/// argument of [`hosts::ADD_HOSTS`].
 pub const ARGUMENT: &str = "--attend";
 /// Maximum length of a request, in bytes.
 const MAX_REQUEST: u64 = 64 << 10;
+/// Maximum number of relayed connections. Each has two of the usual 1,024 file descriptors.
+const MAX_RELAYS: usize = 480;
+/// How long a connection may take to name its port.
+const GREETING_LIMIT: Duration = Duration::from_secs(120);
+/// The pause after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
 /// Starts an attendant. With only the address of the space, this process is the attendant, and stdin is its socket.
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -32,17 +49,17 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(Ok(space)) = arguments.first().map(|first| first.parse::<IpAddr>()) else {
         return ExitCode::FAILURE;
     };
-    if let [_, address, names @ ..] = arguments.as_slice() {
-        let started = hosts::change(address, names).and_then(|()| start(space));
+    if let [_, names] = arguments.as_slice() {
+        let started = hosts::add(names).and_then(|()| start(space));
         if let Err(error) = started.and_then(|port| writeln!(io::stdout(), "{port}")) {
             writeln!(io::stderr(), "knot-agent: cannot attend the service: {error}").ok();
             return ExitCode::FAILURE;
         }
-    } else if let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() {
-        // Stdin would keep the port open.
-        rustix::stdio::dup2_stdin(io::stdout()).ok();
+    } else if let Ok(socket) = io::stdin().as_fd().try_clone_to_owned()
+        && let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build()
+    {
         // Its parent is the service's first process, and PostgreSQL restarts if any child fails.
-        serve(socket.into(), space).ok();
+        runtime.block_on(serve(socket.into(), space)).ok();
     }
     ExitCode::SUCCESS
 }
@@ -58,30 +75,76 @@ fn start(space: IpAddr) -> io::Result<u16> {
     command.spawn().map(|_| port)
 }
 
-fn serve(listener: TcpListener, space: IpAddr) -> io::Result<()> {
-    let mut stream = loop {
-        let (stream, peer) = listener.accept()?;
-        if peer.ip() == space {
-            break BufReader::new(stream);
+/// Serves the space until the control connection ends.
+async fn serve(listener: TcpListener, space: IpAddr) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    let own_port = listener.local_addr()?.port();
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let (sender, control) = mpsc::channel::<TcpStream>(1);
+    tokio::select! {
+        () = accept(listener, space, sender) => Ok(()),
+        ended = report(control, own_port) => ended,
+    }
+}
+
+async fn accept(
+    listener: tokio::net::TcpListener,
+    space: IpAddr,
+    control: mpsc::Sender<TcpStream>,
+) {
+    let mut relays = JoinSet::<io::Result<()>>::new();
+    loop {
+        let Ok((stream, peer)) = listener.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        while relays.try_join_next().is_some() {}
+        if peer.ip() == space && relays.len() < MAX_RELAYS {
+            relays.spawn(relay(stream, control.clone()));
         }
-    };
-    drop(listener);
+    }
+}
+
+async fn relay(mut stream: TcpStream, control: mpsc::Sender<TcpStream>) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let port = timeout(GREETING_LIMIT, stream.read_u16()).await??;
+    if port == CONTROL {
+        control.try_send(stream).ok();
+        return Ok(());
+    }
+    let addresses = LOOPBACK.map(|host| SocketAddr::new(host, port));
+    let mut program = TcpStream::connect(addresses.as_slice()).await?;
+    program.set_nodelay(true)?;
+    stream.write_u8(1).await?;
+    tokio::io::copy_bidirectional(&mut stream, &mut program).await.map(drop)
+}
+
+async fn report(mut control: mpsc::Receiver<TcpStream>, own_port: u16) -> io::Result<()> {
+    let Some(mut stream) = control.recv().await.map(BufReader::new) else { return Ok(()) };
+    drop(control);
     loop {
         let mut line = String::new();
-        if (&mut stream).take(MAX_REQUEST).read_line(&mut line)? == 0 {
+        if (&mut stream).take(MAX_REQUEST).read_line(&mut line).await? == 0 {
             return Ok(());
         }
-        hosts::withdraw(&Vec::from_iter(line.split_whitespace().map(str::to_owned))).ok();
-        let mut sockets = listeners::sockets();
-        sockets.retain(|(_, address)| !address.ip().is_loopback());
-        sockets.truncate(2 * MAX_LISTENERS);
-        let count = u16::try_from(sockets.len()).map_err(io::Error::other)?;
-        let mut response = count.to_be_bytes().to_vec();
-        for (inode, address) in sockets {
-            response.extend(inode.to_be_bytes().into_iter().chain(address.port().to_be_bytes()));
-        }
-        stream.get_mut().write_all(&response)?;
+        let response = respond(&line, own_port)?;
+        stream.get_mut().write_all(&response).await?;
     }
+}
+
+fn respond(request: &str, own_port: u16) -> io::Result<Vec<u8>> {
+    hosts::withdraw(&Vec::from_iter(request.split_whitespace().map(str::to_owned))).ok();
+    let mut sockets = listeners::sockets();
+    // Docker's name server has another loopback address.
+    sockets.retain(|(_, at)| {
+        at.port() != own_port && (!at.ip().is_loopback() || LOOPBACK.contains(&at.ip()))
+    });
+    let count = u16::try_from(sockets.len()).map_err(io::Error::other)?;
+    let mut response = count.to_be_bytes().to_vec();
+    for (inode, address) in sockets {
+        response.extend(inode.to_be_bytes().into_iter().chain(address.port().to_be_bytes()));
+    }
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -92,17 +155,19 @@ mod tests {
     use crate::neighbours::Neighbours;
 
     #[tokio::test]
-    async fn an_attendant_reports_the_ports_that_the_space_can_reach() {
-        let bind = |host: Ipv4Addr| TcpListener::bind((host, 0)).unwrap();
-        let [own, open, hidden] =
-            [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED, Ipv4Addr::LOCALHOST].map(bind);
-        let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
-        let service = json!({"name": "web", "address": "127.0.0.1", "attendant": port(&own)});
+    async fn an_attendant_reports_and_relays_a_port_on_loopback() {
         let space = IpAddr::from(Ipv4Addr::LOCALHOST);
-        std::thread::spawn(move || serve(own, space));
+        let own = TcpListener::bind((space, 0)).unwrap();
+        let program = tokio::net::TcpListener::bind((space, 0)).await.unwrap();
+        let at = own.local_addr().unwrap();
+        tokio::spawn(serve(own, space));
+        let service = json!({"name": "web", "address": "127.0.0.1", "attendant": at.port()});
         let all =
             Neighbours::start(serde_json::from_value(json!({"services": [service]})).unwrap());
-        assert_eq!(all.address_for(port(&open)).await, Some(space));
-        assert_eq!(all.address_for(port(&hidden)).await, None);
+        let mut stream = all.connect(program.local_addr().unwrap().port()).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), at);
+        program.accept().await.unwrap().0.write_u8(7).await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), 7);
+        assert!(all.connect(at.port()).await.is_none());
     }
 }

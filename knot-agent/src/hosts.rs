@@ -10,6 +10,8 @@ use std::{
 
 pub use knot_protocol::agent::workspace::SET_HOSTS;
 
+/// The first argument that gives names their addresses. The second has words of the form `NAME:ADDRESS`.
+pub const ADD_HOSTS: &str = "--add-hosts";
 /// The variable with the host names that a system gets at its boot: words of the form `NAME:ADDRESS`.
 pub(crate) const OF_BOOT: &str = "KNOT_BOOT_HOSTS";
 /// The address of a service that does not run. A connection to it fails at once.
@@ -20,7 +22,16 @@ const FILE: &str = "/etc/hosts";
 pub fn set(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<_> = arguments.filter_map(|one| one.into_string().ok()).collect();
     let Some((address, names)) = arguments.split_first() else { return ExitCode::FAILURE };
-    change(address, names).map_or_else(
+    exit_code(change(address, names))
+}
+
+/// Carries out [`ADD_HOSTS`].
+pub fn add_all(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    exit_code(add(&arguments.next().unwrap_or_default().to_string_lossy()))
+}
+
+fn exit_code(written: io::Result<()>) -> ExitCode {
+    written.map_or_else(
         |error| {
             writeln!(io::stderr(), "knot-agent: cannot change {FILE}: {error}").ok();
             ExitCode::FAILURE
@@ -30,7 +41,7 @@ pub fn set(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 /// Gives names an address.
-pub(crate) fn change(address: &str, names: &[String]) -> io::Result<()> {
+fn change(address: &str, names: &[String]) -> io::Result<()> {
     rewrite(|before| with_address(&before, address, names))
 }
 
@@ -39,7 +50,7 @@ pub(crate) fn withdraw(names: &[String]) -> io::Result<()> {
     if names.is_empty() { Ok(()) } else { change(&NOWHERE.to_string(), names) }
 }
 
-/// Adds the names in the value of [`OF_BOOT`].
+/// Gives names their addresses. Each word has the form `NAME:ADDRESS`.
 pub(crate) fn add(words: &str) -> io::Result<()> {
     rewrite(|before| {
         let pairs = words.split(' ').filter_map(|word| word.split_once(':'));

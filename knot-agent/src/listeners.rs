@@ -114,7 +114,13 @@ fn is_in_container() -> bool {
 
 async fn probe(all: Arc<Mutex<HashMap<u64, Option<Listener>>>>, inode: u64, address: SocketAddr) {
     let ask = async {
-        let (mut stream, mut reply) = (TcpStream::connect(address).await.ok()?, [0; 5]);
+        let mut stream = match neighbours::OF_SPACE.get() {
+            Some(services) if !address.ip().is_loopback() => {
+                services.connect(address.port()).await?
+            }
+            _ => TcpStream::connect(address).await.ok()?,
+        };
+        let mut reply = [0; 5];
         stream.write_all(PROBE).await.ok()?;
         stream.read_exact(&mut reply).await.ok().map(|_| reply)
     };

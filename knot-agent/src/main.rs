@@ -49,6 +49,7 @@ fn main() -> ExitCode {
         Some(first) if first == gate::ARGUMENT => return gate::run(),
         Some(first) if first == gate::TUNNEL => return gate::tunnel(arguments),
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
+        Some(first) if first == hosts::ADD_HOSTS => return hosts::add_all(arguments),
         Some(first) if first == attendant::ARGUMENT => return attendant::run(arguments),
         Some(first) if first == probe::ARGUMENT => return probe::check_service(arguments),
         Some(first) if first == system::ENTER => return system::enter(),

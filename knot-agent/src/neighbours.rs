@@ -22,6 +22,8 @@ use tokio::{
 
 use crate::hosts;
 
+/// The port with which the control connection to an attendant begins.
+pub(crate) const CONTROL: u16 = 0;
 /// How long the attendants may take to list their ports. A backup pauses services.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a request to withdraw names waits for a paused service.
@@ -55,6 +57,16 @@ struct Neighbour {
     names: Vec<String>,
     /// The port of its attendant.
     attendant: Option<u16>,
+}
+
+impl Neighbour {
+    /// Connects through the attendant, so that the program sees a client on loopback.
+    async fn relay(&self, port: u16) -> Option<TcpStream> {
+        let mut stream = TcpStream::connect((self.address, self.attendant?)).await.ok()?;
+        stream.write_u16(port).await.ok()?;
+        stream.read_u8().await.ok()?;
+        Some(stream)
+    }
 }
 
 /// The services with addresses of their own, in the order of their start.
@@ -111,21 +123,40 @@ impl Neighbours {
         found
     }
 
-    /// Returns the address of the running service that a port belongs to.
-    pub(crate) async fn address_for(&self, port: u16) -> Option<IpAddr> {
+    /// Connects to the service that a port belongs to.
+    pub(crate) async fn connect(&self, port: u16) -> Option<TcpStream> {
+        let service = self.owner_of(port).await?;
+        match service.relay(port).await {
+            None => TcpStream::connect((service.address, port)).await.ok(),
+            relayed => relayed,
+        }
+    }
+
+    /// Connects to a port on the loopback of the service with this host name.
+    pub(crate) async fn connect_by_name(&self, host: &str, port: u16) -> Option<TcpStream> {
+        let (service, _) = self.services.iter().find(|(one, requests)| {
+            !requests.is_closed() && one.names.iter().any(|name| name.eq_ignore_ascii_case(host))
+        })?;
+        service.relay(port).await
+    }
+
+    /// Returns the running service that a port belongs to.
+    async fn owner_of(&self, port: u16) -> Option<&Neighbour> {
         let has_owner = self.owners.lock().contains_key(&port);
         if !has_owner {
             self.sockets().await;
         }
         let owner = self.owners.lock().get(&port)?.clone();
         let (service, requests) = self.services.iter().find(|(one, _)| one.name == owner)?;
-        (service.attendant.is_none() || !requests.is_closed()).then_some(service.address)
+        (service.attendant.is_none() || !requests.is_closed()).then_some(service)
     }
 }
 
 /// Passes requests to an attendant, until its service ends.
 async fn converse(attendant: SocketAddr, mut requests: mpsc::Receiver<Request>) -> io::Result<()> {
     let mut stream = TcpStream::connect(attendant).await?;
+    stream.set_nodelay(true)?;
+    stream.write_u16(CONTROL).await?;
     loop {
         let request = tokio::select! {
             request = requests.recv() => request,
@@ -162,10 +193,10 @@ mod tests {
         });
         let all = Neighbours::start(serde_json::from_value(announced).unwrap());
         let connection = attendant.accept().await.unwrap();
-        assert_eq!(all.address_for(5432).await, Some(at.ip()));
-        assert_eq!(all.address_for(3000).await, None);
+        assert_eq!(all.owner_of(5432).await.unwrap().name, "db");
+        assert!(all.owner_of(3000).await.is_none());
         drop(connection);
         all.services[1].1.closed().await;
-        assert_eq!(all.address_for(5432).await, None);
+        assert!(all.owner_of(5432).await.is_none());
     }
 }

@@ -78,15 +78,15 @@ async fn tcp(host: &str, port: u16) -> Result<TcpStream, Refused> {
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    // The name of a service must never lead to another one, so this does not go by the address.
-    if ["", "localhost", "127.0.0.1", "::1", "[::1]"]
-        .iter()
-        .any(|own| host.eq_ignore_ascii_case(own))
-        && let Some(services) = neighbours::OF_SPACE.get()
-        && let Some(address) = services.address_for(port).await
-        && let Ok(stream) = TcpStream::connect((address, port)).await
-    {
-        return Ok(stream);
+    if let Some(services) = neighbours::OF_SPACE.get() {
+        // The name of a service must never lead to another one, so this does not go by the address.
+        let found = match host.to_ascii_lowercase().as_str() {
+            "" | "localhost" | "127.0.0.1" | "::1" | "[::1]" => services.connect(port).await,
+            name => services.connect_by_name(name, port).await,
+        };
+        if let Some(stream) = found {
+            return Ok(stream);
+        }
     }
     let error = first_error.unwrap_or_else(|| io::ErrorKind::NotFound.into());
     Err(refused(&format!("{host}:{port}"), &error))

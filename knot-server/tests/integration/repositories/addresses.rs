@@ -15,7 +15,7 @@ use super::{
 };
 use crate::ssh::client::Piped;
 
-/// Each service has an image with the ports 3000 and 5432, and serves its name.
+/// Each service serves its name. Most have an image with the ports 3000 and 5432.
 const PROJECT: &str = "
 x-base: &base
   image: EXPOSING
@@ -24,6 +24,7 @@ services:
   app: {image: PLAIN, command: httpd -fp 3000 -h /workspaces/app, volumes: ['..:/workspaces/app']}
   cache: {<<: *base, environment: [NAME=cache, DB_PORT=6380], network_mode: 'service:app'}
   db: {<<: *base, environment: [NAME=db, DB_PORT=5432]}
+  inner: {image: PLAIN, command: \"sh -c 'echo inner > /tmp/name; exec httpd -fp 127.0.0.1:7000 -h /tmp'\"}
   pool: {<<: *base, environment: [NAME=pool, DB_PORT=6432], network_mode: 'service:db'}
   test-db: {<<: *base, environment: [NAME=test-db, DB_PORT=5432], restart: unless-stopped}
 ";
@@ -58,13 +59,17 @@ fn each_name_and_each_forwarded_port_reaches_its_own_service() {
     let space = scene.create_saved();
     let answers = eventually("all services", || scene.try_shell(&space, ASK).ok());
     assert_eq!(answers, "db\ntest-db\npool\ncache\nhello\n");
-    // Nothing declares this port.
-    eventually("the port of the pool", || {
-        scene.knot(&format!("port list {space}")).contains("6432").then_some(())
+    // Nothing declares these ports.
+    eventually("the ports of the services", || {
+        let list = scene.knot(&format!("port list {space}"));
+        (list.contains("6432") && list.contains("7000")).then_some(())
     });
-    for (number, path, answer) in
-        [(5432, "name", "test-db"), (6432, "name", "pool"), (3000, "README", "hello")]
-    {
+    for (number, path, answer) in [
+        (5432, "name", "test-db"),
+        (6432, "name", "pool"),
+        (7000, "name", "inner"),
+        (3000, "README", "hello"),
+    ] {
         assert_eq!(forwarded(&scene, &space, number, path), answer);
     }
 }

@@ -12,15 +12,15 @@ use knot_core::agent::{
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SET_HOSTS, ServicePorts},
 };
 use knot_reconciler::drivers::{
-    Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Neighbourhood,
-    Progress, Readiness, Service, ServiceSpec, Services, StartError, State,
+    Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Neighbour,
+    Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services, StartError, State,
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
     Docker,
-    addresses::{ATTEND, Place, may_be_apart},
+    addresses::{ADD_HOSTS, ATTEND, Place, may_be_apart},
     agent::AGENT_PATH,
     authorities,
     engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
@@ -64,11 +64,14 @@ impl Docker {
         spec.container.check()?;
         let failed = self.failed("prepare the service");
         let client = self.client().await.map_err(failed)?;
+        // Other services of the space may start at the same time.
+        let guard = self.locks.lock(instance.labels.space).await;
         // The service of a container that has vanished may still use the volumes.
         let mut old = of_space(&client, instance.labels.space).await.map_err(failed)?;
         old.retain(|one| label(one, SERVICE_CONTAINER) != Some(&instance.id.0));
         let old = Vec::from_iter(old.into_iter().filter_map(|one| one.id));
         dismiss_all(&client, &old).await.map_err(failed)?;
+        drop(guard);
         let image = image::ensure(&client, &spec.container, progress).await?;
         let system = match &spec.container.system {
             Some(system) => {
@@ -93,8 +96,11 @@ impl Docker {
             container.program.cmd = Some(Vec::new());
         }
         let mounts = &mut container.mounts;
+        // Two services may create the same missing source.
+        let guard = self.locks.lock(instance.labels.space).await;
         let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
         let binds = binds.await.map_err(failed)?;
+        drop(guard);
         mounts.extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
         self.place_service(&mut container, spec, place);
         let id = match system {
@@ -160,30 +166,34 @@ impl Docker {
         })
     }
 
-    /// Gives host names an address in an instance and its services, except for the container `skipped`.
+    /// Runs a command that changes host names in an instance and its services, except for those that are `skipped`.
     async fn spread_names(
         &self,
         client: &Client,
         instance: &Instance,
-        (names, address): (&[String], IpAddr),
-        skipped: &str,
+        command: &[String],
+        skipped: &[(Neighbour, Service)],
     ) -> EngineResult<()> {
-        let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
-        let command = [&words[..], names].concat();
         let (services, mut others) = (running(client, instance).await?, Vec::new());
         for service in &services {
             // The containers of one network namespace share the file.
             if let Some(id) = &service.id
-                && id != skipped
+                && skipped.iter().all(|(_, one)| one.id != *id)
                 && may_be_apart(service)
             {
-                others.push(self.run_as_root(client, id, &command, HOSTS_TIMEOUT));
+                others.push(self.run_as_root(client, id, command, HOSTS_TIMEOUT));
             }
         }
-        let own = self.run_as_root(client, &instance.id.0, &command, HOSTS_TIMEOUT);
+        let own = self.run_as_root(client, &instance.id.0, command, HOSTS_TIMEOUT);
         // A service may just have ended.
         let (own, _) = tokio::join!(own, join_all(others));
         Ok(own?.map(drop).map_err(std::io::Error::other)?)
+    }
+
+    /// Runs the command that starts an attendant, and returns its port. The service may have ended already.
+    async fn attend(&self, client: &Client, id: &str, command: &[String]) -> Option<u16> {
+        let output = self.run_as_root(client, id, command, HOSTS_TIMEOUT).await.ok()?.ok()?;
+        output.lines().find_map(|line| line.parse::<u16>().ok())
     }
 }
 
@@ -229,27 +239,31 @@ impl Services for Docker {
         Box::pin(self.bring_up_service(instance, spec, Place::Beside(other.id.clone()), progress))
     }
 
-    fn introduce_service<'a>(
+    fn introduce_services<'a>(
         &'a self,
         instance: &'a Instance,
-        service: &'a Service,
-        names: &'a [String],
-        address: IpAddr,
-    ) -> BoxFuture<'a, Result<Option<u16>, Error>> {
-        Box::pin(self.ask("set the names of a service", move |client| async move {
-            let attended = async {
-                let space = self.address_of(&instance.id.0).await.ok()??.ip.to_string();
-                let words = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, address.to_string()];
-                let command = [&words[..], names].concat();
-                // The service may have ended already.
-                let output = self.run_as_root(&client, &service.id, &command, HOSTS_TIMEOUT).await;
-                let output = output.ok()?.ok()?;
-                output.lines().find_map(|line| line.parse::<u16>().ok())
-            };
-            let spread = self.spread_names(&client, instance, (names, address), &service.id);
-            let (port, spread) = tokio::join!(attended, spread);
-            spread.map(|()| port)
-        }))
+        services: &'a [(Neighbour, Service)],
+    ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
+        let mut words = Vec::<String>::new();
+        for (Neighbour { names, address, .. }, _) in services {
+            words.extend(names.iter().map(|name| format!("{name}:{address}")));
+        }
+        let words = words.join(" ");
+        Box::pin(async move {
+            let space = self.address_of(&instance.id.0).await?;
+            let space = space.map(|space| space.ip.to_string()).unwrap_or_default();
+            let attend = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, words.clone()];
+            let add = [AGENT_PATH.to_owned(), ADD_HOSTS.to_owned(), words];
+            let failed = self.failed("set the names of services");
+            let client = self.client().await.map_err(failed)?;
+            let mut attended = Vec::new();
+            for (_, service) in services {
+                attended.push(self.attend(&client, &service.id, &attend));
+            }
+            let spread = self.spread_names(&client, instance, &add, services);
+            let (ports, spread) = tokio::join!(join_all(attended), spread);
+            spread.map(|()| ports).map_err(failed)
+        })
     }
 
     fn announce_neighbours<'a>(
@@ -271,7 +285,9 @@ impl Services for Docker {
         address: IpAddr,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("change the names of a service", move |client| async move {
-            self.spread_names(&client, instance, (names, address), "").await
+            let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
+            let command = [&words[..], names].concat();
+            self.spread_names(&client, instance, &command, &[]).await
         }))
     }
 

@@ -61,19 +61,22 @@ pub trait Services: Send + Sync {
         Box::pin(async { Err(StartError::Network { cause }) })
     }
 
-    /// Like [`Services::set_hosts`], for a service that has just got its own address. Also starts its attendant, a
-    /// process that reports to the instance's agent, and returns the port of that.
+    /// Like [`Services::set_hosts`], for services that have just got their own addresses. Also starts the attendant
+    /// of each, a process that reports to the instance's agent. Returns their ports, in the same order.
     ///
     /// # Errors
     /// The engine fails.
-    fn introduce_service<'a>(
+    fn introduce_services<'a>(
         &'a self,
         instance: &'a Instance,
-        _service: &'a Service,
-        names: &'a [String],
-        address: IpAddr,
-    ) -> BoxFuture<'a, Result<Option<u16>, Error>> {
-        Box::pin(async move { self.set_hosts(instance, names, address).await.map(|()| None) })
+        services: &'a [(Neighbour, Service)],
+    ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
+        Box::pin(async move {
+            for (one, _) in services {
+                self.set_hosts(instance, &one.names, one.address).await?;
+            }
+            Ok(vec![None; services.len()])
+        })
     }
 
     /// Like [`Services::announce_services`], if some have addresses of their own.
@@ -294,7 +297,7 @@ pub struct Neighbour {
     pub address: IpAddr,
     /// All host names with this address.
     pub names: Vec<String>,
-    /// The port of its [attendant](Services::introduce_service).
+    /// The port of its [attendant](Services::introduce_services).
     pub attendant: Option<u16>,
 }
 

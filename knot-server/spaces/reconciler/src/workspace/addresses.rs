@@ -49,6 +49,8 @@ pub(super) struct Addresses {
     /// The service with a [`Place::Own`] that each declared port leads to; empty for the space.
     pub(super) owners: BTreeMap<u16, String>,
     pub(super) omissions: Vec<Omission>,
+    /// The services whose Compose file gives them a [`Place::Own`], each with those that must start first.
+    started: BTreeMap<String, Vec<String>>,
 }
 
 impl Addresses {
@@ -66,6 +68,9 @@ impl Addresses {
             {
                 names.extend_from_slice(&service.networking.names);
             }
+            if service.networking.group.is_some() && matches!(place, Place::Own(_)) {
+                all.started.insert(service.name.clone(), service.networking.started.clone());
+            }
             all.places.insert(service.name.clone(), place);
         }
         all.assign_ports(space, services);
@@ -75,6 +80,12 @@ impl Addresses {
     /// Returns whether a service lacks the address of the space.
     pub(super) fn is_apart(&self, service: &str) -> bool {
         self.places.get(service).is_some_and(|place| *place != Place::Shared)
+    }
+
+    /// Returns whether the order in which two services start does not matter.
+    pub(super) fn are_independent(&self, earlier: &str, later: &str) -> bool {
+        self.started.contains_key(earlier)
+            && self.started.get(later).is_some_and(|first| first.iter().all(|one| one != earlier))
     }
 
     fn in_group(&self, service: &Member, group: &str, space: &Networking, all: &[Member]) -> Place {

@@ -10,7 +10,8 @@ use knot_core::agent::workspace::ServicePorts;
 use super::addresses::{Addresses, Place};
 use crate::{
     drivers::{
-        Error, Instance, Neighbour, Neighbourhood, Progress, Service, ServiceSpec, Services,
+        Error, Instance, Neighbour, Neighbourhood, Progress, Readiness, Service, ServiceSpec,
+        Services,
     },
     failure::Failure,
 };
@@ -29,17 +30,39 @@ pub(super) struct Directory<'a> {
 }
 
 impl Directory<'_> {
+    /// Returns whether a service can start at the same time as an earlier one.
+    pub(super) fn can_overlap(&self, earlier: &ServiceSpec, later: &ServiceSpec) -> bool {
+        let checkout = later.container.checkout.as_ref().map(|mount| mount.volume.id);
+        // An engine fails if two containers fill one empty volume from their images.
+        let shares_volume = later.container.mounts.iter().any(|own| {
+            Some(own.volume.id) != checkout
+                && earlier.container.mounts.iter().any(|other| other.volume.id == own.volume.id)
+        });
+        !shares_volume && self.addresses.are_independent(&earlier.name, &later.name)
+    }
+
+    /// Starts a service. If it gets an address of its own, it must then be [introduced](Self::introduce).
     pub(super) async fn launch(
-        &mut self,
+        &self,
         spec: &ServiceSpec,
         progress: &Progress,
-    ) -> Result<Service, Failure> {
+    ) -> Result<(Service, Option<Neighbour>), Failure> {
         let Self { engine, instance, addresses, .. } = *self;
         match addresses.places.get(&spec.name) {
             None | Some(Place::Shared) => {
-                Ok(engine.start_service(instance, spec, progress).await?)
+                Ok((engine.start_service(instance, spec, progress).await?, None))
             }
-            Some(Place::Own(names)) => self.launch_apart(spec, names, progress).await,
+            Some(Place::Own(names)) => {
+                let (mut spec, names) = (spec.clone(), names.clone());
+                spec.container.hosts.clone_from(&self.hosts);
+                // Its address is not known yet. A program can both listen on this one and connect to it.
+                let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+                spec.container.hosts.extend(names.iter().map(|name| (name.clone(), any)));
+                let (service, address) =
+                    engine.start_service_apart(instance, &spec, progress).await?;
+                let neighbour = Neighbour { name: spec.name, address, names, attendant: None };
+                Ok((service, (address != NOWHERE).then_some(neighbour)))
+            }
             Some(Place::Beside(first)) => {
                 let Some((_, other)) = self.neighbours.iter().find(|(one, _)| one.name == *first)
                 else {
@@ -47,39 +70,38 @@ impl Directory<'_> {
                         "it needs the network of {first}, which does not run"
                     )));
                 };
-                Ok(engine.start_service_beside(instance, spec, other, progress).await?)
+                Ok((engine.start_service_beside(instance, spec, other, progress).await?, None))
             }
             Some(Place::Refused(why)) => Err(Failure(why.clone())),
         }
     }
 
-    async fn launch_apart(
-        &mut self,
-        spec: &ServiceSpec,
-        names: &[String],
-        progress: &Progress,
-    ) -> Result<Service, Failure> {
+    /// Gives all containers the names of services that have just started.
+    pub(super) async fn introduce(&mut self, new: &[(Neighbour, Service)]) -> Result<(), Error> {
+        if new.is_empty() {
+            return Ok(());
+        }
+        for (Neighbour { address, .. }, _) in new {
+            // An engine reuses the address of a service that has ended.
+            let ended = self.neighbours.iter().find(|(one, _)| one.address == *address);
+            let ended = ended.map(|(one, _)| one.name.clone());
+            if let Some(name) = ended {
+                self.release(&name).await;
+            }
+        }
         let Self { engine, instance, .. } = *self;
-        let mut spec = spec.clone();
-        spec.container.hosts.clone_from(&self.hosts);
-        // Its address is not known yet. A program can both listen on this one and connect to it.
-        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        spec.container.hosts.extend(names.iter().map(|name| (name.clone(), any)));
-        let (service, address) = engine.start_service_apart(instance, &spec, progress).await?;
-        if address == NOWHERE {
-            return Ok(service);
+        let attendants = engine.introduce_services(instance, new).await?;
+        for ((one, service), attendant) in new.iter().zip(attendants) {
+            self.note(&one.names, one.address);
+            self.neighbours.push((Neighbour { attendant, ..one.clone() }, service.clone()));
+            // Without an attendant, the agent would never learn of the end.
+            if attendant.is_none()
+                && matches!(engine.check_service(service).await, Ok(Readiness::Ended(_)))
+            {
+                self.release(&one.name).await;
+            }
         }
-        // An engine reuses the address of a service that has ended.
-        let ended = self.neighbours.iter().find(|(one, _)| one.address == address);
-        if let Some(name) = ended.map(|(one, _)| one.name.clone()) {
-            self.release(&name).await;
-        }
-        let attendant = engine.introduce_service(instance, &service, names, address).await?;
-        progress.line(format!("{} has the address {address}", spec.name));
-        self.note(names, address);
-        let neighbour = Neighbour { name: spec.name, address, names: names.to_vec(), attendant };
-        self.neighbours.push((neighbour, service.clone()));
-        Ok(service)
+        Ok(())
     }
 
     /// Records the address that later services get for these names.

@@ -2,11 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::take,
     net::IpAddr,
     sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use knot_core::{
     agent::{
         excerpt,
@@ -28,8 +30,8 @@ use super::{
 use crate::{
     context::Context,
     drivers::{
-        Check, FailedCheck, FailedService, Instance, Progress, Readiness, Service, ServiceSpec,
-        Services,
+        Check, FailedCheck, FailedService, Instance, Neighbour, Progress, Readiness, Service,
+        ServiceSpec, Services,
     },
     failure::Failure,
 };
@@ -104,9 +106,16 @@ impl Setup<'_> {
             progress: &step.progress,
             states: BTreeMap::new(),
         };
+        let mut batch = Vec::<&ServiceSpec>::new();
         for (position, (spec, dependencies)) in startup.services.iter().enumerate() {
+            let can_join = dependencies.healthy.is_empty()
+                && dependencies.completed.is_empty()
+                && batch.iter().all(|one| starter.directory.can_overlap(one, spec));
+            if !can_join {
+                starter.start(take(&mut batch)).await;
+            }
             match starter.wait_for(dependencies).await {
-                Ok(()) => starter.start(spec).await,
+                Ok(()) => batch.push(spec),
                 Err(name) => {
                     starter
                         .fail(
@@ -118,10 +127,12 @@ impl Setup<'_> {
                 }
             }
             if startup.last_needed == Some(position) {
+                starter.start(take(&mut batch)).await;
                 starter.wait_for(&startup.dependencies).await.ok();
                 engine.announce_dependencies(instance).await?;
             }
         }
+        starter.start(batch).await;
         // The first command may come from outside, as soon as the space runs. But a worker may never pass the
         // check that it inherits from the image of a server.
         let mut healthy = Vec::new();
@@ -170,7 +181,38 @@ struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    async fn start(&mut self, spec: &ServiceSpec) {
+    /// Starts services at the same time.
+    async fn start(&mut self, batch: Vec<&ServiceSpec>) {
+        let mut names = Vec::<String>::new();
+        let mut launches = Vec::new();
+        for spec in batch {
+            names.push(spec.name.clone());
+            launches.push(self.launch(spec));
+        }
+        let launched = join_all(launches).await;
+        let mut new = Vec::<(Neighbour, Service)>::new();
+        for (name, result) in names.into_iter().zip(launched) {
+            match result {
+                Ok((service, neighbour)) => {
+                    if let Some(one) = neighbour {
+                        self.progress.line(format!("{name} has the address {}", one.address));
+                        new.push((one, service.clone()));
+                    }
+                    self.states.insert(name, State::Started(service));
+                }
+                Err(why) => self.fail(&name, &why, None).await,
+            }
+        }
+        let introduced = self.directory.introduce(&new).await;
+        if let Err(error) = introduced {
+            let why = format!("did not get its host names: {error}");
+            for (one, _) in &new {
+                self.fail(&one.name, &why, None).await;
+            }
+        }
+    }
+
+    async fn launch(&self, spec: &ServiceSpec) -> Result<(Service, Option<Neighbour>), String> {
         let (name, limit) = (&spec.name, self.start_deadline);
         self.progress.line(format!("starting {name}"));
         let shortfalls = Arc::new(Mutex::new(Vec::new()));
@@ -180,15 +222,11 @@ impl Starter<'_> {
         let launched = timeout(limit, self.directory.launch(spec, &progress)).await;
         let omission =
             |why| Omission { source: format!("service {name}"), what: "a bind".to_owned(), why };
-        self.journal.omit(std::mem::take(&mut *shortfalls.lock()).into_iter().map(omission));
-        let why = match launched {
-            Ok(Ok(service)) => {
-                return drop(self.states.insert(name.clone(), State::Started(service)));
-            }
-            Ok(Err(Failure(why))) => format!("could not start: {why}"),
-            Err(_) => format!("did not start within {} s", limit.as_secs()),
-        };
-        self.fail(name, &why, None).await;
+        self.journal.omit(take(&mut *shortfalls.lock()).into_iter().map(omission));
+        match launched {
+            Ok(result) => result.map_err(|Failure(why)| format!("could not start: {why}")),
+            Err(_) => Err(format!("did not start within {} s", limit.as_secs())),
+        }
     }
 
     /// Waits until the dependencies hold, or have failed. The error is a service that has not completed.

@@ -70,3 +70,15 @@ fn services_of_templates_and_earlier_builds_stay_on_localhost_unless_they_clash(
         [Place::Shared, own("test"), Place::Shared]
     );
 }
+
+#[test]
+fn services_with_own_addresses_start_together_unless_one_depends_on_the_other() {
+    let mut web = alone("web", 80);
+    web.networking.started.push("db".to_owned());
+    let services = [alone("db", 5432), alone("cache", 6379), web, member("pool", Some("db"), 1)];
+    let all = Addresses::of(&alone("app", 1).networking, &services, true);
+    assert_eq!(
+        ["cache", "web", "pool"].map(|one| all.are_independent("db", one)),
+        [true, false, false]
+    );
+}
