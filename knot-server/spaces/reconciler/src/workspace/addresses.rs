@@ -1,5 +1,6 @@
 //! Decides which address each service has, and which container a port of the space leads to.
 
+mod released;
 #[cfg(test)]
 mod tests;
 
@@ -16,12 +17,14 @@ pub(super) struct Member {
     pub(super) networking: Networking,
     /// The ports that its image declares.
     pub(super) exposed: BTreeSet<u16>,
+    /// Whether the [`released`] rule assumes that it listens on other ports.
+    pub(super) ignores_exposed: bool,
 }
 
 impl Member {
     /// Returns the ports that it needs at a shared address. Declaring another port replaces those of the image.
     fn ports(&self) -> &BTreeSet<u16> {
-        if self.networking.ports.is_subset(&self.exposed) {
+        if !self.ignores_exposed && self.networking.ports.is_subset(&self.exposed) {
             &self.exposed
         } else {
             &self.networking.ports
@@ -122,7 +125,7 @@ impl Addresses {
         let of_space = main.zip(space.ports.intersection(ports).next().copied());
         let Some((other, port)) = of_service.or(of_space) else {
             let is_taken =
-                |port: &&u16| space.ports.contains(port) || space.forwarded.contains(port);
+                |port: &&u16| space.ports.contains(*port) || space.forwarded.contains(*port);
             if let Some((main, port)) = main.zip(service.ports().iter().find(is_taken)) {
                 let why = format!(
                     "{main} has this port too, and the template gives both one address; if both \
@@ -130,6 +133,7 @@ impl Addresses {
                 );
                 self.omit(service, format!("port {port}"), why);
             }
+            self.list_possible_clash(service, all);
             return Place::Shared;
         };
         let remedy =
@@ -145,6 +149,26 @@ impl Addresses {
             format!("{other} has port {port} too; connect to the service by name, or {remedy}");
         self.omit(service, "its ports on localhost".to_owned(), why);
         Place::Own(names.clone())
+    }
+
+    /// Lists two services that share an address only because of the [`released`] rule.
+    fn list_possible_clash(&mut self, service: &Member, all: &[Member]) {
+        let possible = |one: &Member| {
+            if one.ignores_exposed { &one.exposed | one.ports() } else { one.ports().clone() }
+        };
+        let own = possible(service);
+        for other in all.iter().filter(|one| one.ignores_exposed || service.ignores_exposed) {
+            if self.places.get(&other.name) == Some(&Place::Shared)
+                && let Some(port) = possible(other).into_iter().find(|port| own.contains(port))
+            {
+                let why = format!(
+                    "if it and {} both use port {port}, both names reach one of them; give each \
+                     `health: tcp:PORT` in the template, or rebuild the space for a Compose file",
+                    other.name
+                );
+                self.omit(service, "an address of its own".to_owned(), why);
+            }
+        }
     }
 
     /// Gives each port to the first container that declares it: `forwardPorts` with a service's name comes before

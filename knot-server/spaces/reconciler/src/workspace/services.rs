@@ -244,10 +244,14 @@ impl Setup<'_> {
         space: &Networking,
         services: &[Wanted],
     ) -> Addresses {
-        let members = Vec::from_iter(services.iter().map(|one| Member {
-            name: one.spec.name.clone(),
-            networking: one.networking.clone(),
-            exposed: one.exposed.clone(),
+        let members = Vec::from_iter(services.iter().map(|one| {
+            let member = Member {
+                name: one.spec.name.clone(),
+                networking: one.networking.clone(),
+                exposed: one.exposed.clone(),
+                ignores_exposed: false,
+            };
+            member.with_released_ports(&one.spec, one.is_of_repository)
         }));
         let has_network = self.driver.services().is_some_and(|one| one.gives_addresses(spec));
         let addresses = Addresses::of(space, &members, has_network);

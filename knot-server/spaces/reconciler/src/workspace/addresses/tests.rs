@@ -1,6 +1,7 @@
 //! Tests of the addresses of services.
 
 use super::*;
+use crate::drivers::ServiceSpec;
 
 fn member(name: &str, group: Option<&str>, exposed: u16) -> Member {
     let mut one = Member { name: name.to_owned(), exposed: [exposed].into(), ..Member::default() };
@@ -81,4 +82,26 @@ fn services_with_own_addresses_start_together_unless_one_depends_on_the_other() 
         ["cache", "web", "pool"].map(|one| all.are_independent("db", one)),
         [true, false, false]
     );
+}
+
+#[test]
+fn a_service_that_a_release_kept_on_localhost_stays_there_with_a_notice() {
+    let mut spec = ServiceSpec::default();
+    spec.container.environment.insert("PGPORT".to_owned(), "5433".to_owned());
+    let place = |test: Member, is_of_repository: bool, has_network: bool| {
+        let services =
+            [member("db", None, 5432), test.with_released_ports(&spec, is_of_repository)];
+        Addresses::of(&Networking::default(), &services, has_network)
+    };
+    for (is_of_repository, has_network) in
+        [(true, true), (true, false), (false, true), (false, false)]
+    {
+        let all = place(member("test", None, 5432), is_of_repository, has_network);
+        assert!(!all.is_apart("test") && all.omissions[0].why.contains("db both use port 5432"));
+    }
+    // A new build does not go by the variable, and neither does a template with a port in `health`.
+    assert!(place(alone("test", 5432), true, false).is_apart("test"));
+    let mut checked = member("test", None, 5432);
+    checked.networking.ports.insert(5432);
+    assert!(place(checked, false, true).is_apart("test"));
 }

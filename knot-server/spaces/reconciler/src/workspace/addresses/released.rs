@@ -1,0 +1,34 @@
+//! The rule by which release 0.2.0 has kept two services of one image on `localhost`.
+//!
+//! Its spaces and templates rely on the result, so the rule never changes. It places no service of a new build.
+
+use super::Member;
+use crate::drivers::ServiceSpec;
+
+impl Member {
+    /// Gives a service without a group the ports that 0.2.0 has assumed. The port in a template's `health` comes first.
+    pub(in crate::workspace) fn with_released_ports(
+        mut self,
+        spec: &ServiceSpec,
+        is_of_repository: bool,
+    ) -> Self {
+        if self.networking.group.is_none() && (is_of_repository || self.networking.ports.is_empty())
+        {
+            self.ignores_exposed = mentions_port(spec);
+            if !self.ignores_exposed {
+                self.networking.ports.extend(&self.exposed);
+            }
+        }
+        self
+    }
+}
+
+fn mentions_port(spec: &ServiceSpec) -> bool {
+    let ServiceSpec { container, entrypoint, command, .. } = spec;
+    let words = entrypoint.iter().chain(command).flatten().flat_map(|line| line.split(' '));
+    let is_about_ports = |word: &str| {
+        let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());
+        word == "-p" || parts.any(|part| ["port", "pgport"].contains(&&*part.to_ascii_lowercase()))
+    };
+    container.environment.keys().map(String::as_str).chain(words).any(is_about_ports)
+}
