@@ -9,6 +9,9 @@ use knot_reconciler::drivers::{
 
 use super::{Failure, flavour::Flavour};
 
+const NETWORK_FULL: &str = "the network has no free address: by default, your running spaces and \
+    their services have 61 on each engine; stop one of your spaces, and restart this one";
+
 /// Returns whether the engine has responded with an error.
 pub(crate) fn is_answer(failure: &Failure) -> bool {
     matches!(failure, Failure::DockerResponseServerError { .. })
@@ -61,6 +64,13 @@ pub(crate) fn lost_a_process(failure: &Failure) -> bool {
     engine_message(failure).contains("/cgroup: no such process")
 }
 
+/// Returns whether a network has no free address, in the words of Docker, netavark or CNI.
+fn is_network_full(cause: &str) -> bool {
+    const CAUSES: [&str; 3] =
+        ["no available IPv4 addresses", "failed to find free IP", "no IP addresses available"];
+    CAUSES.iter().any(|words| cause.contains(words))
+}
+
 /// Returns whether a registry has asked for credentials.
 pub(crate) fn needs_login(cause: &str) -> bool {
     const REFUSALS: [&str; 4] =
@@ -103,6 +113,8 @@ impl Flavour {
             Failure::DockerResponseServerError { .. } | Failure::DockerStreamError { .. } => {
                 if cause.to_ascii_lowercase().contains("no space left on device") {
                     Error::DiskFull { platform: self.platform(), cause }
+                } else if is_network_full(&cause) {
+                    self.unknown(action, format!("{NETWORK_FULL} ({cause})"))
                 } else if cause.contains("aardvark") {
                     self.unknown(action, format!("{cause}; check that aardvark-dns is installed"))
                 } else {
@@ -140,7 +152,7 @@ impl Flavour {
             let cause = cause.to_ascii_lowercase();
             words.iter().any(|word| cause.contains(word))
         };
-        if !is_answer(&failure) || has(&["no space left on device"]) {
+        if !is_answer(&failure) || is_network_full(&cause) || has(&["no space left on device"]) {
             self.engine(action, failure).into()
         } else if has(&["port is already allocated", "address already in use"]) {
             StartError::PortTaken { cause }
@@ -181,6 +193,19 @@ mod tests {
         let message = message.to_owned();
         let failure = Failure::DockerResponseServerError { status_code: 500, message };
         Flavour::Docker.start(failure).code()
+    }
+
+    #[test]
+    fn a_full_network_is_named_with_its_remedy() {
+        for message in [
+            "no available IPv4 addresses on this network's address pools: knot-1",
+            "IPAM error: failed to find free IP in range: 198.18.0.1 - 198.18.0.62",
+            "failed to allocate for range 0: no IP addresses available in range set",
+        ] {
+            let message = message.to_owned();
+            let failure = Failure::DockerResponseServerError { status_code: 500, message };
+            assert!(Flavour::Docker.start(failure).to_string().contains(NETWORK_FULL));
+        }
     }
 
     #[test]
