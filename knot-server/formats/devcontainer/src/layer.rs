@@ -7,7 +7,10 @@ mod local;
 pub(crate) mod properties;
 pub(crate) mod run_args;
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use knot_input::size;
 use serde::{Deserialize, Serialize};
@@ -121,6 +124,9 @@ pub(crate) struct Layer {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) files: Vec<String>,
     pub(crate) ports: BTreeMap<u16, String>,
+    /// Those of the `ports` that only `expose` names.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) exposed: BTreeSet<u16>,
     /// Labels for ranges of ports, each with its first and last port.
     pub(crate) labels: Vec<(u16, u16, String)>,
     /// Ports that another container is expected to listen on, with its name.
@@ -192,6 +198,13 @@ pub(crate) struct Container {
     pub(crate) replaced_binds: BTreeMap<String, String>,
 }
 
+impl Container {
+    /// Returns whether release 0.2.0 or an earlier one has read it.
+    pub(crate) fn is_of_earlier_release(&self) -> bool {
+        self.network.is_none()
+    }
+}
+
 /// The content of a path in the checkout that a service mounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -259,6 +272,24 @@ impl Layer {
 
     /// Adds the container's ports of `[[ADDRESS:]PUBLISHED:]PORT[-PORT][/tcp]`.
     pub(crate) fn add_ports(&mut self, text: &str) -> Result<(), String> {
+        for port in Self::ports_in(text)? {
+            self.ports.insert(port, String::new());
+            self.exposed.remove(&port);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::add_ports`], for ports that only other containers need to reach.
+    pub(crate) fn expose(&mut self, text: &str) -> Result<(), String> {
+        for port in Self::ports_in(text)? {
+            if self.ports.insert(port, String::new()).is_none() {
+                self.exposed.insert(port);
+            }
+        }
+        Ok(())
+    }
+
+    fn ports_in(text: &str) -> Result<Vec<u16>, String> {
         let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         if !protocol.eq_ignore_ascii_case("tcp") {
             return Err("knot forwards only TCP ports".to_owned());
@@ -268,8 +299,7 @@ impl Layer {
         if last - first >= 16 {
             return Err("knot names ranges of at most 16 ports; open the others by number".into());
         }
-        self.ports.extend((first..=last).map(|port| (port, String::new())));
-        Ok(())
+        Ok((first..=last).collect())
     }
 
     /// Adds a host, given as `NAME:ADDRESS` or `NAME=ADDRESS`.

@@ -20,9 +20,10 @@ pub struct Limits {
 }
 
 impl Recipe {
-    /// Returns the limits of a service. As in Compose, 0 asks for none.
+    /// Returns the limits of a service. As in Compose, 0 asks for none. A recipe of 0.2.0 or earlier has none.
     pub fn limits_of(&self, service: &str) -> Limits {
         let found = self.project.services.iter().find(|one| one.name == service);
+        let found = found.filter(|one| !one.is_of_earlier_release());
         let Some(container) = found else { return Limits::default() };
         let largest = |wanted: Resource| {
             let amounts =

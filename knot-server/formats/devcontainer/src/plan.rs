@@ -173,7 +173,7 @@ impl Recipe {
                             || services.iter().any(|it| it.name == *name)
                     };
                     translated.depends_on.retain(runs);
-                    access::check_service(&service.layer, ceiling, omissions);
+                    access::check_service(service, ceiling, omissions);
                     services.push(translated);
                     running.push(service);
                 }

@@ -339,7 +339,7 @@ impl Translator<'_> {
                 return Err(harmless(UNPUBLISHED));
             }
             "ports" => layer.add_ports(text()?).and(Err(harmless(UNPUBLISHED)))?,
-            "expose" => layer.add_ports(text()?)?,
+            "expose" => layer.expose(text()?)?,
             "extra_hosts" => layer.add_host(text()?)?,
             "cap_add" => layer.request(what, Request::Capability(text()?.to_owned())),
             "security_opt" => layer.request(what, Request::SecurityOption),

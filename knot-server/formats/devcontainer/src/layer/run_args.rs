@@ -63,7 +63,7 @@ pub(crate) fn read(
             "--workdir" | "-w" if value.starts_with('/') => layer.directory = Some(value.clone()),
             "--add-host" => result = layer.add_host(value),
             "--publish" | "-p" => result = layer.add_ports(value).and(Err(harmless(UNPUBLISHED))),
-            "--expose" => result = layer.add_ports(value),
+            "--expose" => result = layer.expose(value),
             "--volume" | "-v" => {
                 layer.mount(what, &Spelling::short(value), (place, &root), omissions)
             }

@@ -10,7 +10,7 @@ use knot_input::size;
 use crate::{
     engine::{self, NO_DOCKER},
     layer::{Container, Layer, Request, Resource},
-    report::{Omissions, one_line},
+    report::{Omissions, harmless, one_line},
 };
 
 /// Maximum number of named ports.
@@ -177,10 +177,14 @@ pub(super) fn check(
 }
 
 /// Lists the requests of a service. It is on the space's network, and gets nothing else.
-pub(super) fn check_service(layer: &Layer, ceiling: &Ceiling, omissions: &mut Omissions) {
+pub(super) fn check_service(service: &Container, ceiling: &Ceiling, omissions: &mut Omissions) {
+    let layer = &service.layer;
     for (what, request) in &layer.requests {
         let why = match request {
             Request::Network(_) => ceiling.lacks(request).map(refusal),
+            Request::Amount(..) if service.is_of_earlier_release() => {
+                Some("an earlier release has built the space; rebuild it to apply this".to_owned())
+            }
             // The home divides the limits, and lists what does not fit.
             Request::Amount(..) => None,
             _ => Some("a service gets no access to the host".to_owned()),
@@ -201,14 +205,14 @@ pub(super) fn ports(
 ) -> BTreeMap<u16, String> {
     let mut wanted = Vec::new();
     for layer in layers.iter().rev() {
-        wanted.extend(layer.ports.keys().map(|port| (&layer.source, *port, "")));
+        wanted.extend(layer.ports.keys().map(|port| (*layer, *port, "")));
         for (host, port) in &layer.foreign_ports {
             if host == "localhost" {
-                wanted.push((&layer.source, *port, ""));
+                wanted.push((*layer, *port, ""));
             } else if ceiling.services.contains(host)
                 || hosts.get(host).is_some_and(IpAddr::is_loopback)
             {
-                wanted.push((&layer.source, *port, host));
+                wanted.push((*layer, *port, host.as_str()));
             } else {
                 omissions.add(
                     &layer.source,
@@ -219,12 +223,16 @@ pub(super) fn ports(
         }
     }
     for Container { name, layer, .. } in services {
-        wanted.extend(layer.ports.keys().map(|port| (&layer.source, *port, name.as_str())));
+        wanted.extend(layer.ports.keys().map(|port| (layer, *port, name.as_str())));
     }
     let mut ports = BTreeMap::<u16, String>::new();
-    for (source, port, name) in wanted {
+    for (Layer { source, exposed, .. }, port, name) in wanted {
         if !ceiling.any_port && !ceiling.ports.contains(&port) {
-            omissions.add(source, &format!("port {port}"), &refusal("this port"));
+            let why = match exposed.contains(&port) {
+                true => harmless("containers reach it, but the template does not let you open it"),
+                false => refusal("this port"),
+            };
+            omissions.add(source, &format!("port {port}"), &why);
         } else if ports.len() == MAX_PORTS && !ports.contains_key(&port) {
             omissions.add(
                 source,

@@ -37,3 +37,23 @@ fn harmless_notices_leave_room_for_the_others() {
     plan.omissions.retain(|one| as_harmless(&one.why).is_none());
     assert_eq!(omitted(&plan), ["db: platform: linux/s390x"]);
 }
+
+#[test]
+fn the_limits_that_a_release_has_stored_wait_for_a_rebuild() {
+    let stored = r#"{"project": {"services": [
+        {"name": "db", "layer": {"requests": [["mem_limit", {"amount": ["memory", 1]}]]}}
+    ]}}"#;
+    assert_eq!(serde_json::from_str::<Recipe>(stored).unwrap().limits_of("db").memory, None);
+}
+
+#[test]
+fn an_exposed_port_needs_no_grant() {
+    let compose = "services:
+  app: {image: i, expose: [3000, 80], ports: [80]}
+  db: {image: i, expose: [5432]}";
+    let mut repository = repository("", compose);
+    repository.ceiling.any_port = false;
+    let mut plan = repository.plan();
+    plan.omissions.retain(|one| as_harmless(&one.why).is_none());
+    assert_eq!(omitted(&plan), ["port 80"]);
+}
