@@ -175,19 +175,19 @@ impl Construction<'_> {
         let is_offline = self.setup.template.pull == Some(PullPolicy::Never);
         if let Some(image) = self.images.inspect(name).await? {
             let of_template = self.images.inspect(&self.setup.plain.image).await?;
-            // A digest does not show who has fetched the image, so its tag must name the same one.
-            let tag = name.split_once('@').map_or(name, |(tag, _)| tag);
-            let has_tag = self.images.inspect(tag).await?.is_some_and(|one| one.id == image.id);
             if of_template.is_some_and(|own| own.id == image.id)
-                || (is_offline && has_tag && self.images.is_preloaded(tag).await?)
+                || (is_offline && self.images.is_preloaded(name).await?)
             {
                 return Ok(image);
             }
         }
         // The message does not reveal whether the engine has another user's image.
         let why = match is_offline {
+            true if name.contains('@') => {
+                "the template has `pull: never`, and only a registry can grant a digest; name a tag"
+            }
             true => {
-                "the template has `pull: never`, and the engine has no such image for all users; ask an admin to load and tag it"
+                "the template has `pull: never`, and the engine has no such image for all users; ask an admin to load it"
             }
             false => {
                 "the service has `pull_policy: never`, and no service builds this image; add `build`, or remove the policy"
