@@ -10,6 +10,7 @@
 use std::{
     env,
     ffi::OsString,
+    fs,
     io::{self, Write as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     os::{
@@ -20,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use knot_protocol::agent::system::BOOT_PATH;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpStream,
@@ -41,6 +43,10 @@ const MAX_RELAYS: usize = 480;
 const GREETING_LIMIT: Duration = Duration::from_secs(120);
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long the boot of a system may take to write its host names.
+const BOOT_LIMIT: Duration = Duration::from_secs(10);
+/// How often to check for that.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
 /// Starts an attendant. With only the address of the space, this process is the attendant, and stdin is its socket.
@@ -49,19 +55,31 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(Ok(space)) = arguments.first().map(|first| first.parse::<IpAddr>()) else {
         return ExitCode::FAILURE;
     };
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+        return ExitCode::FAILURE;
+    };
     if let [_, names] = arguments.as_slice() {
+        runtime.block_on(wait_for_boot());
         let started = hosts::add(names).and_then(|()| start(space));
         if let Err(error) = started.and_then(|port| writeln!(io::stdout(), "{port}")) {
             writeln!(io::stderr(), "knot-agent: cannot attend the service: {error}").ok();
             return ExitCode::FAILURE;
         }
-    } else if let Ok(socket) = io::stdin().as_fd().try_clone_to_owned()
-        && let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build()
-    {
+    } else if let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() {
         // Its parent is the service's first process, and PostgreSQL restarts if any child fails.
         runtime.block_on(serve(socket.into(), space)).ok();
     }
     ExitCode::SUCCESS
+}
+
+/// Waits for the boot of a system, which would otherwise overwrite the addresses with older ones.
+async fn wait_for_boot() {
+    let booted = async {
+        while fs::metadata(BOOT_PATH).is_ok_and(|file| file.len() > 0) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(BOOT_LIMIT, booted).await.ok();
 }
 
 fn start(space: IpAddr) -> io::Result<u16> {

@@ -39,12 +39,8 @@ const MAX_USERS_SIZE: u64 = 64 << 10;
 pub fn enter() -> ExitCode {
     let entered = match take_boot() {
         Some(Boot::Wait { status }) => Ok(ExitCode::from(status)),
-        Some(Boot::Run { command, user, directory, mut environment }) => {
+        Some(Boot::Run { command, user, directory, environment }) => {
             eprint!("{START_LINE}");
-            if let Some(Err(error)) = environment.remove(hosts::OF_BOOT).map(|all| hosts::add(&all))
-            {
-                eprintln!("knot-agent: cannot add the other services to /etc/hosts: {error}");
-            }
             run(&command, &user, &directory, &environment).map(|never| match never {})
         }
         _ => Err(io::Error::other("only knot can start this container: run `knot space start`")),
@@ -57,8 +53,15 @@ pub fn enter() -> ExitCode {
 
 fn take_boot() -> Option<Boot> {
     let json = fs::read(BOOT_PATH).ok()?;
+    let mut boot = serde_json::from_slice::<Boot>(&json).ok();
+    // The attendant writes newer addresses as soon as the file is gone.
+    if let Some(Boot::Run { environment, .. }) = &mut boot
+        && let Some(Err(error)) = environment.remove(hosts::OF_BOOT).map(|all| hosts::add(&all))
+    {
+        eprintln!("knot-agent: cannot add the other services to /etc/hosts: {error}");
+    }
     fs::remove_file(BOOT_PATH).ok()?;
-    serde_json::from_slice(&json).ok()
+    boot
 }
 
 /// Like [`User::find`]. If the system's tables no longer have the user, it keeps the ids that it had.
