@@ -188,6 +188,9 @@ impl<'a> System<'a> {
             linked::discard(to)?;
         }
         for point in &self.layout.after {
+            if !self.layout.volumes.contains_key(point) && !self.layout.before.contains(point) {
+                mounts::end_link(to, point, &self.layout.after)?;
+            }
             if let Some(path) = mounts::resolve(&[to], point)
                 && (self.layout.volumes.contains_key(point)
                     || (self.before.contains(&path) && descend(self.root, &path).is_ok()))

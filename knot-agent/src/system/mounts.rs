@@ -1,6 +1,6 @@
 //! Keeps a system's changes out from under its mounts, where their owner could neither see nor delete them.
 
-use std::{collections::BTreeSet, fs::File, io};
+use std::{collections::BTreeSet, fs::File, io, path::Path};
 
 use bytes::Bytes;
 use knot_protocol::agent::files::Problem;
@@ -132,6 +132,21 @@ pub(super) fn displace(
     let target =
         parts(directory).try_fold(to.try_clone()?, |at, name| make_directory(&at, name))?;
     lay(changes, path, &target, false, None)
+}
+
+/// Removes the link that stood for a bind on an older engine, if a mount point is one. It leads into the hidden
+/// checkout of a service, or into one of the mounts `all`. Docker cannot copy files into a container with such a mount point.
+pub(super) fn end_link(root: &File, point: &str, all: &[String]) -> io::Result<()> {
+    let (parent, name) = split(point.trim_start_matches('/').as_bytes());
+    let Ok(parent) = descend(root, parent) else { return Ok(()) };
+    let Ok(link) = readlinkat(&parent, name, Vec::new()) else { return Ok(()) };
+    let link = link.to_string_lossy();
+    if link.starts_with("/.knot-checkout")
+        || all.iter().any(|top| Path::new(&*link).starts_with(top))
+    {
+        remove(&parent, name)?;
+    }
+    Ok(())
 }
 
 /// Creates a missing mount point. An engine would change the time of the directory above.

@@ -26,10 +26,12 @@ services:
   app:
     build: .
     command: sleep 9999
-    volumes: ['..:/w', '../web:/app', /app/packages, '../logs:/var/log/app', './editor:/w/.vscode']
+    volumes: ['..:/w', '../web:/app', /app/packages, '../logs:/var/log/app', './editor:/w/.vscode', '../web:/linked']
 ";
-    let dockerfile =
-        format!("FROM {}\nRUN mkdir -p /app/packages && echo left > /app/packages/a", scene.image);
+    let dockerfile = format!(
+        "FROM {}\nRUN mkdir -p /app/packages && echo left > /app/packages/a && ln -s /opt/web /linked",
+        scene.image
+    );
     let files = [
         (COMPOSE, compose),
         (DOCKERFILE, &dockerfile),
@@ -43,8 +45,7 @@ services:
     let space = scene.create();
     // On an older engine, the space has problems.
     scene.wait_until(&space, "the space to run", |_| true);
-    let read =
-        "echo line > /var/log/app/a; cat /app/index /app/packages/a /w/logs/a; find /w -type l";
+    let read = "echo line > /var/log/app/a; test -f /linked/index; cat /app/index /app/packages/a /w/logs/a; find /w -type l";
     assert_eq!(scene.shell(&space, read), "index\nleft\nline\n");
     if !mounts_parts(&scene) {
         assert_has(problems(&scene.space(&space)), &["/app/packages", "/w/.vscode", "Docker 26"]);

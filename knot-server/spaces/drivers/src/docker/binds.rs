@@ -15,7 +15,7 @@ use super::{
     copies::Copy,
     engine::{Client, EngineResult, Flavour},
     image::Image,
-    parts::{Part, mount},
+    parts::{Bind, Part, mount},
     scratch::bare,
     volume,
 };
@@ -45,8 +45,9 @@ impl Docker {
         progress: &Progress,
     ) -> EngineResult<Binds> {
         let (mut binds, checkout) = (Binds::default(), spec.container.checkout.as_ref());
-        let parts = Box::pin(self.parts_of_service(client, from, spec, progress)).await?;
-        for (target, Part { path: source, is_directory }) in parts {
+        let parts =
+            Box::pin(self.parts_of_service(client, from, &image.id, spec, progress)).await?;
+        for Bind { target, point, part: Part { path: source, is_directory } } in parts {
             let (path, is_read_only) =
                 (Path::new(&target), spec.container.read_only.contains(&target));
             let is_in_volume =
@@ -67,7 +68,7 @@ impl Docker {
                     .any(|one| *one != target && Path::new(one).starts_with(path));
             match part {
                 Some((volume, part)) if client.about.mounts_parts() => {
-                    mounts.push(mount(volume, &part, &target, is_read_only));
+                    mounts.push(mount(volume, &part, &point, is_read_only));
                 }
                 Some((volume, part)) if can_link => {
                     let top = if is_read_only { READABLE } else { WRITABLE };

@@ -3,15 +3,16 @@
 //! Docker itself refuses a part that is missing or leads out of its volume, but then fails the whole container.
 //! So the checks here only keep one bind from failing a start. Podman 5.8 ignores the part in Docker's API.
 //!
-//! While a mounted part is missing, Docker's archive API fails for the whole container.
+//! While a mounted part is missing, or a mount point has an absolute link in its path, Docker's archive API fails for the whole container.
 
 use std::path::Path;
 
 use bollard::models::Mount;
 use knot_reconciler::drivers::{InstanceSpec, Progress, ServiceSpec};
+use uuid::Uuid;
 
 use super::{
-    Docker, empty,
+    Docker,
     engine::{Access, Client, EngineResult, Entry, Kind, failure::is_internal},
     scratch::{Scratch, bare, mount_as_is},
     volume,
@@ -19,6 +20,8 @@ use super::{
 
 /// Maximum size of the archive of a link, in bytes.
 const MAX_LINK: usize = 16 << 10;
+/// Maximum number of links in a row that lead from one mount into another.
+const MAX_LINKS: usize = 8;
 /// Both the space's user and a service's must be able to fill a new source.
 const OPEN: Access = Access { mode: 0o777, ..Access::ROOT };
 
@@ -29,12 +32,20 @@ pub(super) struct Part {
     pub(super) is_directory: bool,
 }
 
+/// A bind whose source exists.
+pub(super) struct Bind {
+    pub(super) target: String,
+    /// The target without links.
+    pub(super) point: String,
+    pub(super) part: Part,
+}
+
 /// A container that has the checkout.
-pub(super) struct View<'a> {
-    pub(super) client: &'a Client,
-    pub(super) container: &'a str,
+struct View<'a> {
+    client: &'a Client,
+    container: &'a str,
     /// The specification that has the binds.
-    pub(super) spec: &'a InstanceSpec,
+    spec: &'a InstanceSpec,
 }
 
 impl View<'_> {
@@ -84,54 +95,108 @@ impl View<'_> {
         Ok(Ok(Part { path, is_directory: kind == Kind::Directory }))
     }
 
-    /// Replaces the links that a system has got for its binds on an older engine. A mount would follow them.
-    pub(super) async fn end_links(&self) -> EngineResult<()> {
-        for (target, source) in &self.spec.binds {
-            if matches!(self.client.kind(self.container, target).await?, Kind::Link(_))
-                && let Ok(part) = self.find(source).await?
-            {
-                self.make_room(target, &part).await?;
+    /// Returns a target without links, and its type; `None` below a file. `places` has the mount points, each with its path in the view.
+    async fn resolve(
+        &self,
+        places: &[(String, String)],
+        target: &str,
+    ) -> EngineResult<Option<(String, Kind)>> {
+        let (mut path, mut kind) = (String::new(), Kind::Directory);
+        for name in target.split('/').skip(1) {
+            path.extend(["/", name]);
+            // The engine creates the directories on the way to a mount point.
+            let is_given = places.iter().any(|(point, _)| Path::new(point).starts_with(&path));
+            if is_given || kind == Kind::Missing {
+                continue;
+            } else if kind != Kind::Directory {
+                return Ok(None);
+            }
+            for _ in 0..MAX_LINKS {
+                let (point, place) = nearest(places, &path);
+                kind = self.client.kind(self.container, &path.replacen(point, place, 1)).await?;
+                let Kind::Link(real) = &kind else { break };
+                path = match Path::new(real).starts_with(place) {
+                    true => real.replacen(place, point, 1),
+                    false => real.clone(),
+                };
             }
         }
-        Ok(())
+        Ok((!matches!(kind, Kind::Link(_))).then_some((path, kind)))
     }
 
-    /// Returns whether a part can be mounted over a path. Replaces the link that an agent has created there.
-    async fn make_room(&self, path: &str, part: &Part) -> EngineResult<bool> {
+    /// Replaces the link at a path of the view by a mount point, if an agent has created it. Returns whether it has.
+    async fn end_link(&self, path: &str, part: &Part) -> EngineResult<bool> {
         let Self { client, container, .. } = *self;
-        match client.kind(container, path).await? {
-            Kind::Directory => return Ok(part.is_directory),
-            Kind::Other => return Ok(!part.is_directory),
-            Kind::Link(real) if real == part.path => {}
-            Kind::Link(_) | Kind::Missing => return Ok(true),
-        }
         let bytes = client.download(container, path, MAX_LINK).await?.unwrap_or_default();
         // A repository's own link is relative.
-        if is_absolute_link(&bytes) {
-            let (parent, name) = path.rsplit_once('/').unwrap_or_default();
-            let content = (!part.is_directory).then_some("".as_bytes());
-            let entry = Entry { path: name, access: Access::ROOT, content };
-            client.overwrite(container, &format!("{parent}/"), &[entry]).await?;
+        if !is_absolute_link(&bytes) {
+            return Ok(false);
         }
-        Ok(true)
+        let (parent, name) = path.rsplit_once('/').unwrap_or_default();
+        let content = (!part.is_directory).then_some("".as_bytes());
+        let entry = Entry { path: name, access: Access::ROOT, content };
+        client.overwrite(container, &format!("{parent}/"), &[entry]).await.map(|()| true)
+    }
+
+    /// Returns the mount point for a bind of an instance; `None` if a link provides the part there already.
+    async fn mount_point(
+        &self,
+        places: &[(String, String)],
+        target: &str,
+        part: &Part,
+    ) -> EngineResult<Result<Option<String>, &'static str>> {
+        let Some((real, kind)) = self.resolve(places, target).await? else {
+            return Ok(Err(
+                "has a file or a loop of links in its way; remove that, and restart the space",
+            ));
+        };
+        if real != target && locate(places, &real) == part.path {
+            let is_in_volume = !nearest(places, target).0.is_empty();
+            let has_ended = is_in_volume && self.end_link(&locate(places, target), part).await?;
+            return Ok(Ok(has_ended.then(|| target.to_owned())));
+        }
+        Ok(if places.iter().any(|(point, _)| *point == real) {
+            Err("would hide a volume; choose another target, and rebuild the space")
+        } else if real != target && !may_follow(self.spec, &real) {
+            Err("cannot follow the link there; choose another target, and rebuild the space")
+        } else if kind != Kind::Missing && (kind == Kind::Directory) != part.is_directory {
+            Err(
+                "has another type: expected two files or two directories; replace it, and restart the space",
+            )
+        } else {
+            Ok(Some(real))
+        })
+    }
+
+    /// Returns the mount point for a bind of a service. The view has only its image and the checkout.
+    async fn point_in_service(&self, service: &ServiceSpec, target: &str) -> EngineResult<String> {
+        let is_around = |point: &str| point != target && Path::new(target).starts_with(point);
+        if service.copies.keys().any(|point| is_around(point))
+            || self.spec.mounts.iter().chain(&self.spec.checkout).any(|one| is_around(&one.path))
+        {
+            return Ok(target.to_owned());
+        }
+        let real = self.resolve(&[], target).await?.map(|(real, _)| real);
+        Ok(real.filter(|real| may_follow(self.spec, real)).unwrap_or_else(|| target.to_owned()))
     }
 }
 
 impl Docker {
-    /// Returns the possible binds of a service, each with its target. `instance` is the container of its space.
+    /// Returns the possible binds of a service. `instance` is the container of its space.
     pub(super) async fn parts_of_service(
         &self,
         client: &Client,
         instance: &str,
+        image: &str,
         spec: &ServiceSpec,
         progress: &Progress,
-    ) -> EngineResult<Vec<(String, Part)>> {
+    ) -> EngineResult<Vec<Bind>> {
         let scratch = match &spec.container.checkout {
             // The instance runs already, and may delete the source of one of its own binds.
             Some(checkout) if client.about.mounts_parts() && !spec.copies.is_empty() => {
                 let mount =
                     mount_as_is(volume::name(self.owner, checkout.volume.id), &checkout.path);
-                let container = bare(&empty::ensure(client).await?, &["/nothing"], vec![mount]);
+                let container = bare(image, &["/nothing"], vec![mount]);
                 Some(self.create_scratch(client, &container).await?)
             }
             _ => None,
@@ -142,7 +207,13 @@ impl Docker {
             let mut parts = Vec::new();
             for (target, source) in &spec.copies {
                 match view.find(source).await? {
-                    Ok(part) => parts.push((target.clone(), part)),
+                    Ok(part) => {
+                        let point = match scratch.is_some() {
+                            true => view.point_in_service(spec, target).await?,
+                            false => target.clone(),
+                        };
+                        parts.push(Bind { target: target.clone(), point, part });
+                    }
                     Err(why) => {
                         progress.shortfall(&format!("{target} lacks {source}, which {why}"))
                     }
@@ -183,22 +254,22 @@ impl Docker {
         let found = find_all(&view, places, progress).await;
         scratch.remove(client).await;
         let name = volume::name(self.owner, checkout.volume.id);
-        let mounts = found?.into_iter().filter_map(|(target, source)| {
-            let part = Path::new(&source).strip_prefix(&checkout.path).ok()?.to_str()?;
-            Some(mount(name.clone(), part, &target, spec.read_only.contains(&target)))
+        let mounts = found?.into_iter().filter_map(|Bind { target, point, part }| {
+            let part = Path::new(&part.path).strip_prefix(&checkout.path).ok()?.to_str()?;
+            Some(mount(name.clone(), part, &point, spec.read_only.contains(&target)))
         });
         Ok(mounts.collect())
     }
 }
 
-/// Returns each possible bind with its real source. `places` has the instance's mount points, each with its
+/// Returns each possible bind. `places` has the instance's mount points, each with its
 /// path in the view.
 async fn find_all(
     view: &View<'_>,
     mut places: Vec<(String, String)>,
     progress: &Progress,
-) -> EngineResult<Vec<(String, String)>> {
-    let (spec, volumes) = (view.spec, places.len());
+) -> EngineResult<Vec<Bind>> {
+    let (spec, mut found) = (view.spec, Vec::new());
     for source in spec.new_sources.iter().filter(|_| spec.binds.is_empty()) {
         // The agent reports a link that it cannot create.
         view.find(source).await.ok();
@@ -206,27 +277,43 @@ async fn find_all(
     for (target, source) in &spec.binds {
         let why = match view.find(source).await? {
             Err(why) => why,
-            Ok(_) if places.iter().any(|(point, _)| point == target) => {
-                "would hide a volume; choose another target, and rebuild the space"
-            }
-            Ok(part) => {
-                if view.make_room(&locate(&places, target), &part).await? {
-                    places.push((target.clone(), part.path));
+            Ok(part) => match view.mount_point(&places, target, &part).await? {
+                Ok(None) => continue,
+                Ok(Some(point)) => {
+                    places.push((point.clone(), part.path.clone()));
+                    found.push(Bind { target: target.clone(), point, part });
                     continue;
                 }
-                "has another type: expected two files or two directories; replace it, and restart the space"
-            }
+                Err(why) => why,
+            },
         };
         progress.shortfall(&format!("{target} lacks {source}, which {why}"));
     }
-    Ok(places.split_off(volumes))
+    Ok(found)
 }
 
 /// Returns the path in the view for one of the instance.
 fn locate(places: &[(String, String)], path: &str) -> String {
+    let (point, place) = nearest(places, path);
+    path.replacen(point, place, 1)
+}
+
+/// Returns the innermost mount point around a path, with its place. Both are empty for the image.
+fn nearest<'a>(places: &'a [(String, String)], path: &str) -> (&'a str, &'a str) {
     let around = places.iter().filter(|(point, _)| Path::new(path).starts_with(point));
-    let nearest = around.max_by_key(|(point, _)| point.len());
-    nearest.map_or_else(|| path.to_owned(), |(point, place)| path.replacen(point, place, 1))
+    let found = around.max_by_key(|(point, _)| point.len());
+    found.map_or(("", ""), |(point, place)| (point.as_str(), place.as_str()))
+}
+
+/// Returns whether a link may lead a bind to a path. Backups need a second mount of a volume that has a bind in it.
+fn may_follow(spec: &InstanceSpec, path: &str) -> bool {
+    let is_below = |top: &str| Path::new(path).starts_with(top);
+    let count = |id: Uuid| spec.mounts.iter().filter(|one| one.volume.id == id).count();
+    !(path == "/"
+        || path.starts_with("/.")
+        || ["/dev", "/proc", "/sys"].into_iter().any(is_below)
+        || spec.bind_mounts.iter().any(|one| is_below(&one.path))
+        || spec.mounts.iter().any(|one| is_below(&one.path) && count(one.volume.id) == 1))
 }
 
 fn is_absolute_link(archive: &[u8]) -> bool {

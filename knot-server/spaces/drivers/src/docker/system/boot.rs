@@ -21,7 +21,6 @@ use crate::docker::{
     names::{Claim, SystemName},
     network,
     ownership::Ownership,
-    parts::View,
     settings::Settings,
     stop, supervision,
 };
@@ -66,8 +65,6 @@ impl Docker {
         container.mounts.extend(parts.map_err(self.failed("prepare the binds"))?);
         let head = format!("knot-{}", spec.slug(40));
         let kept = self.provide(client, &mut system, container, &head, progress).await?;
-        let view = View { client, container: &kept.container, spec };
-        Box::pin(view.end_links()).await.map_err(failed)?;
         progress.line("the container is ready");
         let settings =
             Settings::new(self.flavour, spec, labels, &system.base, network.host, &none)?;
