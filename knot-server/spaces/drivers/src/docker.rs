@@ -69,7 +69,7 @@ use uuid::Uuid;
 
 use self::{
     agent::SharedAgent,
-    engine::{Client, EngineResult, Entry, Failure, Flavour},
+    engine::{Client, EngineResult, Failure, Flavour},
     survey::Remembered,
     sweep::Unused,
 };
@@ -372,8 +372,7 @@ impl Driver for Docker {
         json: &'a [u8],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("copy addresses into a container", move |client| async move {
-            let file = Entry::file(ADDRESSES_PATH, 0o644, json);
-            client.unpack(&instance.id.0, "/", &[file]).await
+            services::tell(&client, instance, ADDRESSES_PATH, json).await
         }))
     }
 

@@ -43,20 +43,30 @@ impl Docker {
         let Some(user) = user.and_then(|one| one.id) else {
             return Ok(());
         };
-        for slot in EDITOR_SLOTS {
-            if client.kind(&user, &format!("{EDITOR_PATH}/{slot}/{checksum}")).await?
-                != Kind::Missing
-            {
-                return Ok(());
-            }
+        if has_version(client, &user, EDITOR_PATH, checksum).await {
+            return Ok(());
         }
         let image = empty::ensure(client).await?;
         let scratch = self.scratch(client, &image, std::slice::from_ref(&volume)).await?;
-        let filled =
-            fill(client, &scratch.name, &Scratch::path_of(&volume), checksum, archive).await;
+        let top = Scratch::path_of(&volume);
+        // Docker shows no file of a space that has deleted the source of a bind.
+        let filled = match has_version(client, &scratch.name, &top, checksum).await {
+            true => Ok(()),
+            false => fill(client, &scratch.name, &top, checksum, archive).await,
+        };
         scratch.remove(client).await;
         filled
     }
+}
+
+async fn has_version(client: &Client, container: &str, top: &str, checksum: &str) -> bool {
+    for slot in EDITOR_SLOTS {
+        let found = client.kind(container, &format!("{top}/{slot}/{checksum}")).await;
+        if found.is_ok_and(|kind| kind != Kind::Missing) {
+            return true;
+        }
+    }
+    false
 }
 
 async fn fill(

@@ -5,9 +5,10 @@ use std::{
     time::Duration,
 };
 
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, ExecConfig};
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
+    ADDRESSES_VARIABLE,
     system::MEASURE,
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SET_HOSTS, ServicePorts},
 };
@@ -31,6 +32,8 @@ use super::{
     stop, supervision, volume,
 };
 
+/// The argument with which the agent writes the next one to the file in [`ADDRESSES_VARIABLE`].
+const STORE: &str = "--store-addresses";
 /// How long changing a container's host names may take.
 const HOSTS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one health check may take.
@@ -464,7 +467,7 @@ async fn running(client: &Client, instance: &Instance) -> EngineResult<Vec<Conta
 }
 
 /// Writes a file for the agent of an instance.
-async fn tell(
+pub(super) async fn tell(
     client: &Client,
     instance: &Instance,
     path: &str,
@@ -473,6 +476,16 @@ async fn tell(
     match client.unpack(&instance.id.0, "/", &[Entry::file(path, 0o644, content)]).await {
         // The agent has read and removed the file before the engine could set its attributes.
         Err(failure) if failure.to_string().contains(&format!("{path}: no such file")) => Ok(()),
+        // Docker copies no file once the instance has deleted the source of a bind.
+        Err(failure) if client.about.mounts_parts() && !is_timeout(&failure) => {
+            let content = String::from_utf8_lossy(content);
+            let command = [AGENT_PATH, STORE, &*content].map(str::to_owned);
+            let (user, env) =
+                (Some("0".to_owned()), Some(vec![format!("{ADDRESSES_VARIABLE}={path}")]));
+            let like = ExecConfig { user, env, ..ExecConfig::default() };
+            let stored = exec::run(client, &instance.id.0, &command, like, HOSTS_TIMEOUT).await;
+            if matches!(stored, Ok((0, _))) { Ok(()) } else { Err(failure) }
+        }
         written => written,
     }
 }
