@@ -40,7 +40,7 @@ pub(super) fn prepare(
             || Some(before) == previous;
         let mut given = Ok(());
         if before.0 != user.0 && (is_users || (is_empty && before.0 == 0)) {
-            given = give_tree(path, before, user, &mounts);
+            given = give_tree(uncovered(path, &mounts), before, user, &mounts);
         }
         // The engine creates the directories above a mount point as root.
         let above = path.ancestors().skip(1).filter(|above| {
@@ -63,6 +63,14 @@ pub(super) fn prepare(
         }
     }
     problems
+}
+
+/// Returns the second mount of a volume, in which no bind hides a file, or else the given one.
+fn uncovered<'a>(volume: &'a Path, mounts: &'a BTreeSet<PathBuf>) -> &'a Path {
+    let identity = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
+    let mut all = mounts.iter().map(PathBuf::as_path);
+    all.find(|other| other.starts_with("/.volumes") && identity(other) == identity(volume))
+        .unwrap_or(volume)
 }
 
 /// Gives what belongs to one user to another, without following a link or entering a mount.
