@@ -41,7 +41,7 @@ impl Recipe {
         let first = self.project.workspace.iter().filter(|_| service.is_none());
         let all = first.chain(layers.iter().flat_map(|layer| &layer.mounts));
         for mount in all.rev().filter(|mount| seen.insert(mount.target.clone())) {
-            let is_file = layers.iter().any(|layer| layer.files.contains(&mount.target));
+            let is_file = layers.iter().any(|layer| layer.file_targets.contains(&mount.target));
             let is_created = !is_file && !self.project.binding.is_earlier();
             options.read_only.extend(mount.read_only.then(|| mount.target.clone()));
             options.created.extend(is_created.then(|| mount.target.clone()));

@@ -122,7 +122,7 @@ pub(crate) struct Layer {
     pub(crate) mounts: Vec<Mount>,
     /// The targets of secrets and configs. No directory can replace their missing sources.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) files: Vec<String>,
+    pub(crate) file_targets: Vec<String>,
     pub(crate) ports: BTreeMap<u16, String>,
     /// Those of the `ports` that only `expose` names.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

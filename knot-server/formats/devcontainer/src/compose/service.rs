@@ -354,7 +354,7 @@ impl Translator<'_> {
                     .to_owned();
                 let directory = if key == "secrets" { "/run/secrets" } else { "/" };
                 let target = join(directory, item.get("target").word().unwrap_or(text()?));
-                layer.files.push(target.clone());
+                layer.file_targets.push(target.clone());
                 let spelling = Spelling {
                     kind: "bind".to_owned(),
                     source,
