@@ -1,4 +1,4 @@
-//! The rule by which release 0.2.0 has kept two services of one image on `localhost`.
+//! The rule of release 0.2.0 that keeps two services of one image on `localhost`.
 //!
 //! Its spaces and templates rely on the result, so the rule never changes. It places no service of a new build.
 
@@ -12,12 +12,15 @@ impl Member {
         spec: &ServiceSpec,
         is_of_repository: bool,
     ) -> Self {
-        if self.networking.group.is_none() && (is_of_repository || self.networking.ports.is_empty())
-        {
-            self.ignores_exposed = mentions_port(spec);
-            if !self.ignores_exposed {
-                self.networking.ports.extend(&self.exposed);
-            }
+        if self.networking.group.is_some() {
+            return self;
+        }
+        let has_checked_port = !is_of_repository && !self.networking.ports.is_empty();
+        match (mentions_port(spec), has_checked_port) {
+            (true, true) => self.exposed.clear(),
+            (true, false) => self.ignores_exposed = true,
+            (false, true) => {}
+            (false, false) => self.networking.ports.extend(&self.exposed),
         }
         self
     }
