@@ -76,7 +76,10 @@ fn a_service_sees_its_sources_and_keeps_its_files_over_a_rebuild() {
     let compose = |image: &str| {
         format!(
             "services:
-  app: {{image: '{}', command: sleep 9999, volumes: ['..:/workspaces/app']}}
+  app:
+    image: '{}'
+    command: sh -c 'rmdir /workspaces/app/gone; exec sleep 9999'
+    volumes: ['..:/workspaces/app', '../gone:/gone']
   store:
     image: {image}
     command: sh -c 'echo start >> /data/starts; exec busybox httpd -fp 8000 -h /'

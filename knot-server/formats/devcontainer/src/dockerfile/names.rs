@@ -46,7 +46,7 @@ impl Names {
             };
             match pair.and_then(|pair| pair.split_once('=')) {
                 Some((name, value)) => {
-                    // The reference runs the build in the opened folder.
+                    // The reference runs the build in the opened directory.
                     let context = names.read(number, &checkout.place.opened(), value, checkout);
                     names.contexts.insert(canonical(name), context);
                 }

@@ -3,7 +3,8 @@
 //! Docker itself refuses a part that is missing or leads out of its volume, but then fails the whole container.
 //! So the checks here only keep one bind from failing a start. Podman 5.8 ignores the part in Docker's API.
 //!
-//! While a mounted part is missing, or a mount point has an absolute link in its path, Docker's archive API fails for the whole container.
+//! While a mounted part is missing, or a mount point has an absolute link in its path, Docker's archive API fails
+//! for the whole container.
 
 use std::path::Path;
 
@@ -262,8 +263,7 @@ impl Docker {
     }
 }
 
-/// Returns each possible bind. `places` has the instance's mount points, each with its
-/// path in the view.
+/// Returns each possible bind. `places` has the instance's mount points, each with its path in the view.
 async fn find_all(
     view: &View<'_>,
     mut places: Vec<(String, String)>,
