@@ -104,6 +104,9 @@ impl Answers {
 /// Keeps the keeper's status and the password of new copies current.
 pub(super) async fn publish(node: Node, backups: Repositories) {
     let Some(keeper) = backups.keeper() else { return };
+    if keepers::announce_start(&node.replica).await.is_err() {
+        return;
+    }
     loop {
         let status = keeper.status().await;
         if let Err(error) = keepers::publish_status(&node.replica, &status).await {

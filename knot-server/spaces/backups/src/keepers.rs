@@ -26,7 +26,7 @@ pub use self::{
     error::{Error, Fault},
     keeper::Keeper,
     names::{keeper_of, repository_name},
-    records::{is_gone, publish_status, status},
+    records::{announce_start, is_gone, publish_status, status},
     room::Limits,
     settings::{Mode, mode, passwords, replace_compromised_key, set_enabled},
 };

@@ -7,6 +7,7 @@ use knot_core::{
     model::{KeeperStatus, Snapshot, Space},
     replica::{EditError, Replica},
 };
+use uuid::Uuid;
 
 use super::names::{Name, removal_of};
 
@@ -29,6 +30,15 @@ pub async fn publish_status(replica: &Replica, new: &KeeperStatus) -> Result<(),
         return Ok(());
     }
     replica.publish_record(KeeperStatus::subject(replica.me()), new).await
+}
+
+/// Makes homes check their copies here, since the disk may be another one. After a quick restart, a new link
+/// replaces the old one before they see an absence.
+///
+/// # Errors
+/// The replica has stopped.
+pub async fn announce_start(replica: &Replica) -> Result<(), EditError> {
+    replica.publish_presence(KeeperStatus::subject(replica.me()), Some(&Uuid::new_v4())).await
 }
 
 fn is_close(old: &KeeperStatus, new: &KeeperStatus) -> bool {

@@ -45,25 +45,9 @@ pub(crate) async fn maintain(context: Arc<Context>) {
         () = context.stop.cancelled() => {}
         () = retention::run(&context) => {}
         () = healing::run(&context) => {}
-        () = audit_new_links(&context) => {}
         () = audit_and_trim(&context, &garbage) => {}
         () = pruning::run(&context, &garbage) => {}
     }
-}
-
-/// A keeper can return with an empty or old disk.
-async fn audit_new_links(context: &Context) {
-    let (mut links, mut known) = (context.net.links().watch(), BTreeSet::new());
-    while links.changed().await.is_ok() {
-        let peers = links.borrow_and_update().clone();
-        let linked = peers.iter().filter(|(_, peer)| peer.linked);
-        let linked: BTreeSet<_> = linked.map(|(id, peer)| (*id, peer.since)).collect();
-        if !linked.is_subset(&known) {
-            request_audit(&context.replica);
-        }
-        known = linked;
-    }
-    std::future::pending().await
 }
 
 async fn audit_and_trim(context: &Context, garbage: &Garbage) {
@@ -71,6 +55,7 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
     let requests = replica.shared(AuditRequest::default);
     let changes = replica.watch_where(|changed| match changed {
         Changed::Document(doc) => doc.kind == Space::KIND || is_setting(changed),
+        // A keeper's presence changes with each start of it, and with each new link.
         Changed::Record(doc) => [SpaceBackups::KIND, KeeperStatus::KIND].contains(&doc.kind),
     });
     let mut changes = changes.ignoring(&Space::REMARKS).relaxed();
