@@ -101,16 +101,20 @@ async fn open_through(
     let storage = Storage::holding(context, id).await?;
     let (trees, lost) = storage.current().await?;
     // A start records its state before it interrupts helpers, so one of the two sees the other.
-    let reservation = context.helpers.reserve(Some(id));
+    let mut reservation = context.helpers.reserve(Some(id));
     let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
     let instances = context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
     let is_idle = instances.is_some_and(|instances| instances.is_empty());
+    let system = trees.get(&Tree::Volume(SystemVolume::Current("").to_string()));
+    // The helper of a running system shares its processes.
+    if status.is_usable() && system.is_some() {
+        reservation.tie_to(status.generation);
+    }
     let mounted = match status.state {
         _ if status.is_usable() && !uses_agent => Vec::new(),
         _ if status.is_usable() => {
             let served = stream::trees(context.net.agents().open(id.uuid()).await?).await?;
             // An agent that leaves its system to a helper is not root, so it cannot read all of a volume either.
-            let system = trees.get(&Tree::Volume(SystemVolume::Current("").to_string()));
             if system.is_some_and(|system| !served.contains(&system.id())) {
                 Vec::new()
             } else {

@@ -66,6 +66,8 @@ struct Active {
     is_rescue: bool,
     /// The space whose users wait for the helper.
     serves: Option<Id<Space>>,
+    /// The instance of the blocked space with which the helper dies.
+    tied_to: Option<Generation>,
     stop: CancellationToken,
     removed: CancellationToken,
 }
@@ -87,6 +89,12 @@ impl Reservation {
     pub(crate) fn serving(mut self, space: Id<Space>) -> Self {
         self.state.serves = Some(space);
         self
+    }
+
+    /// Lets the right end with an instance of the space.
+    pub(crate) fn tie_to(&mut self, instance: Generation) {
+        self.state.tied_to = Some(instance);
+        self.active.lock().insert(self.id, self.state.clone());
     }
 
     /// Returns the right to start a further helper, which is interrupted with this one.
@@ -127,7 +135,8 @@ impl Helpers {
     pub(crate) fn reserve(&self, blocks: Option<Id<Space>>) -> Reservation {
         let (id, stop, removed) =
             (Uuid::new_v4(), self.stop.child_token(), CancellationToken::new());
-        let state = Active { blocks, is_rescue: false, serves: blocks, stop, removed };
+        let state =
+            Active { blocks, is_rescue: false, serves: blocks, tied_to: None, stop, removed };
         self.active.lock().insert(id, state.clone());
         Reservation { id, state, active: Arc::clone(&self.active) }
     }
@@ -214,6 +223,12 @@ impl Helpers {
         for helper in helpers {
             helper.removed.cancelled().await;
         }
+    }
+
+    /// Gives up the helpers that have died with an instance. Otherwise only a timeout would end their connections.
+    pub(crate) fn abandon(&self, space: Id<Space>, instance: Generation) {
+        let is_tied = |one: &&Active| one.blocks == Some(space) && one.tied_to == Some(instance);
+        self.active.lock().values().filter(is_tied).for_each(|helper| helper.stop.cancel());
     }
 
     /// Removes the helpers that were left behind. Once `stop` is cancelled, it removes all others.
@@ -312,5 +327,26 @@ async fn remove(driver: &dyn Driver, id: Uuid) {
     });
     if let Err(Failure(why)) = removed.await.unwrap_or_else(|late| Err(late.into())) {
         tracing::warn!(helper = %id, why, "removing a helper failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_ends_only_the_helpers_of_its_instance() {
+        let (helpers, first) = (Helpers::default(), Generation { term: 1, n: 1 });
+        let [space, other] = [1, 2].map(|n| Id::<Space>::from_uuid(Uuid::from_u128(n)));
+        let tied = |space, instance| {
+            let mut reservation = helpers.reserve(Some(space));
+            reservation.tie_to(instance);
+            reservation
+        };
+        let ended = [tied(space, first), tied(space, first).another()];
+        let spared = [tied(other, first), tied(space, first.next(1)), helpers.reserve(Some(space))];
+        helpers.abandon(space, first);
+        assert!(ended.iter().all(Reservation::is_interrupted));
+        assert!(!spared.iter().any(Reservation::is_interrupted));
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use knot_core::{
     agent::{Command, CommandSpec, Exit, FromAgent, Open, ToAgent},
+    model::SpaceStatus,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use rustix::process::Signal;
@@ -45,15 +46,22 @@ pub(super) async fn after(context: &Context, facts: &Facts) -> Result<Option<Str
     Ok(problem)
 }
 
+/// Gives up once the space stops, because its last backup waits for this one.
 async fn wait_for_agent(context: &Context, facts: &Facts) -> Result<(), Failure> {
     let connected = timeout(AGENT_TIMEOUT, async {
         while context.net.agents().generation(facts.id).is_none() {
+            let now: SpaceStatus = context.replica.record(facts.id, context.me).unwrap_or_default();
+            if !now.is_usable() {
+                return false;
+            }
             sleep(AGENT_POLL_INTERVAL).await;
         }
+        true
     });
-    connected
-        .await
-        .map_err(|_| Failure("the space's agent is not connected: restart the space".to_owned()))
+    if connected.await == Ok(true) {
+        return Ok(());
+    }
+    Err(Failure("the space's agent is not connected: restart the space".to_owned()))
 }
 
 async fn run(

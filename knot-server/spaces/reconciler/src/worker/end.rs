@@ -62,6 +62,7 @@ impl Worker {
             Ok(output) => output,
             Err(failure) => return StopOutcome { last_line: None, result: Err(failure) },
         };
+        self.context.helpers.abandon(self.space, instance.labels.generation);
         let mask = masks::of(&self.context, self.space, instance.labels.generation);
         let (output, disk) = Usage::split_off_disk(output);
         let (output, changes) = Usage::split_off_changes(output);
