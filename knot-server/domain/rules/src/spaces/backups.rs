@@ -190,8 +190,7 @@ fn check_owner(
     let (is_allowed, remedy) = match keeper_of(&snapshot.reference) {
         Some(_) => (snapshot.owner.is_none_or(|owner| owner == space.owner()), ""),
         None => (
-            !former_owners::is_private(&app.replica, space, &snapshot)
-                || former_owners::may_use(caller, &snapshot),
+            !former_owners::is_withheld(&app.replica, Some(caller), space, &snapshot),
             "ask an admin for its files, or ",
         ),
     };

@@ -20,9 +20,15 @@ pub(crate) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snaps
         && !is_chosen(replica, space, snapshot)
 }
 
-/// Returns whether a caller may use a [private](is_private) backup.
-pub(crate) fn may_use(caller: &Caller, snapshot: &Snapshot) -> bool {
-    snapshot.owner == Some(caller.user) || may_use_all(caller)
+/// Returns whether a backup is [private](is_private), and no caller has the right to use it.
+pub(crate) fn is_withheld(
+    replica: &Replica,
+    caller: Option<&Caller>,
+    space: &Doc<Space>,
+    snapshot: &Snapshot,
+) -> bool {
+    let may_use = |caller: &Caller| snapshot.owner == Some(caller.user) || may_use_all(caller);
+    is_private(replica, space, snapshot) && !caller.is_some_and(may_use)
 }
 
 /// Returns whether a caller may use the files of any former owner.

@@ -55,9 +55,8 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
         );
         return Err(Problem::new(Code::StillDeleting, detail));
     }
-    if let Files::Backup(backup) = Files::of(&app.replica, &old)
-        && former_owners::is_private(&app.replica, &old, &backup)
-        && !former_owners::may_use(caller, &backup)
+    if let Some(backup) = &plan.backup
+        && former_owners::is_withheld(&app.replica, Some(caller), &old, backup)
     {
         let detail = format!(
             "the last backup of {} can have files that a former owner has deleted: ask an admin to undelete it",

@@ -87,9 +87,10 @@ impl Files {
                     plan.notes.push(note.to_owned());
                 }
                 let (placement, source) =
-                    (plan.old.placement, Source::Snapshot(snapshot.reference));
+                    (plan.old.placement, Source::Snapshot(snapshot.reference.clone()));
                 set(&mut plan.fields, Space::volumes_reset_at, placement);
                 set(&mut plan.fields, Space::fill, Fill { placement, source });
+                plan.backup = Some(Box::new(snapshot));
             }
             Self::Volumes { volumes, .. } => {
                 volumes.iter().for_each(|volume| reattach(plan, volume));

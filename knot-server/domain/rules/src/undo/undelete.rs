@@ -5,7 +5,7 @@
 
 use knot_core::{
     id::{DocId, Id},
-    model::Space,
+    model::{Snapshot, Space},
     names::MAX_NAME_LEN,
     replica::{Batch, Doc, EditError, HistoryError, Replica},
     schema::{Entity, FieldValue as _, Fields, Scalar, UnknownRule},
@@ -50,6 +50,8 @@ pub(crate) struct Plan<E> {
     pub(super) fields: Fields,
     /// Other documents that the new one needs.
     pub(super) parts: Vec<(DocId, Fields)>,
+    /// The backup from which a space gets its files.
+    pub(super) backup: Option<Box<Snapshot>>,
     /// Sentences about the differences from the deleted document.
     pub(crate) notes: Vec<String>,
 }
@@ -67,7 +69,14 @@ impl<E: Undeletable> Plan<E> {
             clear_foreign_secrets(keyring.replica(), space, &mut fields).await?;
         }
         let id = Doc::<E>::successor_id(old.id());
-        let mut plan = Self { old: old.clone(), id, fields, parts: Vec::new(), notes: Vec::new() };
+        let mut plan = Self {
+            old: old.clone(),
+            id,
+            fields,
+            parts: Vec::new(),
+            backup: None,
+            notes: Vec::new(),
+        };
         E::adapt(&mut plan, keyring.replica())?;
         plan.seal_again(keyring)?;
         set(&mut plan.fields, Doc::PREDECESSOR, Some(old.id()));

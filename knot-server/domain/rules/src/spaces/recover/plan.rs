@@ -156,9 +156,7 @@ impl<'a> Planner<'a> {
 
     /// Returns an error if the caller may not give a former owner's backup to the current one.
     fn check_owner(&self, space: &Doc<Space>, snapshot: &Snapshot) -> Result<(), Problem> {
-        if !former_owners::is_private(&self.app.replica, space, snapshot)
-            || self.caller.is_some_and(|caller| former_owners::may_use(caller, snapshot))
-        {
+        if !former_owners::is_withheld(&self.app.replica, self.caller, space, snapshot) {
             return Ok(());
         }
         let detail = format!(
