@@ -151,6 +151,19 @@ async fn a_new_owner_gets_no_backup_of_a_former_one() {
     anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
     bert.post(&format!("{path}/accept"), json!({})).await.ok();
 
+    // Even a complete backup from after the last run, because `knot rm` works on a stopped space.
+    let last = Snapshot {
+        owner: Some(before.owner()),
+        problems: Vec::new(),
+        gaps: None,
+        ..stored.snapshot.clone()
+    };
+    let (snapshots, ended) = (vec![last], Generation { term: 1, n: 1 });
+    let record = SpaceBackups { snapshots, ended, ..SpaceBackups::default() };
+    server.replica.publish_record(SpaceBackups::subject(before.id()), &record).await.unwrap();
+    bert.get(&files).await.problem("not_found");
+    root.get(&files).await.ok();
+
     // Release 0.2 records no owner.
     for owner in [Some(before.owner()), None] {
         stored.snapshot.owner = owner;
