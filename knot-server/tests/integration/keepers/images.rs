@@ -31,7 +31,10 @@ fn stop_and_keep(scene: &mut Scene, space: &str) {
         let (files, cluster) = (show(scene, space)["files"].take(), &scene.site.cluster);
         let n = cluster.servers.iter().position(|server| files["keeper"] == server.name)?;
         let listed = cluster.get(n, &format!("/spaces/{space}/backups")).ok();
-        (listed["backups"][0]["reason"] == "stopped" && kept_images(scene, n) >= 2).then_some(n)
+        // If its list lags, it begins with the last copy of an earlier home.
+        let newest = &listed["backups"][0];
+        let is_last = newest["reason"] == "stopped" && newest["keeper"] == files["keeper"];
+        (is_last && kept_images(scene, n) >= 2).then_some(n)
     });
     scene.through = keeper;
 }
