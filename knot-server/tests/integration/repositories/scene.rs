@@ -313,6 +313,7 @@ impl Drop for Scene {
         }
         for space in self.spaces.lock().iter() {
             println!("--- {}", self.space(space));
+            println!("{:?}", self.try_knot(&format!("backup ls {space} --json")));
             for kind in ["--provision", ""] {
                 let log = self.try_knot(&format!("space logs {space} {kind}"));
                 println!("{}", log.unwrap_or_else(|error| error));
