@@ -160,7 +160,8 @@ async fn a_new_owner_gets_no_backup_of_a_former_one() {
     };
     let (snapshots, ended) = (vec![last], Generation { term: 1, n: 1 });
     let record = SpaceBackups { snapshots, ended, ..SpaceBackups::default() };
-    server.replica.publish_record(SpaceBackups::subject(before.id()), &record).await.unwrap();
+    let subject = SpaceBackups::subject(space.parse().unwrap());
+    server.replica.publish_record(subject, &record).await.unwrap();
     bert.get(&files).await.problem("not_found");
     root.get(&files).await.ok();
 
