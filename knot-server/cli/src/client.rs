@@ -1,5 +1,6 @@
 //! Requests to the API, and how to read the responses.
 
+mod balancer;
 mod behind;
 mod connections;
 mod detour;
@@ -16,10 +17,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::{self, HeaderMap, HeaderValue};
-use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use self::connections::{Connections, Settings};
 use self::watchdog::Watchdogs;
@@ -94,6 +96,8 @@ pub(crate) struct Client {
     failed_over: Cell<bool>,
     /// The IP address from which the last response came.
     last_peer: Cell<Option<IpAddr>>,
+    /// The probed URL and the end of the last failed search for a route.
+    failed_search: RefCell<Option<(Url, Instant)>>,
     copies: Copies,
     last_space: LastSpace,
     token: Option<String>,
@@ -128,6 +132,7 @@ impl Client {
             watchdogs,
             failed_over: Cell::new(false),
             last_peer: Cell::new(None),
+            failed_search: RefCell::default(),
             copies: Copies::default(),
             last_space: LastSpace::default(),
             token,

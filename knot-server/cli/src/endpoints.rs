@@ -158,6 +158,12 @@ impl Endpoints {
         self.all().count() > 1
     }
 
+    /// Whether to look for other servers behind an address. Only one that the user named counts as a
+    /// possible load balancer, so that the cost does not grow with the cluster.
+    pub(crate) fn may_reroute(&self, address: &Address) -> bool {
+        !self.no_failover && self.given.iter().any(|given| given.base() == address.base())
+    }
+
     /// Whether to request the cluster's addresses from the current server. Returns `true` only once
     /// a day.
     pub(crate) fn take_refresh_due(&mut self) -> bool {

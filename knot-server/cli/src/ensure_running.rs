@@ -53,7 +53,7 @@ pub(crate) async fn ensure_running(
         (Desired::Running, Observed::Unreachable) => {
             let mut offer = continuation::message(client, &space.id).await;
             // The server itself may be the one that is cut off.
-            if offer.is_some() && client.leave().await {
+            if offer.is_some() && client.leave_for_home(&space.id).await {
                 offer = continuation::message(client, &space.id).await;
             }
             if let Some(offer) = offer {

@@ -4,6 +4,7 @@
 mod absent;
 mod alternating;
 pub(crate) mod balancers;
+mod cut_off;
 mod drain;
 mod families;
 mod frozen;

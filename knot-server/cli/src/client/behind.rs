@@ -9,7 +9,7 @@ use super::super::address::Address;
 use super::super::causality::Mark;
 use super::super::failure::Failure;
 use super::Client;
-use super::retry::{Fate, readdressed};
+use super::retry::{Fate, Need, readdressed};
 use knot_api::{BehindReason, CODE_BEHIND};
 
 /// How long the holder may take to respond, if an older response is already there.
@@ -116,6 +116,13 @@ impl Client {
                 }
                 Err((fate, next)) => return Err(fate.explain(request, next)),
             }
+        }
+        if self.is_worth_repeating(&failure)
+            && let Some(attempt) = request.try_clone()
+            && Box::pin(self.find_route(first, Need::Changes, request)).await
+        {
+            let result = self.attempt(first, attempt, finish).await;
+            return result.map_err(|(fate, next)| fate.explain(request, next));
         }
         Err(failure)
     }

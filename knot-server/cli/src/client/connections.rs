@@ -5,12 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Client, ClientBuilder, Request, Response};
 
 use crate::address::Address;
 
 /// TCP keepalive: interval between probes, and number of unanswered probes that end the connection.
 const KEEPALIVE: (Duration, u32) = (Duration::from_secs(15), 3);
+
+/// The header that a load balancer hashes together with the client's address. Servers ignore it.
+pub(super) const ROUTE_HEADER: &str = "knot-route";
+
+/// Returns a value for [`ROUTE_HEADER`]. With fixed ones, some clients would always miss a server.
+pub(super) fn random_route() -> HeaderValue {
+    HeaderValue::from(rand::random::<u32>())
+}
 
 /// How to connect.
 #[derive(Clone, Copy)]
@@ -46,11 +55,28 @@ pub(super) struct Connections {
     /// The pool for addresses without a record.
     pub(super) by_name: Client,
     by_record: Arc<Mutex<Vec<(Address, Client)>>>,
+    /// The route through a load balancer; empty until the client leaves a server there.
+    route: Arc<Mutex<HeaderMap>>,
 }
 
 impl Connections {
     pub(super) fn new(settings: Settings) -> reqwest::Result<Self> {
-        Ok(Self { settings, by_name: settings.builder().build()?, by_record: Arc::default() })
+        Ok(Self {
+            settings,
+            by_name: settings.builder().build()?,
+            by_record: Arc::default(),
+            route: Arc::default(),
+        })
+    }
+
+    /// Returns the headers with which a request takes the current route.
+    pub(super) fn route(&self) -> HeaderMap {
+        self.route.lock().clone()
+    }
+
+    /// Replaces the current route.
+    pub(super) fn set_route(&self, route: HeaderValue) {
+        self.route.lock().insert(ROUTE_HEADER, route);
     }
 
     /// Sends a request whose URL belongs to this server.

@@ -7,9 +7,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use knot_api::{Space, routes};
-use reqwest::{Request, header::AUTHORIZATION};
 use tokio::{net::lookup_host, time::timeout};
 
+use super::connections::random_route;
+use super::retry::Need;
 use super::{Client, DISCOVERY_TIMEOUT};
 use crate::address::Address;
 
@@ -17,19 +18,46 @@ use crate::address::Address;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// Tries the next server first from now on, if the current one cannot reach the home of a space.
+    /// Uses another server from now on, if the current one cannot reach the home of a space.
     pub(crate) async fn leave_if_cut_off(&self, space: &str) {
-        let target = routes::GET_SPACE.at([space]);
+        let (target, asked) = (routes::GET_SPACE.at([space]), self.current_server());
         let shown = timeout(DISCOVERY_TIMEOUT, self.get::<Space>(&target)).await;
-        if matches!(shown, Ok(Ok(shown)) if !shown.value.home_reachable) {
-            self.leave().await;
+        // A concurrent call may have left already. Leaving again could lead back.
+        if matches!(shown, Ok(Ok(shown)) if !shown.value.home_reachable)
+            && self.current_server() == asked
+        {
+            self.leave_for_home(space).await;
         }
     }
 
-    /// Tries the next server first from now on. Returns whether there is one.
+    /// Leaves a server that cannot reach the home of a space. Returns whether there is another one.
+    pub(crate) async fn leave_for_home(&self, space: &str) -> bool {
+        let request = self.request(&routes::GET_SPACE.at([space])).ok();
+        let request = request.and_then(|request| request.build().ok());
+        let Some((current, request)) = self.current_server().zip(request) else { return false };
+        // Routes come first: behind a load balancer, the servers' own addresses may be closed to users.
+        Box::pin(self.find_route(&current, Need::Home, &request)).await
+            || self.current_server().as_ref() != Some(&current)
+            || self.leave_address(&current).await
+    }
+
+    /// Tries the next address and another route from now on. Returns whether that may be another server.
     pub(crate) async fn leave(&self) -> bool {
-        let Some(current) = self.endpoints.borrow().current().cloned() else { return false };
-        self.discover_records(&current, self.last_peer.get()).await;
+        let Some(current) = self.current_server() else { return false };
+        let may_reroute = self.endpoints.borrow().may_reroute(&current);
+        if may_reroute {
+            self.http.set_route(random_route());
+        }
+        self.leave_address(&current).await || may_reroute
+    }
+
+    fn current_server(&self) -> Option<Address> {
+        self.endpoints.borrow().current().cloned()
+    }
+
+    /// Tries the next address first from now on. Returns whether there is one.
+    async fn leave_address(&self, current: &Address) -> bool {
+        self.discover_records(current, self.last_peer.get()).await;
         let mut others: Vec<_> = self.endpoints.borrow().order().into_iter().skip(1).collect();
         self.silent.put_last(&mut others);
         let Some(next) = others.first() else { return false };
@@ -48,16 +76,5 @@ impl Client {
         let found = timeout(LOOKUP_TIMEOUT, lookup_host((name, 0))).await.ok()?.ok()?;
         let records: Vec<_> = found.map(|socket| socket.ip()).collect();
         self.endpoints.borrow_mut().add_records(address, peer, &records)
-    }
-
-    /// Asks one server whether it reaches the home of the space that a request is about.
-    pub(super) async fn reaches_home(&self, server: &Address, request: &Request) -> Option<bool> {
-        let question = self.http.to(server).ok()?.get(server.space_of(request.url())?);
-        let question =
-            question.header(AUTHORIZATION, request.headers().get(AUTHORIZATION)?.clone());
-        let mut response = question.timeout(DISCOVERY_TIMEOUT).send().await.ok()?;
-        response.extensions_mut().insert(self.watchdogs.watch(server));
-        let space: Space = serde_json::from_slice(&self.body(response).await.ok()?).ok()?;
-        Some(space.home_reachable)
     }
 }

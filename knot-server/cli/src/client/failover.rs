@@ -8,7 +8,7 @@ use knot_api::CODE_BEHIND;
 use reqwest::{Request, RequestBuilder, Response};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::retry::{Fate, REMOVED, is_repeatable, may_be_cut_off, readdressed};
+use super::retry::{Fate, Need, REMOVED, is_repeatable, may_be_cut_off, readdressed};
 use super::watchdog::{Watchdog, ask_livez};
 use super::{Client, RESPONSE_TIMEOUT, cause, connection_failure_of, silence_of};
 use crate::address::Address;
@@ -24,6 +24,9 @@ const SECOND_READ_AFTER: Duration = Duration::from_secs(4);
 /// Maximum number of servers to which one request is sent.
 const MAX_ATTEMPTS: usize = 64;
 
+/// Maximum number of further routes through a load balancer on which one request is sent.
+const MAX_REROUTES: usize = 3;
+
 impl Client {
     /// Sends a request, and passes a successful response to `finish`. If either fails, tries the
     /// next server, as far as that is safe. An error status is returned as a failure.
@@ -37,6 +40,8 @@ impl Client {
         let from = self.endpoints.borrow().current().cloned().ok_or_else(no_address)?;
         let (mut tried, mut next) = (Vec::new(), self.first_untried(&[]));
         let mut reported: Option<(Fate, Failure)> = None;
+        // The last refusal at an address that may be a load balancer.
+        let (mut refusal, mut reroutes) = (None::<(Address, Need)>, 0);
         while let Some(address) = next {
             let Some(copy) = readdressed(&request, &from, &address) else { break };
             let (fate, failure) = match self.attempt(&address, copy, &finish).await {
@@ -53,6 +58,17 @@ impl Client {
             next = self.next_after(&address, fate, &mut tried).await;
             if next.is_some() && failure.has_code(REMOVED) {
                 note_removal(&address);
+            }
+            if self.endpoints.borrow().may_reroute(&address) {
+                refusal = Need::after(&request, &failure).map(|need| (address, need)).or(refusal);
+            }
+            if next.is_none()
+                && reroutes < MAX_REROUTES
+                && let Some((shared, need)) = refusal.take()
+                && let Some(copy) = readdressed(&request, &from, &shared)
+                && Box::pin(self.find_route(&shared, need, &copy)).await
+            {
+                (next, reroutes) = (Some(shared), reroutes + 1);
             }
             if reported
                 .as_ref()
@@ -101,11 +117,13 @@ impl Client {
     pub(super) async fn attempt<T>(
         &self,
         address: &Address,
-        request: Request,
+        mut request: Request,
         finish: &impl AsyncFn(Response) -> Result<T, Failure>,
     ) -> Result<T, (Fate, Failure)> {
         let (watchdog, began) = (self.watchdogs.watch(address), Instant::now());
         let has_others = self.endpoints.borrow().has_others();
+        // `head` keeps this route, even if a concurrent request finds another one.
+        request.headers_mut().extend(self.http.route());
         let method = request.method().clone();
         let mut head = Request::new(method.clone(), request.url().clone());
         head.headers_mut().clone_from(request.headers());

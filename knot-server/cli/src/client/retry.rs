@@ -84,6 +84,27 @@ impl Fate {
     }
 }
 
+/// A requirement of a request that one server has not met, and another one may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// A link to the home of the request's space.
+    Home,
+    /// The ability to process requests.
+    Readiness,
+    /// The changes in the request's causality token.
+    Changes,
+}
+
+impl Need {
+    /// Returns the need after a failure that allows failover; `None` if no server has responded.
+    pub(super) fn after(request: &Request, failure: &Failure) -> Option<Self> {
+        match Fate::of_response(failure) {
+            Fate::NotProcessed | Fate::Declined => Some(Self::Readiness),
+            _ => may_be_cut_off(request, failure).then_some(Self::Home),
+        }
+    }
+}
+
 /// Returns a copy of the request for another server. The client sends no body that cannot be
 /// copied.
 pub(super) fn readdressed(request: &Request, from: &Address, to: &Address) -> Option<Request> {

@@ -262,7 +262,8 @@ pub(super) async fn ask_livez(
     address: &Address,
     limit: Duration,
 ) -> reqwest::Result<bool> {
-    let mut response = http.to(address)?.get(address.page("/livez")).timeout(limit).send().await?;
+    let request = http.to(address)?.get(address.page("/livez")).headers(http.route());
+    let mut response = request.timeout(limit).send().await?;
     // Only a connection whose response was read can be used again.
     while let Ok(Some(_)) = response.chunk().await {}
     Ok(response.status().is_success())

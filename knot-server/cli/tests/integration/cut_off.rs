@@ -100,3 +100,56 @@ fn each_dns_record_of_a_shared_address_is_tried_once() {
         assert_eq!(asked.len(), servers, "{asked:?}");
     }
 }
+
+/// Runs a command at an address that refuses it without a route. Returns the exit status, and the numbers of
+/// refusals and of requests with a route.
+fn behind_balancer(code: &'static str, is_home_up: bool, flags: &[&str]) -> (i32, usize, usize) {
+    let counts = Arc::new(Mutex::new((0, 0)));
+    let counted = Arc::clone(&counts);
+    let gate = from_fn(move |request: Request, next: Next| {
+        let has_route = request.headers().contains_key("knot-route");
+        let is_refused = !(has_route && is_home_up) && request.uri().path().ends_with("/exec");
+        counted.lock().0 += usize::from(is_refused);
+        counted.lock().1 += usize::from(has_route);
+        async move {
+            if is_refused {
+                problem(StatusCode::BAD_GATEWAY, code, "not here")
+            } else {
+                next.run(request).await
+            }
+        }
+    });
+    let show = move |request: Request| {
+        let mut shown = space("running", "running", "1.1");
+        shown["home_reachable"] =
+            (is_home_up && request.headers().contains_key("knot-route")).into();
+        std::future::ready(Json(shown))
+    };
+    let routes = Router::new()
+        .route("/readyz", get("ready"))
+        .route("/api/v1/spaces/dev", get(show))
+        .route("/api/v1/spaces/{name}/exec", get(super::exec::serve));
+    let (address, _server) = serve(routes.layer(gate));
+    let mut knot = Command::new(env!("CARGO_BIN_EXE_knot"));
+    knot.args(flags).args(["space", "exec", "dev", "--", "both"]).stdin(Stdio::null());
+    knot.env_clear().env("KNOT_URL", address).env("KNOT_TOKEN", TOKEN);
+    let (status, _, _) = run(knot);
+    let (refused, routed) = *counts.lock();
+    (status, refused, routed)
+}
+
+#[test]
+fn a_refused_command_takes_another_route_through_a_balancer() {
+    for code in ["agent_unreachable", "rebuilding", "not_writable", "server_removed"] {
+        let (status, refused, _) = behind_balancer(code, true, &[]);
+        assert_eq!((status, refused), (42, 1), "{code}");
+        assert_eq!(behind_balancer(code, true, &["--no-failover"]), (125, 1, 0), "{code}");
+    }
+}
+
+#[test]
+fn a_dead_home_costs_one_refusal_and_one_search() {
+    let (status, refused, routed) = behind_balancer("agent_unreachable", false, &[]);
+    assert_eq!((status, refused), (125, 1));
+    assert!((1..=24).contains(&routed), "{routed}");
+}
