@@ -1,5 +1,6 @@
 //! The work around a repository's image: before its build, and in the volumes that hide a part of it.
 
+use knot_test_support::images::Layer;
 use serde_json::json;
 
 use super::{
@@ -85,11 +86,32 @@ fn pull_never_uses_an_image_that_was_built_or_fetched_on_the_engine() {
     assert_eq!(scene.shell(&space, "echo $IMAGE"), "local\n");
 
     scene.commit(&json!({"image": scene.image}), &[]);
-    assert_has(scene.wait_for_notice(&scene.create()), &["`pull: never`"]);
     scene.docker(&["pull", &scene.image]);
     let space = scene.create();
     scene.wait_until_running(&space);
     assert_has(scene.knot(&format!("space logs {space} --provision")), &["using the engine's"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_the_policy_of_a_service_forbids_fetching_a_missing_image_or_a_digest() {
+    let Some(scene) = Scene::shared() else { return };
+    scene.docker(&["pull", &scene.template_image]);
+    scene.apply(&format!("{DEVCONTAINER}pull: never\n")).unwrap();
+    scene.commit(&json!({"image": scene.image}), &[]);
+    assert_eq!(scene.shell(&scene.create_saved(), "echo $IMAGE"), "repository\n");
+
+    let pinned = scene.docker(&["inspect", "--format={{index .RepoDigests 0}}", &scene.image]);
+    let foreign = scene.registry.push_image("foreign", &[Layer::Base], json!({}));
+    let compose = json!({"services": {
+        "app": {"image": pinned.trim(), "command": "sleep 9999"},
+        "worker": {"image": foreign, "pull_policy": "never"},
+    }});
+    scene.commit(&with_compose(json!({})), &[(COMPOSE, &compose.to_string())]);
+    let space = scene.create();
+    assert_has(scene.wait_for_notice(&space), &["service worker", "`pull_policy: never`"]);
+    assert_eq!(scene.shell(&space, "echo $IMAGE"), "repository\n");
+    assert_eq!(scene.docker(&["images", "--quiet", &foreign]), "");
 }
 
 #[test]

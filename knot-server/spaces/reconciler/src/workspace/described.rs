@@ -53,8 +53,7 @@ impl Construction<'_> {
     async fn needs_previous(&self, project: &Project, service: &str) -> bool {
         let Self { setup, images, .. } = *self;
         let steps = project.image_steps(service).unwrap_or_default();
-        if setup.template.pull != Some(PullPolicy::Never) && steps.iter().all(|step| step.may_pull)
-        {
+        if steps.iter().all(|step| step.may_pull) {
             return false;
         }
         let previous = match Saved::find(images, setup.space).await {
@@ -161,39 +160,35 @@ impl Construction<'_> {
         progress: &Progress,
     ) -> Result<ImageDetails, Failure> {
         let ImageName { host, full } = name;
-        if !may_pull || self.setup.template.pull == Some(PullPolicy::Never) {
-            let image = self.present(full).await?;
+        let prefers_engine = self.setup.template.pull == Some(PullPolicy::Never);
+        if (prefers_engine || !may_pull)
+            && let Some(image) = self.present(full, prefers_engine).await?
+        {
             progress.line(format!("using the engine's {full}, without a pull"));
             return Ok(image);
         }
+        if !may_pull {
+            // The message does not reveal whether the engine has another user's image.
+            return Err(Failure(format!(
+                "cannot use {full}: the service has `pull_policy: never`, and no service builds this \
+                 image; add `build`, or remove the policy"
+            )));
+        }
+        // Also under `pull: never`: templates with a local image rely on that for their repositories.
         Ok(self.images.pull(full, self.setup.grants.registries.get(host), progress).await?)
     }
 
-    /// Returns an image that must not be fetched, if it needs no proof: the template's, or under `pull: never` an
-    /// operator's.
-    async fn present(&self, name: &str) -> Result<ImageDetails, Failure> {
-        let is_offline = self.setup.template.pull == Some(PullPolicy::Never);
-        if let Some(image) = self.images.inspect(name).await? {
-            let of_template = self.images.inspect(&self.setup.plain.image).await?;
-            if of_template.is_some_and(|own| own.id == image.id)
-                || (is_offline && self.images.is_preloaded(name).await?)
-            {
-                return Ok(image);
-            }
-        }
-        // The message does not reveal whether the engine has another user's image.
-        let why = match is_offline {
-            true if name.contains('@') => {
-                "the template has `pull: never`, and only a registry can grant a digest; name a tag"
-            }
-            true => {
-                "the template has `pull: never`, and the engine has no such image for all users; ask an admin to load it"
-            }
-            false => {
-                "the service has `pull_policy: never`, and no service builds this image; add `build`, or remove the policy"
-            }
-        };
-        Err(Failure(format!("cannot use {name}: {why}")))
+    /// Returns an image of the engine that needs no proof: the template's, or an operator's if that is allowed.
+    async fn present(
+        &self,
+        name: &str,
+        allows_preloaded: bool,
+    ) -> Result<Option<ImageDetails>, Failure> {
+        let Some(image) = self.images.inspect(name).await? else { return Ok(None) };
+        let of_template = self.images.inspect(&self.setup.plain.image).await?;
+        let is_free = of_template.is_some_and(|own| own.id == image.id)
+            || (allows_preloaded && self.images.is_preloaded(name).await?);
+        Ok(is_free.then_some(image))
     }
 }
 
