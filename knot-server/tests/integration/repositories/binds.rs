@@ -94,6 +94,8 @@ fn a_service_sees_its_sources_and_keeps_its_files_over_a_rebuild() {
     let read = "wget -qO- store:8000/data/row store:8000/html/page store:8000/data/starts";
     let read = || eventually("the service", || scene.try_shell(&space, read).ok());
     assert_eq!(read(), "row\npage\nstart\n");
+    let listed = scene.space(&space)["setup"]["omissions"].to_string();
+    assert!(!listed.contains("over a stop"), "{listed}");
     if !mounts_parts(&scene) {
         assert_has(omission(&scene.space(&space), "the bind of fixtures"), &["Docker 26"]);
     }

@@ -221,7 +221,12 @@ impl Setup<'_> {
                     service.volumes.insert(path, volume);
                 }
             }
-            let keeps_nothing = service.volumes.is_empty() && !self.keeps_services();
+            let ServiceSpec { copies, container, .. } = &service.spec;
+            let binds_data = image
+                .volumes
+                .iter()
+                .any(|path| copies.contains_key(path) && !container.read_only.contains(path));
+            let keeps_nothing = service.volumes.is_empty() && !binds_data && !self.keeps_services();
             if is_cut
                 || (keeps_nothing
                     && (service.is_of_repository || self.template.persist == Persist::All))
@@ -229,8 +234,7 @@ impl Setup<'_> {
                 self.journal.omit([Omission {
                     source: format!("service {name}"),
                     what: "keeping its files over a stop".to_owned(),
-                    why: "a stop keeps only volumes; if the service has data, give it one"
-                        .to_owned(),
+                    why: "a stop keeps only volumes and binds; give other data a volume".to_owned(),
                 }]);
             }
             service.exposed.extend(image.ports);
