@@ -4,12 +4,13 @@
 //! If no seat is free, the connection or request that has been idle the longest makes way. If none
 //! has been idle for long, the holder with the most seats gives one to a smaller holder. Otherwise,
 //! the new connection or request is rejected. So others are not kept out by clients that send or
-//! read nothing, nor by a few busy ones.
+//! read nothing, nor by a few busy ones. Requests to ports first wait in a [`queue`].
 
+mod queue;
 mod watched;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     hash::Hash,
     net::IpAddr,
     sync::{
@@ -28,6 +29,8 @@ pub(crate) use watched::Watched;
 /// How long a connection or request must have been idle before it makes way. knot's own streams
 /// stay, because they send a keep-alive every 15 s.
 const MIN_IDLE: Duration = Duration::from_secs(20);
+/// Minimum time between two warnings about rejected requests.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A party that can take a limited number of seats.
 pub(crate) trait Holder: Copy + Eq + Hash {
@@ -103,8 +106,14 @@ impl<H> Clone for Admission<H> {
 
 impl<H: Holder> Admission<H> {
     pub(crate) fn new(capacity: usize) -> Self {
-        let seats =
-            Seats { capacity, taken: HashMap::new(), by_holder: HashMap::new(), last_id: 0 };
+        let seats = Seats {
+            capacity,
+            taken: HashMap::new(),
+            by_holder: HashMap::new(),
+            last_id: 0,
+            lines: VecDeque::new(),
+            warned: None,
+        };
         Self(Arc::new(Mutex::new(seats)))
     }
 
@@ -113,6 +122,16 @@ impl<H: Holder> Admission<H> {
     pub(crate) fn admit(&self, holders: &[H], activity: &Arc<Activity>) -> Option<Seat<H>> {
         let id = self.0.lock().take(holders, activity, Instant::now())?;
         Some(Seat { id, activity: Arc::clone(activity), admission: self.clone() })
+    }
+
+    /// Returns whether to log a rejection, which is true at most once a minute.
+    pub(crate) fn should_warn(&self) -> bool {
+        let mut seats = self.0.lock();
+        let is_due = seats.warned.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            seats.warned = Some(Instant::now());
+        }
+        is_due
     }
 }
 
@@ -132,7 +151,7 @@ impl<H: Holder> Seat<H> {
 
 impl<H: Holder> Drop for Seat<H> {
     fn drop(&mut self) {
-        self.admission.0.lock().free(self.id);
+        self.admission.0.lock().leave(self.id);
     }
 }
 
@@ -143,6 +162,10 @@ struct Seats<H> {
     taken: HashMap<u64, TakenSeat<H>>,
     by_holder: HashMap<H, usize>,
     last_id: u64,
+    /// The lines of waiting requests, in the order of their turns.
+    lines: VecDeque<queue::Line<H>>,
+    /// When a rejection was last logged.
+    warned: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -153,11 +176,19 @@ struct TakenSeat<H> {
 
 impl<H: Holder> Seats<H> {
     fn take(&mut self, holders: &[H], activity: &Arc<Activity>, now: Instant) -> Option<u64> {
+        self.make_room(holders, now)?;
+        self.last_id += 1;
+        self.insert(self.last_id, holders, activity);
+        Some(self.last_id)
+    }
+
+    /// Displaces others until a seat is free for `holders`. Returns `None` if none must make way.
+    fn make_room(&mut self, holders: &[H], now: Instant) -> Option<()> {
         loop {
             let is_full = |holder: &H| self.count(*holder) >= holder.limit();
             let full = holders.iter().copied().find(is_full);
             if full.is_none() && self.taken.len() < self.capacity {
-                break;
+                return Some(());
             }
             let idle = self.longest_idle(full, now).filter(|(idle, _)| *idle >= MIN_IDLE);
             let (_, rival) = match (idle, full) {
@@ -169,13 +200,14 @@ impl<H: Holder> Seats<H> {
                 seat.activity.displaced.cancel();
             }
         }
+    }
+
+    fn insert(&mut self, id: u64, holders: &[H], activity: &Arc<Activity>) {
         for holder in holders {
             *self.by_holder.entry(*holder).or_default() += 1;
         }
-        self.last_id += 1;
         let seat = TakenSeat { holders: holders.to_vec(), activity: Arc::clone(activity) };
-        self.taken.insert(self.last_id, seat);
-        Some(self.last_id)
+        self.taken.insert(id, seat);
     }
 
     /// Returns the seat that has been idle the longest, and for how long: of one holder, or of all.

@@ -189,7 +189,6 @@ impl Ports {
         let client = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| {
             client_address(peer.ip(), &parts.headers, &app.trusted_proxies)
         });
-        let seat = requests.admit(resolved.space.id(), caller, client)?;
         // Spaces that are served by path share a host. Only the owner's own space gets an ordinary
         // page there.
         let sandboxed = target.prefix.is_some()
@@ -212,7 +211,7 @@ impl Ports {
             may_start,
             sandboxed,
         };
-        proxy::proxy(proxy_request, &from, path, (parts, body), seat).await.map_err(with_offer)
+        proxy::proxy(proxy_request, &from, path, (parts, body), requests).await.map_err(with_offer)
     }
 }
 

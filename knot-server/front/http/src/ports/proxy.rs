@@ -33,7 +33,7 @@ use super::{
     admission::{Activity, Seat, Watched},
     editor,
     headers::{self, ForwardedInfo},
-    limits::{self, Party},
+    limits::{Kind, Party, Requests},
     pages::ErrorReply,
     pool::{self, Pool, PoolKey},
     request::ResolvedPort,
@@ -69,13 +69,13 @@ pub(super) struct ProxyRequest<'a> {
     pub(super) sandboxed: bool,
 }
 
-/// Proxies a request, which keeps its seat until the response has been sent.
+/// Proxies a request, which waits for a seat and keeps it until the response has been sent.
 pub(super) async fn proxy(
     proxy_request: ProxyRequest<'_>,
     from: &ForwardedInfo<'_>,
     uri: Uri,
     (mut parts, body): (Parts, Body),
-    seat: Seat<Party>,
+    requests: &Requests,
 ) -> Result<Response, ErrorReply> {
     let ProxyRequest { app, pool, resolved, caller, may_start, sandboxed } = proxy_request;
     if parts.method == Method::CONNECT {
@@ -88,6 +88,15 @@ pub(super) async fn proxy(
         parts.headers.remove(CONNECTION);
         parts.headers.remove(UPGRADE);
     }
+    let (space, visitor) = (resolved.space.id(), caller.as_ref().map(|caller| caller.user));
+    let kind = if on_client.is_some() { Kind::Upgrade } else { Kind::Plain };
+    let mut revoked = revoked(app.clone(), caller.clone(), resolved.space_port());
+    let seat = tokio::select! {
+        // A request whose visitor loses access during the wait must not reach the space.
+        biased;
+        () = &mut revoked => return Err(ErrorReply::not_found()),
+        seat = requests.admit(space, visitor, from.client, kind) => seat?,
+    };
     let activity = Arc::clone(seat.activity());
     let mut request = Request::new(Counted::new(body, Arc::clone(&activity)));
     *request.method_mut() = parts.method;
@@ -100,13 +109,11 @@ pub(super) async fn proxy(
     {
         request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
-    let visitor = caller.as_ref().map(|caller| caller.user);
     let key = PoolKey { space_port: resolved.space_port(), tls: resolved.port.tls, visitor };
-    let mut revoked = revoked(app.clone(), caller.clone(), resolved.space_port());
     let result = tokio::select! {
         result = pool.send(app, key, request) => result,
         () = &mut revoked => return Err(ErrorReply::not_found()),
-        () = activity.displaced() => return Err(limits::busy()),
+        () = activity.displaced() => return Err(requests.reject(space, "it made way for another")),
         () = activity.idle_for(Duration::from_secs(RESPONSE_TIMEOUT_MINUTES * 60)) => {
             let detail = format!("The program on port {} accepted the request but did not \
                 respond within {RESPONSE_TIMEOUT_MINUTES} minutes.", resolved.port.number);

@@ -88,7 +88,7 @@ async fn slow_requests_keep_no_other_client_out() {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_no_downloads_can_start_only_some() {
+async fn downloads_above_the_limit_wait_and_keep_no_other_client_out() {
     let fixture = Fixture::start().await;
     fixture.set_access("public").await;
     fixture.apply_template("any_port: true\n").await;
@@ -104,23 +104,24 @@ async fn a_client_that_reads_no_downloads_can_start_only_some() {
     fixture.anna.put(&path, json!({"access": "public"})).await.ok();
 
     let request = format!("GET / HTTP/1.1\r\nHost: {}\r\n\r\n", fixture.host_of(port));
-    let (address, request) = (fixture.address, request.as_str());
-    let start = |_| async move {
-        let mut connection = TcpStream::connect(address).await.unwrap();
+    let mut waiting = stream::FuturesUnordered::new();
+    for _ in 0..200 {
+        let mut connection = TcpStream::connect(fixture.address).await.unwrap();
         connection.write_all(request.as_bytes()).await.unwrap();
-        let mut status = [0; 12];
-        within(connection.read_exact(&mut status)).await.unwrap();
-        match &status {
-            b"HTTP/1.1 200" => Some(connection),
-            b"HTTP/1.1 503" => None,
-            _ => panic!("unexpected response: {}", String::from_utf8_lossy(&status)),
-        }
-    };
-    // Together, so that none has been idle for long enough to make way for a later one.
-    let all: Vec<_> = stream::iter(0..400).map(start).buffer_unordered(100).collect().await;
-    let downloads: Vec<_> = all.into_iter().flatten().collect();
-    assert_eq!(downloads.len(), 128);
+        waiting.push(async move {
+            let mut status = [0; 12];
+            connection.read_exact(&mut status).await.unwrap();
+            assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+            connection
+        });
+    }
+    let mut downloads = Vec::new();
+    for _ in 0..128 {
+        downloads.push(within(waiting.next()).await.unwrap());
+    }
     // Users of the space are not affected, even at the same address.
     fetch(token(fixture.get("/echo"), &fixture.anna)).await.ok();
     assert_serves_others(&fixture).await;
+    drop(downloads);
+    while within(waiting.next()).await.is_some() {}
 }

@@ -162,6 +162,13 @@ impl Listener {
         let client = client_address(peer.address.ip(), request.headers(), &self.proxies);
         let seat = self.admission.admit(&[client.into()], &peer.activity);
         seat.map(Some).ok_or_else(|| {
+            if self.admission.should_warn() {
+                tracing::warn!(
+                    %client,
+                    "request rejected: this client has too many, or all clients together. If it is \
+                     a proxy, add it to `http.trusted_proxies`"
+                );
+            }
             let detail = "too many requests are in progress, from your address or in total: wait \
                           until some have completed";
             Problem { retry_after: Some(RETRY_SECONDS), ..Problem::new(Code::Busy, detail) }
