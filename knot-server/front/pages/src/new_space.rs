@@ -92,7 +92,7 @@ pub struct TemplateChoice {
     pub owned: usize,
     /// A name for a new space that the user has not taken yet.
     pub free_name: String,
-    /// Whether it has a parameter that needs a value.
+    /// Whether the user must be asked first: for the value of a parameter, or for a repository.
     pub needs_input: bool,
 }
 
@@ -223,7 +223,8 @@ pub(super) fn choices(app: &App, caller: &Caller) -> Vec<(Doc<model::Template>, 
             ready_in: starts.get(&template.id()).copied().map(span),
             owned: own.get(&template.id()).map_or(0, |owned| owned.spaces as usize),
             free_name: free_name.unwrap_or_default(),
-            needs_input: parameters.values().any(|one| one.required && one.default.is_none()),
+            needs_input: !template.repositories.is_empty()
+                || parameters.values().any(|one| one.required && one.default.is_none()),
         }
     };
     let mut all: Vec<_> = templates.iter().map(|one| (one.clone(), choice(one))).collect();

@@ -323,3 +323,16 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
     let form = page(&browser, "/spaces/new?repo=git@git.example:team/app").await;
     has(&form, &["You already have 1 space", "value=\"app-2\"", "needs an SSH key"]);
 }
+
+#[tokio::test]
+async fn no_shortcut_skips_the_address_of_a_repository() {
+    let server = start_server().await;
+    let root = server.root().await;
+    allow(&root, "any", "*", "").await;
+    root.create_template("plain").await;
+    let browser = server.sign_in_browser("root").await;
+    let first = page(&browser, "/").await;
+    let creates = |name: &str| first.contains(&format!("name=\"name\" value=\"{name}\""));
+    assert!(creates("plain") && !creates("any"), "{first}");
+    assert!(page(&browser, "/spaces/new?template=any").await.contains("id=\"repo\""));
+}
