@@ -61,6 +61,11 @@ impl SpacesPage {
         self.templates.iter().filter(|template| !template.needs_input).take(QUICK_STARTS).collect()
     }
 
+    /// Returns the templates that have a tile. The tile of one that needs input opens the form.
+    fn tiles(&self) -> Vec<&TemplateChoice> {
+        self.templates.iter().take(QUICK_STARTS).collect()
+    }
+
     /// Returns each scope with its label and its number of spaces.
     fn scopes(&self) -> [(Scope, &str, usize); 3] {
         let SpaceCounts { mine, shared, all, .. } = self.counts;

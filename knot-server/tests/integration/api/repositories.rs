@@ -334,5 +334,6 @@ async fn no_shortcut_skips_the_address_of_a_repository() {
     let first = page(&browser, "/").await;
     let creates = |name: &str| first.contains(&format!("name=\"name\" value=\"{name}\""));
     assert!(creates("plain") && !creates("any"), "{first}");
+    assert!(first.contains("href=\"/spaces/new?template=any\""), "{first}");
     assert!(page(&browser, "/spaces/new?template=any").await.contains("id=\"repo\""));
 }
