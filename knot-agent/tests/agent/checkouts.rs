@@ -10,13 +10,15 @@ use std::{
 };
 
 use knot_protocol::agent::{
-    Launch, Startup,
+    Answer, Launch, Startup,
+    query::{Query, Work},
     workspace::{Checkout, DevContainer, Stage, Workspace, WorkspaceReport},
 };
+use knot_protocol::wire::{MAX_AGENT_FRAME, read_frame};
 use tempfile::TempDir;
 
 use self::host::{Host, sh};
-use crate::fixture::{Agent, Server};
+use crate::fixture::{Agent, Server, open, within};
 
 const POINTER: &str = "version https://git-lfs";
 
@@ -243,4 +245,27 @@ async fn the_script_of_dotfiles_runs_until_it_has_succeeded_in_a_home() {
         assert_eq!(space.problems(Image::WithLfs).await, "");
     }
     assert_eq!(space.sh("cat log"), "run\nrun\n");
+}
+
+#[tokio::test]
+async fn the_work_in_all_worktrees_is_counted() {
+    let Some(space) = Space::new().await else { return };
+    space.host.create("app", "echo ignored >.gitignore");
+    let mut server = Server::start(1, "a");
+    let workspace = Some(Box::new(space.settings.clone()));
+    let launch = Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
+    let _agent = space.agent(launch, Image::WithLfs);
+    let link = server.link().await;
+    link.report("the start", |report| report.startup != Startup::Running).await;
+    space.sh("for at in '../t wo' ignored/three ../gone; do
+            git worktree add -q --detach \"$at\"; echo work >\"$at/new\"
+        done
+        rm -r ../gone; git -C ignored/three commit -q --allow-empty -m detached");
+
+    let (_send, mut receive) = open(&link.connection, &Query::Work.open()).await;
+    let _: Option<Answer> =
+        within("the answer", read_frame(&mut receive, MAX_AGENT_FRAME)).await.unwrap();
+    let work: Option<Option<Work>> =
+        within("the count", read_frame(&mut receive, MAX_AGENT_FRAME)).await.unwrap();
+    assert_eq!(work.flatten().map(|work| (work.uncommitted, work.unpushed)), Some((2, 1)));
 }
