@@ -18,6 +18,7 @@ use std::{
 
 use knot_protocol::agent::{CommandSpec, query::EditorState};
 use knot_protocol::net::lanes::Receiver;
+use rustix::fs::{Access, access};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::UnixStream,
@@ -25,12 +26,14 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, sleep, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::{preferences::Preferences, release::Copies};
 use crate::{
     interpreter::program,
     output::{Sink, Tail},
+    processes,
     script::{Error, Shell},
 };
 
@@ -40,6 +43,12 @@ pub(crate) const DATA: &str = ".local/share/code-server";
 const PRELOAD: &str = "run/environment.cjs";
 /// How long a request waits for the start. The browser then gets a page that asks again.
 const START_PATIENCE: Duration = Duration::from_secs(20);
+/// How long the editor may take to accept a connection. The agent then ends it.
+const ACCEPT_LIMIT: Duration = Duration::from_secs(180);
+/// Maximum number of starts in a row. On a busy machine, code-server gives up waiting for its second process.
+const MAX_STARTS: u8 = 3;
+/// The parent of the scratch directory in a container. It outlasts `rm -rf /tmp/*`.
+const IN_MEMORY: &str = "/dev/shm";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// knot checks the rights, and serves the space's other ports. The editor asks nothing of other hosts by itself.
 const FLAGS: &str = "--auth=none --socket-mode=600 --disable-proxy --disable-telemetry --disable-update-check \
@@ -53,8 +62,10 @@ pub(crate) struct Editor {
     folder: PathBuf,
     /// The directory with its settings and extensions.
     data: PathBuf,
-    /// A directory that only this run of the agent uses.
+    /// A directory that only this run of the agent uses, for the socket and small files.
     scratch: PathBuf,
+    /// Another such directory, or the same one, with room for a copy of the editor.
+    temporary: PathBuf,
     preferences: Option<Arc<Preferences>>,
     copies: Copies,
     receiving: Semaphore,
@@ -66,7 +77,44 @@ pub(crate) struct Editor {
 struct Run {
     /// Ends with the program, and returns why it has ended.
     task: JoinHandle<String>,
+    stop: CancellationToken,
+    /// The directory of its release.
+    root: PathBuf,
+    /// The number of starts in a row, including this one.
+    starts: u8,
     has_page: bool,
+    /// When the first request since the last connection began to wait.
+    awaited_since: Option<Instant>,
+}
+
+impl Run {
+    /// Connects, if the editor serves its page by `end`. Fails if it once did, and has lost its socket or its files.
+    async fn connect(&mut self, socket: &Path, end: Instant) -> io::Result<Option<UnixStream>> {
+        if !self.has_page {
+            self.has_page = matches!(timeout_at(end, has_page(socket)).await, Ok(Ok(true)));
+        }
+        if !self.has_page {
+            return Ok(None);
+        } else if matches!(self.root.try_exists(), Ok(false)) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        match UnixStream::connect(socket).await {
+            Ok(stream) => {
+                (self.starts, self.awaited_since) = (0, None);
+                Ok(Some(stream))
+            }
+            Err(error) => match error.kind() {
+                io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => Err(error),
+                _ => Ok(None),
+            },
+        }
+    }
+
+    /// Ends the program if it still runs, and returns why it has ended.
+    async fn end(&mut self) -> String {
+        self.stop.cancel();
+        (&mut self.task).await.unwrap_or_default()
+    }
 }
 
 /// The editor cannot be reached now.
@@ -80,11 +128,15 @@ impl Editor {
         kept: &Path,
         preferences: Option<Arc<Preferences>>,
     ) -> Self {
-        let scratch =
-            std::env::temp_dir().join(format!("knot-editor-{:08x}", Uuid::new_v4().as_fields().0));
-        let (data, copies) = (kept.join(DATA), Copies::new(&scratch));
+        let name = format!("knot-editor-{:08x}", Uuid::new_v4().as_fields().0);
+        let temporary = std::env::temp_dir().join(&name);
+        let scratch = match processes::is_init() && access(IN_MEMORY, Access::WRITE_OK).is_ok() {
+            true => Path::new(IN_MEMORY).join(name),
+            false => temporary.clone(),
+        };
+        let (data, copies) = (kept.join(DATA), Copies::new(&temporary));
         let (receiving, running) = (Semaphore::new(1), Mutex::default());
-        Self { shell, folder, data, scratch, preferences, copies, receiving, running }
+        Self { shell, folder, data, scratch, temporary, preferences, copies, receiving, running }
     }
 
     /// Connects to the editor. If it does not run, starts the release for this machine among these.
@@ -94,22 +146,29 @@ impl Editor {
     ) -> Result<UnixStream, Unavailable> {
         let (socket, end) = (self.scratch.join("run/socket"), Instant::now() + START_PATIENCE);
         let mut running = self.running.lock().await;
-        running.take_if(|run| run.task.is_finished());
-        if running.is_none() {
-            *running = Some(Run { task: self.start(releases, &socket)?, has_page: false });
-        }
+        let mut starts = 0;
         loop {
-            if let Some(run) = running.as_mut().filter(|run| !run.has_page) {
-                run.has_page =
-                    timeout_at(end, has_page(&socket)).await.is_ok_and(|has| has.unwrap_or(false));
-            }
-            if running.as_ref().is_some_and(|run| run.has_page)
-                && let Ok(stream) = UnixStream::connect(&socket).await
-            {
-                return Ok(stream);
-            } else if let Some(ended) = running.take_if(|run| run.task.is_finished()) {
-                return Err(EditorState::Failed(ended.task.await.unwrap_or_default()));
-            } else if Instant::now() >= end {
+            let Some(run) = running.as_mut() else {
+                *running = Some(self.start(releases, &socket, starts + 1)?);
+                continue;
+            };
+            let since = *run.awaited_since.get_or_insert_with(Instant::now);
+            let is_lost = run.task.is_finished()
+                || match run.connect(&socket, end).await {
+                    Ok(Some(stream)) => return Ok(stream),
+                    Ok(None) => false,
+                    Err(_) => true,
+                };
+            let is_late = Instant::now() >= end;
+            if is_lost || (is_late && since.elapsed() >= ACCEPT_LIMIT) {
+                let why = run.end().await;
+                tracing::warn!(%why, "the editor has ended");
+                starts = run.starts;
+                *running = None;
+                if !is_lost || starts >= MAX_STARTS {
+                    return Err(EditorState::Failed(why));
+                }
+            } else if is_late {
                 return Err(EditorState::Coming);
             }
             sleep(POLL_INTERVAL).await;
@@ -128,7 +187,7 @@ impl Editor {
             return EditorState::Coming;
         }
         let unpacked = async {
-            self.create_scratch()?;
+            DirBuilder::new().recursive(true).mode(0o711).create(&self.temporary)?;
             self.copies.unpack(checksum, archive).await
         };
         match unpacked.await {
@@ -143,7 +202,8 @@ impl Editor {
         &self,
         releases: &BTreeMap<String, String>,
         socket: &Path,
-    ) -> Result<JoinHandle<String>, Unavailable> {
+        starts: u8,
+    ) -> Result<Run, Unavailable> {
         let architecture = std::env::consts::ARCH;
         let checksum = releases.get(architecture).ok_or_else(|| {
             EditorState::Failed(format!(
@@ -171,17 +231,23 @@ impl Editor {
         let spec = CommandSpec { environment: self.variables(), ..program(&words) };
         let (shell, data, preferences) =
             (self.shell.clone(), self.data.clone(), self.preferences.clone());
-        Ok(tokio::spawn(async move {
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
+        let task = tokio::spawn(async move {
             if let Some(preferences) = preferences {
-                preferences.write_settings(&data).await;
+                stopped.run_until_cancelled(preferences.write_settings(&data)).await;
                 tokio::spawn(async move { preferences.install_extensions(&base, &data).await });
             }
-            let job = shell.start(&spec, Sink::Nowhere, Sink::Nowhere, &Tail::default());
-            match async { job?.finished().await }.await {
+            let job = shell.start(&spec, Sink::Nowhere, Sink::Stderr, &Tail::default());
+            match async { job?.finished_or_stopped(&stopped).await }.await {
                 Ok(_) => "the editor has ended: open it again".to_owned(),
+                Err(Error::Cancelled) => {
+                    "the editor accepted no connection, so knot has ended it: read the space's log, and open it again".to_owned()
+                }
                 Err(error) => explain(&error),
             }
-        }))
+        });
+        Ok(Run { task, stop, root, starts, has_page: false, awaited_since: None })
     }
 
     /// Returns the variables with which the editor turns links to `localhost` into the space's ports.
@@ -209,6 +275,7 @@ impl Editor {
     /// Removes the files of this run.
     pub(crate) fn clean_up(&self) {
         fs::remove_dir_all(&self.scratch).ok();
+        fs::remove_dir_all(&self.temporary).ok();
     }
 }
 

@@ -153,6 +153,19 @@ impl Job {
         }
     }
 
+    /// Like [`Job::finished`], but ends the process group once `stop` is cancelled.
+    pub(crate) async fn finished_or_stopped(
+        mut self,
+        stop: &CancellationToken,
+    ) -> Result<String, Error> {
+        if stop.run_until_cancelled(self.child.ended()).await.is_some() {
+            return self.finished().await;
+        }
+        let group = self.child.group();
+        hang_up(|| vec![group]).await;
+        Err(Error::Cancelled)
+    }
+
     /// Returns the end of stderr, or of stdout if there is none.
     async fn last_output(self) -> String {
         let copied = async {

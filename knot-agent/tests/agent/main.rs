@@ -10,6 +10,7 @@
 mod checkouts;
 mod commands;
 mod connections;
+mod editor;
 mod fixture;
 mod lifecycle;
 mod links;
