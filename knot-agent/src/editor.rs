@@ -4,6 +4,7 @@
 
 pub(crate) mod preferences;
 mod release;
+mod withheld;
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use knot_protocol::agent::{CommandSpec, query::EditorState};
+use knot_protocol::agent::query::EditorState;
 use knot_protocol::net::lanes::Receiver;
 use rustix::fs::{Access, access};
 use tokio::{
@@ -41,6 +42,8 @@ use crate::{
 pub(crate) const DATA: &str = ".local/share/code-server";
 /// The place of the script that keeps the space's variables, below the scratch directory.
 const PRELOAD: &str = "run/environment.cjs";
+/// The place of the script that restores the [`withheld`] variables, below the scratch directory.
+const RESTORE: &str = "run/withheld.cjs";
 /// How long a request waits for the start. The browser then gets a page that asks again.
 const START_PATIENCE: Duration = Duration::from_secs(20);
 /// How long the editor may take to accept a connection. The agent then ends it.
@@ -225,10 +228,12 @@ impl Editor {
             format!("--config={}", self.scratch.join("run/config.yaml").display()),
         ];
         let mut words = base.to_vec();
-        words.insert(1, format!("--require={}", self.scratch.join(PRELOAD).display()));
+        for script in [PRELOAD, RESTORE] {
+            words.insert(1, format!("--require={}", self.scratch.join(script).display()));
+        }
         words.extend(FLAGS.split(' ').map(str::to_owned));
         words.extend([format!("--socket={}", socket.display()), self.folder.display().to_string()]);
-        let spec = CommandSpec { environment: self.variables(), ..program(&words) };
+        let variables = self.variables();
         let (shell, data, preferences) =
             (self.shell.clone(), self.data.clone(), self.preferences.clone());
         let stop = CancellationToken::new();
@@ -238,6 +243,8 @@ impl Editor {
                 stopped.run_until_cancelled(preferences.write_settings(&data)).await;
                 tokio::spawn(async move { preferences.install_extensions(&base, &data).await });
             }
+            let mut spec = withheld::command(&shell, &words).await;
+            spec.environment.extend(variables);
             let job = shell.start(&spec, Sink::Nowhere, Sink::Stderr, &Tail::default());
             match async { job?.finished_or_stopped(&stopped).await }.await {
                 Ok(_) => "the editor has ended: open it again".to_owned(),
@@ -268,6 +275,7 @@ impl Editor {
             self.shell.context.give(&run)?;
         }
         create_once(&self.scratch.join(PRELOAD), include_bytes!("editor/environment.cjs"))?;
+        create_once(&self.scratch.join(RESTORE), include_bytes!("editor/withheld.cjs"))?;
         // Otherwise the first start would write a password into it, while extensions are installed.
         create_once(&run.join("config.yaml"), b"auth: none\n")
     }

@@ -23,8 +23,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::withheld;
 use crate::{
-    interpreter::program,
     output::{Sink, Tail},
     script::Shell,
 };
@@ -158,9 +158,9 @@ impl Preferences {
     }
 
     async fn install(&self, editor: &[String], ids: &[String]) -> Result<(), String> {
-        let words =
-            editor.iter().cloned().chain(ids.iter().map(|id| format!("--install-extension={id}")));
-        let spec = program(&Vec::from_iter(words));
+        let mut words = editor.to_vec();
+        words.extend(ids.iter().map(|id| format!("--install-extension={id}")));
+        let spec = withheld::command(&self.shell, &words).await;
         let job = self.shell.start(&spec, Sink::Nowhere, Sink::Nowhere, &Tail::default());
         let ran = timeout(INSTALL_LIMIT, async { job?.finished().await }).await;
         ran.map_err(|_| "the installation does not end".to_owned())?

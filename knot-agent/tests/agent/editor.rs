@@ -114,3 +114,21 @@ async fn a_start_is_tried_three_times() {
     assert!(why.contains("status 1"), "{why}");
     space.visit().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_editor_starts_without_the_variables_that_load_code_and_gets_them_back() {
+    let variables = [
+        ("NODE_OPTIONS", "--require missing"),
+        ("LD_PRELOAD", "libc.so.6"),
+        ("LD_LIBRARY_PATH", "/project"),
+    ];
+    // The second image needs its library path.
+    for expected in ["", "/project"] {
+        let check = format!(r#"[ "$LD_PRELOAD$LD_LIBRARY_PATH" = "{expected}" ] || exit 127"#);
+        let Some(space) = Space::new(&check, &variables).await else { return };
+        let reply = space.visit().await.unwrap();
+        for (name, value) in variables {
+            assert_eq!(reply["env"][name], value);
+        }
+    }
+}

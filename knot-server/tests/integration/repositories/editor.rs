@@ -26,7 +26,7 @@ fn with_editor(servers: usize, lines: &str) -> Option<Scene> {
     let gallery = scene.site.cluster.block_on(gallery::serve(scene.site.address));
     scene
         .apply(&format!(
-            "{lines}any_port: true\nenvironment: {{EXTENSIONS_GALLERY: '{gallery}', GITHUB_TOKEN: a, PASSWORD: b, DEBUG: c}}\n"
+            "{lines}any_port: true\nenvironment: {{EXTENSIONS_GALLERY: '{gallery}', GITHUB_TOKEN: a, PASSWORD: b, DEBUG: c, NODE_OPTIONS: '-r missing'}}\n"
         ))
         .unwrap();
     assert_has(scene.knot(&format!("editor add {}", archive.display())), &["x86_64", "4.114"]);
@@ -111,14 +111,14 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
             .await;
         browser
             .type_line(
-                "echo $GITHUB_TOKEN$PASSWORD$DEBUG >~/seen; httpd -p 8000 && touch ~/started",
+                "echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; httpd -p 8000 && touch ~/started",
             )
             .await;
     });
     eventually("the server", || {
         scene.try_shell(&space, "test -e ~/started; grep first index.html").ok()
     });
-    assert_eq!(scene.shell(&space, "cat ~/seen"), "abc\n");
+    assert_eq!(scene.shell(&space, "cat ~/seen"), "abc -r missing\n");
     cluster.block_on(see_on_port(&mut browser, &page(&beta), "first"));
     assert_has(scene.knot(&format!("port list {space}")), &["8000", "httpd"]);
     assert_eq!(scene.shell(&space, "stat -c %U index.html; test ! -e /.knot-editor-own; touch /.knot-editor/a 2>&- || echo shared"), "dev\nshared\n");
