@@ -101,10 +101,11 @@ fn only_the_policy_of_a_service_forbids_fetching_a_missing_image_or_a_digest() {
     scene.commit(&json!({"image": scene.image}), &[]);
     assert_eq!(scene.shell(&scene.create_saved(), "echo $IMAGE"), "repository\n");
 
-    let pinned = scene.docker(&["inspect", "--format={{index .RepoDigests 0}}", &scene.image]);
+    let named = scene.docker(&["inspect", "--format={{index .RepoDigests 0}}", &scene.image]);
+    let pinned = format!("{}@{}", scene.image, named.trim().split_once('@').unwrap().1);
     let foreign = scene.registry.push_image("foreign", &[Layer::Base], json!({}));
     let compose = json!({"services": {
-        "app": {"image": pinned.trim(), "command": "sleep 9999"},
+        "app": {"image": pinned, "command": "sleep 9999"},
         "worker": {"image": foreign, "pull_policy": "never"},
     }});
     scene.commit(&with_compose(json!({})), &[(COMPOSE, &compose.to_string())]);
