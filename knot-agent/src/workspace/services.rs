@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, UdpSocket},
     time::Duration,
 };
 
@@ -79,8 +79,12 @@ pub(super) async fn listening(services: &ServicePorts) {
 }
 
 async fn accepts(address: IpAddr, ports: &[u16]) -> bool {
+    // A service that shares the space's address may listen only on loopback.
+    let is_own = UdpSocket::bind((address, 0)).is_ok();
     for port in ports {
-        if TcpStream::connect((address, *port)).await.is_ok() {
+        if TcpStream::connect((address, *port)).await.is_ok()
+            || (is_own && TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).await.is_ok())
+        {
             return true;
         }
     }

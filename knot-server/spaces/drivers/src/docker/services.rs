@@ -281,6 +281,23 @@ impl Services for Docker {
         }))
     }
 
+    fn name_instance<'a>(
+        &'a self,
+        instance: &'a Instance,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let id = &instance.id.0;
+            let Some(address) = self.address_of(id).await? else { return Ok(()) };
+            let command = &hosts_command(names, address.ip);
+            let named = self.ask("set the names of the space", move |client| async move {
+                let output = self.run_as_root(&client, id, command, HOSTS_TIMEOUT).await?;
+                Ok(output.map(drop).map_err(std::io::Error::other)?)
+            });
+            named.await
+        })
+    }
+
     fn set_hosts<'a>(
         &'a self,
         instance: &'a Instance,
@@ -288,9 +305,7 @@ impl Services for Docker {
         address: IpAddr,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("change the names of a service", move |client| async move {
-            let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
-            let command = [&words[..], names].concat();
-            self.spread_names(&client, instance, &command, &[]).await
+            self.spread_names(&client, instance, &hosts_command(names, address), &[]).await
         }))
     }
 
@@ -438,6 +453,12 @@ impl Services for Docker {
             Ok(())
         }))
     }
+}
+
+/// Returns the command that gives names an address in a container.
+fn hosts_command(names: &[String], address: IpAddr) -> Vec<String> {
+    let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
+    [&words[..], names].concat()
 }
 
 /// Dismisses services. Podman refuses to remove one while another has its network, so a failure is retried once.

@@ -92,6 +92,18 @@ pub trait Services: Send + Sync {
         self.announce_services(instance, ports)
     }
 
+    /// Gives host names the address that a running instance has in its network. Only the instance learns that.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn name_instance<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Gives host names another address, in a running instance and its services.
     ///
     /// # Errors

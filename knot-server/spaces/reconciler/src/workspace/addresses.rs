@@ -52,6 +52,8 @@ pub(super) struct Addresses {
     /// The service with a [`Place::Own`] that each declared port leads to; empty for the space.
     pub(super) owners: BTreeMap<u16, String>,
     pub(super) omissions: Vec<Omission>,
+    /// The host names that mean the space's address in its network, and not loopback.
+    pub(super) of_space: Vec<String>,
     /// The services whose Compose file gives them a [`Place::Own`], each with those that must start first.
     started: BTreeMap<String, Vec<String>>,
 }
@@ -75,6 +77,11 @@ impl Addresses {
                 all.started.insert(service.name.clone(), service.networking.started.clone());
             }
             all.places.insert(service.name.clone(), place);
+        }
+        if has_network && space.group.is_some() && !services.is_empty() {
+            let containers = services.iter().map(|one| &one.networking).chain([space]);
+            let shared = containers.filter(|one| one.group == space.group);
+            all.of_space = shared.flat_map(|one| one.names.clone()).collect();
         }
         all.assign_ports(space, services);
         all

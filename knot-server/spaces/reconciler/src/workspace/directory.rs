@@ -18,6 +18,8 @@ use crate::{
 
 /// The address of a service that does not run. A connection to it fails at once.
 pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+/// Stands for a container's own address until that is known. A program can both listen on it and connect to it.
+pub(super) const PENDING: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// The addresses that the services of an instance have got so far.
 pub(super) struct Directory<'a> {
@@ -55,9 +57,7 @@ impl Directory<'_> {
             Some(Place::Own(names)) => {
                 let (mut spec, names) = (spec.clone(), names.clone());
                 spec.container.hosts.clone_from(&self.hosts);
-                // Its address is not known yet. A program can both listen on this one and connect to it.
-                let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-                spec.container.hosts.extend(names.iter().map(|name| (name.clone(), any)));
+                spec.container.hosts.extend(names.iter().map(|name| (name.clone(), PENDING)));
                 let (service, address) =
                     engine.start_service_apart(instance, &spec, progress).await?;
                 let neighbour = Neighbour { name: spec.name, address, names, attendant: None };

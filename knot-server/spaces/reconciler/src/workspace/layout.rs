@@ -15,7 +15,7 @@ use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 
 use super::{
     Origin, Setup, Watched,
-    directory::NOWHERE,
+    directory::{NOWHERE, PENDING},
     image_volumes, limits,
     saved::Saved,
     services::{self, Wanted},
@@ -170,6 +170,7 @@ impl Setup<'_> {
         }
         let services = services.into_iter().zip(awaited).collect();
         let hosts = spec.hosts.clone();
+        spec.hosts.extend(addresses.of_space.iter().map(|name| (name.clone(), PENDING)));
         Ok(Layout {
             spec,
             services: Startup {

@@ -90,6 +90,12 @@ impl Setup<'_> {
             return Ok(());
         };
         let step = self.journal.begin(STEP).await;
+        // The names also work with their pending address, so a failure stops nothing.
+        if let names @ [_, ..] = startup.addresses.of_space.as_slice()
+            && let Err(error) = engine.name_instance(instance, names).await
+        {
+            step.progress.line(error.to_string());
+        }
         let mut starter = Starter {
             journal: &self.journal,
             start_deadline: self.context.options.start_deadline,

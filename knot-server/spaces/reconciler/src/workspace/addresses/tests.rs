@@ -34,6 +34,7 @@ fn only_network_mode_shares_an_address() {
         [own("db pool"), own("test-db"), beside, Place::Shared, Place::Shared]
     );
     assert_eq!([5432, 6432, 6379].map(|port| all.owners[&port].as_str()), ["db", "db", ""]);
+    assert_eq!(all.of_space, ["cache", "second", "app"]);
     assert!(all.omissions.is_empty());
 }
 
@@ -58,7 +59,7 @@ fn without_a_network_a_clash_names_both_services() {
     for (name, part) in [("test", "test and db both have port 5432"), ("web", "web and app")] {
         assert!(matches!(&all.places[name], Place::Refused(why) if why.contains(part)), "{name}");
     }
-    assert!(!all.is_apart("db") && !all.is_apart("moved"));
+    assert!(!all.is_apart("db") && !all.is_apart("moved") && all.of_space.is_empty());
 }
 
 #[test]
