@@ -102,7 +102,7 @@ fn a_local_variable_of_a_stored_property_is_listed_with_its_remedy() {
 #[test]
 fn a_mistake_in_a_compose_file_names_its_place_and_its_cause() {
     for (rest, expected) in [
-        ("    user: a\n    image: b", "line 5: duplicate key `image`: line 3 has it too"),
+        ("    user: a\n    image: j", "line 5: duplicate key `image`: line 3 has it too"),
         ("  app: {image: j}", "line 4: duplicate key `app`: line 2 has it too"),
         (
             "  db:\n    image:\u{a0}a",
