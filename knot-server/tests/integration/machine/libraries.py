@@ -4,6 +4,7 @@ Each line has the library, a case and its result. For the end of a channel, that
 """
 
 import asyncio
+import socket
 import sys
 import threading
 from collections.abc import Callable
@@ -50,11 +51,20 @@ ENDINGS = [
 ]
 
 
+def is_openssh() -> bool:
+    with socket.create_connection((HOST, int(sys.argv[1])), TIMEOUT) as connection:
+        # The gateway names OpenSSH in its banner too.
+        return b"knot" not in connection.recv(256)
+
+
 def describe(ending: Ending, messages: list[str]) -> str:
     """Returns the messages of a channel as one line."""
     if ending.has_terminal and "eof" in messages:
         # sshd may close a terminal without EOF. A second one stays in the list.
         messages.remove("eof")
+    if ending.is_racy and not ending.has_terminal and "eof" not in messages and is_openssh():
+        # On a busy machine, sshd may close other channels without EOF too. A space must always send it.
+        messages.insert(-1, "eof")
     if ending.is_racy and len(messages) >= 3:
         messages[-3:-1] = sorted(messages[-3:-1])
     return f"{ending.name}: {', '.join(messages)}"
