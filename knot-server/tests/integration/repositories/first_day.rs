@@ -34,14 +34,17 @@ fn publish(scene: &Scene) {
     network_mode: service:db
   db:
     image: {postgres}
-    volumes: ['data:/var/lib/postgresql/data']
+    command: run-postgres -h 0.0.0.0 -c hba_file=/etc/pg_hba.conf
+    volumes: ['data:/var/lib/postgresql/data', './pg_hba.conf:/etc/pg_hba.conf:ro']
     healthcheck: {{test: [CMD, pg_isready, -h, 127.0.0.1], interval: 1s}}
 volumes:
   data:
 "
     );
     let dockerfile = format!("FROM {postgres}\nUSER root\nRUN touch /built\n");
-    scene.commit(&config, &[(COMPOSE, &compose), (DOCKERFILE, &dockerfile)]);
+    // As under Compose, `db` is not loopback.
+    let access = (".devcontainer/pg_hba.conf", "host all all all trust\n");
+    scene.commit(&config, &[(COMPOSE, &compose), (DOCKERFILE, &dockerfile), access]);
     scene.forge.protect("team", TOKEN);
 }
 
