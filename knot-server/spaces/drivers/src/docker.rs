@@ -23,6 +23,7 @@ mod errand;
 mod find;
 mod firewall;
 mod gate;
+mod hosts;
 mod identity;
 mod image;
 mod images;

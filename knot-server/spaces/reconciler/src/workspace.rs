@@ -24,7 +24,9 @@ mod limits;
 mod notices;
 mod saved;
 mod saving;
+mod service_reports;
 mod services;
+mod shared_volumes;
 mod starter;
 mod systems;
 mod wildcards;
@@ -50,7 +52,7 @@ use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
     layout::Layout,
     saving::save,
-    starter::{ServiceNews, report_services},
+    service_reports::{ServiceNews, report_services},
 };
 use crate::{
     builds::Turn,

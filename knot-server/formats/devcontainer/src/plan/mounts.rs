@@ -34,6 +34,13 @@ pub struct VolumeMount {
     pub is_cache: bool,
 }
 
+impl VolumeMount {
+    /// Returns `false` if the volume stands for a bind of the checkout or of its parent.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.name != CHECKOUT && self.name != volume_name(ABOVE_CHECKOUT)
+    }
+}
+
 /// The mounts of one container.
 #[derive(Default)]
 pub(super) struct Mounted {
@@ -241,7 +248,11 @@ impl<'a> Mounts<'a> {
         self.names.insert(name.clone());
         let is_cache = [engine::STORAGE, "/var/lib/containerd"].contains(&mount.target.as_str());
         mounted.volumes.push(VolumeMount { name, path: mount.target.clone(), is_cache });
-        if mount.read_only { Err(WRITABLE.to_owned()) } else { Ok(()) }
+        if mount.read_only && self.binding != Binding::Mounts {
+            Err(WRITABLE.to_owned())
+        } else {
+            Ok(())
+        }
     }
 
     fn is_taken(&self, path: &str) -> bool {

@@ -10,11 +10,6 @@ use knot_reconciler::drivers::{Error, ServiceSpec};
 
 use super::{Docker, container::Container};
 
-/// The argument with which the agent's program starts the attendant of a service, and prints its port. The address
-/// of the space follows, and then the argument of [`ADD_HOSTS`].
-pub(super) const ATTEND: &str = "--attend";
-/// The argument with which that program gives names their addresses. The next has words of the form `NAME:ADDRESS`.
-pub(super) const ADD_HOSTS: &str = "--add-hosts";
 /// The variable with the host names that a system gets at its boot: words of the form `NAME:ADDRESS`.
 const BOOT_HOSTS: &str = "KNOT_BOOT_HOSTS";
 /// Maximum length of a container's host name.

@@ -8,15 +8,13 @@ use std::path::Path;
 
 use bollard::models::Mount;
 use knot_reconciler::drivers::{Progress, ServiceSpec};
-use uuid::Uuid;
 
 use super::{
     Docker,
     copies::Copy,
-    engine::{Client, EngineResult, Flavour},
+    engine::{Client, EngineResult},
     image::Image,
     parts::{Bind, Part, mount},
-    scratch::bare,
     volume,
 };
 
@@ -102,15 +100,7 @@ impl Docker {
         for mount in mounts {
             let target = mount.target.clone().unwrap_or_default();
             let Ok(rest) = Path::new(&target).strip_prefix(link) else { continue };
-            let program = format!("/.knot-{}", Uuid::new_v4());
-            let container = bare(&image.id, &[&program], vec![mount.clone()]);
-            let scratch = self.create_scratch(client, &container).await?;
-            // Docker fills a volume when it creates the container. Podman does so at a start, also at this one,
-            // which fails because no image has that program.
-            if client.flavour == Flavour::Podman {
-                client.start(&scratch.name).await.ok();
-            }
-            scratch.remove(client).await;
+            self.fill(client, &image.id, vec![mount.clone()]).await?;
             mount.target = Some(format!("{destination}/{}", rest.display()));
         }
         Ok(())

@@ -77,10 +77,8 @@ impl Docker {
 
     fn volume_mounts(&self, spec: &InstanceSpec, ownership: &Ownership) -> Vec<Mount> {
         let mounts = spec.mounts.iter().map(|mount| Mount {
-            typ: Some(MountType::VOLUME),
-            source: Some(volume::name(self.owner, mount.volume.id)),
-            target: Some(ownership.mount_point(&mount.path).to_owned()),
-            ..Mount::default()
+            read_only: spec.read_only.contains(&mount.path).then_some(true),
+            ..volume::mount(self.owner, mount.volume.id, ownership.mount_point(&mount.path))
         });
         mounts.collect()
     }

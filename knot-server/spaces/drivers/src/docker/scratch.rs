@@ -6,11 +6,12 @@ use std::{collections::HashSet, sync::Arc};
 use bollard::models::{Mount, MountType, MountVolumeOptions};
 use parking_lot::Mutex;
 use tracing::warn;
+use uuid::Uuid;
 
 use super::{
     Docker,
     container::{Container, Program, Role},
-    engine::{Client, EngineResult},
+    engine::{Client, EngineResult, Flavour},
     names::scratch_name,
 };
 
@@ -41,6 +42,25 @@ impl Docker {
     ) -> EngineResult<Scratch> {
         let mounts = volumes.iter().map(|name| mount_as_is(name.clone(), &Scratch::path_of(name)));
         self.create_scratch(client, &bare(image, &["/.knot/nothing"], mounts.collect())).await
+    }
+
+    /// Gives those volumes that are empty the image's files at their mount points.
+    pub(super) async fn fill(
+        &self,
+        client: &Client,
+        image: &str,
+        mounts: Vec<Mount>,
+    ) -> EngineResult<()> {
+        let program = format!("/.knot-{}", Uuid::new_v4());
+        let container = bare(image, &[&program], mounts);
+        let scratch = self.create_scratch(client, &container).await?;
+        // Docker fills a volume when it creates the container. Podman does so at a start, also at this one,
+        // which fails because no image has that program.
+        if client.flavour == Flavour::Podman {
+            client.start(&scratch.name).await.ok();
+        }
+        scratch.remove(client).await;
+        Ok(())
     }
 
     /// Creates a container that has [`Role::Scratch`], or that becomes a system once it is complete.

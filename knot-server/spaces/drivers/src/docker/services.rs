@@ -10,10 +10,10 @@ use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
     ADDRESSES_VARIABLE,
     system::MEASURE,
-    workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SET_HOSTS, ServicePorts},
+    workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts},
 };
 use knot_reconciler::drivers::{
-    Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Neighbour,
+    Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount, Neighbour,
     Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services, StartError, State,
 };
 use tokio_util::sync::CancellationToken;
@@ -21,10 +21,11 @@ use uuid::Uuid;
 
 use super::{
     Docker,
-    addresses::{ADD_HOSTS, ATTEND, Place, may_be_apart},
+    addresses::Place,
     agent::AGENT_PATH,
     authorities,
     engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
+    hosts::{HOSTS_TIMEOUT, hosts_command},
     image, images,
     labels::{SERVICE, SERVICE_CONTAINER, SERVICE_SPACE, SUPERVISED, label},
     names::{Named, SystemName, listed_name, service_name},
@@ -34,8 +35,6 @@ use super::{
 
 /// The argument with which the agent writes the next one to the file in [`ADDRESSES_VARIABLE`].
 const STORE: &str = "--store-addresses";
-/// How long changing a container's host names may take.
-const HOSTS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long measuring the system of a service may take.
@@ -143,7 +142,7 @@ impl Docker {
         Ok(Service { id, ports, check })
     }
 
-    async fn run_as_root(
+    pub(super) async fn run_as_root(
         &self,
         client: &Client,
         id: &str,
@@ -168,39 +167,25 @@ impl Docker {
             Err(failure) => FailedCheck::Output(failure.to_string()),
         })
     }
-
-    /// Runs a command that changes host names in an instance and its services, except for those that are `skipped`.
-    async fn spread_names(
-        &self,
-        client: &Client,
-        instance: &Instance,
-        command: &[String],
-        skipped: &[(Neighbour, Service)],
-    ) -> EngineResult<()> {
-        let (services, mut others) = (running(client, instance).await?, Vec::new());
-        for service in &services {
-            // The containers of one network namespace share the file.
-            if let Some(id) = &service.id
-                && skipped.iter().all(|(_, one)| one.id != *id)
-                && may_be_apart(service)
-            {
-                others.push(self.run_as_root(client, id, command, HOSTS_TIMEOUT));
-            }
-        }
-        let own = self.run_as_root(client, &instance.id.0, command, HOSTS_TIMEOUT);
-        // A service may just have ended.
-        let (own, _) = tokio::join!(own, join_all(others));
-        Ok(own?.map(drop).map_err(std::io::Error::other)?)
-    }
-
-    /// Runs the command that starts an attendant, and returns its port. The service may have ended already.
-    async fn attend(&self, client: &Client, id: &str, command: &[String]) -> Option<u16> {
-        let output = self.run_as_root(client, id, command, HOSTS_TIMEOUT).await.ok()?.ok()?;
-        output.lines().find_map(|line| line.parse::<u16>().ok())
-    }
 }
 
 impl Services for Docker {
+    fn fill_volumes<'a>(
+        &'a self,
+        image: &'a str,
+        mounts: &'a [Mount],
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        Box::pin(async move {
+            let failed = self.failed("fill a volume");
+            let (client, mut all) = (self.client().await.map_err(failed)?, Vec::new());
+            for Mount { volume, path } in mounts {
+                volume::ensure(&client, self.owner, volume).await?;
+                all.push(volume::mount(self.owner, volume.id, path));
+            }
+            Ok(self.fill(&client, &image::full_name(image), all).await.map_err(failed)?)
+        })
+    }
+
     fn start_service<'a>(
         &'a self,
         instance: &'a Instance,
@@ -247,26 +232,7 @@ impl Services for Docker {
         instance: &'a Instance,
         services: &'a [(Neighbour, Service)],
     ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
-        let mut words = Vec::<String>::new();
-        for (Neighbour { names, address, .. }, _) in services {
-            words.extend(names.iter().map(|name| format!("{name}:{address}")));
-        }
-        let words = words.join(" ");
-        Box::pin(async move {
-            let space = self.address_of(&instance.id.0).await?;
-            let space = space.map(|space| space.ip.to_string()).unwrap_or_default();
-            let attend = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, words.clone()];
-            let add = [AGENT_PATH.to_owned(), ADD_HOSTS.to_owned(), words];
-            let failed = self.failed("set the names of services");
-            let client = self.client().await.map_err(failed)?;
-            let mut attended = Vec::new();
-            for (_, service) in services {
-                attended.push(self.attend(&client, &service.id, &attend));
-            }
-            let spread = self.spread_names(&client, instance, &add, services);
-            let (ports, spread) = tokio::join!(join_all(attended), spread);
-            spread.map(|()| ports).map_err(failed)
-        })
+        Box::pin(self.introduce(instance, services))
     }
 
     fn announce_neighbours<'a>(
@@ -286,16 +252,7 @@ impl Services for Docker {
         instance: &'a Instance,
         names: &'a [String],
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let id = &instance.id.0;
-            let Some(address) = self.address_of(id).await? else { return Ok(()) };
-            let command = &hosts_command(names, address.ip);
-            let named = self.ask("set the names of the space", move |client| async move {
-                let output = self.run_as_root(&client, id, command, HOSTS_TIMEOUT).await?;
-                Ok(output.map(drop).map_err(std::io::Error::other)?)
-            });
-            named.await
-        })
+        Box::pin(self.name_itself(instance, names))
     }
 
     fn set_hosts<'a>(
@@ -455,12 +412,6 @@ impl Services for Docker {
     }
 }
 
-/// Returns the command that gives names an address in a container.
-fn hosts_command(names: &[String], address: IpAddr) -> Vec<String> {
-    let words = [AGENT_PATH.to_owned(), SET_HOSTS.to_owned(), address.to_string()];
-    [&words[..], names].concat()
-}
-
 /// Dismisses services. Podman refuses to remove one while another has its network, so a failure is retried once.
 async fn dismiss_all(client: &Client, ids: &[String]) -> EngineResult<()> {
     let results = join_all(ids.iter().map(|id| stop::dismiss(client, id))).await;
@@ -480,7 +431,10 @@ async fn of_instance(client: &Client, instance: &Instance) -> EngineResult<Vec<C
     list(client, format!("{SERVICE_CONTAINER}={}", instance.id)).await
 }
 
-async fn running(client: &Client, instance: &Instance) -> EngineResult<Vec<ContainerSummary>> {
+pub(super) async fn running(
+    client: &Client,
+    instance: &Instance,
+) -> EngineResult<Vec<ContainerSummary>> {
     let mut all = of_instance(client, instance).await?;
     let states = [ContainerSummaryStateEnum::RUNNING, ContainerSummaryStateEnum::PAUSED];
     all.retain(|service| service.state.is_some_and(|state| states.contains(&state)));

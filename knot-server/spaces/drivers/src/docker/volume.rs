@@ -1,6 +1,6 @@
 //! Volumes of the engine, identified by their labels.
 
-use bollard::models::Volume;
+use bollard::models::{Mount, MountType, Volume};
 use knot_reconciler::drivers::{FoundVolume, Owner, VolumeError, VolumeSpec, volumes};
 use uuid::Uuid;
 
@@ -14,6 +14,16 @@ pub(super) fn name(owner: Owner, volume: Uuid) -> String {
     let cluster = owner.cluster.simple().to_string();
     let short = cluster.get(24..).unwrap_or(&cluster);
     format!("knot-{short}-{volume}")
+}
+
+/// Returns a mount through which an empty volume gets the image's files.
+pub(super) fn mount(owner: Owner, volume: Uuid, path: &str) -> Mount {
+    Mount {
+        typ: Some(MountType::VOLUME),
+        source: Some(name(owner, volume)),
+        target: Some(path.to_owned()),
+        ..Mount::default()
+    }
 }
 
 /// Creates a volume, or checks that an existing one belongs to this cluster.

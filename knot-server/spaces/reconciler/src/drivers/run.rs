@@ -100,7 +100,7 @@ pub struct InstanceSpec {
     pub restart: Restart,
     /// The volume with the sources of binds, and where the instance has that.
     pub checkout: Option<Mount>,
-    /// The targets of the binds that are read-only.
+    /// The targets of the binds and volumes that are read-only.
     pub read_only: BTreeSet<String>,
     /// The absolute paths in the checkout that an instance mounts, by target. The engine must
     /// [mount parts](super::Images::mounts_parts).

@@ -15,6 +15,18 @@ const AGENT_PROBE: [&str; 2] = ["/.knot/agent", "probe"];
 
 /// Starts services. [`Driver::stop`](super::Driver::stop) stops them before their instance.
 pub trait Services: Send + Sync {
+    /// Gives those volumes that are empty the files that an image of the engine has at their mount points.
+    ///
+    /// # Errors
+    /// As [`Driver::start`](super::Driver::start).
+    fn fill_volumes<'a>(
+        &'a self,
+        _image: &'a str,
+        _mounts: &'a [super::Mount],
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Starts a service beside a running instance.
     ///
     /// # Errors

@@ -4,10 +4,15 @@ mod released;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use knot_core::model::Omission;
 use knot_devcontainer::Networking;
+
+use super::directory::PENDING;
 
 /// A service, as far as its address is concerned.
 #[derive(Clone, Default)]
@@ -90,6 +95,21 @@ impl Addresses {
     /// Returns whether a service lacks the address of the space.
     pub(super) fn is_apart(&self, service: &str) -> bool {
         self.places.get(service).is_some_and(|place| *place != Place::Shared)
+    }
+
+    /// Returns the space's host names for a service with its own address. There, loopback stands for the space.
+    /// But in `extra_hosts`, it means the service itself.
+    pub(super) fn hosts_apart(&self, hosts: &BTreeMap<String, IpAddr>) -> BTreeMap<String, IpAddr> {
+        let mut hosts = hosts.clone();
+        for (name, address) in hosts.iter_mut().filter(|_| !self.of_space.is_empty()) {
+            if address.is_loopback()
+                && !self.of_space.contains(name)
+                && !self.places.contains_key(name)
+            {
+                *address = PENDING;
+            }
+        }
+        hosts
     }
 
     /// Returns whether the order in which two services start does not matter.

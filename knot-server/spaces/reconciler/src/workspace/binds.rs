@@ -34,12 +34,13 @@ impl Setup<'_> {
         binds.values_mut().for_each(|source| *source = format!("{checkout}/{source}"));
         spec.new_sources = sources_of(&binds, &options.created);
         spec.checkout = spec.mounts.iter().find(|mount| mount.path == checkout).cloned();
+        let read_only = binds.keys().filter(|target| options.read_only.contains(*target));
         if can_mount {
             container.binds.clear();
-            (spec.binds, spec.read_only) = (binds, options.read_only);
+            spec.read_only.extend(read_only.cloned());
+            spec.binds = binds;
         } else {
-            let writable = binds.keys().filter(|target| options.read_only.contains(*target));
-            self.journal.omit(writable.map(|target| Omission {
+            self.journal.omit(read_only.map(|target| Omission {
                 source: saved.config.clone(),
                 what: format!("the write protection of {target}"),
                 why: knot_devcontainer::harmless(
@@ -73,13 +74,15 @@ fn is_hidden(spec: &InstanceSpec, checkout: &str, path: &str) -> bool {
     points.any(|point| point.len() > checkout.len() && Path::new(path).starts_with(point))
 }
 
-/// Lets backups and copies read the files that a bind hides. The agent reads a volume at its last mount point.
+/// Lets backups and copies read the files that a bind hides. The agent uses a volume at its last mount point,
+/// so that must not be read-only either.
 fn uncover_volumes(spec: &mut InstanceSpec) {
     let mut covered = spec.mounts.clone();
     covered.retain(|mount| {
         // A link in the image can lead any target into the checkout.
         let is_checkout = spec.checkout.as_ref() == Some(mount);
-        spec.binds.keys().any(|one| is_checkout || Path::new(one).starts_with(&mount.path))
+        spec.read_only.contains(&mount.path)
+            || spec.binds.keys().any(|one| is_checkout || Path::new(one).starts_with(&mount.path))
     });
     for mount in &covered {
         mount_again(spec, mount);

@@ -56,7 +56,7 @@ impl Directory<'_> {
             }
             Some(Place::Own(names)) => {
                 let (mut spec, names) = (spec.clone(), names.clone());
-                spec.container.hosts.clone_from(&self.hosts);
+                spec.container.hosts = addresses.hosts_apart(&self.hosts);
                 spec.container.hosts.extend(names.iter().map(|name| (name.clone(), PENDING)));
                 let (service, address) =
                     engine.start_service_apart(instance, &spec, progress).await?;

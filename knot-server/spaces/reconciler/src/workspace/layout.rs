@@ -137,6 +137,7 @@ impl Setup<'_> {
         for service in services.iter().filter(|service| addresses.is_apart(&service.spec.name)) {
             spec.hosts.extend(service.names().into_iter().map(|name| (name, NOWHERE)));
         }
+        let new = Vec::from_iter(volumes.keys().filter(|name| !self.has_existed(name)).cloned());
         let template = Template { volumes, ..self.template.template.clone() };
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
         let dropped = volumes::mark_dropped(self.context, self.space, &template).await?;
@@ -161,6 +162,9 @@ impl Setup<'_> {
         if !spec.runs_as_root() {
             spec.mounts.retain(|mount| !mount.path.starts_with(OTHER_VOLUMES));
         }
+        let mut containers = Vec::from_iter(services.iter().map(|one| &one.spec.container));
+        containers.insert(last_needed.map_or(0, |last| last + 1), &spec);
+        self.fill_shared_volumes(&containers, &new).boxed().await;
         self.add_binds(origin, &checkout, &mut spec, &mut services).await?;
         let (mut services, awaited): (Vec<_>, Vec<_>) =
             services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
@@ -299,6 +303,7 @@ impl Setup<'_> {
         spec.hosts = plan.hosts;
         spec.launch.runs_engine = self.template.allow_docker && saved.recipe.asks_for_docker();
         let engine_sockets = self.can_run_engine().then(|| saved.recipe.engine_sockets());
+        spec.read_only = saved.recipe.read_only_volumes(None, &plan.volumes);
         for volume in plan.volumes {
             draft.caches.extend(volume.is_cache.then(|| volume.name.clone()));
             draft.volumes.entry(volume.name).or_insert(volume.path);
@@ -372,7 +377,7 @@ impl Setup<'_> {
 
     /// Adds the checkout, and the volumes that only services or earlier configurations use.
     fn add_volumes(&self, draft: &mut Draft) {
-        let Draft { volumes, caches, services, container, checkout, .. } = draft;
+        let Draft { spec, volumes, caches, services, container, checkout, .. } = draft;
         let needs_checkout =
             self.space.repository.is_some() && self.driver.platform().runs_containers();
         if needs_checkout && !volumes.values().any(|path| path == checkout) {
@@ -385,7 +390,7 @@ impl Setup<'_> {
             let is_owned = |name: &String| !caches.contains(name) && !of_services.contains(name);
             container.owned = volumes
                 .iter()
-                .filter(|(name, _)| is_owned(name))
+                .filter(|(name, path)| is_owned(name) && !spec.read_only.contains(*path))
                 .map(|(_, path)| path.clone())
                 .collect();
             let earlier = volumes_of(&self.context.replica, self.space.id()).into_iter();
@@ -406,9 +411,8 @@ impl Setup<'_> {
         }
         self.journal.update(|status| {
             status.services = services.iter().map(|service| service.spec.name.clone()).collect();
-            let named = services.iter().filter(|service| !service.aliases.is_empty());
-            status.aliases =
-                named.map(|one| (one.spec.name.clone(), one.aliases.clone())).collect();
+            let aliases = services.iter().map(|one| (one.spec.name.clone(), one.aliases()));
+            status.aliases = aliases.filter(|(_, names)| !names.is_empty()).collect();
             status.service_volumes = service_volumes;
             status.volumes = volumes.clone();
             status.volumes.retain(|name, path| self.template.volumes.get(name) != Some(path));

@@ -29,8 +29,6 @@ pub(super) struct Wanted {
     /// Volume names by mount point.
     pub(super) volumes: BTreeMap<String, String>,
     pub(super) dependencies: Dependencies,
-    /// Its further host names.
-    pub(super) aliases: Vec<String>,
     networking: Networking,
     /// The ports that its image declares.
     exposed: BTreeSet<u16>,
@@ -42,6 +40,11 @@ impl Wanted {
     /// Returns all its host names.
     pub(super) fn names(&self) -> Vec<String> {
         self.networking.names.clone()
+    }
+
+    /// Returns the further host names that the space's record lists.
+    pub(super) fn aliases(&self) -> Vec<String> {
+        self.networking.names.iter().skip(1).take(MAX_ALIASES).cloned().collect()
     }
 
     /// Takes the service's volumes from those of the space, which has its checkout at this path.
@@ -113,7 +116,6 @@ impl Setup<'_> {
         Wanted {
             volumes: volumes.collect(),
             dependencies: Dependencies { healthy: depends_on, completed: Vec::new() },
-            aliases: Vec::new(),
             networking,
             exposed: BTreeSet::new(),
             is_of_repository: false,
@@ -147,11 +149,14 @@ impl Setup<'_> {
         let short = images::of_service(self.space.id(), &name);
         let image = self.images().map(|images| images.own_name(&short)).unwrap_or_default();
         let conduct = saved.recipe.conduct_of(Some(&name));
+        let mut read_only = conduct.read_only.clone();
+        read_only.retain(|target| service.binds.contains_key(target));
+        read_only.extend(saved.recipe.read_only_volumes(Some(&name), &service.volumes));
         let container = InstanceSpec {
             image,
             pull: Some(PullPolicy::Never),
             restart: restart(conduct.restart),
-            read_only: conduct.read_only.clone(),
+            read_only,
             environment,
             ..self.service_rights()
         };
@@ -166,11 +171,8 @@ impl Setup<'_> {
             .into_iter()
             .map(|(target, source)| (target, format!("{checkout}/{source}")));
         let copies = copies.collect();
-        let networking = saved.recipe.networking_of(Some(&name));
-        let aliases = networking.names.iter().skip(1).take(MAX_ALIASES).cloned().collect();
         Wanted {
-            aliases,
-            networking,
+            networking: saved.recipe.networking_of(Some(&name)),
             exposed: BTreeSet::new(),
             is_of_repository: true,
             spec: ServiceSpec {

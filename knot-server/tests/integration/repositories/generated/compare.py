@@ -11,12 +11,13 @@ from enum import Enum
 from projects import Project
 from runs import Failure, Report, Site
 
+# These include two in which a container mounts something inside a volume that a later image fills.
+DEFAULT_SEED = 145
 DEFAULT_COUNT = 10
 
 
 class Verdict(Enum):
     SAME = "agrees"
-    LISTED = "agrees except for what knot lists"
     DIFFERENT = "DIFFERS"
     FAILED = "FAILS WITH KNOT"
     INVALID = "FAILS WITH COMPOSE"
@@ -29,11 +30,6 @@ def further_names(project: Project, expected: Report) -> set[str]:
         for service in project.services
         for fact in expected.facts
     } - expected.facts
-
-
-def is_listed(fact: str, project: Project, actual: Report) -> bool:
-    """A notice excuses only the write to a read-only volume. This engine can give each bind, address and image."""
-    return any(mark in fact and mount in what for mount, mark in project.read_only_volumes for what, _ in actual.omissions)
 
 
 def judge(site: Site, project: Project) -> tuple[Verdict, list[str]]:
@@ -51,15 +47,14 @@ def judge(site: Site, project: Project) -> tuple[Verdict, list[str]]:
     except Failure as failure:
         return Verdict.FAILED, [str(failure)]
     differences = (expected.facts ^ actual.facts) - further_names(project, expected)
-    unlisted = sorted(fact for fact in differences if not is_listed(fact, project, actual))
-    if not unlisted:
-        return Verdict.LISTED if differences else Verdict.SAME, []
-    lines = [f"only {'knot:   ' if fact in actual.facts else 'Compose:'} {fact}" for fact in unlisted]
+    if not differences:
+        return Verdict.SAME, []
+    lines = [f"only {'knot:   ' if fact in actual.facts else 'Compose:'} {fact}" for fact in sorted(differences)]
     return Verdict.DIFFERENT, lines + [f"left out: {what}: {why}" for what, why in actual.omissions]
 
 
 def main() -> None:
-    first = int(os.environ.get("KNOT_PROJECTS_SEED", "0"))
+    first = int(os.environ.get("KNOT_PROJECTS_SEED", DEFAULT_SEED))
     count = int(os.environ.get("KNOT_PROJECTS_COUNT", DEFAULT_COUNT))
     site = Site(*sys.argv[1:])
     site.prepare()
@@ -69,7 +64,7 @@ def main() -> None:
         began, project = time.monotonic(), Project(seed, site.registry)
         verdict, lines = judge(site, project)
         verdicts[verdict] += 1
-        if verdict not in (Verdict.SAME, Verdict.LISTED):
+        if verdict != Verdict.SAME:
             failed.append(seed)
             lines += [f"service {service.name}: {json.dumps(service.settings)}" for service in project.services]
             lines += [f"{path}: {text!r}" for path, text in project.files.items() if path.endswith("Dockerfile")]

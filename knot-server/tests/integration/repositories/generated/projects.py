@@ -48,8 +48,6 @@ class Project:
         self.bases: list[str] = []
         # The named volumes, each with the only target from which an image may fill it.
         self.volumes: dict[str, str | None] = {}
-        # The mounts of volumes with `ro`, each with its mark.
-        self.read_only_volumes: list[tuple[str, str]] = []
 
         # A service depends only on earlier ones, so there is no circle.
         order = self.random.sample(self.services, len(names))
@@ -141,8 +139,6 @@ class Project:
         service.targets.append(target)
         if source.isalpha():
             self.volumes[source] = target if is_in_image(target) else self.volumes.get(source)
-            if is_read_only:
-                self.read_only_volumes.append((mount, f"<{service.name}:{target}>"))
 
     def add_builds(self, builder: Service, user: Service) -> None:
         image = self.build(builder, f"FROM {self.any_image()}")

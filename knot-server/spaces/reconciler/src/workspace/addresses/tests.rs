@@ -106,3 +106,13 @@ fn a_service_that_a_release_kept_on_localhost_stays_there_with_a_notice() {
     checked.networking.ports.insert(5432);
     assert!(place(checked, false, true).is_apart("test"));
 }
+
+#[test]
+fn loopback_in_extra_hosts_does_not_lead_a_service_to_the_space() {
+    let local = IpAddr::from([127, 0, 0, 1]);
+    let hosts = ["app", "cache", "shop.test"].map(|name| (name.to_owned(), local)).into();
+    let places = [("cache".to_owned(), Place::Shared)].into();
+    let addresses = Addresses { places, of_space: vec!["app".into()], ..Addresses::default() };
+    let seen = Vec::from_iter(addresses.hosts_apart(&hosts).into_values());
+    assert_eq!(seen, [local, local, PENDING]);
+}
