@@ -12,6 +12,7 @@ use knot_reconciler::tally::Tally;
 use knot_server_http::{
     html::html_with_value,
     http::{causality::recent, extract::QueryParams},
+    ports::editor,
 };
 use knot_server_monitoring::health::span;
 use knot_server_rules::spaces::{
@@ -150,12 +151,15 @@ fn build(
     all.retain(|_| refusal.is_none());
     let matches = |choice: &TemplateChoice| search.finds(&[&choice.name, &choice.description]);
     let chosen = all.iter().min_by_key(|(doc, choice)| (!matches(choice), Some(doc.id()) != named));
+    let source = source.ok().flatten();
     let form = RepositoryForm {
+        is_missing: source.is_none() && chosen.is_some_and(|(doc, _)| !doc.repositories.is_empty()),
+        opens_editor: source.is_some() && editor::is_offered(app),
         is_offered,
         query: query.repository,
         refusal,
         chosen: chosen
-            .zip(source.ok().flatten())
+            .zip(source)
             .map(|((doc, _), source)| ChosenRepository::new(app, caller, doc.id(), source)),
     };
     let chosen = chosen.map(|(doc, choice)| ChosenTemplate {

@@ -46,11 +46,23 @@ pub(super) struct RepositoryForm {
     /// Why no space can be created from them.
     pub(super) refusal: Option<String>,
     pub(super) chosen: Option<ChosenRepository>,
+    /// Whether the chosen template is for repositories, and the user has named none.
+    pub(super) is_missing: bool,
+    /// Whether the new space opens in the editor, instead of a terminal.
+    pub(super) opens_editor: bool,
 }
 
 impl RepositoryForm {
     pub(super) fn chosen(&self) -> Option<&ChosenRepository> {
         self.chosen.as_ref()
+    }
+
+    pub(super) fn is_missing(&self) -> bool {
+        self.is_missing
+    }
+
+    pub(super) fn opens_editor(&self) -> bool {
+        self.opens_editor
     }
 
     pub(super) fn is_refused(&self) -> bool {

@@ -16,11 +16,12 @@ use axum::{
 };
 use knot_api::{Offer, counted};
 use knot_server_http::{
-    html::html_with_value,
+    html::html_with_values,
     http::{causality::recent, extract::QueryParams},
+    ports::editor,
 };
 use knot_server_state::{
-    access::{Lookup, permissions},
+    access::{Lookup, may_enter, permissions},
     app::App,
     problem::Problem,
 };
@@ -80,6 +81,21 @@ impl SpacesPage {
             ("template", &query.template, &counts.by_template),
             ("server", &query.server, &counts.by_server),
         ]
+    }
+}
+
+/// The ways from the list into an editor.
+#[derive(Clone, Default)]
+struct Shortcuts {
+    /// Whether one of the user's templates allows repositories.
+    has_repositories: bool,
+    /// The URL of each editor that the user can open now, by the id of its space.
+    editors: BTreeMap<String, String>,
+}
+
+impl Shortcuts {
+    fn editor(&self, space: &SpaceRow) -> Option<&String> {
+        self.editors.get(&space.id)
     }
 }
 
@@ -148,6 +164,17 @@ pub(super) async fn page(
     let shown = headers.get(SHOWN).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (rows, counts) =
         feed.spaces(&app, |table| select::select(table, &caller, &mut query, shown)).await;
+    let mut editors = BTreeMap::new();
+    for space in &rows {
+        if space.view.enterable
+            && may_enter(&app, &caller, &space.doc)
+            && let Some(url) = editor::url(&app, &space.doc).await
+        {
+            editors.insert(space.view.id.clone(), url);
+        }
+    }
+    let templates = choices(&app, &caller);
+    let has_repositories = templates.iter().any(|(template, _)| !template.repositories.is_empty());
     let lookup = Lookup::new(&app);
     let token = recent(&app.replica, |id| {
         lookup.space(id).is_some_and(|space| permissions::may_see(&caller, &space))
@@ -157,9 +184,11 @@ pub(super) async fn page(
         query,
         spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
         counts,
-        templates: choices(&app, &caller).into_iter().map(|(_, choice)| choice).collect(),
+        templates: templates.into_iter().map(|(_, choice)| choice).collect(),
         offers: offers::all(&app, &lookup, &caller),
     };
-    let page = html_with_value(&page, "checklist", &Checklist::new(&app, &caller));
+    let checklist = Checklist::new(&app, &caller);
+    let shortcuts = Shortcuts { has_repositories, editors };
+    let page = html_with_values(&page, &[("checklist", &checklist), ("shortcuts", &shortcuts)]);
     caller.answer(page, &token).into_response()
 }

@@ -11,8 +11,9 @@ use axum::{
 };
 use knot_core::{clock::Timestamp, id::Id, model::User};
 use knot_server_http::{
-    html::{headers::TERMINAL_POLICY, html},
+    html::{headers::TERMINAL_POLICY, html_with_value},
     http::extract::PathParam,
+    ports::editor,
 };
 use knot_server_state::{
     access::{Lookup, lookup::user_name},
@@ -44,9 +45,17 @@ pub struct TerminalPage {
     pub apps: Vec<(String, String)>,
 }
 
+impl TerminalPage {
+    /// Renders the page, with a link to the editor if the space has one.
+    fn respond(self, editor: Option<String>) -> Response {
+        let page = html_with_value(&self, "editor", &editor);
+        ([(header::CONTENT_SECURITY_POLICY, TERMINAL_POLICY)], page).into_response()
+    }
+}
+
 impl IntoResponse for TerminalPage {
     fn into_response(self) -> Response {
-        ([(header::CONTENT_SECURITY_POLICY, TERMINAL_POLICY)], html(&self)).into_response()
+        self.respond(None)
     }
 }
 
@@ -66,6 +75,7 @@ pub(super) async fn page(
         Ok(space) => space,
         Err(problem) => return visitor.show_problem(problem),
     };
+    let editor = editor::url(&app, &space).await;
     let shown = SpaceViews::new(&app, &lookup).show(&space);
     let users = space.shared_with().chain([space.owner()]);
     let others = users.filter(|user| *user != visitor.caller.user);
@@ -84,7 +94,7 @@ pub(super) async fn page(
         others: others.map(|user| (format!("{:08x}", mark(user)), user_name(&app, user))).collect(),
         apps: apps.take(MAX_APPS).collect(),
     }
-    .into_response()
+    .respond(editor)
 }
 
 /// Returns the id for a user who has no terminal yet. Windows that open at the same time get the same

@@ -29,5 +29,5 @@ actions.set("create", async (form, { description, note, token, token_user, ...bo
       throw new Problem({ detail, status: error.status });
     });
   }
-  return `/spaces/${path}${body.start ? "?then=terminal" : ""}`;
+  return `/spaces/${path}${body.start ? `?then=${body.repository ? "editor" : "terminal"}` : ""}`;
 });

@@ -21,6 +21,9 @@ export function setCurrent(space) {
   for (const link of document.querySelectorAll(".menu [data-href]")) {
     link.href = link.dataset.href.replace(/\{(\w+)\}/, (_, name) => space.dataset[name]);
   }
+  for (const item of document.querySelectorAll("#open-in > :not(p)")) {
+    item.hidden = !(item.dataset.href === "{editor}" ? space.dataset.editor : space.dataset.ssh);
+  }
   document.querySelector("#open-in [data-copies]").dataset.copies = space.dataset.ssh ?? "";
 }
 

@@ -13,9 +13,10 @@ const PORTS_INTERVAL = 1_000;
 const header = document.querySelector("#space");
 const path = `/spaces/${header.dataset.space}`;
 const address = new URL(location.href);
-let wantsTerminal = address.searchParams.get("then") === "terminal";
+// What to open once the space is ready: "editor", "terminal" or null.
+let wanted = address.searchParams.get("then");
 
-// The id outlasts a rename. Without `then`, the Back button does not open the terminal again.
+// The id outlasts a rename. Without `then`, the Back button does not open the editor or the terminal again.
 address.pathname = address.pathname.replace(/^\/spaces\/[^/]+/, path);
 address.searchParams.delete("then");
 history.replaceState(null, "", address);
@@ -29,11 +30,18 @@ function update() {
     isLeaving = true;
     location.replace(destination.href);
   }
-  const box = document.querySelector("#then-terminal");
-  if (box) box.checked = wantsTerminal;
-  if (!wantsTerminal || !header.querySelector('a[href$="/terminal"]')) return;
-  wantsTerminal = false;
-  location.assign(`${path}/terminal`);
+  if (wanted === "editor" && !header.querySelector("#editor")) wanted = "terminal";
+  for (const box of document.querySelectorAll("input[name=then]")) box.checked = box.value === wanted;
+  const link = wantedLink();
+  if (!link) return;
+  wanted = null;
+  location.assign(link.href);
+}
+
+function wantedLink() {
+  if (wanted === "terminal") return header.querySelector('a[href$="/terminal"]');
+  // A space can be entered earlier, but its checkout may still be empty then.
+  return wanted === "editor" && header.dataset.observed === "running" ? header.querySelector("#editor[href]") : null;
 }
 
 document.addEventListener("renewed", update);
@@ -41,7 +49,9 @@ update();
 acceptOnClick(header.dataset.space, () => refresh().catch(() => {}));
 
 document.addEventListener("change", ({ target }) => {
-  if (target.id === "then-terminal") wantsTerminal = target.checked;
+  if (target.name !== "then") return;
+  wanted = target.checked ? target.value : null;
+  update();
 });
 
 document.addEventListener("click", async ({ target }) => {

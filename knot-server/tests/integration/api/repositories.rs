@@ -337,3 +337,39 @@ async fn no_shortcut_skips_the_address_of_a_repository() {
     assert!(first.contains("href=\"/spaces/new?template=any\""), "{first}");
     assert!(page(&browser, "/spaces/new?template=any").await.contains("id=\"repo\""));
 }
+
+#[tokio::test]
+async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let browser = server.browser("root").await;
+    let (domain, main) = (Some("spaces.test".to_owned()), "http://knot.test".to_owned());
+    server.app.open_ports(PortSettings { domain, url: None, main });
+    root.create_template("plain").await;
+    assert!(!page(&browser, "/").await.contains("open-repository"));
+    assert!(!page(&browser, "/spaces/new").await.contains("no-repository"));
+    allow(&root, "team", "git.example/team", "").await;
+    assert!(page(&browser, "/").await.contains("open-repository"));
+    assert!(page(&browser, "/spaces/new?template=team").await.contains("no-repository"));
+
+    let space = root.post("/spaces", json!({"repository": {"url": APP}, "start": true})).await.ok();
+    server.publish_status(text(&space["id"]), running(1, "")).await;
+    let form = format!("/spaces/new?repo={APP}");
+    let ways = [
+        (form.as_str(), "Create and open editor"),
+        ("/", "data-editor=\"http://0--app--root.spaces.test/\""),
+        ("/spaces/app/terminal", "href=\"http://0--app--root.spaces.test/\""),
+    ];
+    for (path, way) in ways {
+        assert!(!page(&browser, path).await.contains(way), "{path}");
+    }
+    let added = server.replica.put(model::Editor::id(), server.author(), |edit| {
+        edit.INSERT(model::Editor::releases, "x86_64".to_owned(), "0".repeat(64));
+        Ok(())
+    });
+    added.await.unwrap();
+    for (path, way) in ways {
+        assert!(page(&browser, path).await.contains(way), "{path}");
+    }
+    assert!(page(&browser, "/spaces/new").await.contains("Create and open terminal"));
+}

@@ -97,7 +97,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         browser.loaded("#server").await;
         browser.value("document.querySelector('#server').selectedIndex = 1").await;
         browser.click("form[data-form=create] .primary").await;
-        browser.until("location.pathname.endsWith('/terminal')").await;
+        browser.until("document.querySelector('.explorer-item')").await;
     });
     let space = cluster.get(0, "/spaces").ok()["spaces"][0]["id"].as_str().unwrap().to_owned();
     scene.adopt(&space);

@@ -114,7 +114,8 @@ async fn an_admin_allows_repositories_from_the_first_page() {
     browser.open(&server.url("/")).await;
     browser.loaded("#checklist").await;
     assert!(browser.value("document.querySelector('#allow-repositories')").await.is_null());
-    browser.open(&server.url("/spaces/new?repo=https://dev_one@bitbucket.org/team/app.git")).await;
+    browser.fill("#repo", "https://dev_one@bitbucket.org/team/app.git").await;
+    browser.press_enter().await;
     browser.until("document.querySelector('#token-user')?.value === 'dev_one'").await;
 }
 

@@ -46,8 +46,12 @@ pub async fn url(app: &App, space: &Doc<Space>) -> Option<String> {
     app.ports()?.port_url(PORT, space.id(), &name, &owner)
 }
 
-/// Returns why a space has no editor, if it has none.
-pub(super) async fn check(app: &App, space: &Space) -> Result<(), String> {
+/// Returns whether this server offers the editor to spaces that have terminals.
+pub fn is_offered(app: &App) -> bool {
+    check_server(app).is_ok()
+}
+
+fn check_server(app: &App) -> Result<(), String> {
     if app.replica.get(Editor::id()).is_none_or(|editor| editor.releases.is_empty()) {
         return Err(
             "This cluster has no editor. An admin can add it with `knot editor add`.".to_owned()
@@ -57,6 +61,12 @@ pub(super) async fn check(app: &App, space: &Space) -> Result<(), String> {
             "The editor needs a host name of its own. An admin can set `ports.domain`.".to_owned()
         );
     }
+    Ok(())
+}
+
+/// Returns why a space has no editor, if it has none.
+pub(super) async fn check(app: &App, space: &Space) -> Result<(), String> {
+    check_server(app)?;
     let allowed = access::check_feature(&app.replica, space, Feature::Terminal).await;
     allowed.map_err(|off| format!("The editor includes a terminal, and {off}."))
 }
