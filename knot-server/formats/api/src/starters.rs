@@ -22,9 +22,8 @@ macro_rules! starters {
 }
 
 impl Starter {
-    /// All starters.
+    /// The starters that knot lists.
     pub const ALL: &[Self] = starters![
-        "code-server" = "Editor in the browser",
         "repository" = "Any repository",
         "sandbox" = "For a coding agent",
         "node" = "Node.js",
@@ -36,9 +35,16 @@ impl Starter {
         "minimal" = "Debian",
     ];
 
-    /// Returns the starter with this name.
+    /// Starters of earlier releases, whose names keep working.
+    const UNLISTED: &[Self] = starters!["code-server" = "Editor in the browser",];
+
+    /// Returns the starter with this name, even if it is no longer listed.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|starter| starter.name.eq_ignore_ascii_case(name)).copied()
+        Self::ALL
+            .iter()
+            .chain(Self::UNLISTED)
+            .find(|starter| starter.name.eq_ignore_ascii_case(name))
+            .copied()
     }
 
     /// Returns the value of a top-level field that takes one line, such as `image`.

@@ -81,7 +81,9 @@ async fn starters_are_valid_and_never_replace_a_template() {
     let server = start_server().await;
     let root = server.root().await;
     root.put("/host-policy/sudo", json!(null)).await.ok();
-    for Starter { name, file, .. } in Starter::ALL {
+    let unlisted = Starter::named("code-server").unwrap();
+    assert!(!Starter::ALL.contains(&unlisted));
+    for Starter { name, file, .. } in Starter::ALL.iter().chain([&unlisted]) {
         let check = async || root.post("/template-checks", json!({"file": file})).await.ok();
         let create = async || {
             let request = root.request(Method::POST, "/templates");
