@@ -6,6 +6,7 @@ use knot_core::{
     id::Id,
     model::{self, ObservedState, Omission, ServerStatus, SpaceStatus, WorkspaceStatus},
 };
+use knot_server::app::PortSettings;
 use reqwest::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -342,7 +343,7 @@ async fn no_shortcut_skips_the_address_of_a_repository() {
 async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one() {
     let server = start_server().await;
     let root = server.root().await;
-    let browser = server.browser("root").await;
+    let browser = server.sign_in_browser("root").await;
     let (domain, main) = (Some("spaces.test".to_owned()), "http://knot.test".to_owned());
     server.app.open_ports(PortSettings { domain, url: None, main });
     root.create_template("plain").await;
@@ -364,7 +365,7 @@ async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one()
         assert!(!page(&browser, path).await.contains(way), "{path}");
     }
     let added = server.replica.put(model::Editor::id(), server.author(), |edit| {
-        edit.INSERT(model::Editor::releases, "x86_64".to_owned(), "0".repeat(64));
+        edit.put(model::Editor::releases, &"x86_64".to_owned(), "0".repeat(64));
         Ok(())
     });
     added.await.unwrap();
