@@ -111,3 +111,20 @@ fn the_terminal_page_names_its_space_and_state() {
     assert!(page.contains("<html lang=\"en\" data-state=\"connecting\">"), "{page}");
     assert!(page.contains("id=\"terminal\" data-space=\"0a\""), "{page}");
 }
+
+/// The formula and the ratio of 4.5 are those of WCAG 2.
+#[test]
+fn each_colour_of_the_light_terminal_is_readable_on_white() {
+    let themes = include_str!("../../front/web/static/terminal-theme.js");
+    let (_, light) = themes.rsplit_once(" black: ").unwrap();
+    let colours = Vec::from_iter(light.split('#').skip(1).map(|rest| &rest[..6]));
+    assert_eq!(colours.len(), 16);
+    for colour in colours {
+        let linear = |at: usize| {
+            let value = f64::from(u8::from_str_radix(&colour[at..at + 2], 16).unwrap()) / 255.0;
+            if value <= 0.04045 { value / 12.92 } else { ((value + 0.055) / 1.055).powf(2.4) }
+        };
+        let luminance = 0.2126 * linear(0) + 0.7152 * linear(2) + 0.0722 * linear(4);
+        assert!(1.05 / (luminance + 0.05) >= 4.5, "#{colour}");
+    }
+}

@@ -14,7 +14,7 @@ const light = {
   selectionBackground: "#bfe0dc",
   black: "#22272c", red: "#b3261e", green: "#1d7a3e", yellow: "#8a5a00", blue: "#1f5fbf", magenta: "#8a3aa8",
   cyan: "#0b7285", white: "#6b737b",
-  brightBlack: "#5b636b", brightRed: "#c93a31", brightGreen: "#2b8a4c", brightYellow: "#96690f",
+  brightBlack: "#5b636b", brightRed: "#c93a31", brightGreen: "#258046", brightYellow: "#96690f",
   brightBlue: "#2f72d6", brightMagenta: "#9c4cbb", brightCyan: "#16808f", brightWhite: "#4a5158",
 };
 
