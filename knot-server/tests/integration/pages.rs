@@ -6,6 +6,7 @@
 )]
 
 mod accounts;
+mod manual;
 mod samples;
 mod served;
 mod spaces;
