@@ -31,12 +31,18 @@ struct Browser {
 impl Page {
     /// Returns `None` if Chromium is not installed.
     pub(crate) async fn start() -> BenchResult<Option<Self>> {
+        Self::start_with(&[]).await
+    }
+
+    /// Like [`Page::start`], with further flags for Chromium.
+    pub(crate) async fn start_with(flags: &[String]) -> BenchResult<Option<Self>> {
         let profile = tempfile::tempdir()?;
         let process = Command::new("chromium")
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
             .args(["--disable-background-networking", "--disable-component-update"])
             .args(["--disable-sync", "--disable-quic", "--remote-debugging-port=0", "about:blank"])
             .arg(format!("--user-data-dir={}", profile.path().display()))
+            .args(flags)
             .env("TMPDIR", profile.path())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -62,6 +68,16 @@ impl Page {
         self.until("globalThis.leaving = true").await?;
         self.call("Page.navigate", json!({"url": url})).await?;
         self.until("!globalThis.leaving").await
+    }
+
+    /// Signs in as `admin` at the URL of a server.
+    pub(crate) async fn sign_in(&mut self, server: &str, password: &str) -> BenchResult<()> {
+        self.open(&format!("{server}/sign-in")).await?;
+        let credentials = json!({"user": "admin", "password": password}).to_string();
+        let sign_in = format!(
+            "fetch('/api/v1/sign-in', {{method: 'POST', headers: {{'content-type': 'application/json'}}, body: {credentials:?}}})"
+        );
+        self.until(&format!("{sign_in}.then((response) => response.ok)")).await
     }
 
     /// Waits until a JavaScript expression is true. It may be a promise.

@@ -56,13 +56,7 @@ async fn compare(cluster: &Cluster, page: &mut Page, label: &str) -> BenchResult
     let shell = |script: &str| {
         run(cluster.knot(0).args(["space", "exec", "dev", "--", "sh", "-c", script]))
     };
-    page.open(&format!("{}/sign-in", cluster.field(0, "http"))).await?;
-    let credentials =
-        serde_json::json!({"user": "admin", "password": cluster.password}).to_string();
-    let sign_in = format!(
-        "fetch('/api/v1/sign-in', {{method: 'POST', headers: {{'content-type': 'application/json'}}, body: {credentials:?}}})"
-    );
-    page.until(&format!("{sign_in}.then((response) => response.ok)")).await?;
+    page.sign_in(cluster.field(0, "http"), &cluster.password).await?;
     let (mut knot, mut by_hand) = (Times::default(), Times::default());
     // The first round fills the engine's volume and the browser's cache.
     for round in 0..=ROUNDS {

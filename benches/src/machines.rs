@@ -59,14 +59,15 @@ struct Machines {
 
 /// Starts a server on each of the first `count` machines.
 pub(crate) fn start(switch: &Switch, count: usize) -> BenchResult<Cluster> {
-    start_behind(switch, count, None)
+    start_with(switch, count, None, &[])
 }
 
-/// Like [`start`], with servers that reach each other through relays.
-pub(crate) fn start_behind(
+/// Like [`start`], with relays between the servers, or with flags for `knot-server run`.
+pub(crate) fn start_with(
     switch: &Switch,
     count: usize,
     relays: Option<&Relays>,
+    flags: &[&str],
 ) -> BenchResult<Cluster> {
     let mut machines = Machines {
         directory: tempfile::tempdir()?,
@@ -97,7 +98,7 @@ pub(crate) fn start_behind(
                 run(&mut machines.server(n, &["join", machines.field(1, "quic"), &token]))?;
             }
         }
-        let server = machines.server(n, &["run"]).stderr(Stdio::null()).spawn()?;
+        let server = machines.server(n, &["run"]).args(flags).stderr(Stdio::null()).spawn()?;
         machines.running.push(server);
     }
     let password = machines.printed(&["admin", "admin"]);

@@ -46,6 +46,7 @@ mod table;
 mod terminals;
 mod tombstones;
 mod usage;
+mod vite;
 mod volumes;
 
 use std::{env, error::Error};
@@ -85,6 +86,7 @@ const PARTS: &[&str] = &[
     "sign-ins",
     "ssh",
     "loss",
+    "vite",
     "terminals",
     "failover",
     "outages",
@@ -102,6 +104,7 @@ const BOOK: &[&str] = &[
     "systems",
     "ssh",
     "loss",
+    "vite",
     "writes",
     "steady",
     "distant",
@@ -220,6 +223,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "sign-ins" => sign_ins::measure().await?,
             "ssh" => machines::on_switch(async |switch| ssh::measure(switch))?,
             "loss" => machines::on_switch(async |switch| loss::measure(switch))?,
+            "vite" => machines::on_switch(vite::measure)?,
             "terminals" => terminals::measure().await?,
             "backups" => backups::measure().await?,
             "files" => files::measure().await?,

@@ -39,7 +39,7 @@ pub(crate) async fn measure(switch: &Switch, sizes: Sizes) -> BenchResult<()> {
     let theirs = figures("etcd", &wrk, &etcd.urls, &puts)?;
     drop(etcd);
 
-    let cluster = machines::start_behind(switch, SERVERS, Some(&relays))?;
+    let cluster = machines::start_with(switch, SERVERS, Some(&relays), &[])?;
     let urls = Vec::from_iter((0..SERVERS).map(|n| cluster.field(n, "http").to_owned()));
     let mut population = Population::of(cluster).await?;
     population.grow_to(sizes.spaces).await?;
