@@ -19,6 +19,9 @@ use crate::{editor::Editor, listeners::Listeners};
 pub(crate) trait WorkSource: std::fmt::Debug + Send + Sync {
     /// Returns a recent count; `None` if git fails.
     fn recent(&self) -> Pin<Box<dyn Future<Output = Option<Work>> + Send + '_>>;
+
+    /// Returns a count that begins after this call; `None` if git fails.
+    fn fresh(&self) -> Pin<Box<dyn Future<Output = Option<Work>> + Send + '_>>;
 }
 
 /// The parts of the agent that know the answers.
@@ -41,6 +44,7 @@ impl Shared {
         answer(&mut send, &Answer::Ready).await?;
         let releases = match (query, &sources.work) {
             (Query::Listeners, _) => return finish(send, &sources.listeners.list().await).await,
+            (Query::FreshWork, Some(work)) => return finish(send, &work.fresh().await).await,
             (Query::Work, Some(work)) => return finish(send, &work.recent().await).await,
             (Query::Editor(releases), _) => releases,
             _ => return finish(send, &()).await,

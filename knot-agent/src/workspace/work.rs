@@ -36,17 +36,34 @@ pub(crate) struct WorkCounter {
 struct Last {
     work: Option<Work>,
     paid_at: Instant,
+    /// When the last fresh count began.
+    fresh_at: Option<Instant>,
 }
 
 impl WorkSource for WorkCounter {
     fn recent(&self) -> Pin<Box<dyn Future<Output = Option<Work>> + Send + '_>> {
         Box::pin(self.reuse_or_count())
     }
+
+    fn fresh(&self) -> Pin<Box<dyn Future<Output = Option<Work>> + Send + '_>> {
+        let asked = Instant::now();
+        Box::pin(async move {
+            let mut last = self.last.lock().await;
+            // All queries that have waited for the lock share one count.
+            if last.fresh_at.is_none_or(|began| began <= asked) {
+                let began = Instant::now();
+                last.work = self.count().await;
+                last.fresh_at = Some(began);
+            }
+            last.work
+        })
+    }
 }
 
 impl WorkCounter {
     pub(super) fn new(shell: Shell, checkout: PathBuf) -> Self {
-        Self { shell, checkout, last: Mutex::new(Last { work: None, paid_at: Instant::now() }) }
+        let last = Last { work: None, paid_at: Instant::now(), fresh_at: None };
+        Self { shell, checkout, last: Mutex::new(last) }
     }
 
     /// Returns a recent count; `None` if the work is unknown.
@@ -54,8 +71,7 @@ impl WorkCounter {
         let mut last = self.last.lock().await;
         let began = Instant::now();
         if last.paid_at > began + CREDIT {
-            // Users delete a space if it has no work, so only a new count may say that.
-            return last.work.filter(|work| *work != Work::default());
+            return last.work;
         }
         last.work = self.count().await;
         let took = began.elapsed();
@@ -131,16 +147,14 @@ mod tests {
     use crate::{children::Children, program::CommandContext};
 
     #[tokio::test]
-    async fn an_old_count_may_warn_but_never_says_that_all_is_pushed() {
+    async fn only_a_fresh_count_ignores_the_pause() {
         let context = CommandContext::new(String::new(), [].into());
         let shell = Shell { context, children: Children::default() };
         let counter = WorkCounter::new(shell, "/nonexistent".into());
-        let (clean, mut unsaved) = (Work::default(), Work::default());
-        unsaved.unpushed = 1;
-        for (old, expected) in [(unsaved, Some(unsaved)), (clean, None)] {
-            *counter.last.lock().await =
-                Last { work: Some(old), paid_at: Instant::now() + CREDIT * 100 };
-            assert_eq!(counter.reuse_or_count().await, expected);
-        }
+        let (work, paid_at) = (Some(Work::default()), Instant::now() + CREDIT * 100);
+        *counter.last.lock().await = Last { work, paid_at, fresh_at: None };
+        assert_eq!(counter.recent().await, work);
+        assert_eq!(counter.fresh().await, None, "the checkout does not exist");
+        assert_eq!(counter.recent().await, None);
     }
 }

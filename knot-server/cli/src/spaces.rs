@@ -237,7 +237,8 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         Err(failure) if failure.exit() == Exit::NotFound => Ports::default(),
         Err(failure) => return Err(failure),
     };
-    let work = stops::work(&client, &response.value).await;
+    // A script that polls must not keep git busy.
+    let work = stops::work(&client, &response.value, context.shows_progress()).await;
     if let Some(fields) = response.raw.as_object_mut() {
         fields.extend(work.known.then(|| ("work".to_owned(), json!(work))));
         fields.extend(ports.editor_url.as_ref().map(|url| ("editor_url".to_owned(), json!(url))));
@@ -310,10 +311,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         pairs.extend(continuation::lines(&space));
         pairs.extend(lifetime::lines(&space, response.now));
         pairs.extend(repository::lines(&space));
-        pairs.push((
-            "Unsaved work",
-            Cell::coloured(work.summary().unwrap_or_default(), Some(Colour::Busy)),
-        ));
+        pairs.push(("Unsaved work", stops::work_cell(&space, &work)));
         pairs.push(("Editor", ports.editor_url.clone().unwrap_or_default().into()));
         pairs.extend(ports::lines(ports).into_iter().map(|line| ("Port", line.into())));
         pairs.extend(other_copy::lines(&space));

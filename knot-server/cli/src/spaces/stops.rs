@@ -7,7 +7,7 @@ use knot_api::{Postpone, Space, Work, routes};
 use crate::client::{ApiResponse, Body, Client};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::text::clean;
+use crate::text::{Cell, Colour, clean};
 use crate::time::{in_words, parse_rfc3339};
 
 /// Postpones the next stop.
@@ -53,20 +53,32 @@ fn planned(space: &Space, now: Option<i64>) -> Option<String> {
 }
 
 /// Returns the work in a space's checkout. An older server does not know it.
-pub(super) async fn work(client: &Client, space: &Space) -> Work {
+pub(super) async fn work(client: &Client, space: &Space, is_fresh: bool) -> Work {
     if space.repository.is_none() {
         return Work::default();
     }
+    let query = is_fresh.then_some(("fresh", "true"));
     client
-        .get(&routes::GET_WORK.at([&space.id]))
+        .query(&routes::GET_WORK.at([&space.id]), query.as_slice())
         .await
-        .map(|response| response.value)
+        .map(|response: ApiResponse<Work>| response.value)
         .unwrap_or_default()
+}
+
+/// Returns the work for `knot space show`; nothing for a space without a repository.
+pub(super) fn work_cell(space: &Space, work: &Work) -> Cell {
+    match work.summary() {
+        Some(summary) => Cell::coloured(summary, Some(Colour::Busy)),
+        None if work.known => "none".into(),
+        None if space.repository.is_some() => "unknown".into(),
+        None => "".into(),
+    }
 }
 
 /// Asks before a deletion loses work. A script only gets a warning.
 pub(super) async fn confirm_deletion(client: &Client, space: &Space) -> Result<(), Failure> {
-    let (work, name, mut errors) = (work(client, space).await, clean(&space.name), io::stderr());
+    let (work, name, mut errors) =
+        (work(client, space, true).await, clean(&space.name), io::stderr());
     let may_ask = io::stdin().is_terminal() && errors.is_terminal();
     let warning = match work.summary() {
         Some(work) => format!("{name} has {work}"),

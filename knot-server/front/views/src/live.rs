@@ -17,6 +17,8 @@ use crate::feed::item::report;
 
 /// How long an agent may take. Pages and commands then do without its answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a fresh count of the work may take.
+const COUNT_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of characters of a program's name.
 const MAX_NAME_LEN: usize = 32;
 
@@ -28,7 +30,8 @@ async fn ask<T: DeserializeOwned>(app: &App, space: &Doc<Space>, query: Query) -
             agent_stream::open_ready(&*app.reach, space.id(), &query.open()).await.ok()?;
         read_frame(&mut session.reader, MAX_AGENT_FRAME).await.ok()?
     };
-    timeout(PATIENCE, exchange).await.ok()?
+    let patience = if query == Query::FreshWork { COUNT_PATIENCE } else { PATIENCE };
+    timeout(patience, exchange).await.ok()?
 }
 
 /// Returns the ports on which programs listen. The agent may be hostile.
@@ -42,8 +45,17 @@ pub(crate) async fn listeners(app: &App, space: &Doc<Space>) -> Vec<Listener> {
     all
 }
 
-/// Returns the work in the checkout: as it is now, or as it was at the stop.
+/// Returns the work in the checkout: as it was recently, or at the stop.
 pub async fn work(app: &App, space: &Doc<Space>) -> Work {
+    count_work(app, space, Query::Work).await
+}
+
+/// Like [`work`], but the agent of a running space counts again.
+pub async fn fresh_work(app: &App, space: &Doc<Space>) -> Work {
+    count_work(app, space, Query::FreshWork).await
+}
+
+async fn count_work(app: &App, space: &Doc<Space>, query: Query) -> Work {
     let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
     let status = status.filter(|_| space.repository.is_some());
     let at_stop = status.as_ref().and_then(|status| {
@@ -54,7 +66,7 @@ pub async fn work(app: &App, space: &Doc<Space>) -> Work {
         status.work.filter(|(generation, _)| is_last(*generation))
     });
     let counted: Option<query::Work> = match at_stop {
-        None if status.is_some() => ask(app, space, Query::Work).await.flatten(),
+        None if status.is_some() => ask(app, space, query).await.flatten(),
         at_stop => at_stop.map(|(_, work)| work),
     };
     let mut work = Work::default();

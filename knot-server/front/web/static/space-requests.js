@@ -18,7 +18,7 @@ export async function deletion(spaces) {
 }
 
 async function unsavedWork({ space, name }) {
-  const work = await send("GET", `/api/v1/spaces/${encodeURIComponent(space)}/work`).catch(() => null);
+  const work = await send("GET", `/api/v1/spaces/${encodeURIComponent(space)}/work?fresh=true`).catch(() => null);
   if (!work?.known) return `knot cannot tell whether ${name} has uncommitted or unpushed work.`;
   const parts = Object.entries(WORK).filter(([field]) => work[field] > 0);
   const counts = parts.map(([field, noun]) => `${work[field]} ${noun}${work[field] === 1 ? "" : "s"}`);

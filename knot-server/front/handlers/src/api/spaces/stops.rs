@@ -8,7 +8,7 @@ use knot_core::names::Purpose;
 use knot_server_http::http::{
     body::Body,
     causality::{WithToken, document_token},
-    extract::PathParam,
+    extract::{PathParam, QueryParams},
 };
 use knot_server_rules::spaces::postpone;
 use knot_server_state::{
@@ -17,6 +17,8 @@ use knot_server_state::{
     problem::Problem,
 };
 use knot_server_views::live;
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{SpaceResult, respond};
 use crate::api::endpoint::handlers;
@@ -27,8 +29,8 @@ handlers! {
     /// The template's `max_postponement` limits the sum of all postponements.
     POSTPONE_STOP => postpone { request_body = Postpone, responses((status = 200, body = Space)) }
 
-    /// Counts the uncommitted and unpushed work in a space's checkout: as it is now, or as it was at the stop.
-    GET_WORK => work { responses((status = 200, body = Work)) }
+    /// Counts the uncommitted and unpushed work in a space's checkout: as it was recently, or at the stop.
+    GET_WORK => work { responses((status = 200, body = Work)), params(WorkQuery) }
 }
 
 async fn postpone(
@@ -42,11 +44,24 @@ async fn postpone(
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct WorkQuery {
+    /// Count again, which may take 10 s. Set this before you delete the space.
+    #[serde(default)]
+    fresh: bool,
+}
+
 async fn work(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
+    QueryParams(WorkQuery { fresh }): QueryParams<WorkQuery>,
 ) -> Result<WithToken<Json<Work>>, Problem> {
     let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
-    Ok(caller.answer(Json(live::work(&app, &space).await), &document_token(&space)))
+    let work = match fresh {
+        true => live::fresh_work(&app, &space).await,
+        false => live::work(&app, &space).await,
+    };
+    Ok(caller.answer(Json(work), &document_token(&space)))
 }
