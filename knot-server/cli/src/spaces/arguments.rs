@@ -59,6 +59,12 @@ pub(crate) struct EditSpace {
     /// Remove all dependencies
     #[arg(long, conflicts_with = "depends_on")]
     pub(crate) no_dependencies: bool,
+    /// Correct the address of a repository whose clone has failed
+    #[arg(long, value_name = "URL")]
+    pub(crate) repo: Option<String>,
+    /// Correct its branch, tag or commit; '' returns to the default branch
+    #[arg(long = "ref", value_name = "REF")]
+    pub(crate) reference: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -11,6 +11,7 @@ use super::arguments::{Consent, EditSpace as Edit, Share};
 use super::relocate::agrees;
 use knot_api::routes;
 use knot_api::{EditSpace, ForUser, Space};
+use knot_input::repository::{self, Url};
 
 /// The value that the API shows in place of a secret.
 const SEALED: &str = "sealed";
@@ -22,17 +23,39 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
     alt_names.extend(options.no_alt.into_iter().map(|name| (name, None)));
     let depends_on = if options.no_dependencies { Some(Vec::new()) } else { None };
     let depends_on = depends_on.or(Some(options.depends_on).filter(|names| !names.is_empty()));
+    // An address with a password must not even be sent.
+    let url = options.repo.as_deref().map(Url::parse).transpose().map_err(Failure::usage)?;
+    let reference = options.reference.map(|text| match text.trim() {
+        "" => Ok(String::new()),
+        text => repository::reference(text),
+    });
     let body = EditSpace {
         name: options.new_name,
         description: options.description,
         note: options.note,
         alt_names: Some(alt_names).filter(|names| !names.is_empty()),
         depends_on,
+        repository_url: url.as_ref().map(Url::to_string),
+        repository_ref: reference.transpose().map_err(Failure::usage)?,
         ..EditSpace::default()
     };
     let target = routes::CHANGE_SPACE.at([&options.name]);
     let space: ApiResponse<Space> = client.send(&target, Body::Json(&body)).await?;
-    context.output.show(&space.raw, |_| format!("Changed {}\n", clean(&space.value.name)))
+    let name = clean(&space.value.name);
+    if body.repository_url.is_none() && body.repository_ref.is_none() {
+        return context.output.show(&space.raw, |_| format!("Changed {name}\n"));
+    }
+    let now = space.value.repository.unwrap_or_default();
+    if body.repository_url.is_some_and(|url| url != now.url)
+        || body.repository_ref.is_some_and(|wanted| wanted != now.reference.unwrap_or_default())
+    {
+        return Err(Failure::operation(format!(
+            "the repository of {name} was not changed: this server is too old; create a new space"
+        )));
+    }
+    context.output.show(&space.raw, |_| {
+        format!("Changed {name}; clone its repository with `knot space restart {name}`\n")
+    })
 }
 
 pub(super) async fn share(

@@ -118,6 +118,11 @@ fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
         all.push(("Rebuild", text, Colour::Busy));
     }
     let Some(repository) = &space.repository else { return all };
+    let mut steps = space.setup.iter().flat_map(|setup| &setup.steps);
+    if repository.commit.is_none() && steps.any(|step| step.name == "clone" && step.failed) {
+        let text = format!("if it is wrong, run `knot space edit {} --repo URL`", space.name);
+        all.push(("Address", text, Colour::Busy));
+    }
     if !repository.missing_secrets.is_empty() {
         let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
         all.push(("Missing secrets", text, Colour::Busy));

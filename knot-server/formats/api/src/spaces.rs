@@ -366,6 +366,12 @@ pub struct EditSpace {
     /// The names or identifiers of all spaces that must be running before it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub depends_on: Option<Vec<String>>,
+    /// The corrected address of the repository. Only the owner may set it, after the clone has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository_url: Option<String>,
+    /// The corrected ref, under the same conditions; empty for the default branch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository_ref: Option<String>,
     /// The state that the edit is based on.
     #[serde(flatten)]
     pub basis: EditBasis,

@@ -212,7 +212,10 @@ impl<'a> Setup<'a> {
         };
         let instead =
             if previous.is_some() { "its previous image" } else { "the template's image" };
-        let (name, retry) = (&self.space.name, self.retry_command());
+        // Each start repeats a failed clone, and the agent's message says so.
+        let is_cloned = self.journal.read(|status| status.head.is_some());
+        let (name, retry) =
+            (&self.space.name, if is_cloned { self.retry_command() } else { "restart" });
         self.lacks_image(format!(
             "{why}. The space runs {instead}; run `knot space {retry} {name}` to try again"
         ));

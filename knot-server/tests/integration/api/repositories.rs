@@ -374,3 +374,40 @@ async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one()
     }
     assert!(page(&browser, "/spaces/new").await.contains("Create and open terminal"));
 }
+
+#[tokio::test]
+async fn only_the_owner_corrects_a_repository_and_only_after_a_failed_clone() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    allow(&root, "team", "https://git.example/team", "").await;
+    let space = create(&anna, "https://git.example/team/typo").await;
+    let (id, address) = (text(&space["id"]), json!({"repository_url": APP}));
+    let path = format!("/spaces/{id}");
+    let failed = |head: Option<Head>| {
+        let steps = vec![Step { name: "clone".to_owned(), millis: Some(1), failed: true }];
+        let workspace = WorkspaceStatus { head, steps, ..WorkspaceStatus::default() };
+        SpaceStatus { workspace: Some(Box::new(workspace)), ..running(1, "") }
+    };
+    anna.patch(&path, address.clone()).await.problem("invalid_value");
+    server.publish_status(id, failed(None)).await;
+    root.patch(&path, address.clone()).await.problem("forbidden");
+    let outside = json!({"repository_url": "https://git.example/other/app"});
+    assert!(anna.patch(&path, outside).await.text.contains("does not allow"));
+    let corrected = anna.patch(&path, address).await.ok();
+    assert_eq!(corrected["repository"]["url"], APP);
+    assert_eq!(corrected["repository"]["consent"], true);
+
+    let consent = format!("{path}/consent");
+    for reference in ["refs/pull/7/head", ""] {
+        let corrected = anna.patch(&path, json!({"repository_ref": reference})).await.ok();
+        assert_eq!(corrected["repository"]["consent"], false);
+        assert_ne!(anna.get(&consent).await.ok()["state"], "missing");
+    }
+    anna.post(&format!("{path}/shares"), json!({"user": "root"})).await.ok();
+    anna.put(&consent, json!({})).await.ok();
+    anna.patch(&path, json!({"repository_ref": "fix"})).await.ok();
+    assert_eq!(anna.get(&consent).await.ok()["state"], "missing");
+
+    server.publish_status(id, failed(Some(Head::default()))).await;
+    anna.patch(&path, json!({"repository_ref": "main"})).await.problem("invalid_value");
+}

@@ -165,8 +165,11 @@ fn a_failed_clone_gives_a_notice_and_a_terminal_and_is_repeated_at_the_next_star
     let Some(scene) = Scene::shared() else { return };
     scene.commit(&serde_json::json!({"image": scene.image}), &[]);
     scene.forge.protect("team", TOKEN);
-    let space = scene.create();
-    assert_has(scene.wait_for_notice(&space), &["clon", "token"]);
+    let space = scene.create_with(&format!("--repo {}", scene.forge.url("team/typo")));
+    assert!(!scene.wait_for_notice(&space).contains("rebuild"));
+    scene.knot(&format!("space edit {space} --repo {}", scene.forge.url(APP)));
+    let printed = scene.try_knot(&format!("space restart {space}")).unwrap_err();
+    assert_has(printed, &["clon", "token", "its set-up has failed"]);
     assert_has(scene.terminal(&space, "echo $IMAGE"), &["template"]);
 
     scene.add_token();

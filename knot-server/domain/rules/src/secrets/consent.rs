@@ -27,6 +27,19 @@ pub(crate) fn give_at_creation(
     edit.set(Space::consent, Some(Consent { clone_only, ownership, ..Consent::default() }));
 }
 
+/// Narrows the consent in the edit that corrects a repository, which may bring other secrets into scope. If guests or
+/// a former owner have had the space, its owner must agree again.
+pub(crate) fn narrow_at_correction(edit: &mut Edit<'_, Space>, reference: Option<&str>) {
+    let is_private = |one: &Consent| one.shared_with.is_empty() && one.ownership.term == 1;
+    let mut consent = edit.valid_consent().cloned().filter(is_private);
+    if let Some(consent) = &mut consent {
+        consent.clone_only |= reference.is_some_and(repository::is_foreign);
+    }
+    if consent != edit.consent {
+        edit.set(Space::consent, consent);
+    }
+}
+
 /// Returns whether a space gets its owner's secrets, and not only for its clone.
 pub fn holds(space: &Space) -> bool {
     space.confined_to.is_none() && Reach::of_owner(space) == Reach::Always

@@ -1,5 +1,7 @@
 //! Edits and shares spaces.
 
+mod correction;
+
 use std::{collections::BTreeSet, pin::pin};
 
 use knot_api::EditSpace;
@@ -25,7 +27,7 @@ use knot_server_state::{
 };
 
 use super::{base_of, change, change_since, confined, to_change};
-use crate::merge::Base;
+use crate::{merge::Base, secrets::consent};
 
 /// Maximum length of a description or note, in bytes.
 const MAX_TEXT_LEN: usize = 8 << 10;
@@ -51,6 +53,7 @@ pub async fn edit(
     let claims = claims.await;
     let space = to_change(app, caller, &space.id().to_string(), SpaceAction::Edit)?;
     check(app, &space, &wanted)?;
+    let corrected = correction::check(app, caller, &space, &wanted)?.map(Box::new);
     let depends_on = wanted.depends_on.as_ref();
     let depends_on = depends_on.map(|keys| dependencies(app, caller, &space, keys)).transpose()?;
     // Boxed, because each future on the way to the replica would hold a copy of it.
@@ -60,6 +63,10 @@ pub async fn edit(
         }
         if let Some(description) = wanted.description {
             edit.set(Space::description, description);
+        }
+        if let Some(repository) = corrected {
+            consent::narrow_at_correction(edit, repository.reference.as_deref());
+            edit.set(Space::repository, Some(*repository));
         }
         if let Some(note) = wanted.note {
             edit.set(Space::note, note);

@@ -34,8 +34,10 @@ pub async fn resolve(
     };
     let space = to_change(app, caller, key, action)?;
     let mut candidates = merge::candidates(&space, &wanted)?.into_iter().enumerate();
+    let found = candidates.find(|(_, one)| text(field, one) == value);
+    let is_candidate = found.is_some();
     // The value in effect needs no check, and a secret allows none. A grant is checked at each use.
-    if let Some((rank, chosen)) = candidates.find(|(_, one)| text(field, one) == value)
+    if let Some((rank, chosen)) = found
         && (rank == 0 || grant.is_some() || (parameter.is_some() && value == SEALED))
     {
         return merge::commit(app, caller, &space, [(wanted.field, chosen)].into()).await;
@@ -44,10 +46,22 @@ pub async fn resolve(
     match (field, value, parameter) {
         ("desired", "running", _) => start::run(app, caller, &space, None).await,
         ("desired", "stopped", _) => start::stop(app, caller, &id).await,
-        // Only the configuration of a repository can change.
         ("repository", ..) => {
-            let config = value.parse::<Repository>().unwrap_or_default().config.unwrap_or_default();
-            start::rebuild(app, caller, &id, Some(&config)).await
+            let Repository { url, reference, config } =
+                value.parse::<Repository>().unwrap_or_default();
+            let is_other = space
+                .repository
+                .as_ref()
+                .is_some_and(|now| now.url != url || now.reference != reference);
+            if is_other && is_candidate {
+                let request = EditSpace {
+                    repository_url: Some(url),
+                    repository_ref: Some(reference.unwrap_or_default()),
+                    ..EditSpace::default()
+                };
+                return edit::edit(app, caller, &id, request).await;
+            }
+            start::rebuild(app, caller, &id, Some(&config.unwrap_or_default())).await
         }
         (.., Some(entry)) => {
             let request = SetParameters { parameters: [entry].into(), ..SetParameters::default() };
