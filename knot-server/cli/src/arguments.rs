@@ -34,7 +34,7 @@ Environment variables:
 
 Exit codes:
     0  success
-    1  the server refused, or the operation failed
+    1  the server refused, or the operation failed; also if a space runs, but its set-up has failed
     2  wrong usage
     3  not signed in, or not allowed
     4  not found
@@ -45,7 +45,8 @@ Exit codes:
   141  the reader of the output has gone
 
   Otherwise, `space exec` and `space terminal` exit with the status of the command. If signal N
-  ended it, the status is 128 + N.";
+  ended it, the status is 128 + N. `space exec` gives 127 for a missing program, and 126 for a
+  file that is not executable.";
 
 /// Create, run and connect to development environments (spaces) on a knot cluster
 #[derive(Debug, Parser)]

@@ -101,6 +101,8 @@ pub(crate) struct Client {
     copies: Copies,
     last_space: LastSpace,
     token: Option<String>,
+    /// The option or variable that has supplied the token, unless it is the stored one.
+    token_source: Option<&'static str>,
     causality: RefCell<CausalityStore>,
 }
 
@@ -136,6 +138,7 @@ impl Client {
             copies: Copies::default(),
             last_space: LastSpace::default(),
             token,
+            token_source: None,
             causality,
         })
     }
@@ -148,6 +151,11 @@ impl Client {
     /// Returns a client that notes which space its requests are about.
     pub(crate) fn noting(self, last_space: LastSpace) -> Self {
         Self { last_space, ..self }
+    }
+
+    /// Names the source of the token, for the message about a refused one.
+    pub(crate) fn with_token_source(self, token_source: Option<&'static str>) -> Self {
+        Self { token_source, ..self }
     }
 
     /// Returns the address of the server that responded last, or will be tried first.
@@ -463,7 +471,10 @@ impl Client {
         if problem.code == CODE_BEHIND {
             self.causality.borrow_mut().refused();
         }
-        let hint = format!("sign in with `knot login {}`", self.address());
+        let source = self.token_source.filter(|_| problem.code == "unauthenticated");
+        let first =
+            source.map(|source| format!("correct {source}, or remove it and ")).unwrap_or_default();
+        let hint = format!("{first}sign in with `knot login {}`", self.address());
         Failure::refused(
             &problem,
             raw,

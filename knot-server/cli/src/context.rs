@@ -110,7 +110,11 @@ impl Context {
                 "not signed in to {address}: sign in with `knot login {address}`, or set KNOT_TOKEN"
             )));
         }
-        self.client_of(addresses, token)
+        let source = match self.given_token {
+            Some(_) => Some("--token"),
+            None => variable("KNOT_TOKEN").map(|_| "KNOT_TOKEN"),
+        };
+        Ok(self.client_of(addresses, token)?.with_token_source(source))
     }
 
     /// Creates a client for these servers and, for failover, the known others of their cluster.

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::continuation;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use crate::wait::{Expectation, Goal, outcome};
+use crate::wait::{Expectation, Goal, check_setup, outcome};
 use knot_api::{Desired, Observed, Space, routes};
 
 /// Time limit for a start, without the set-up of a repository. The home has its own, shorter deadline.
@@ -28,7 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum Entry {
     /// A user at a terminal.
     Interactive,
-    /// A command without a terminal, a copy or a forwarded port.
+    /// A command without a terminal. If it starts the space, it also fails with the set-up.
+    Command,
+    /// A copy or a forwarded port.
     Program,
 }
 
@@ -67,7 +69,7 @@ pub(crate) async fn ensure_running(
         (Desired::Running, _) => None,
         (Desired::Stopped, _) => Some(start().await?),
     };
-    let needs_script = started.is_some() && entry == Entry::Program;
+    let needs_script = started.is_some() && entry != Entry::Interactive;
     let progress = Progress::new(&space.name, context.shows_progress());
     let expectation = Expectation::new(Goal::Running, Some(&space)).patient();
     let now = started.as_ref().unwrap_or(&space);
@@ -88,6 +90,7 @@ pub(crate) async fn ensure_running(
     };
     match ended {
         Err(_) if !needs_script && is_enterable().await => Ok(()),
+        Ok(Some(end)) if needs_script && entry == Entry::Command => check_setup(&end.value),
         ended => ended.map(drop),
     }
 }

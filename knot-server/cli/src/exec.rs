@@ -62,7 +62,7 @@ async fn connect(
     space: &str,
     open: &Open,
 ) -> Result<Socket, Failure> {
-    let entry = if open.terminal.is_some() { Entry::Interactive } else { Entry::Program };
+    let entry = if open.terminal.is_some() { Entry::Interactive } else { Entry::Command };
     open_when_running(context, client, space, entry, async || {
         Socket::open(client, space, open).await
     })

@@ -117,7 +117,8 @@ impl Failure {
         };
         let mut raw = raw;
         if let (Some(hint), Some(fields)) = (hint, raw.as_object_mut()) {
-            let detail = problem.detail.trim_end_matches('.');
+            // The hint replaces the server's general advice.
+            let detail = problem.detail.trim_end_matches('.').trim_end_matches(": sign in again");
             fields.insert("detail".to_owned(), Value::String(format!("{detail}; {hint}")));
         }
         Self { exit, problem: raw }

@@ -2,6 +2,8 @@
 
 mod browser;
 
+pub(crate) use self::browser::open_browser;
+
 use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::Args;

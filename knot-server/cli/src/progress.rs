@@ -2,7 +2,7 @@
 //! change.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -11,6 +11,11 @@ use tokio::time::Instant;
 use super::text::clean;
 use super::time::format_duration;
 use super::tty::terminal_size;
+
+/// A part of a state with this number of bytes is printed only once. Shorter ones, such as steps, may recur.
+const LONG_REMARK: usize = 60;
+/// Maximum number of long remarks to remember.
+const MAX_REMARKS: usize = 64;
 
 /// How to print progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub(crate) struct Progress {
     state: RefCell<String>,
     /// The setback that was printed last, by the id of its space.
     setbacks: RefCell<BTreeMap<String, String>>,
+    /// The long remarks that lines have shown.
+    remarks: RefCell<BTreeSet<String>>,
 }
 
 impl Progress {
@@ -48,6 +55,7 @@ impl Progress {
             started: Instant::now(),
             state: RefCell::default(),
             setbacks: RefCell::default(),
+            remarks: RefCell::default(),
         }
     }
 
@@ -65,7 +73,7 @@ impl Progress {
         *self.state.borrow_mut() = state;
         match self.style {
             ProgressStyle::Hidden => (),
-            ProgressStyle::Lines => write(&format!("{}\n", self.line())),
+            ProgressStyle::Lines => write(&format!("{}\n", self.line(&self.news()))),
             ProgressStyle::Redrawn => self.draw(),
         }
     }
@@ -106,13 +114,26 @@ impl Progress {
         }
     }
 
-    fn line(&self) -> String {
-        format!("{}: {} ({})", self.subject, self.state.borrow(), format_duration(self.elapsed()))
+    /// Returns the state without the long remarks that an earlier line has shown.
+    fn news(&self) -> String {
+        let (state, mut shown) = (self.state(), self.remarks.borrow_mut());
+        let Some((first, remarks)) = state.split_once(", ") else { return state };
+        if shown.len() > MAX_REMARKS {
+            shown.clear();
+        }
+        let is_new =
+            |remark: &&str| remark.len() < LONG_REMARK || shown.insert((*remark).to_owned());
+        let new = Vec::from_iter(remarks.split("; ").filter(is_new)).join("; ");
+        if new.is_empty() { first.to_owned() } else { format!("{first}, {new}") }
+    }
+
+    fn line(&self, state: &str) -> String {
+        format!("{}: {state} ({})", self.subject, format_duration(self.elapsed()))
     }
 
     fn draw(&self) {
         let width = usize::from(terminal_size().columns);
-        let line: String = self.line().chars().take(width.saturating_sub(1)).collect();
+        let line: String = self.line(&self.state()).chars().take(width.saturating_sub(1)).collect();
         write(&format!("\r\u{1b}[K{line}"));
     }
 }

@@ -5,6 +5,7 @@ mod change;
 mod command;
 mod continuation;
 mod lifetime;
+mod open;
 mod other_copy;
 mod relocate;
 mod repository;
@@ -22,7 +23,7 @@ use super::create;
 use super::failure::{Exit, Failure};
 use super::ports;
 use super::progress::Progress;
-use super::text::{Cell, Colour, clean, conflicts, details, table};
+use super::text::{Cell, Colour, clean, conflicts, details, shorten, table};
 use super::time::{age, format_duration};
 use super::wait::{Expectation, Goal, outcome};
 use knot_api::ports::Ports;
@@ -100,6 +101,19 @@ async fn change_state(
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await
 }
 
+/// Stops spaces one after the other, even after a failure. Returns the last failure, and prints the others.
+async fn stop(context: &Context, names: Vec<String>, wait: &Wait) -> Result<(), Failure> {
+    let mut last: Option<Failure> = None;
+    for name in names {
+        let change = Change { name, wait: wait.clone() };
+        let stopped = change_state(context, routes::STOP_SPACE, &[], Goal::Stopped, &change).await;
+        if let Some(earlier) = stopped.err().and_then(|failure| last.replace(failure)) {
+            earlier.report(!context.shows_progress());
+        }
+    }
+    last.map_or(Ok(()), Err)
+}
+
 /// Waits for the outcome, unless `--no-wait` is set, and prints it.
 pub(crate) async fn wait_and_print(
     context: &Context,
@@ -128,21 +142,24 @@ pub(crate) async fn wait_and_print(
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
     let end = end.unwrap_or(accepted);
+    let runs = end.value.observed == Observed::Running;
+    let withheld = if runs { repository::withheld(client, &end.value).await } else { None };
     context.output.show(&end.raw, |_| {
         let space = &end.value;
-        let generation = space.generation.as_ref().filter(|_| space.observed == Observed::Running);
+        let generation = space.generation.as_ref().filter(|_| runs);
         let generation =
             generation.map(|generation| format!(", generation {generation}")).unwrap_or_default();
         // For example a command that could not start.
-        let remark = space.cause.as_ref().filter(|_| space.observed == Observed::Running);
+        let remark = space.cause.as_ref().filter(|_| runs);
         let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
         let outcome = clean(&format!(
             "{} is {} on {}{generation} (after {elapsed}){remark}",
             space.name, space.observed, space.home
         ));
-        let more = (space.observed == Observed::Running).then(|| repository::remarks(space));
+        let more = runs.then(|| repository::remarks(space, withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
-    })
+    })?;
+    expectation.check_setup(&end.value)
 }
 
 async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {
@@ -239,6 +256,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     };
     // A script that polls must not keep git busy.
     let work = stops::work(&client, &response.value, context.shows_progress()).await;
+    let withheld = repository::withheld(&client, &response.value).await;
     if let Some(fields) = response.raw.as_object_mut() {
         fields.extend(work.known.then(|| ("work".to_owned(), json!(work))));
         fields.extend(ports.editor_url.as_ref().map(|url| ("editor_url".to_owned(), json!(url))));
@@ -310,7 +328,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         );
         pairs.extend(continuation::lines(&space));
         pairs.extend(lifetime::lines(&space, response.now));
-        pairs.extend(repository::lines(&space));
+        pairs.extend(repository::lines(&space, withheld));
         pairs.push(("Unsaved work", stops::work_cell(&space, &work)));
         pairs.push(("Editor", ports.editor_url.clone().unwrap_or_default().into()));
         pairs.extend(ports::lines(ports).into_iter().map(|line| ("Port", line.into())));
@@ -368,9 +386,10 @@ fn cause_colour(space: &Space) -> Option<Colour> {
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
 /// conflicts.
 fn notes(space: &Space, now: Option<i64>) -> String {
-    let mut notes: Vec<String> = space.cause.iter().chain(&space.setback).cloned().collect();
+    let mut notes: Vec<String> =
+        space.cause.iter().chain(&space.setback).map(|text| shorten(text)).collect();
     if let Some(health) = space.health.as_ref().filter(|health| !health.healthy) {
-        notes.push(health.text());
+        notes.push(shorten(&health.text()));
     }
     notes.extend(lifetime::notes(space, now));
     if let Some(to) = &space.moving_to {

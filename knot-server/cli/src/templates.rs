@@ -284,7 +284,7 @@ fn print_outcome(
         match response.value.outcome {
             ApplyOutcome::Created => format!("Created {name}, revision {revision}\n"),
             ApplyOutcome::Changed => {
-                format!("Changed {name}, revision {revision}; running spaces use it from their next start\n")
+                format!("Changed {name}, revision {revision}; time limits apply at once, most other changes at a space's next start\n")
             }
             ApplyOutcome::Unchanged => format!("{name} is unchanged, revision {revision}\n"),
         }

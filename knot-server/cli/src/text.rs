@@ -9,6 +9,13 @@ pub(crate) fn clean(text: &str) -> String {
     text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect()
 }
 
+/// Returns the beginning of a long message.
+pub(crate) fn shorten(text: &str) -> String {
+    const MAX_CHARACTERS: usize = 60;
+    let more = text.chars().nth(MAX_CHARACTERS).map(|_| '…');
+    text.chars().take(MAX_CHARACTERS).chain(more).collect()
+}
+
 /// Escapes the control characters that JSON allows in strings: DEL, and those from U+0080, which
 /// some terminals obey. The JSON keeps its meaning.
 pub(crate) fn clean_json(json: &str) -> String {

@@ -1,12 +1,15 @@
 //! Waits for the outcome of a request to a space. Follows the server's events, and reconnects until
 //! a deadline.
 
+mod setup;
+
 use std::{cell::Cell, pin::pin, time::Duration};
 
 use knot_protocol::backoff::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(crate) use self::setup::check_setup;
 use super::client::{ApiResponse, Client};
 use super::continuation;
 use super::events::Decoder;
@@ -74,6 +77,7 @@ struct Before {
     generation: Option<(u64, u64)>,
     /// Generation and time of a failure that had happened before the request.
     failure: Option<(Option<String>, Option<String>)>,
+    was_running: bool,
     refusal: Option<RestartRefusal>,
 }
 
@@ -94,6 +98,7 @@ impl Expectation {
     pub(crate) fn new(goal: Goal, before: Option<&Space>) -> Self {
         let before = before.map(|space| Before {
             generation: generation(space),
+            was_running: space.observed == Observed::Running,
             refusal: space.restart_refusal.clone(),
             failure: (space.observed == Observed::Failed)
                 .then(|| (space.generation.clone(), space.since.clone())),
@@ -104,6 +109,17 @@ impl Expectation {
     /// Lets the wait exceed its time limit while a repository is cloned, built or set up.
     pub(crate) fn patient(self) -> Self {
         Self { is_patient: true, ..self }
+    }
+
+    /// Like [`check_setup`]. If the space has run all along, only a failed step counts: later problems, such as a
+    /// missing extension, are not those of its start.
+    pub(crate) fn check_setup(&self, space: &Space) -> Result<(), Failure> {
+        let has_run = self
+            .before
+            .as_ref()
+            .is_some_and(|before| before.was_running && before.generation == generation(space));
+        let mut steps = space.setup.iter().flat_map(|setup| &setup.steps);
+        if has_run && !steps.any(|step| step.failed) { Ok(()) } else { check_setup(space) }
     }
 
     fn evaluate(&self, space: &Space) -> WaitStatus {

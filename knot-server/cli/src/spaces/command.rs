@@ -9,8 +9,8 @@ use super::arguments::{
     transfer_timeout,
 };
 use super::{
-    change, change_state, continuation, copy, create, delete, lifetime, list, other_copy,
-    parameters, relocate, repository, show, stops,
+    change, change_state, continuation, copy, create, delete, lifetime, list, open, other_copy,
+    parameters, relocate, repository, show, stop, stops,
 };
 use crate::context::Context;
 use crate::failure::Failure;
@@ -78,8 +78,14 @@ pub(crate) enum Command {
         #[arg(long)]
         with_empty_volumes: bool,
     },
-    /// Stop a space
-    Stop(Change),
+    /// Stop spaces
+    Stop {
+        /// Names or ids of the spaces
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Restart a space, with the newest revision of its template
     Restart(Change),
     /// Copy a space with its files, and start the copy
@@ -142,7 +148,7 @@ pub(crate) enum Command {
         /// Name or id of the space
         name: String,
     },
-    /// Change a space's names, description, note or dependencies
+    /// Change a space's names, description, note or dependencies, or correct its repository
     Edit(EditSpace),
     /// Let another user enter a space, start it and stop it
     Share {
@@ -257,6 +263,11 @@ pub(crate) enum Command {
         /// Name or id of the space
         name: String,
     },
+    /// Open the editor of a space in your browser, and print its address
+    Open {
+        /// Name or id of the space
+        name: String,
+    },
     /// Open a login shell in a space; Enter, ~ and . detach from it and leave it running
     Terminal(terminal::Arguments),
     /// List the terminals of a space
@@ -319,9 +330,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             let query = Vec::from_iter(with_empty_volumes.then_some(("empty_volumes", "true")));
             change_state(context, routes::START_SPACE, &query, Goal::Running, &change).await
         }
-        Command::Stop(change) => {
-            change_state(context, routes::STOP_SPACE, &[], Goal::Stopped, &change).await
-        }
+        Command::Stop { names, wait } => stop(context, names, &wait).await,
         Command::Restart(change) => {
             change_state(context, routes::RESTART_SPACE, &[], Goal::Restarted, &change).await
         }
@@ -365,6 +374,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         }
         Command::Agent { name } => diagnostics::agent_command(context, &name).await,
         Command::Usage { name } => diagnostics::usage(context, &name).await,
+        Command::Open { name } => open::run(context, &name).await,
         Command::Terminal(arguments) => return terminal::run(context, arguments).await,
         Command::Terminals { name } => terminal::list(context, &name).await,
     };

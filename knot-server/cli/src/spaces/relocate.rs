@@ -24,7 +24,7 @@ use crate::{
     progress::Progress,
     text::{clean, table},
     time::age,
-    wait::{Expectation, Goal, state_in_term},
+    wait::{Expectation, Goal, check_setup, state_in_term},
 };
 
 /// How long the same cause may keep a space from restarting before it counts as the outcome.
@@ -248,6 +248,9 @@ async fn wait_for_starts(
             }
         }
         if running + failed.len() == spaces.len() {
+            failed.extend(with(Observed::Running).filter_map(|space| {
+                check_setup(space).err().map(|failure| format!("{}/{failure}", space.owner))
+            }));
             return Ok(failed);
         }
         let obstacle = obstacles.first().map(|one| format!("; {}", clean(one))).unwrap_or_default();

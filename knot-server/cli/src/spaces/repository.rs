@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use knot_api::{NewRepository, Setup, SetupStep, Space};
+use knot_api::{NewRepository, Setup, SetupStep, Space, SpaceConsent, routes};
 use knot_input::repository::Url;
 
 use super::arguments::Repository;
 use crate::{
-    client::ApiResponse,
+    client::{ApiResponse, Client},
     failure::Failure,
     input::read_line,
     text::{Cell, Colour, clean},
@@ -51,17 +51,18 @@ pub(super) fn check_created(
 
 /// Returns the lines that follow the outcome of a start: what still runs, what has failed, and what was
 /// left out. The outcome has the space's `cause` already.
-pub(super) fn remarks(space: &Space) -> String {
+pub(super) fn remarks(space: &Space, withheld: Option<String>) -> String {
     let Some(setup) = &space.setup else { return String::new() };
     let running = setup
         .current_step()
         .map(|step| format!("Still running: {}; see `knot space show {}`", step.name, space.name));
-    let lines = findings(space).into_iter().map(|(label, text, _)| format!("{label}: {text}"));
+    let lines =
+        findings(space, withheld).into_iter().map(|(label, text, _)| format!("{label}: {text}"));
     lines.chain(running).map(|line| clean(&line) + "\n").collect()
 }
 
 /// Returns the lines of `knot space show`.
-pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
+pub(super) fn lines(space: &Space, withheld: Option<String>) -> Vec<(&'static str, Cell)> {
     let mut lines = Vec::new();
     if let Some(repository) = &space.repository {
         let optional = [
@@ -80,7 +81,7 @@ pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
         lines.push(("Services", setup.services.join(", ").into()));
         lines.extend(setup.steps.iter().map(|one| ("Step", step(one))));
     }
-    let findings = findings(space).into_iter();
+    let findings = findings(space, withheld).into_iter();
     lines.extend(findings.map(|(label, text, colour)| (label, Cell::coloured(text, Some(colour)))));
     if let Some(count @ 1..) = space.setup.as_ref().map(Setup::harmless_count) {
         lines.push(("Harmless", format!("{count} left out; --json has the details").into()));
@@ -104,7 +105,7 @@ fn step(step: &SetupStep) -> Cell {
 }
 
 /// Returns what needs the user's attention, each with its label and colour.
-fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
+fn findings(space: &Space, withheld: Option<String>) -> Vec<(&'static str, String, Colour)> {
     let mut all = Vec::new();
     if let Some(setup) = &space.setup {
         let cause = space.cause.as_deref().unwrap_or_default();
@@ -127,11 +128,19 @@ fn findings(space: &Space) -> Vec<(&'static str, String, Colour)> {
         let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
         all.push(("Missing secrets", text, Colour::Busy));
     }
-    if !repository.consent && space.confined_to.is_none() {
-        let text = "withheld until the owner agrees; see `knot space consent --help`".to_owned();
-        all.push(("Secrets", text, Colour::Busy));
-    }
+    all.extend(withheld.map(|text| ("Secrets", text, Colour::Busy)));
     all
+}
+
+/// Returns a message if a space lacks the consent to secrets that the user has for it.
+pub(super) async fn withheld(client: &Client, space: &Space) -> Option<String> {
+    if space.repository.as_ref()?.consent || space.confined_to.is_some() {
+        return None;
+    }
+    let consent = client.get::<SpaceConsent>(&routes::GET_CONSENT.at([&space.id])).await.ok()?;
+    let names = consent.value.secrets.join(", ");
+    (!names.is_empty())
+        .then(|| format!("{names} withheld until you agree; see `knot space consent --help`"))
 }
 
 /// Returns the repository and its branch, for a list.

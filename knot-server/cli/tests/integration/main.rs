@@ -23,6 +23,7 @@ mod failover;
 mod logs;
 mod server;
 mod silence;
+mod spaces;
 mod terminal;
 
 const TOKEN: &str = "good-token";
@@ -114,7 +115,7 @@ fn a_wrong_password_or_token_exits_with_3() {
     let (status, _, errors) = run(whoami);
     assert_eq!(status, 3);
     let expected_error = format!(
-        "knot: the token is not valid; sign in with `knot login http://{}`\n",
+        "knot: the token is not valid; correct KNOT_TOKEN, or remove it and sign in with `knot login http://{}`\n",
         server.address
     );
     assert_eq!(errors, expected_error);

@@ -260,7 +260,8 @@ async fn reattach(Path(name): Path<String>, Json(request): Json<Value>) -> Respo
 }
 
 fn ports() -> Value {
-    json!({ "any_port": true, "any_url": "https://PORT--dev--anna.example/", "ports": [{
+    json!({ "editor_url": "https://0--dev--anna.example/",
+        "any_port": true, "any_url": "https://PORT--dev--anna.example/", "ports": [{
         "number": 8080, "name": "web", "protocol": "http", "access": "public",
         "url": "https://8080--dev--anna.example/",
     }] })

@@ -62,7 +62,7 @@ services:
     assert_eq!(scene.shell(&space, read), "mine\nleft\nline\nhidden\n");
 
     scene.shell(&space, "rm -r /w/logs; ln -s /elsewhere /w/logs");
-    scene.knot(&format!("space restart {space}"));
+    scene.despite_problems(&format!("space restart {space}"));
     assert_has(scene.knot(&format!("space show {space}")), &["leads out of the repository"]);
     assert_eq!(scene.shell(&space, "cat index"), "index\n");
 }

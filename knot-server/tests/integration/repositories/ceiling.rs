@@ -211,7 +211,7 @@ fn the_host_policy_decides_on_builds_registries_runtimes_and_privileges() {
     );
     scene.site.allow("runtime:io.containerd.runc.v2");
     with("runtime: io.containerd.runc.v2").unwrap();
-    scene.knot(&format!("space restart {space}"));
+    scene.despite_problems(&format!("space restart {space}"));
     let format = "--format={{.HostConfig.Runtime}} {{.HostConfig.Privileged}}";
     assert_eq!(
         scene.docker(&["inspect", format, &scene.container(&space)]),
@@ -234,7 +234,7 @@ fn each_start_checks_the_template_and_the_host_policy_again() {
     let space = scene.create_saved();
     scene.shell(&space, "test -e /built");
     let omissions_after_restart = || {
-        scene.knot(&format!("space restart {space}"));
+        scene.despite_problems(&format!("space restart {space}"));
         scene.shell(&space, "test ! -e /built; test $IMAGE = template");
         scene.space(&space)["setup"]["omissions"].clone()
     };

@@ -196,7 +196,7 @@ services:
         return;
     }
     scene.shell(&space, "sed -i s/note/edited/ /etc/notes; echo edited > /shared/notes");
-    scene.knot(&format!("space restart {space}"));
+    scene.despite_problems(&format!("space restart {space}"));
     for path in ["/etc/notes", "/shared/notes"] {
         let remark = format!("is now {path}.before-bind");
         scene.wait_until(&space, &remark, |shown| shown["setup"].to_string().contains(&remark));

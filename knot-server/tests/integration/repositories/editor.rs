@@ -158,7 +158,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
     user.sees("Delete it anyway?");
     user.types("\r");
     user.sees("was not deleted");
-    scene.knot(&format!("space start {space}"));
+    scene.despite_problems(&format!("space start {space}"));
     scene.shell(&space, "cd ~/.local/share/code-server; grep hello Machine/settings.json; ls extensions/tests.greeter-*");
 
     scene.shell(&space, "mv .git .lost");

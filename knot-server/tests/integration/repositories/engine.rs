@@ -54,7 +54,7 @@ fn a_request_for_the_socket_of_the_host_gets_an_engine_while_template_and_policy
     scene.knot("host-policy deny docker");
     assert_has(scene.try_knot(&format!("space restart {space}")).unwrap_err(), &["allow docker"]);
     scene.apply(DEVCONTAINER).unwrap();
-    scene.knot(&format!("space restart {space}"));
+    scene.despite_problems(&format!("space restart {space}"));
     assert_has(&scene.space(&space)["setup"]["omissions"], &["Docker is not available here"]);
     assert_eq!(scene.shell(&space, MOUNTS), "no\n");
 

@@ -37,7 +37,7 @@ fn a_bind_overwrites_no_file() {
     assert_has(scene.wait_for_notice(&space), &["/workspaces/app/db.yml"]);
     assert_eq!(scene.shell(&space, "git status --short"), "");
     scene.shell(&space, "echo mine >> db.yml; echo alias >> /root/.bashrc");
-    scene.knot(&format!("space restart {space}"));
+    scene.despite_problems(&format!("space restart {space}"));
     assert_eq!(scene.shell(&space, "cat db.yml /root/.bashrc"), "tracked\nmine\nalias\n");
 }
 

@@ -124,6 +124,14 @@ impl Scene {
         self.try_knot(line).expect(line)
     }
 
+    /// Runs a command that starts a space whose set-up may have problems.
+    #[track_caller]
+    pub(crate) fn despite_problems(&self, line: &str) {
+        if let Err(printed) = self.try_knot(line) {
+            assert_has(printed, &["runs, but its set-up has failed"]);
+        }
+    }
+
     pub(crate) fn try_shell(&self, space: &str, script: &str) -> Result<String, String> {
         run(&mut self.command(["space", "exec", space, "--", "sh", "-ec", script]))
     }

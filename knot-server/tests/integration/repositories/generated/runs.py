@@ -105,7 +105,12 @@ class Site:
             run(*git, "-c", "user.name=test", "-c", "user.email=test@example.test", "commit", "--message", name)
         space = [self.knot, "space"]
         try:
-            run(*space, "create", name, "--template", TEMPLATE, "--repo", f"{self.git_url}/{name}")
+            try:
+                run(*space, "create", name, "--template", TEMPLATE, "--repo", f"{self.git_url}/{name}")
+            except Failure as failure:
+                # The problems are among the facts.
+                if "runs, but its set-up has failed" not in str(failure):
+                    raise
             facts = run(*space, "exec", name, "--", *project.probe()).splitlines()
             setup = json.loads(run(*space, "show", name, "--json"))["setup"]
             facts += [f"problem: {problem}" for problem in setup["problems"]]

@@ -1,0 +1,67 @@
+//! The output and the exit codes of `knot space`.
+
+use axum::{Json, Router, routing::get};
+use serde_json::json;
+
+use crate::server::{Script, TestServer, space};
+use crate::{knot, run};
+
+#[test]
+fn a_failed_set_up_exits_with_1_and_still_prints_the_space() {
+    let mut broken = space("running", "running", "1.3");
+    broken["setup"] = json!({"problems": ["the service db has failed"]});
+    for verb in ["start", "restart"] {
+        let states = [space("stopped", "stopped", "1.2"), broken.clone()];
+        let server = TestServer::start(Script::states(&states));
+        let (status, output, errors) = run(knot(&server, &["space", verb, "dev", "--json"]));
+        assert!(status == 1 && output.contains("\"1.3\""), "{output}{errors}");
+        assert!(errors.contains("its set-up has failed: the service db"), "{errors}");
+        assert_eq!(run(knot(&server, &["space", "start", "dev"])).0, 0, "no step has failed");
+    }
+}
+
+#[test]
+fn a_long_cause_is_printed_once_in_a_wait_and_shortened_in_a_list() {
+    let cause = "word".repeat(50);
+    let states = ["stopped", "provisioning", "starting", "running"].map(|observed| {
+        let mut state = space("running", observed, "1.3");
+        state["cause"] = json!(cause);
+        state
+    });
+    let server = TestServer::start(Script::states(&states));
+    let errors = run(knot(&server, &["space", "start", "dev"])).2;
+    assert_eq!(errors.matches(&cause).count(), 1, "{errors}");
+    assert!(run(knot(&server, &["space", "ls"])).1.contains("word…; update available"));
+}
+
+#[test]
+fn stopping_several_spaces_continues_after_a_failure() {
+    let states = [space("running", "running", "1.2"), space("stopped", "stopped", "1.2")];
+    let server = TestServer::start(Script::states(&states));
+    let (status, output, errors) = run(knot(&server, &["space", "stop", "one", "two", "dev"]));
+    assert!(status == 4 && output.starts_with("dev is stopped"), "{output}{errors}");
+    assert!(errors.contains("called one") && errors.contains("called two"), "{errors}");
+}
+
+#[test]
+fn opening_a_space_prints_the_address_of_its_editor() {
+    let server = TestServer::start(Script::default());
+    let mut open = knot(&server, &["space", "open", "dev"]);
+    open.env("BROWSER", "true");
+    assert_eq!(run(open).1, "https://0--dev--anna.example/\n");
+}
+
+#[test]
+fn only_secrets_that_exist_are_shown_as_withheld() {
+    for secrets in [vec![], vec!["NPM_TOKEN"]] {
+        let mut dev = space("running", "running", "1.1");
+        dev["repository"] = json!({"url": "https://git.example/app"});
+        let consent = Json(json!({"state": "missing", "secrets": secrets}));
+        let routes = Router::new()
+            .route("/api/v1/spaces/{name}/consent", get(move || async move { consent }));
+        let server = TestServer::with_routes(Script::states(&[dev]), routes);
+        let output = run(knot(&server, &["space", "show", "dev"])).1;
+        assert_eq!(output.matches("withheld").count(), secrets.len(), "{output}");
+        assert!(output.contains("Unsaved work"), "{output}");
+    }
+}
