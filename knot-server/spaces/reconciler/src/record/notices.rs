@@ -180,6 +180,12 @@ pub(crate) fn system_reset(
     new(NoticeTopic::SystemReset, &Tree::Volume(previous.to_string()).to_string(), message)
 }
 
+/// One notice stands for all services, because a rebuild resets each of them.
+pub(crate) fn services_rebuilt() -> SpaceNotice {
+    let message = "each service was reset, because of the rebuild: any changes are in /.previous-*";
+    new(NoticeTopic::SystemReset, "services", message.to_owned())
+}
+
 /// Replaces the notice about the reset that has filled the volume `previous`.
 pub(crate) fn system_returned(system: SystemVolume<'_>, previous: &str) -> SpaceNotice {
     let message = format!(

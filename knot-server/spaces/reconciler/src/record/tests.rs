@@ -104,6 +104,12 @@ fn a_reset_is_news_until_the_space_has_run_after_it() {
 }
 
 #[test]
+fn the_services_of_a_rebuild_share_one_notice() {
+    let notice = notices::services_rebuilt();
+    assert_eq!(after(warned(&notice), &[Event::Noted(notice.clone())]).notices, [notice]);
+}
+
+#[test]
 fn the_name_of_a_file_ends_no_warning() {
     let name = "it was reset, because; it is no longer mounted, so its files are hidden";
     let warning = notices::files_unreadable(name);

@@ -281,7 +281,10 @@ impl Setup<'_> {
         volumes::declare(self.context, self.space, self.template, &aside).await?;
         let path =
             if service.is_empty() { PREVIOUS_PATH.to_owned() } else { format!("/{previous}") };
-        let notice = notices::system_reset(system, why, previous, &path);
+        let notice = match !service.is_empty() && self.space.rebuild > self.space.rebuilt {
+            true => notices::services_rebuilt(),
+            false => notices::system_reset(system, why, previous, &path),
+        };
         record::warn(self.context, self.space.id(), notice).await?;
         Ok(Some(aside.name))
     }
