@@ -65,7 +65,10 @@ pub enum Error {
         /// The value of `PATH`.
         path: String,
     },
-    /// The file does not exist, or is not executable.
+    /// The file does not exist.
+    #[error("`{0}` was not found")]
+    NoFile(String),
+    /// The file is not executable.
     #[error("`{0}` is not an executable file")]
     NotExecutable(String),
     /// The working directory does not exist.
@@ -339,6 +342,8 @@ fn find(name: &str, environment: &Environment, directory: &Path) -> Result<PathB
         let file = directory.join(name);
         return if is_executable(&file) {
             Ok(file)
+        } else if matches!(file.try_exists(), Ok(false)) {
+            Err(Error::NoFile(name.to_owned()))
         } else {
             Err(Error::NotExecutable(name.to_owned()))
         };

@@ -32,6 +32,7 @@ use crate::{
     children::Child,
     output::Sink,
     process::{self, Control},
+    program,
 };
 
 /// Number of input chunks that wait if the command does not read.
@@ -57,6 +58,17 @@ enum EndsWith {
     FirstProcess,
 }
 
+/// Returns the status with which a shell reports this error, if it has one.
+fn shell_status(error: &process::Error) -> Option<i32> {
+    match error {
+        process::Error::Program(program::Error::NotFound { .. } | program::Error::NoFile(_)) => {
+            Some(127)
+        }
+        process::Error::Program(program::Error::NotExecutable(_)) => Some(126),
+        _ => None,
+    }
+}
+
 impl Shared {
     /// Runs a command until it has ended, or until the server is gone.
     pub(super) async fn run(
@@ -75,7 +87,17 @@ impl Shared {
             Ok(process) => {
                 FromAgent::Exit(self.supervise(spec, process, &mut send, &mut receive).await?)
             }
-            Err(error) => FromAgent::Failed(error.to_string()),
+            Err(error) => match shell_status(&error).filter(|_| !spec.unattended) {
+                Some(status) => {
+                    let frame = match spec.terminal {
+                        Some(_) => FromAgent::Stdout(format!("knot: {error}\r\n").into()),
+                        None => FromAgent::Stderr(format!("knot: {error}\n").into()),
+                    };
+                    write_frame(&mut send, &frame, MAX_AGENT_FRAME).await?;
+                    FromAgent::Exit(Exit::Code(status))
+                }
+                None => FromAgent::Failed(error.to_string()),
+            },
         };
         finish(send, &last).await
     }

@@ -94,5 +94,6 @@ async fn a_terminal_delivers_all_output() {
 async fn an_invalid_command_on_a_terminal_is_explained() {
     let (_server, _agent, link) = connected_agent().await;
     let outcome = run(&link, &on_terminal(command(&["no-such-program"]))).await;
-    assert!(outcome.failed.unwrap().contains("no-such-program"));
+    assert!(String::from_utf8_lossy(&outcome.output).contains("no-such-program"));
+    assert_eq!(outcome.exit, Some(Exit::Code(127)));
 }
