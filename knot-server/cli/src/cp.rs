@@ -26,8 +26,8 @@ use self::copied::Copied;
 use self::copy_path::CopyPath;
 use self::error::Error;
 use self::files::Files;
-use self::stream::Reach;
-use super::client::{Client, Liveness, Watchdog};
+use self::stream::{Connection, Reach};
+use super::client::{Client, Liveness};
 use super::context::Context;
 use super::ensure_running::{Entry, ensure_running};
 use super::failure::Failure;
@@ -102,9 +102,9 @@ async fn with_failover(
     };
     let mut failovers = 0;
     loop {
-        let (stream, watchdog) = opened;
+        let (stream, connection) = opened;
         let result = async { copy(&mut Files::new(stream).await?, copied).await }.await;
-        let is_silent = watchdog.liveness() == Liveness::Silent;
+        let is_silent = connection.watchdog.liveness() == Liveness::Silent;
         if !matches!(result, Err(Error::Lost(_))) || failovers == MAX_FAILOVERS {
             return Ok(result?);
         }
@@ -114,9 +114,16 @@ async fn with_failover(
             again if is_silent => again?,
             Ok(again) if client.take_failover() => again,
             // The server was not the cause.
-            _ => return Ok(result?),
+            _ => {
+                let Some(cause) = connection.cause(&client, space).await else {
+                    return Ok(result?);
+                };
+                return Err(Failure::operation(format!(
+                    "cannot finish the copy: {cause}; once you can enter the space, repeat the command to resume"
+                )));
+            }
         };
-        copied.begin_again(watchdog.address());
+        copied.begin_again(connection.watchdog.address());
     }
 }
 
@@ -126,7 +133,7 @@ async fn start_and_open(
     client: &Client,
     space: &str,
     copied: &Copied,
-) -> Result<((DuplexStream, Watchdog), Reach), Failure> {
+) -> Result<((DuplexStream, Connection), Reach), Failure> {
     let shown = client.get::<Space>(&routes::GET_SPACE.at([space])).await?.value;
     let Err(cause) = ensure_running(context, client, shown, Entry::Program).await else {
         return Ok((stream::open(client, space, Reach::Running).await?, Reach::Running));

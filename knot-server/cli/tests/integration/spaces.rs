@@ -1,5 +1,6 @@
 //! The output and the exit codes of `knot space`.
 
+use axum::extract::ws::{CloseFrame, Message, WebSocketUpgrade, close_code};
 use axum::{Json, Router, routing::get};
 use serde_json::json;
 
@@ -63,5 +64,25 @@ fn only_secrets_that_exist_are_shown_as_withheld() {
         let output = run(knot(&server, &["space", "show", "dev"])).1;
         assert_eq!(output.matches("withheld").count(), secrets.len(), "{output}");
         assert!(output.contains("Unsaved work"), "{output}");
+    }
+}
+
+#[test]
+fn a_copy_names_the_cause_of_its_end() {
+    for (name, reason, expected) in [
+        ("dev", "it was given away", "it was given away"),
+        ("stopped", "", "the space was stopped"),
+    ] {
+        let files = get(move |upgrade: WebSocketUpgrade| async move {
+            upgrade.on_upgrade(move |mut socket| async move {
+                let frame = CloseFrame { code: close_code::AWAY, reason: reason.into() };
+                socket.send(Message::Close(Some(frame))).await.ok();
+                while let Some(Ok(_)) = socket.recv().await {}
+            })
+        });
+        let routes = Router::new().route("/api/v1/spaces/{name}/files", files);
+        let server = TestServer::with_routes(Script::default(), routes);
+        let (status, _, errors) = run(knot(&server, &["cp", &format!("{name}:file"), "file"]));
+        assert!(status == 1 && errors.contains(expected), "{errors}");
     }
 }

@@ -193,10 +193,29 @@ async fn losing_access_ends_the_session() {
     let (mut roots, mut roots_agent, _) = session(&server, &root, OPEN_SHELL()).await;
     root.post("/spaces/web/unshare", json!({"user": "anna"})).await.ok();
     let outcome = last_message(&mut annas).await;
-    assert!(outcome["failed"].as_str().unwrap().contains("no longer have access"), "{outcome}");
+    assert!(outcome["failed"].as_str().unwrap().contains("no longer shared"), "{outcome}");
     assert_eq!(receive(&mut annas_agent).await, None, "the agent's stream is still open");
     send(&mut roots_agent, FromAgent::Stdout(Bytes::from_static(b"on"))).await;
     assert_eq!(next_message(&mut roots).await, Message::binary(&b"\x01on"[..]));
+}
+
+#[tokio::test]
+async fn a_disabled_account_and_a_stop_are_named() {
+    let (server, root) = server_with_space().await;
+    let anna = server.create_user("anna").await;
+    root.post("/spaces/web/shares", json!({"user": "anna"})).await.ok();
+    root.post("/spaces/web/start", json!({})).await.ok();
+    let (mut socket, _agent, _) = session(&server, &anna, OPEN_SHELL()).await;
+    root.post("/users/anna/disable", json!({})).await.ok();
+    let outcome = last_message(&mut socket).await;
+    assert_eq!(outcome["failed"], "your account was disabled: ask an admin");
+
+    let (mut socket, mut agent, _) = session(&server, &root, OPEN_SHELL()).await;
+    root.post("/spaces/web/stop", json!({})).await.ok();
+    send(&mut agent, FromAgent::Exit(Exit::Signal(15))).await;
+    let line = next_message(&mut socket).await.into_data();
+    assert!(line.starts_with(b"\x02knot: the space was stopped"), "{line:?}");
+    assert_eq!(last_message(&mut socket).await, json!({"exit": {"signal": 15}}));
 }
 
 #[tokio::test]

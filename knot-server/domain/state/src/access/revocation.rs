@@ -10,7 +10,7 @@ use knot_core::{
 };
 
 use super::{caller::Caller, isolation::may_enter, permissions};
-use crate::app::App;
+use crate::{app::App, auth::Credential};
 
 /// How often to recheck the credential of an open connection: some expire without any change of
 /// data.
@@ -31,6 +31,43 @@ impl Caller {
     /// Waits until the credential is no longer valid, or the user may no longer enter a space.
     pub async fn access_revoked(&self, app: &App, space: Id<Space>) {
         self.until_revoked(app, Some(space), || self.may_still_enter(app, space)).await;
+    }
+
+    /// Like [`Caller::access_revoked`], and returns the cause. It fits into the 123 bytes of a WebSocket's close frame.
+    pub async fn access_lost(&self, app: &App, space: Id<Space>) -> &'static str {
+        let before = app.replica.get(space);
+        self.access_revoked(app, space).await;
+        if self.now(app).is_none() {
+            return self.why_invalid(app);
+        }
+        let is_guest = |space: &Space| space.shared_with().any(|user| user == self.user);
+        match (before.as_deref(), app.replica.get(space).as_deref()) {
+            (_, None) => "the space was deleted",
+            (Some(before), Some(now)) if before.owner() != now.owner() => {
+                "the space was given to another user: ask its new owner to share it"
+            }
+            (Some(before), Some(now)) if is_guest(before) && !is_guest(now) => {
+                "the space is no longer shared with you: ask its owner"
+            }
+            _ => "you no longer have access to the space: ask its owner or an admin",
+        }
+    }
+
+    /// Returns why the credential is no longer valid.
+    fn why_invalid(&self, app: &App) -> &'static str {
+        match (app.replica.get(self.user), self.credential) {
+            (None, _) => "your account was deleted: ask an admin",
+            (Some(user), _) if !user.disabled.is_empty() => {
+                "your account was disabled: ask an admin"
+            }
+            (_, Credential::Token { token, .. }) if app.replica.get(token).is_none() => {
+                "your API token was deleted: sign in again"
+            }
+            (_, Credential::Token { .. }) => {
+                "your API token has expired or was revoked: sign in again"
+            }
+            _ => "your session has ended: sign in again",
+        }
     }
 
     /// Returns whether the credential is still valid, and the user may still enter a space.

@@ -36,7 +36,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, PING_INTERVAL};
+use super::websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, PING_INTERVAL, space_end};
 
 /// Maximum size of a message from a client, in bytes.
 const MAX_MESSAGE: usize = 1 << 20;
@@ -58,7 +58,6 @@ enum End {
     Failed(&'static str),
 }
 
-const ACCESS_REVOKED: &str = "your session has ended, or you no longer have access to the space";
 const AGENT_LOST: &str = "lost the connection to the space's agent";
 
 /// What a stream carries.
@@ -97,6 +96,7 @@ impl Bridge {
 
     async fn run(self, socket: WebSocket, reader: AgentReader, writer: AgentWriter) {
         let (mut sink, mut stream) = socket.split();
+        let before = self.app.replica.get(self.space);
         let copied = async {
             let blocked = AtomicBool::new(false);
             match self.kind {
@@ -113,12 +113,15 @@ impl Bridge {
         let end = tokio::select! {
             end = copied => end,
             reason = self.app.drained() => End::Failed(reason.message()),
-            () = self.caller.access_revoked(&self.app, self.space) => End::Failed(ACCESS_REVOKED),
+            why = self.caller.access_lost(&self.app, self.space) => End::Failed(why),
         };
         let (code, reason) = match end {
             End::Client => return,
             End::Done => (close_code::NORMAL, "ended"),
-            End::Failed(why) => (close_code::AWAY, why),
+            End::Failed(why) => {
+                let ended = before.and_then(|before| space_end(&self.app, &before));
+                (close_code::AWAY, ended.filter(|_| why == AGENT_LOST).unwrap_or(why))
+            }
         };
         let frame = CloseFrame { code, reason: reason.into() };
         let closed = async {

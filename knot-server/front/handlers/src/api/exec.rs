@@ -17,7 +17,7 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
-use knot_api::exec::{ClientMessage, ERROR_OUTPUT, OUTPUT, Open, ServerMessage};
+use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
 use knot_core::{
     agent::{self, FromAgent, MAX_CHUNK, ToAgent},
     model,
@@ -34,8 +34,8 @@ use tokio::{sync::mpsc, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::websocket::{
-    ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, MAX_MESSAGE, OPEN_TIMEOUT,
-    PING_INTERVAL, Upgrade, client_idle, ended, read_frames,
+    CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, MAX_MESSAGE, OPEN_TIMEOUT, PING_INTERVAL,
+    Upgrade, client_idle, ended, read_frames, space_end,
 };
 use crate::api::endpoint::handlers;
 
@@ -114,6 +114,7 @@ impl Bridge {
                 return close(sink, stream, ServerMessage::Failed(why)).await;
             }
         };
+        let newline = if run.terminal.is_some() { "\r\n" } else { "\n" };
         let (mut sink, mut stream) = socket.split();
         let activity = ClientActivity::default();
         let (sender, mut frames) = mpsc::channel(FRAME_QUEUE_CAPACITY);
@@ -124,8 +125,8 @@ impl Bridge {
             let revoked = async {
                 tokio::select! {
                     reason = self.app.drained() => End::Failed(reason.message().to_owned()),
-                    () = self.caller.access_revoked(&self.app, self.space.id()) =>
-                        End::Failed(ACCESS_REVOKED.to_owned()),
+                    why = self.caller.access_lost(&self.app, self.space.id()) =>
+                        End::Failed(why.to_owned()),
                     () = client_idle(&activity) => End::Client,
                 }
             };
@@ -136,6 +137,7 @@ impl Bridge {
                     // later.
                     Err(End::Failed(why)) => {
                         let reason = timeout(CLOSE_TIMEOUT, &mut revoked).await;
+                        let why = space_end(&self.app, &self.space).map_or(why, str::to_owned);
                         Err(reason.unwrap_or(End::Failed(why)))
                     }
                     last => last,
@@ -152,6 +154,13 @@ impl Bridge {
         }
         // If the stream ends before the command, the agent closes its pipes or its terminal.
         drop((reader, writer));
+        // A stop sends signals, so the command usually ends before the connection does.
+        if matches!(last, Ok(ServerMessage::Exit(Ended::Signal(_) | Ended::Code(129..))))
+            && let Some(why) = space_end(&self.app, &self.space)
+        {
+            let line = binary(ERROR_OUTPUT, format!("knot: {why}{newline}").as_bytes());
+            timeout(CLOSE_TIMEOUT, sink.send(line)).await.ok();
+        }
         match last {
             Ok(last) => close(sink, stream, last).await,
             Err(End::Failed(why)) => close(sink, stream, ServerMessage::Failed(why)).await,

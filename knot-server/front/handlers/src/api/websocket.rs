@@ -9,6 +9,8 @@ use axum::{
 use knot_api::exec::Ended;
 use knot_core::{
     agent::Exit,
+    model::{DesiredState, Space},
+    replica::Doc,
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_state::{
@@ -36,9 +38,6 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many frames from the agent may wait for the client.
 pub(super) const FRAME_QUEUE_CAPACITY: usize = 4;
-/// Tells a client that it has lost access to the space.
-pub(super) const ACCESS_REVOKED: &str = "your session has ended, or you no longer have access to \
-                                         the space: sign in again, or ask its owner";
 
 /// A WebSocket request from a page of this server, or from a program with an API token.
 pub(super) struct Upgrade(pub(super) WebSocketUpgrade);
@@ -71,6 +70,15 @@ impl FromRequestParts<App> for Upgrade {
             )
         })
     }
+}
+
+/// Returns the request that has ended a space since it was like `before`, if there is one.
+pub(super) fn space_end(app: &App, before: &Doc<Space>) -> Option<&'static str> {
+    let Some(now) = app.replica.get(before.id()) else { return Some("the space was deleted") };
+    if now.desired == DesiredState::Stopped && before.desired != now.desired {
+        return Some("the space was stopped");
+    }
+    (now.restart > before.restart).then_some("the space was restarted")
 }
 
 /// Waits until the client has been idle for too long.

@@ -43,8 +43,8 @@ use uuid::Uuid;
 
 use super::input::{AgentMessage, Input};
 use crate::api::websocket::{
-    ACCESS_REVOKED, CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, OPEN_TIMEOUT,
-    PING_INTERVAL, client_idle, ended, read_frames,
+    CLOSE_TIMEOUT, ClientActivity, FRAME_QUEUE_CAPACITY, OPEN_TIMEOUT, PING_INTERVAL, client_idle,
+    ended, read_frames,
 };
 
 /// How long to try to reach the agent again before the client is disconnected.
@@ -172,8 +172,8 @@ impl Bridge {
                     end = self.stay_attached(position, &mut sink, &client) => end,
                     end = client.receive(&mut stream) => end,
                     reason = self.drained_in_turn() => draining(reason, self.failover),
-                    () = self.caller.access_revoked(&self.app, self.space.id()) =>
-                        closed(Reason::AccessLost, ACCESS_REVOKED),
+                    why = self.caller.access_lost(&self.app, self.space.id()) =>
+                        closed(Reason::AccessLost, why),
                     () = client_idle(&client.activity) => End::Client,
                 }
             }
