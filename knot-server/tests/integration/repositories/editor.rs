@@ -54,7 +54,9 @@ async fn edit(browser: &mut Browser, page: &str, text: &str) {
     browser.open(page).await;
     follow(browser, "#editor[href]").await;
     browser.click(".explorer-item[aria-label*='index.html']").await;
-    browser.until("document.querySelector('.editor-instance .view-line')?.innerText").await;
+    browser
+        .until("document.querySelector('.editor-instance .view-line')?.innerText.includes('page')")
+        .await;
     press(browser, "1", "Digit1", b'1').await;
     browser.until("document.activeElement.closest('.editor-instance')").await;
     browser.write(text).await;
