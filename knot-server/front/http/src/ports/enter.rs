@@ -11,9 +11,10 @@ use axum::{
     response::Response,
 };
 use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_reconciler::indexes::Among;
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
-    access::{Caller, Lookup, may_enter},
+    access::{Caller, Lookup, lookup::user_name, may_enter},
     app::{App, PortSettings, ports::address},
     auth::{self, cookies::cookie},
     problem::Code,
@@ -26,7 +27,7 @@ use super::{
     request::{
         self, PASS_COOKIE, PortError, PortRequest, RequestUrl, ResolvedPort, redirect, set_cookie,
     },
-    resolve::may_open,
+    resolve::{find_given_away, may_open},
 };
 use crate::html::{LocalPath, in_query};
 
@@ -126,6 +127,15 @@ pub async fn enter(State(app): State<App>, parts: Parts) -> Response {
     response.unwrap_or_else(|reply| reply.respond(&parts.method, &parts.headers, None))
 }
 
+/// Redirects the owner of a space from an address that names a former owner.
+fn to_new_address(app: &App, caller: &Caller, target: &PortRequest, to: &Uri) -> Option<Response> {
+    let (space, port) = find_given_away(app, target.address.as_ref()?, Among::Owner(caller.user))?;
+    let (name, owner) = (Lookup::new(app).space_name(&space), user_name(app, space.owner()));
+    let base = app.ports()?.port_url(port, space.id(), &name, &owner)?;
+    let path = target.inner(to.path_and_query()?.as_str());
+    Some(redirect(&format!("{base}{}", path.strip_prefix('/').unwrap_or(path))))
+}
+
 async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> {
     let settings = app.ports().ok_or_else(ErrorReply::not_found)?;
     let Query(EnterQuery { to, ties }) =
@@ -143,7 +153,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
         Err(PortError::Closed(space, reply)) if may_enter(app, &caller, &space) => {
             return Err(reply);
         }
-        _ => return Err(ErrorReply::not_found()),
+        _ => return to_new_address(app, &caller, &target, &to).ok_or_else(ErrorReply::not_found),
     };
     let ticket = auth::ports::ticket(
         &app.keys,

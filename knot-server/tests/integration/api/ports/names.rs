@@ -41,6 +41,20 @@ async fn without_a_domain_ports_are_served_below_a_path() {
 }
 
 #[tokio::test]
+async fn the_address_of_a_former_owner_redirects_only_the_new_one() {
+    let fixture = Fixture::start().await;
+    let path = format!("/spaces/{}", fixture.space);
+    fixture.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    fixture.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    let (moved, _) = fixture.visit_knot(&fixture.session_cookie("bert").await, "/echo?a=1").await;
+    assert_eq!(location(&moved), fixture.origin().replace("anna", "bert") + "/echo?a=1");
+    let (refused, _) = fixture.visit_knot(&fixture.session_cookie("anna").await, "/echo").await;
+    assert_eq!(refused.status, StatusCode::NOT_FOUND);
+    let check = format!("http://{}/ports/check?domain={}", fixture.address, fixture.host());
+    assert_eq!(http().get(check).send().await.unwrap().status(), StatusCode::OK);
+}
+
+#[tokio::test]
 async fn an_alternative_name_of_a_space_opens_its_port() {
     let fixture = Fixture::start().await;
     let edit = fixture.anna.request(Method::PATCH, &format!("/spaces/{}", fixture.space));
