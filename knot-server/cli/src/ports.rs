@@ -89,6 +89,7 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
     context.output.show(&response.raw, |colour| {
         let lack_urls = response.value.lack_urls();
         let Ports { ports, any_port, any_url, .. } = response.value;
+        let uses_tls = any_url.as_ref().is_some_and(|url| url.starts_with("https:"));
         let at = any_url.map(|url| format!(" at {url}")).unwrap_or_default();
         let mut more = match (any_port, ports.is_empty()) {
             (true, true) => format!("You can open any port{at}; the template names none\n"),
@@ -96,6 +97,9 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
             (false, true) => "The space's template exposes no ports\n".to_owned(),
             (false, false) => String::new(),
         };
+        if uses_tls {
+ more += "Start your program first: an unused port may have no certificate yet\n";
+}
         if lack_urls {
             more += "Ports get a URL once an admin sets `ports.domain`; until then, use `knot port-forward`\n";
         }
