@@ -3,7 +3,8 @@
 //! It accepts connections only from its space. Each begins with a port as `u16`. The attendant connects to that port on
 //! loopback, confirms with one byte, and then relays.
 //!
-//! Port 0 begins the one control connection. Each request there is a line with the host names to withdraw.
+//! Port 0 begins the one control connection. Each request there is a line with the host names to withdraw, or `?` to leave
+//! out the sockets on loopback.
 //! The response lists the sockets that listen: their number as `u16`, and for each the inode as `u64` and the port.
 //! That connection ends with the service, before an engine can give its address to another container.
 
@@ -30,14 +31,19 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{hosts, listeners, neighbours::CONTROL};
+use crate::{
+    hosts,
+    listeners::{self, LOOPBACK},
+    neighbours::{CONTROL, WITHOUT_LOOPBACK},
+};
 
 /// The first argument that starts an attendant, and prints its port. The address of the space follows, and then the
 /// argument of [`hosts::ADD_HOSTS`].
 pub const ARGUMENT: &str = "--attend";
 /// Maximum length of a request, in bytes.
 const MAX_REQUEST: u64 = 64 << 10;
-/// Maximum number of relayed connections. Each has two of the usual 1,024 file descriptors.
+/// Maximum number of relayed connections. Each has two of the usual 1,024 file descriptors. Further ones wait
+/// to be accepted.
 const MAX_RELAYS: usize = 480;
 /// How long a connection may take to name its port.
 const GREETING_LIMIT: Duration = Duration::from_secs(120);
@@ -47,7 +53,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BOOT_LIMIT: Duration = Duration::from_secs(10);
 /// How often to check for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
 /// Starts an attendant. With only the address of the space, this process is the attendant, and stdin is its socket.
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -112,12 +117,15 @@ async fn accept(
 ) {
     let mut relays = JoinSet::<io::Result<()>>::new();
     loop {
+        if relays.len() >= MAX_RELAYS {
+            relays.join_next().await;
+        }
         let Ok((stream, peer)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
         while relays.try_join_next().is_some() {}
-        if peer.ip() == space && relays.len() < MAX_RELAYS {
+        if peer.ip() == space {
             relays.spawn(relay(stream, control.clone()));
         }
     }
@@ -151,12 +159,13 @@ async fn report(mut control: mpsc::Receiver<TcpStream>, own_port: u16) -> io::Re
 }
 
 fn respond(request: &str, own_port: u16) -> io::Result<Vec<u8>> {
-    hosts::withdraw(&Vec::from_iter(request.split_whitespace().map(str::to_owned))).ok();
     let mut sockets = listeners::sockets();
-    // Docker's name server has another loopback address.
-    sockets.retain(|(_, at)| {
-        at.port() != own_port && (!at.ip().is_loopback() || LOOPBACK.contains(&at.ip()))
-    });
+    sockets.retain(|(_, at)| at.port() != own_port && !listeners::may_be_of_engine(*at));
+    if request.trim() == WITHOUT_LOOPBACK {
+        sockets.retain(|(_, at)| !at.ip().is_loopback());
+    } else {
+        hosts::withdraw(&Vec::from_iter(request.split_whitespace().map(str::to_owned))).ok();
+    }
     let count = u16::try_from(sockets.len()).map_err(io::Error::other)?;
     let mut response = count.to_be_bytes().to_vec();
     for (inode, address) in sockets {
@@ -182,7 +191,9 @@ mod tests {
         let service = json!({"name": "web", "address": "127.0.0.1", "attendant": at.port()});
         let all =
             Neighbours::start(serde_json::from_value(json!({"services": [service]})).unwrap());
-        let mut stream = all.connect(program.local_addr().unwrap().port()).await.unwrap();
+        let port = program.local_addr().unwrap().port();
+        assert!(!all.ports_at(space).await.unwrap().contains(&port));
+        let mut stream = all.connect(port).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), at);
         program.accept().await.unwrap().0.write_u8(7).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), 7);

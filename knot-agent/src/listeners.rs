@@ -1,4 +1,7 @@
-//! Finds the TCP ports on which the space's programs listen. It looks only when a server asks.
+//! Finds the TCP ports on which the space's programs listen. It looks only when asked.
+//!
+//! It never connects to them, because some programs accept only one connection. It learns their protocols from the
+//! connections of users.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -7,7 +10,6 @@ use std::{
     os::unix::fs::MetadataExt as _,
     sync::Arc,
     thread,
-    time::Duration,
 };
 
 use knot_protocol::agent::query::{Listener, MAX_LISTENERS, is_known_without_http};
@@ -16,25 +18,18 @@ use rustix::{
     process::{Gid, Uid, geteuid, getpid},
     thread::{set_thread_res_gid, set_thread_res_uid},
 };
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    task::{JoinSet, spawn_blocking},
-    time::timeout,
-};
+use tokio::task::spawn_blocking;
 
 use crate::{neighbours, processes};
 
-/// The programs that get no probe: databases, and tools that end after their first connection.
+/// The programs that a browser has no use for.
 const WITHOUT_HTTP: &str = "dlv gdbserver lldb-server mariadbd memcached mongod mysqld nc nc.openbsd \
     nc.traditional ncat netcat postgres rdbg redis-server socat sshd valkey-server";
-/// A request that every web server answers at once, without running a page.
-const PROBE: &[u8] =
-    b"OPTIONS * HTTP/1.1\r\nHost: localhost\r\nUser-Agent: knot-agent\r\nConnection: close\r\n\r\n";
-/// How long a list waits for its probes. A later list has the results of slower ones.
-const PROBE_PATIENCE: Duration = Duration::from_millis(300);
-/// How long a program may take to answer. Some listen long before they are ready.
-const PROBE_LIMIT: Duration = Duration::from_secs(120);
+/// The beginning of a response of HTTP/1.
+const HTTP: &[u8] = b"HTTP/";
+/// The addresses of `localhost`.
+pub(crate) const LOOPBACK: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
 /// The ports of a space.
 #[derive(Debug)]
@@ -64,27 +59,47 @@ impl Listeners {
                 }
             }
         }
-        let mut probes = JoinSet::new();
-        {
-            let mut all = self.sockets.lock();
-            all.retain(|inode, _| sockets.contains_key(inode));
-            for (inode, address) in sockets {
-                all.entry(inode).or_insert_with(|| {
-                    let listener =
-                        describe(address.port(), owners.remove(&inode), self.owns_network)?;
-                    if listener.speaks_http.is_none() {
-                        probes.spawn(probe(Arc::clone(&self.sockets), inode, address));
-                    }
-                    Some(listener)
-                });
-            }
+        let mut all = self.sockets.lock();
+        all.retain(|inode, _| sockets.contains_key(inode));
+        for (inode, address) in sockets {
+            all.entry(inode)
+                .or_insert_with(|| describe(address, owners.remove(&inode), self.owns_network));
         }
-        timeout(PROBE_PATIENCE, async { while probes.join_next().await.is_some() {} }).await.ok();
-        probes.detach_all();
-        let all = self.sockets.lock();
         let by_port: BTreeMap<_, _> =
             all.values().flatten().map(|one| (one.port, one.clone())).collect();
-        by_port.into_values().take(MAX_LISTENERS).collect()
+        by_port.into_values().take(MAX_LISTENERS).map(with_default_protocol).collect()
+    }
+
+    /// Returns the address of a listener of the space that `localhost` does not reach.
+    pub(crate) async fn other_address(&self, port: u16) -> Option<SocketAddr> {
+        let mut found = spawn_blocking(sockets).await.ok()?;
+        found.retain(|(_, at)| {
+            at.port() == port && !at.ip().is_unspecified() && !LOOPBACK.contains(&at.ip())
+        });
+        if found.iter().any(|(inode, _)| !self.sockets.lock().contains_key(inode)) {
+            self.list().await;
+        }
+        let all = self.sockets.lock();
+        found
+            .into_iter()
+            .find(|(inode, _)| matches!(all.get(inode), Some(Some(_))))
+            .map(|(_, at)| at)
+    }
+
+    /// Returns a function that learns the protocol of a port from the bytes that it sends on one connection.
+    pub(crate) fn observer(&self, port: u16) -> impl FnMut(&[u8]) + Send + use<> {
+        let (all, mut first) = (Arc::clone(&self.sockets), Vec::<u8>::new());
+        move |bytes: &[u8]| {
+            let missing = HTTP.len() - first.len();
+            first.extend(bytes.iter().take(missing));
+            if missing == 0 || first.len() < HTTP.len() {
+                return;
+            }
+            for listener in all.lock().values_mut().flatten().filter(|one| one.port == port) {
+                // A web server may speak other protocols too.
+                listener.speaks_http = Some(first == HTTP || listener.speaks_http == Some(true));
+            }
+        }
     }
 }
 
@@ -95,39 +110,32 @@ enum Owner {
 }
 
 /// Returns `None` for a socket that users must not see.
-fn describe(port: u16, owner: Option<Owner>, owns_network: bool) -> Option<Listener> {
+fn describe(address: SocketAddr, owner: Option<Owner>, owns_network: bool) -> Option<Listener> {
     let mut listener = Listener::default();
-    listener.port = port;
+    listener.port = address.port();
     listener.program = match owner {
         Some(Owner::Program(name)) => name,
-        None if owns_network => String::new(),
+        None if owns_network && !may_be_of_engine(address) => String::new(),
         None | Some(Owner::Agent) => return None,
     };
-    let is_known = WITHOUT_HTTP.split(' ').any(|name| name == listener.program);
-    listener.speaks_http = (is_known || is_known_without_http(port)).then_some(false);
     Some(listener)
+}
+
+/// Presumes HTTP for an unknown program that has sent nothing yet. Otherwise servers would offer no link to it.
+fn with_default_protocol(mut listener: Listener) -> Listener {
+    let is_known = WITHOUT_HTTP.split(' ').any(|name| name == listener.program)
+        || is_known_without_http(listener.port);
+    listener.speaks_http = listener.speaks_http.or(Some(!is_known));
+    listener
+}
+
+/// Returns whether a socket has an unusual loopback address, as Docker's name server does.
+pub(crate) fn may_be_of_engine(address: SocketAddr) -> bool {
+    address.ip().is_loopback() && !LOOPBACK.contains(&address.ip())
 }
 
 fn is_in_container() -> bool {
     processes::is_init() && std::path::Path::new("/.knot/agent").exists()
-}
-
-async fn probe(all: Arc<Mutex<HashMap<u64, Option<Listener>>>>, inode: u64, address: SocketAddr) {
-    let ask = async {
-        let mut stream = match neighbours::OF_SPACE.get() {
-            Some(services) if !address.ip().is_loopback() => {
-                services.connect(address.port()).await?
-            }
-            _ => TcpStream::connect(address).await.ok()?,
-        };
-        let mut reply = [0; 5];
-        stream.write_all(PROBE).await.ok()?;
-        stream.read_exact(&mut reply).await.ok().map(|_| reply)
-    };
-    let speaks_http = timeout(PROBE_LIMIT, ask).await == Ok(Some(*b"HTTP/"));
-    if let Some(Some(listener)) = all.lock().get_mut(&inode) {
-        listener.speaks_http = Some(speaks_http);
-    }
 }
 
 /// Returns the inodes and addresses of the listening sockets in this network namespace.
@@ -138,9 +146,9 @@ pub(crate) fn sockets() -> Vec<(u64, SocketAddr)> {
     all.take(16 * MAX_LISTENERS).collect()
 }
 
-/// Returns the sockets that loopback reaches, and the owners of those that are not `known`.
+/// Returns the listening sockets, and the owners of those that are not `known`.
 fn look(known: &BTreeSet<u64>) -> (BTreeMap<u64, SocketAddr>, HashMap<u64, Owner>) {
-    let sockets: BTreeMap<_, _> = sockets().into_iter().filter_map(on_loopback).collect();
+    let sockets: BTreeMap<_, _> = sockets().into_iter().collect();
     let mut owners = HashMap::new();
     if sockets.keys().all(|inode| known.contains(inode)) {
         return (sockets, owners);
@@ -175,17 +183,6 @@ fn parse(line: &str) -> Option<(u64, SocketAddr)> {
     let host =
         host.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?.to_canonical();
     Some((inode.parse().ok()?, SocketAddr::new(host, u16::from_str_radix(port, 16).ok()?)))
-}
-
-/// Returns a socket with the loopback address that reaches it, if one does.
-fn on_loopback((inode, address): (u64, SocketAddr)) -> Option<(u64, SocketAddr)> {
-    let host = match address.ip() {
-        host @ IpAddr::V6(Ipv6Addr::LOCALHOST) => host,
-        // A container may lack `::1`, and still listen on `::`.
-        host if host.is_unspecified() || host == Ipv4Addr::LOCALHOST => Ipv4Addr::LOCALHOST.into(),
-        _ => return None,
-    };
-    Some((inode, SocketAddr::new(host, address.port())))
 }
 
 /// Returns the inodes of a process's sockets.
@@ -229,23 +226,40 @@ mod tests {
 
     #[test]
     fn a_socket_of_an_unknown_program_counts_only_in_the_network_of_the_space() {
-        assert!(describe(8_000, None, true).is_some());
-        assert!(describe(8_000, None, false).is_none());
-        assert!(describe(8_000, Some(Owner::Program("node".to_owned())), false).is_some());
+        let [own, dns] =
+            ["172.18.0.2:8000", "127.0.0.11:40001"].map(|at| at.parse::<SocketAddr>().unwrap());
+        assert!(describe(own, None, true).is_some());
+        assert!(describe(own, None, false).is_none());
+        assert!(describe(dns, None, true).is_none());
+        assert!(describe(own, Some(Owner::Program("node".to_owned())), false).is_some());
     }
 
     #[test]
-    fn only_listeners_that_loopback_reaches_count() {
+    fn the_first_bytes_of_a_connection_show_the_protocol() {
+        let all = Listeners::new(true);
+        all.sockets.lock().insert(1, describe((Ipv4Addr::LOCALHOST, 80).into(), None, true));
+        let after = |chunks: &[&str]| {
+            let mut observe = all.observer(80);
+            chunks.iter().for_each(|chunk| observe(chunk.as_bytes()));
+            all.sockets.lock()[&1].as_ref().unwrap().speaks_http
+        };
+        assert_eq!(after(&[""]), None);
+        assert_eq!(after(&["+hello", "HTTP/"]), Some(false));
+        assert_eq!(after(&["HT", "TP/1.1 200"]), Some(true));
+        assert_eq!(after(&["+hello"]), Some(true));
+    }
+
+    #[test]
+    fn only_listeners_count() {
         let port = |local: &str, state: &str| {
             let line = format!(
                 "0: {local} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000 0 0 77 1"
             );
-            parse(&line).and_then(on_loopback).map(|(inode, address)| format!("{inode} {address}"))
+            parse(&line).map(|(inode, address)| format!("{inode} {address}"))
         };
-        assert_eq!(port("00000000:1F40", "0A").unwrap(), "77 127.0.0.1:8000");
+        assert_eq!(port("00000000:1F40", "0A").unwrap(), "77 0.0.0.0:8000");
         assert_eq!(port("00000000000000000000000001000000:0050", "0A").unwrap(), "77 [::1]:80");
         assert_eq!(port("0000000000000000FFFF00000100007F:0050", "0A").unwrap(), "77 127.0.0.1:80");
-        // A connection, and the name server of Docker.
-        assert_eq!([port("0100007F:1F40", "01"), port("0B00007F:9C41", "0A")], [None, None]);
+        assert_eq!(port("0100007F:1F40", "01"), None);
     }
 }

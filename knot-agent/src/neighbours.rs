@@ -24,6 +24,8 @@ use crate::hosts;
 
 /// The port with which the control connection to an attendant begins.
 pub(crate) const CONTROL: u16 = 0;
+/// The request for only those sockets that other containers reach. It is no host name.
+pub(crate) const WITHOUT_LOOPBACK: &str = "?";
 /// How long the attendants may take to list their ports. A backup pauses services.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a request to withdraw names waits for a paused service.
@@ -121,6 +123,15 @@ impl Neighbours {
             }
         }
         found
+    }
+
+    /// Returns the ports that listen on the address of a service; `None` if no attendant runs there. It waits while
+    /// the service is paused.
+    pub(crate) async fn ports_at(&self, address: IpAddr) -> Option<Vec<u16>> {
+        let (_, requests) = self.services.iter().find(|(one, _)| one.address == address)?;
+        let (sender, response) = oneshot::channel();
+        requests.send((vec![WITHOUT_LOOPBACK.to_owned()], sender)).await.ok()?;
+        Some(response.await.ok()?.into_iter().map(|(_, port)| port).collect())
     }
 
     /// Connects to the service that a port belongs to.

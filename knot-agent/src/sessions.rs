@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use knot_admission::Admission;
 use knot_protocol::{
     agent::{Answer, CommandSpec, FromAgent, Open, Refusal, files::Request, query::Query},
     clock::Timestamp,
@@ -29,7 +30,7 @@ use knot_protocol::{
 };
 use quinn::{RecvStream, SendStream};
 use serde::Serialize;
-use tokio::{io::AsyncRead, sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{io::AsyncRead, task::spawn_blocking, time::timeout};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -38,8 +39,8 @@ use tokio_util::{
 pub(crate) use self::sftp::rescue;
 pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{
-    connect::connect, datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources,
-    sockets::Sockets, terminals::Terminals,
+    datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources, sockets::Sockets,
+    terminals::Terminals,
 };
 use crate::{
     activity::Activity, advice, children::Children, files::Trees, program::CommandContext, pulse,
@@ -48,6 +49,10 @@ use crate::{
 
 /// Maximum number of simultaneous sessions.
 pub const MAX_SESSIONS: usize = 1_000;
+/// Maximum number of further sessions that wait.
+const MAX_WAITING: usize = 1_000;
+/// How long each may wait. A server expects an answer within 12 s.
+const MAX_WAIT: Duration = Duration::from_secs(10);
 /// How long the last frame of a session may take to reach the server if the agent stops.
 const FINAL_FRAME_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -69,7 +74,7 @@ struct Shared {
     reception: OnceLock<Reception>,
     sources: OnceLock<Arc<Sources>>,
     widenable: Widenable,
-    slots: Semaphore,
+    slots: Admission<()>,
     tasks: TaskTracker,
     /// Cancelled when the processes of the space get SIGTERM.
     stopping: CancellationToken,
@@ -126,7 +131,7 @@ impl Sessions {
             stopping: CancellationToken::new(),
             closing_terminals: CancellationToken::new(),
             widenable: Widenable::default(),
-            slots: Semaphore::new(MAX_SESSIONS),
+            slots: Admission::lasting(MAX_SESSIONS, MAX_WAITING, MAX_WAIT),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),
         }))
@@ -221,7 +226,7 @@ impl Shared {
         (send, mut receive): Streams,
         lost: &CancellationToken,
     ) -> Result<(), Disconnected> {
-        let slot = self.slots.try_acquire();
+        let slot = self.slots.admit(&[], &knot_admission::Activity::start());
         let mut first = read_first(&mut receive).await?;
         if let First::Lanes(Opening::Lane(lane)) = first {
             drop(slot);
@@ -240,8 +245,16 @@ impl Shared {
             First::Unreadable(why) => return finish(send, &FromAgent::Failed(why)).await,
             First::Lanes(_) => return Err(Disconnected),
         };
+        let slot = match slot {
+            Some(slot) => Ok(slot),
+            None => {
+                self.shutdown.run_until_cancelled(self.slots.wait(&[])).await.ok_or(Disconnected)?
+            }
+        };
         let Ok(_slot) = slot else {
-            tracing::warn!(limit = MAX_SESSIONS, "session refused");
+            if self.slots.should_warn() {
+                tracing::warn!(limit = MAX_SESSIONS, "session refused");
+            }
             let why = format!("{MAX_SESSIONS} sessions are open in this space: close some");
             return match open {
                 Open::Exec(_) => finish(send, &FromAgent::Failed(why)).await,
@@ -267,7 +280,7 @@ impl Shared {
         let _visit = self.reception.get().filter(|_| is_visit).map(Reception::visit);
         match open {
             Open::Exec(spec) => self.run(&spec, send, receive).await,
-            Open::Connect(target) => match connect(&target).await {
+            Open::Connect(target) => match self.connect(&target).await {
                 Ok(connection) => self.proxy(connection, send, receive).await,
                 Err(refused) => refuse(send, refused).await,
             },

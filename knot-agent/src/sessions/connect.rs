@@ -17,10 +17,10 @@ use tokio::{
     net::{TcpStream, UnixStream},
     time::{sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{io::InspectReader, sync::CancellationToken};
 
 use super::{Disconnected, Refused, Shared, answer};
-use crate::{activity::Activity, dns, neighbours};
+use crate::{activity::Activity, dns, listeners::Listeners, neighbours};
 
 /// How long a connection may take to be established.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,11 +52,18 @@ impl From<UnixStream> for Connection {
     }
 }
 
-/// Connects to `target`.
-pub(super) async fn connect(target: &Target) -> Result<Connection, Refused> {
+/// Connects to `target`. `listeners` is set if that is a port of the space itself.
+async fn connect(target: &Target, listeners: Option<&Listeners>) -> Result<Connection, Refused> {
     let connecting = async {
         match target {
-            Target::Tcp { host, port } => Ok(tcp(host, *port).await?.into()),
+            Target::Tcp { host, port } => {
+                let mut connection = Connection::from(tcp(host, *port, listeners).await?);
+                if let Some(listeners) = listeners {
+                    connection.reader =
+                        Box::new(InspectReader::new(connection.reader, listeners.observer(*port)));
+                }
+                Ok(connection)
+            }
             Target::Unix(path) => {
                 let stream = UnixStream::connect(path).await;
                 stream.map(Connection::from).map_err(|error| refused(path, &error))
@@ -69,7 +76,11 @@ pub(super) async fn connect(target: &Target) -> Result<Connection, Refused> {
     })
 }
 
-async fn tcp(host: &str, port: u16) -> Result<TcpStream, Refused> {
+fn is_localhost(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || matches!(host, "" | "127.0.0.1" | "::1" | "[::1]")
+}
+
+async fn tcp(host: &str, port: u16, listeners: Option<&Listeners>) -> Result<TcpStream, Refused> {
     let mut first_error = None;
     for address in addresses(host).await? {
         match TcpStream::connect((address, port)).await {
@@ -78,11 +89,17 @@ async fn tcp(host: &str, port: u16) -> Result<TcpStream, Refused> {
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
+    if let Some(listeners) = listeners
+        && let Some(address) = listeners.other_address(port).await
+        && let Ok(stream) = TcpStream::connect(address).await
+    {
+        return Ok(stream);
+    }
     if let Some(services) = neighbours::OF_SPACE.get() {
         // The name of a service must never lead to another one, so this does not go by the address.
-        let found = match host.to_ascii_lowercase().as_str() {
-            "" | "localhost" | "127.0.0.1" | "::1" | "[::1]" => services.connect(port).await,
-            name => services.connect_by_name(name, port).await,
+        let found = match is_localhost(host) {
+            true => services.connect(port).await,
+            false => services.connect_by_name(host, port).await,
         };
         if let Some(stream) = found {
             return Ok(stream);
@@ -121,6 +138,13 @@ fn refused(target: &str, error: &io::Error) -> Refused {
 }
 
 impl Shared {
+    /// Connects to `target`. `localhost` stands for all addresses of the space and its services.
+    pub(super) async fn connect(&self, target: &Target) -> Result<Connection, Refused> {
+        let is_own = matches!(target, Target::Tcp { host, .. } if is_localhost(host));
+        let sources = self.sources.get().filter(|_| is_own);
+        connect(target, sources.map(|sources| &sources.listeners)).await
+    }
+
     /// Copies a connection's bytes in both directions until both halves have ended, or one has
     /// failed. A program's last bytes still arrive after it has closed the connection, even if it did
     /// not read all its input.

@@ -18,7 +18,12 @@ use knot_protocol::{
     wire::{MAX_AGENT_FRAME, write_frame},
 };
 use parking_lot::Mutex;
-use tokio::{io::AsyncReadExt as _, net::TcpListener, time::sleep};
+use tokio::{
+    io::AsyncReadExt as _,
+    net::TcpListener,
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::sleep,
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
@@ -41,6 +46,7 @@ pub(super) struct Listeners(Arc<Mutex<HashMap<Uuid, HashMap<u64, Waiting>>>>);
 struct Waiting {
     connection: Connection,
     _deadline: AbortOnDropHandle<()>,
+    _place: OwnedSemaphorePermit,
 }
 
 impl std::fmt::Debug for Waiting {
@@ -62,23 +68,23 @@ impl Listeners {
         waiting.map(|waiting| waiting.connection)
     }
 
-    /// Stores a connection until the server accepts it or its time is over. Returns `false` if too
-    /// many wait.
-    fn store(&self, listener: Uuid, number: u64, connection: Connection) -> bool {
+    /// Stores a connection until the server accepts it or its time is over.
+    fn store(
+        &self,
+        listener: Uuid,
+        number: u64,
+        connection: Connection,
+        place: OwnedSemaphorePermit,
+    ) {
         let all = self.clone();
         let deadline = AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(PATIENCE).await;
-            all.take(listener, number);
-        }));
-        let waiting = Waiting { connection, _deadline: deadline };
-        self.with(|all| {
-            let Some(queue) = all.get_mut(&listener) else { return false };
-            let has_room = queue.len() < ACCEPT_QUEUE_CAPACITY;
-            if has_room {
-                queue.insert(number, waiting);
+            if all.take(listener, number).is_some() {
+                tracing::warn!("forwarded connection closed: the client has not accepted it");
             }
-            has_room
-        })
+        }));
+        let waiting = Waiting { connection, _deadline: deadline, _place: place };
+        self.with(|all| all.get_mut(&listener)?.insert(number, waiting));
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut HashMap<Uuid, HashMap<u64, Waiting>>) -> T) -> T {
@@ -128,15 +134,12 @@ impl Shared {
         let _registration = Registration(&self.listeners, id);
         answer(&mut send, &Answer::Listening(bound)).await?;
         let accepted = async {
+            let places = Arc::new(Semaphore::new(ACCEPT_QUEUE_CAPACITY));
             for number in 0_u64.. {
+                // Further connections wait in the queue of the socket.
+                let Ok(place) = Arc::clone(&places).acquire_owned().await else { break };
                 let (connection, from) = listener.accept().await;
-                if !self.listeners.store(id, number, connection) {
-                    tracing::warn!(
-                        limit = ACCEPT_QUEUE_CAPACITY,
-                        "too many connections wait to be accepted: closing one"
-                    );
-                    continue;
-                }
+                self.listeners.store(id, number, connection, place);
                 self.activity.touch();
                 let (host, port) =
                     from.map_or((String::new(), 0), |from| (from.ip().to_string(), from.port()));

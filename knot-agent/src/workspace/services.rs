@@ -8,12 +8,12 @@ use std::{
 
 use knot_protocol::agent::workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts};
 use tokio::{
-    net::TcpStream,
+    task::spawn_blocking,
     time::{sleep, timeout},
 };
 
 use crate::{
-    hosts,
+    hosts, listeners,
     neighbours::{self, Neighbourhood, Neighbours},
 };
 
@@ -66,7 +66,7 @@ pub(super) async fn listening(services: &ServicePorts) {
     let listening = async {
         for (name, ports) in services.iter().filter(|(_, ports)| !ports.is_empty()) {
             let address = || hosts::address_of(name).unwrap_or(Ipv4Addr::LOCALHOST.into());
-            while address() != hosts::NOWHERE && !accepts(address(), ports).await {
+            while address() != hosts::NOWHERE && is_starting(address(), ports).await {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -78,15 +78,34 @@ pub(super) async fn listening(services: &ServicePorts) {
     }
 }
 
-async fn accepts(address: IpAddr, ports: &[u16]) -> bool {
-    // A service that shares the space's address may listen only on loopback.
-    let is_own = UdpSocket::bind((address, 0)).is_ok();
-    for port in ports {
-        if TcpStream::connect((address, *port)).await.is_ok()
-            || (is_own && TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).await.is_ok())
-        {
-            return true;
-        }
+/// Returns whether a service is known to listen on none of its ports.
+async fn is_starting(address: IpAddr, ports: &[u16]) -> bool {
+    ports_at(address).await.is_some_and(|open| !ports.iter().any(|port| open.contains(port)))
+}
+
+/// Returns the ports that listen on an address, without connecting to them.
+async fn ports_at(address: IpAddr) -> Option<Vec<u16>> {
+    if UdpSocket::bind((address, 0)).is_err() {
+        return neighbours::OF_SPACE.get()?.ports_at(address).await;
     }
-    false
+    // A service that shares the space's address may listen only on loopback.
+    let sockets = spawn_blocking(listeners::sockets).await.ok()?;
+    Some(sockets.into_iter().map(|(_, at)| at.port()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_wait_for_a_service_does_not_connect_to_it() {
+        let service = TcpListener::bind("127.0.0.1:0").unwrap();
+        service.set_nonblocking(true).unwrap();
+        let at = service.local_addr().unwrap();
+        assert!(is_starting(at.ip(), &[0]).await);
+        assert!(!is_starting(at.ip(), &[0, at.port()]).await);
+        assert!(service.accept().is_err());
+    }
 }

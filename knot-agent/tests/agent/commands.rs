@@ -164,7 +164,7 @@ async fn commands_get_the_sessions_environment_without_secrets() {
 }
 
 #[tokio::test]
-async fn sessions_beyond_the_limit_are_refused() {
+async fn sessions_beyond_the_limit_wait() {
     let (_server, _agent, link) = connected_agent().await;
     let mut waiting = Vec::new();
     for _ in 0..knot_agent::sessions::MAX_SESSIONS {
@@ -173,13 +173,14 @@ async fn sessions_beyond_the_limit_are_refused() {
         send.write_all(&[0]).await.unwrap();
         waiting.push((send, receive));
     }
-    let outcome = run(&link, &shell("true")).await;
-    assert!(outcome.failed.unwrap().starts_with("1000 sessions are open"));
-    waiting.clear();
-    within("a free session", async {
-        while run(&link, &shell("true")).await.failed.is_some() {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    let free_all = async {
+        // The reply to a later, unreadable request shows that the agent has seen the command.
+        let (mut send, mut receive) = link.connection.open_bi().await.unwrap();
+        send.write_all(&[0xff; 8]).await.unwrap();
+        within("a reply", receive.read_to_end(1 << 16)).await.ok();
+        drop(waiting);
+    };
+    let spec = shell("true");
+    let (outcome, ()) = tokio::join!(run(&link, &spec), free_all);
+    assert_eq!(outcome.failed, None);
 }

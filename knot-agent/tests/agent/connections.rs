@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use knot_protocol::{
-    agent::{Answer, Incoming, Open, Refusal, Target},
+    agent::{ACCEPT_QUEUE_CAPACITY, Answer, Incoming, Open, Refusal, Target},
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
@@ -148,6 +148,23 @@ async fn a_server_accepts_the_connections_of_a_listener() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_burst_of_connections_waits_at_a_listener() {
+    let (_server, _agent, link) = connected_agent().await;
+    let listener = Uuid::new_v4();
+    let (_send, mut receive, answer) =
+        session(&link, Open::Listen { listener, at: tcp("localhost", 0), user: None }).await;
+    let Answer::Listening(Target::Tcp { port, .. }) = answer else { panic!("{answer:?}") };
+    let mut clients = Vec::new();
+    for _ in 0..ACCEPT_QUEUE_CAPACITY + 30 {
+        clients.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
+    }
+    for _client in clients {
+        let connection = next::<Incoming>(&mut receive).await.connection;
+        assert_eq!(session(&link, Open::Accept { listener, connection }).await.2, Answer::Ready);
+    }
 }
 
 #[tokio::test]

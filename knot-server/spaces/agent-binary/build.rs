@@ -24,12 +24,13 @@ const RESULT_VARIABLE: &str = "KNOT_AGENT_BINARY";
 /// Name of the package and of its program.
 const NAME: &str = "knot-agent";
 /// The files and directories of the workspace that the agent is built from.
-const SOURCES: [&str; 7] = [
+const SOURCES: [&str; 8] = [
     "Cargo.toml",
     "Cargo.lock",
     "knot-agent/Cargo.toml",
     "knot-agent/gate",
     "knot-agent/src",
+    "knot-core/admission",
     "knot-core/input",
     "knot-core/protocol",
 ];

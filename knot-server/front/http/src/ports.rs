@@ -5,7 +5,6 @@
 //! a domain, ports are served by path on a separate listener. A port never shares an origin with
 //! knot's own pages and API, and knot's cookies and tokens never reach a space.
 
-pub(crate) mod admission;
 pub mod check;
 pub mod editor;
 pub mod enter;

@@ -9,20 +9,24 @@ use std::{
     },
 };
 
+use knot_admission::Seat;
 use knot_core::agent::TerminalSize;
 use knot_server_state::{access::Caller, app::App};
 use parking_lot::Mutex;
 use russh::{ChannelId, server};
 use tokio::{
     io::DuplexStream,
-    sync::{Semaphore, mpsc, watch},
+    sync::{mpsc, watch},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{connector::SpaceConnector, inbox::Inbox, keys::Permissions, limits::Slot};
+use super::{
+    connector::SpaceConnector,
+    inbox::Inbox,
+    keys::Permissions,
+    limits::{ChannelSeats, Slot},
+};
 
-/// Maximum number of open channels, listeners and forwarded connections.
-const MAX_CHANNELS: usize = 256;
 /// Number of signals that wait for a command that is still starting.
 const SIGNAL_QUEUE_CAPACITY: usize = 16;
 
@@ -62,7 +66,7 @@ pub(super) struct Connection {
     pub(super) revoked: CancellationToken,
     /// The latest notice for all sessions of the connection.
     pub(super) notice: watch::Sender<Option<String>>,
-    pub(super) permits: Arc<Semaphore>,
+    pub(super) seats: ChannelSeats,
     pub(super) tasks: TaskTracker,
     channels: Mutex<HashMap<ChannelId, Arc<ChannelState>>>,
     /// Tokens that close the listeners, by requested address.
@@ -89,6 +93,8 @@ pub(super) enum Listening {
 /// State of a channel, shared by the library's callbacks and the channel's task.
 pub(super) struct ChannelState {
     pub(super) inbox: Inbox,
+    /// The seat of a session, once its channel is confirmed.
+    pub(super) seat: OnceLock<Seat<()>>,
     /// Cancelled when the channel or the connection closes.
     pub(super) closed: CancellationToken,
     pub(super) size: watch::Sender<Option<TerminalSize>>,
@@ -122,12 +128,12 @@ impl Connection {
             weak: weak.clone(),
             app,
             config,
+            seats: ChannelSeats::new(peer.address),
             peer,
             login: OnceLock::new(),
             revoked: abort.child_token(),
             abort,
             notice: watch::Sender::new(None),
-            permits: Arc::new(Semaphore::new(MAX_CHANNELS)),
             tasks,
             channels: Mutex::default(),
             listeners: Mutex::default(),
@@ -145,6 +151,7 @@ impl Connection {
             let (signals, signal_queue) = mpsc::channel(SIGNAL_QUEUE_CAPACITY);
             Arc::new(ChannelState {
                 inbox: Inbox::default(),
+                seat: OnceLock::new(),
                 closed: self.abort.child_token(),
                 size: watch::Sender::new(None),
                 signals,

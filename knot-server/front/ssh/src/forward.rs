@@ -43,7 +43,7 @@ pub(super) async fn connect(
     reply: ChannelOpenHandle,
     to: Target,
 ) {
-    let Ok(_permit) = Arc::clone(&connection.permits).try_acquire_owned() else {
+    let Some(Some(_seat)) = run_until(&connection.abort, connection.seats.wait()).await else {
         return reply.reject(ChannelOpenFailure::ResourceShortage).await;
     };
     let state = connection.channel_state(channel.id());

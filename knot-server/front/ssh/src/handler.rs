@@ -101,16 +101,15 @@ impl Handler {
         let Some(request) = self.requests.remove(&channel) else {
             return session.channel_failure(channel);
         };
-        let Ok(permit) = Arc::clone(&self.connection.permits).try_acquire_owned() else {
+        let state = self.connection.open_channel_state(channel);
+        let Some(state) = state.filter(|state| state.seat.get().is_some()) else {
             return session.channel_failure(channel);
         };
         session.channel_success(channel)?;
         let connection = Arc::clone(&self.connection);
         self.connection.tasks.spawn(async move {
-            let state = connection.channel_state(channel);
             session::run(&connection, &state, request, kind).await;
             connection.close_channel(channel);
-            drop(permit);
         });
         Ok(())
     }
@@ -205,11 +204,10 @@ impl russh::server::Handler for Handler {
         session: &mut Session,
     ) -> Done {
         let id = channel.id();
-        if self.connection.permits.available_permits() <= self.requests.len() {
-            reply.reject(ChannelOpenFailure::ResourceShortage).await;
-            return Ok(());
-        }
-        self.connection.channel_state(id);
+        let connection = Arc::clone(&self.connection);
+        // No callback reports the end of a channel that got no seat.
+        self.requests.retain(|id, _| connection.open_channel_state(*id).is_some());
+        let state = connection.channel_state(id);
         let address = self.connection.peer.address;
         let from = format!("{} {}", address.ip().to_canonical(), address.port());
         // Dropping the reading half makes the library pass all data to `data`.
@@ -226,7 +224,17 @@ impl russh::server::Handler for Handler {
             modes: Vec::new(),
         };
         self.requests.insert(id, request);
-        reply.accept().await;
+        self.connection.tasks.spawn(async move {
+            if let Some(Some(seat)) =
+                state.closed.run_until_cancelled(connection.seats.wait()).await
+            {
+                state.seat.set(seat).ok();
+                reply.accept().await;
+            } else {
+                connection.close_channel(id);
+                reply.reject(ChannelOpenFailure::ResourceShortage).await;
+            }
+        });
         Ok(())
     }
 

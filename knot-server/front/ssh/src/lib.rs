@@ -124,10 +124,6 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
             tracing::debug!(%from, "SSH connection rejected, server is draining or removed");
             continue;
         }
-        let Some(slot) = limits.take(from.ip()) else {
-            tracing::debug!(%from, "SSH connection rejected, too many have not signed in");
-            continue;
-        };
         // If two partitions each created a host key, the cluster may have chosen the other one.
         if let Some(newest) = host_key::open(app.keys.keyring())
             && newest.public_key() != key.public_key()
@@ -136,10 +132,16 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
             key = newest;
         }
         disable_nagle(&stream);
-        let peer = Peer { address: from, jumped: None, depth: 0, slot: Some(slot) };
         let config = if is_in_minority(&app) { &cut_off } else { &usual };
         let (app, config, tasks) = (app.clone(), Arc::clone(config), tracker.clone());
-        tracker.spawn(lifetime::serve(app, config, tasks, stream, peer));
+        let limits = limits.clone();
+        tracker.spawn(async move {
+            let slot = run_until(&app.drain, limits.wait(from)).await.flatten();
+            if slot.is_some() && app.drain_reason().is_none() {
+                let peer = Peer { address: from, jumped: None, depth: 0, slot };
+                lifetime::serve(app, config, tasks, stream, peer).await;
+            }
+        });
     }
 }
 

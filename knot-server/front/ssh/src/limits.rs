@@ -1,80 +1,113 @@
-//! Limits the number of connections that have not signed in.
+//! Limits the connections that have not signed in, and the channels of each connection.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{net::SocketAddr, time::Duration};
 
-use parking_lot::Mutex;
+use knot_admission::{Activity, Admission, Client, Holder, Seat};
 
-/// Maximum number of such connections in total.
+/// Maximum number of connections that have not signed in.
 const MAX_CONNECTIONS: usize = 100;
 /// Maximum number per IPv4 address or IPv6 `/64`. An entire office may share one address.
 const MAX_PER_ADDRESS: usize = 20;
+/// Maximum number of open channels, listeners and forwarded connections of one connection.
+const MAX_CHANNELS: usize = 256;
+/// Maximum number of connections, or channels of one connection, that wait.
+const MAX_WAITING: usize = 1_024;
+/// How long each may wait.
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// Number of connections that have not signed in, by address.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Limits(Arc<Mutex<HashMap<IpAddr, usize>>>);
+/// The connections that have not signed in.
+#[derive(Clone)]
+pub(super) struct Limits(Admission<Source>);
 
 /// The slot of one connection. Dropping it frees the slot.
-#[derive(Debug)]
-pub(super) struct Slot {
-    limits: Limits,
-    address: IpAddr,
-}
+pub(super) type Slot = Seat<Source>;
 
-impl Limits {
-    /// Returns a slot for a new connection from `address`, or `None` if there is no room.
-    pub(super) fn take(&self, address: IpAddr) -> Option<Slot> {
-        let address = match address.to_canonical() {
-            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
-            address => address,
-        };
-        let mut counts = self.0.lock();
-        let own = counts.get(&address).copied().unwrap_or_default();
-        if own >= MAX_PER_ADDRESS || counts.values().sum::<usize>() >= MAX_CONNECTIONS {
-            return None;
-        }
-        counts.insert(address, own + 1);
-        drop(counts);
-        Some(Slot { limits: self.clone(), address })
+/// The client that a connection counts for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Source(Client);
+
+impl Holder for Source {
+    fn limit(self) -> usize {
+        MAX_PER_ADDRESS
     }
 }
 
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let mut counts = self.limits.0.lock();
-        if let Some(own) = counts.get_mut(&self.address) {
-            *own -= 1;
-            if *own == 0 {
-                counts.remove(&self.address);
-            }
+impl Default for Limits {
+    fn default() -> Self {
+        Self(Admission::lasting(MAX_CONNECTIONS, MAX_WAITING, MAX_WAIT))
+    }
+}
+
+impl Limits {
+    /// Waits for the slot of a new connection. Returns `None` if the queue rejects it.
+    pub(super) async fn wait(&self, from: SocketAddr) -> Option<Slot> {
+        let slot = self.0.wait(&[Source(from.ip().into())]).await;
+        if let Err(reason) = &slot
+            && self.0.should_warn()
+        {
+            tracing::warn!(%from, %reason, "SSH connection rejected, too many have not signed in");
         }
+        slot.ok()
+    }
+}
+
+/// The seats for the channels and listeners of one connection.
+pub(super) struct ChannelSeats {
+    admission: Admission<()>,
+    from: SocketAddr,
+}
+
+impl ChannelSeats {
+    pub(super) fn new(from: SocketAddr) -> Self {
+        Self { admission: Admission::lasting(MAX_CHANNELS, MAX_WAITING, MAX_WAIT), from }
+    }
+
+    /// Waits for a seat. Returns `None` if the queue rejects the channel.
+    pub(super) async fn wait(&self) -> Option<Seat<()>> {
+        self.logged(self.admission.wait(&[]).await.ok())
+    }
+
+    /// Takes a free seat, for a request that blocks its connection. No channel could close during a wait.
+    pub(super) fn take(&self) -> Option<Seat<()>> {
+        self.logged(self.admission.admit(&[], &Activity::start()))
+    }
+
+    fn logged(&self, seat: Option<Seat<()>>) -> Option<Seat<()>> {
+        if seat.is_none() && self.admission.should_warn() {
+            tracing::warn!(from = %self.from, "SSH channel rejected, its connection has too many");
+        }
+        seat
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
-    #[test]
-    fn the_addresses_of_an_ipv6_subnet_share_a_limit() {
+    #[tokio::test]
+    async fn a_connection_waits_only_for_those_of_its_own_subnet() {
         let limits = Limits::default();
-        let take = |address: &str| limits.take(address.parse().unwrap());
-        let _slots: Vec<_> =
-            (0..MAX_PER_ADDRESS).map(|n| take(&format!("fd00::{n}")).unwrap()).collect();
-        assert!(take("fd00::ffff").is_none());
-        assert!(take("fd00:0:0:1::1").is_some());
+        let from = |host: &str| SocketAddr::new(host.parse().unwrap(), 1);
+        let mut slots = Vec::new();
+        for n in 0..MAX_PER_ADDRESS {
+            slots.push(limits.wait(from(&format!("fd00::{n}"))).await.unwrap());
+        }
+        let mut next = limits.wait(from("fd00::ffff")).boxed();
+        assert!(next.as_mut().now_or_never().is_none());
+        assert!(limits.wait(from("fd00:0:0:1::1")).await.is_some());
+        drop(slots);
+        assert!(next.await.is_some());
     }
 
-    #[test]
-    fn each_address_has_a_limit_and_slots_are_freed() {
-        let limits = Limits::default();
-        let own: IpAddr = [192, 0, 2, 1].into();
-        let slots: Vec<_> = (0..MAX_PER_ADDRESS).map(|_| limits.take(own).unwrap()).collect();
-        assert!(limits.take(own).is_none());
-        let mapped: IpAddr = "::ffff:192.0.2.1".parse().unwrap();
-        assert!(limits.take(mapped).is_none(), "it is the same address");
-        let other = limits.take([192, 0, 2, 2].into());
-        assert!(other.is_some());
-        drop(slots);
-        assert!(limits.take(own).is_some());
+    #[tokio::test]
+    async fn a_channel_above_the_limit_waits() {
+        let seats = ChannelSeats::new("192.0.2.1:1".parse().unwrap());
+        let taken: Vec<_> = (0..MAX_CHANNELS).map(|_| seats.take().unwrap()).collect();
+        let mut next = seats.wait().boxed();
+        assert!(next.as_mut().now_or_never().is_none());
+        drop(taken);
+        assert!(next.await.is_some());
     }
 }

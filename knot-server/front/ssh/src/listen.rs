@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use knot_admission::Seat;
 use knot_core::{
     agent::{Incoming, Open, Target},
     wire::{self, MAX_AGENT_FRAME},
@@ -17,10 +18,7 @@ use knot_server_state::app::{
     agent_stream::{self, Session},
 };
 use russh::{Disconnect, server::Handle};
-use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot},
-    time::timeout,
-};
+use tokio::{sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -90,7 +88,7 @@ pub(super) async fn listen(
 ) -> Option<u32> {
     let login = connection.login.get().filter(|login| login.permissions.ports)?;
     let connector = login.space.as_ref().ok()?.clone();
-    let permit = Arc::clone(&connection.permits).try_acquire_owned().ok()?;
+    let seat = connection.seats.take()?;
     let (target, port) = match &at {
         Listening::Tcp(host, port) => {
             (Target::Tcp { host: host.clone(), port: u16::try_from(*port).ok()? }, *port)
@@ -109,8 +107,7 @@ pub(super) async fn listen(
         Duration::ZERO
     };
     let (reply, receiver) = oneshot::channel();
-    let remote =
-        RemoteForward { connector, handle, at, target, ended: ended.clone(), _permit: permit };
+    let remote = RemoteForward { connector, handle, at, target, ended: ended.clone(), _seat: seat };
     connection.tasks.spawn(remote.run(Arc::clone(connection), reply));
     match timeout(wait, receiver).await {
         Ok(reply) => reply.ok().flatten(),
@@ -164,7 +161,7 @@ struct RemoteForward {
     at: Listening,
     target: Target,
     ended: CancellationToken,
-    _permit: OwnedSemaphorePermit,
+    _seat: Seat<()>,
 }
 
 impl RemoteForward {
@@ -317,7 +314,9 @@ impl ForwardAcceptor {
 
     /// Passes one connection from the space to the client.
     async fn connect(self, connection: Arc<Connection>, incoming: Incoming) {
-        let Ok(_permit) = Arc::clone(&connection.permits).try_acquire_owned() else { return };
+        let Some(Some(_seat)) = run_until(&connection.abort, connection.seats.wait()).await else {
+            return;
+        };
         let (host, port) = (incoming.host, u32::from(incoming.port));
         let opened = match self.forward_to {
             ForwardTo::Tcp { address, port: at } => {

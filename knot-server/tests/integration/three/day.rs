@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use super::fixture::TestCluster;
 use crate::e2e::browser::Browser;
 
-/// Listens on two free ports, and prints their numbers. The first speaks HTTP.
-const SERVERS: &str = "import http.server as h, socket, threading
-web, raw = h.HTTPServer(('127.0.0.1', 0), h.SimpleHTTPRequestHandler), socket.create_server(('0.0.0.0', 0))
-threading.Thread(target=web.serve_forever).start()
-print('ports', web.server_port, raw.getsockname()[1], 'end', flush=True)
-while True: raw.accept()[0].sendall(b'+hello\\n')";
+/// Listens on two free ports, and prints their numbers. The first answers one request of HTTP, and not on `localhost`.
+const SERVERS: &str = "import http.server as h, socket, socketserver, threading
+web, raw = socketserver.TCPServer(('127.0.0.2', 0), h.SimpleHTTPRequestHandler), socket.create_server(('0.0.0.0', 0))
+threading.Thread(target=web.handle_request).start()
+print('ports', web.server_address[1], raw.getsockname()[1], 'end', flush=True)
+while True: one = raw.accept()[0]; one.recv(9999); one.sendall(b'+hello\\n')";
 
 fn knot(cluster: &TestCluster, line: &str) -> Result<String, String> {
     let output = cluster.client(1).args(line.split(' ')).output().unwrap();
@@ -56,8 +56,16 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     });
     assert_eq!(
         (&web["program"], &web["access"], &raw["lacks_http"]),
-        (&json!("python3"), &json!("owner"), &json!(true))
+        (&json!("python3"), &json!("owner"), &Value::Null)
     );
+    let visit = |port: u16| {
+        let request =
+            crate::api::fixture::http().get(format!("http://{}/missing", cluster.http(1)));
+        let request = request.header("host", format!("{port}--dev--admin.localhost"));
+        cluster.block_on(request.bearer_auth(cluster.token()).send()).unwrap()
+    };
+    assert!(visit(numbers[0]).headers()["server"].as_bytes().starts_with(b"SimpleHTTP"));
+    assert_eq!(visit(numbers[1]).status().as_u16(), 502);
     let listed = knot(&cluster, "port list dev").unwrap();
     assert!(listed.contains(&format!("knot port-forward dev {}", numbers[1])), "{listed}");
     assert_eq!(listed.matches("python3").count(), 2, "{listed}");

@@ -39,6 +39,7 @@ pub(super) async fn verify(app: &App, password: &str, hash: Option<&str>) -> Res
 fn problem(error: PasswordError) -> Problem {
     match error {
         PasswordError::Busy => {
+            tracing::warn!("password not checked: too many wait for their turn");
             Problem { retry_after: Some(5), ..Problem::new(Code::Busy, error.to_string()) }
         }
         PasswordError::Length | PasswordError::TooLong => {

@@ -14,15 +14,11 @@ use knot_core::net::families::canonical;
 use knot_server_monitoring::health::Health;
 use knot_server_state::auth::Network;
 use rustix::net::{SocketFlags, accept_with};
-use tokio::{
-    net::{TcpListener, TcpStream},
-    time::Instant,
-};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::connection::Listener;
-use crate::ports::admission::{Client, Holder};
 
 /// Maximum number of open connections and concurrent requests of a listener. Requests to ports of
 /// spaces have a lower limit of their own, so they leave room for knot's pages and API.
@@ -31,14 +27,6 @@ const CAPACITY: usize = 8_192;
 const MAX_PER_CLIENT: usize = 2_048;
 /// Delay after a failed accept, for example without free file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// Minimum time between two warnings about rejected connections.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
-impl Holder for Client {
-    fn limit(self) -> usize {
-        MAX_PER_CLIENT
-    }
-}
 
 /// Serves plain HTTP until `stop` is cancelled. Returns once all connections have ended, at most
 /// ten seconds later.
@@ -60,7 +48,6 @@ pub async fn serve_with(
     open_files::raise_limit();
     let shared = Arc::new(Listener::new(tls, proxies, health, router, stop.clone()));
     let connections = TaskTracker::new();
-    let mut last_warning = None;
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -74,17 +61,12 @@ pub async fn serve_with(
                 continue;
             }
         };
-        match shared.admit(stream, peer) {
-            Some(connection) => drop(connections.spawn(connection.run())),
-            None => warn_of_rejection(peer, &mut last_warning),
-        }
+        connections.spawn(Arc::clone(&shared).serve(stream, peer));
     }
     // Closing the listener would reset the connections that the kernel has already accepted.
     for _ in 0..CAPACITY {
         let Ok((stream, peer)) = accept_waiting(&listener) else { break };
-        if let Some(connection) = shared.admit(stream, peer) {
-            connections.spawn(connection.run());
-        }
+        connections.spawn(Arc::clone(&shared).serve(stream, peer));
     }
     drop(listener);
     connections.close();
@@ -96,15 +78,4 @@ fn accept_waiting(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)>
     let socket = accept_with(listener, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
     let stream = TcpStream::from_std(socket.into())?;
     stream.peer_addr().map(|peer| (stream, canonical(peer)))
-}
-
-fn warn_of_rejection(peer: SocketAddr, last: &mut Option<Instant>) {
-    if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-        *last = Some(Instant::now());
-        tracing::warn!(
-            %peer,
-            "connection rejected: this client has too many, or all clients together. If it is a \
-             proxy, add it to `http.trusted_proxies`"
-        );
-    }
 }

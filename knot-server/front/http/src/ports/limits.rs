@@ -6,16 +6,14 @@
 
 use std::net::IpAddr;
 
+use knot_admission::{Admission, Client, Holder, Seat};
 use knot_core::{
     id::Id,
     model::{Space, User},
 };
 use knot_server_state::problem::Code;
 
-use super::{
-    admission::{Admission, Client, Holder, Seat},
-    pages::ErrorReply,
-};
+use super::pages::ErrorReply;
 
 /// Maximum number of requests on a listener. It is well below the number of connections, so that
 /// knot's pages and API stay reachable.

@@ -17,6 +17,7 @@ use hyper::{
     upgrade::OnUpgrade,
 };
 use hyper_util::rt::TokioIo;
+use knot_admission::{Activity, Seat, Watched};
 use knot_core::{agent::Refusal, model, replica::Changed, schema::Entity as _};
 use knot_server_state::{
     access::{Caller, Lookup},
@@ -30,7 +31,6 @@ use tokio::{
 };
 
 use super::{
-    admission::{Activity, Seat, Watched},
     editor,
     headers::{self, ForwardedInfo},
     limits::{Kind, Party, Requests},
@@ -259,10 +259,8 @@ fn explain(app: &App, resolved: &ResolvedPort, error: &pool::Error) -> ErrorRepl
             ..
         }) => {
             let title = format!("Nothing listens on port {port}");
-            let detail = format!(
-                "{name} is running, but no program in it listens on this port. Start one, and check \
-                 that it listens on 127.0.0.1, ::1 or all addresses."
-            );
+            let detail =
+                format!("{name} is running, but no program in it listens on this port. Start one.");
             ErrorReply::new(Code::NotListening, title, detail).with_retry()
         }
         pool::Error::Access(agent_stream::Error::Refused { refusal: Refusal::TooMany, why }) => {

@@ -12,10 +12,9 @@ use std::{
 use axum::body::Body;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use knot_admission::Activity;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
-
-use super::admission::Activity;
 
 /// How long a client may take to read the next part of a response.
 const READ_TIMEOUT: Duration = Duration::from_secs(5 * 60);

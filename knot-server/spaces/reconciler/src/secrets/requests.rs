@@ -23,7 +23,7 @@ use knot_core::{
 use knot_input::repository::Url;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout};
 
 use super::{
     open,
@@ -32,11 +32,11 @@ use super::{
 
 /// How long an agent may take to send its request, and to read the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of requests of one space in each [`RATE_PERIOD`].
-const MAX_REQUESTS: u32 = 300;
-/// The period in which requests are counted.
-const RATE_PERIOD: Duration = Duration::from_secs(10);
-/// Maximum number of requests of one builder that are served at once.
+/// Maximum number of requests of one space in each [`RATE_PERIOD`]. An agent sends at most 128 at a time.
+const MAX_REQUESTS: u32 = 150;
+/// The period in which requests are counted. It is shorter than the 5 s that an agent waits for a reply.
+const RATE_PERIOD: Duration = Duration::from_secs(3);
+/// Maximum number of requests of one builder that are served at once. Further ones wait.
 const MAX_CONCURRENT: usize = 8;
 
 /// Counts the requests of each space, to limit them.
@@ -47,14 +47,37 @@ pub struct RequestRate(Mutex<Option<Period>>);
 struct Period {
     began: Instant,
     requests: HashMap<Id<Space>, u32>,
+    has_warned: bool,
 }
 
 impl RequestRate {
+    /// Returns whether a request is within the limit of this period or, after a wait, of the next.
+    async fn wait(&self, space: Id<Space>) -> bool {
+        let now = Instant::now();
+        if self.admits(space, now) {
+            return true;
+        }
+        let next = self.0.lock().as_ref().map_or(now, |period| period.began + RATE_PERIOD);
+        sleep_until(next.into()).await;
+        if self.admits(space, next) {
+            return true;
+        }
+        if let Some(period) = self.0.lock().as_mut().filter(|period| !period.has_warned) {
+            period.has_warned = true;
+            tracing::warn!(%space, "request for a credential rejected: the space asks too often");
+        }
+        false
+    }
+
     /// Counts a request, and returns whether it is within the limit.
     fn admits(&self, space: Id<Space>, now: Instant) -> bool {
         let mut period = self.0.lock();
         period.take_if(|period| now.duration_since(period.began) >= RATE_PERIOD);
-        let period = period.get_or_insert_with(|| Period { began: now, requests: HashMap::new() });
+        let period = period.get_or_insert_with(|| Period {
+            began: now,
+            requests: HashMap::new(),
+            has_warned: false,
+        });
         let count = period.requests.entry(space).or_default();
         *count = count.saturating_add(1);
         *count <= MAX_REQUESTS
@@ -74,7 +97,7 @@ pub async fn serve(
         let request: Request = wire::read_frame(&mut receive, MAX_REQUEST).await.ok()??;
         let reply = match obstacle {
             Some(why) => Reply::Denied { why },
-            None if rate.admits(space, Instant::now()) => answer(keyring, space, &request),
+            None if rate.wait(space).await => answer(keyring, space, &request),
             None => Reply::Denied {
                 why: "this space asks for credentials too often: try again in ten seconds"
                     .to_owned(),
@@ -234,6 +257,14 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_above_the_limit_waits_for_the_next_period() {
+        let (rate, space) = (RequestRate::default(), Id::from_uuid(Uuid::from_u128(1)));
+        let began = Instant::now() - RATE_PERIOD * 9 / 10;
+        assert!((0..MAX_REQUESTS).all(|_| rate.admits(space, began)));
+        assert!(rate.wait(space).await);
+    }
 
     #[test]
     fn each_space_has_its_own_limit_in_each_period() {

@@ -2,7 +2,7 @@
 
 use std::{
     convert::Infallible,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::{Pin, pin},
     sync::{
         Arc, OnceLock,
@@ -29,6 +29,7 @@ use hyper_util::{
     server::conn::auto::Builder,
     service::TowerToHyperService,
 };
+use knot_admission::{Activity, Admission, Client, Holder, Seat, Watched};
 use knot_server_monitoring::{health::Health, metrics::METRICS};
 use knot_server_state::{
     auth::{Network, client_address},
@@ -44,10 +45,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CAPACITY,
-    windows::{Budget, Windows},
+    CAPACITY, MAX_PER_CLIENT,
+    windows::{Budget, NARROW, Windows},
 };
-use crate::ports::admission::{Activity, Admission, Client, Seat, Watched};
 
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,13 +75,23 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// After how many seconds a client should repeat a rejected request.
 const RETRY_SECONDS: u64 = 2;
 
+/// The client that a connection or request counts for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Source(Client);
+
+impl Holder for Source {
+    fn limit(self) -> usize {
+        MAX_PER_CLIENT
+    }
+}
+
 /// State that the connections of a listener share.
 pub(super) struct Listener {
     tls: Option<TlsAcceptor>,
     proxies: Vec<Network>,
     health: Health,
     router: Router,
-    admission: Admission<Client>,
+    admission: Admission<Source>,
     windows: Budget,
     /// The client's port of the last request. It changes while several connections are in use.
     last_port: AtomicU16,
@@ -98,11 +108,11 @@ struct Peer {
 
 /// The seat of the request that upgraded a connection, for example to a WebSocket. It is taken
 /// until the connection is closed.
-type UpgradedSeat = Arc<OnceLock<Option<Seat<Client>>>>;
+type UpgradedSeat = Arc<OnceLock<Option<Seat<Source>>>>;
 
 /// An accepted connection.
-pub(super) struct Connection {
-    stream: Watched<TcpStream, (Seat<Client>, UpgradedSeat)>,
+struct Connection {
+    stream: Watched<TcpStream, (Seat<Source>, UpgradedSeat)>,
     peer: Peer,
     listener: Arc<Listener>,
 }
@@ -128,18 +138,21 @@ impl Listener {
         }
     }
 
+    /// Serves a connection once it has a seat.
+    pub(super) async fn serve(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
+        if let Some(connection) = self.admit(stream, address).await {
+            connection.run().await;
+        }
+    }
+
     /// Admits a connection, or returns `None` if there are too many.
-    pub(super) fn admit(
-        self: &Arc<Self>,
-        stream: TcpStream,
-        address: SocketAddr,
-    ) -> Option<Connection> {
+    async fn admit(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) -> Option<Connection> {
         // Terminal input is small, and Nagle's algorithm would delay it.
         stream.set_nodelay(true).ok();
         let is_proxy = self.proxies.iter().any(|network| network.contains(address.ip()));
-        let client = (!is_proxy).then(|| Client::from(address.ip()));
+        let client = (!is_proxy).then(|| address.ip());
         let activity = Activity::start();
-        let seat = self.admission.admit(client.as_slice(), &activity)?;
+        let seat = self.seat(client, &activity).await?;
         let upgraded = UpgradedSeat::default();
         let held = (seat, Arc::clone(&upgraded));
         Some(Connection {
@@ -149,36 +162,44 @@ impl Listener {
         })
     }
 
-    /// Takes a seat for a request. A client's own HTTP/1.1 connection has one request at a time, so
-    /// there the connection's seat is enough.
-    fn admit_request<B>(
-        &self,
-        request: &Request<B>,
-        peer: &Peer,
-    ) -> Result<Option<Seat<Client>>, Problem> {
-        if !peer.is_proxy && request.version() != Version::HTTP_2 {
-            return Ok(None);
-        }
-        let client = client_address(peer.address.ip(), request.headers(), &self.proxies);
-        let seat = self.admission.admit(&[client.into()], &peer.activity);
-        seat.map(Some).ok_or_else(|| {
-            if self.admission.should_warn() {
-                tracing::warn!(
-                    %client,
-                    "request rejected: this client has too many, or all clients together. If it is \
-                     a proxy, add it to `http.trusted_proxies`"
-                );
-            }
-            let detail = "too many requests are in progress, from your address or in total: wait \
-                          until some have completed";
-            Problem { retry_after: Some(RETRY_SECONDS), ..Problem::new(Code::Busy, detail) }
-        })
+    /// Returns the client for which a request needs a seat. A client's own HTTP/1.1 connection has
+    /// one request at a time, so there the connection's seat is enough.
+    fn client_of<B>(&self, request: &Request<B>, peer: &Peer) -> Option<IpAddr> {
+        (peer.is_proxy || request.version() == Version::HTTP_2)
+            .then(|| client_address(peer.address.ip(), request.headers(), &self.proxies))
     }
+
+    /// Waits for a seat. Returns `None` if the queue rejects the client, or the server stops first.
+    async fn seat(&self, client: Option<IpAddr>, activity: &Arc<Activity>) -> Option<Seat<Source>> {
+        let source = client.map(|client| Source(client.into()));
+        let seat = tokio::select! {
+            biased;
+            seat = self.admission.admit_or_wait(source.as_slice(), activity) => seat,
+            () = self.stop.cancelled() => return None,
+        };
+        if let Err(reason) = &seat
+            && self.admission.should_warn()
+        {
+            tracing::warn!(
+                ?client,
+                %reason,
+                "connection or request rejected: this client has too many, or all clients together. \
+                 If it is a proxy, add it to `http.trusted_proxies`"
+            );
+        }
+        seat.ok()
+    }
+}
+
+fn busy() -> Problem {
+    let detail = "too many requests are in progress, from your address or in total: wait until some \
+                  have completed";
+    Problem { retry_after: Some(RETRY_SECONDS), ..Problem::new(Code::Busy, detail) }
 }
 
 impl Connection {
     /// Serves the connection until it is closed or upgraded.
-    pub(super) async fn run(self) {
+    async fn run(self) {
         let Self { stream, peer, listener } = self;
         let address = peer.address;
         let Some(tls) = &listener.tls else {
@@ -204,6 +225,11 @@ where
 {
     let address = peer.address;
     let idle_timeout = if peer.is_proxy { PROXY_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+    let mut builder = builder(idle_timeout, &windows);
+    if peer.is_proxy {
+        // Uploads that wait for a seat fill their windows. They must leave room for those that have one.
+        builder.http2().initial_connection_window_size(MAX_STREAMS * NARROW);
+    }
     let (requests, mut first_request) = watch::channel(Requests::default());
     let _counted = METRICS.http_connections.enter();
     let service = {
@@ -214,15 +240,22 @@ where
             let has_company = listener.last_port.swap(address.port(), Relaxed) != address.port();
             let upgraded = Arc::clone(&peer.upgraded);
             let health = (request.version() == Version::HTTP_11).then(|| listener.health.clone());
-            let admitted = listener.admit_request(&request, &peer).map(|seat| {
-                request.extensions_mut().insert(ConnectInfo(peer.address));
-                (router.call(request), seat)
-            });
+            let client = listener.client_of(&request, &peer);
+            let claim =
+                client.map(|client| (Arc::clone(&listener), client, Arc::clone(&peer.activity)));
+            request.extensions_mut().insert(ConnectInfo(peer.address));
+            // It does nothing until it is polled.
+            let response = router.call(request);
             async move {
                 gather(has_company).await;
-                let (mut response, mut seat) = match admitted {
-                    Ok((response, seat)) => (response.await?, seat),
-                    Err(problem) => (problem.into_response(), None),
+                let (mut response, mut seat) = match claim {
+                    None => (response.await?, None),
+                    Some((listener, client, activity)) => {
+                        match listener.seat(Some(client), &activity).await {
+                            None => (busy().into_response(), None),
+                            seat => (response.await?, seat),
+                        }
+                    }
                 };
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                     upgraded.set(seat.take()).ok();
@@ -239,7 +272,6 @@ where
             }
         })
     };
-    let builder = builder(idle_timeout, &windows);
     let mut served = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut stopped = pin!(async {
         // A token of its own, so that the connections share no lock.
@@ -351,7 +383,7 @@ impl Drop for InProgress {
 /// A response body whose request is in progress until the body has been sent.
 struct ResponseBody {
     body: Body,
-    _request: (InProgress, Option<Seat<Client>>),
+    _request: (InProgress, Option<Seat<Source>>),
 }
 
 impl HttpBody for ResponseBody {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The window of a stream on a short path, in bytes.
-const NARROW: u32 = 512 << 10;
+pub(super) const NARROW: u32 = 512 << 10;
 /// The widest window of a stream, in bytes.
 const WIDEST: u32 = 4 << 20;
 /// The window of a connection on a short path, in bytes.

@@ -2,12 +2,13 @@
 
 use std::future::pending;
 
-use axum::routing::get;
+use axum::routing::{get, post};
+use futures_util::{StreamExt as _, stream};
 use hyper::client::conn::http2::{self, SendRequest};
 use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 
 use super::*;
-use crate::http::serve::{MAX_PER_CLIENT, serve_with};
+use crate::http::serve::serve_with;
 
 /// How long the test waits before it fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,17 +26,33 @@ fn request(path: &str, client: &str) -> Request<Body> {
     Request::get(uri).header("x-forwarded-for", client).body(Body::empty()).unwrap()
 }
 
-#[tokio::test]
-async fn clients_of_a_proxy_are_limited_separately() {
+/// Starts a server that trusts this machine as a proxy.
+async fn start(router: Router) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let router = Router::new()
-        .route("/fast", get(async || "ok"))
-        .route("/slow", get(async || pending::<()>().await));
     let proxies = vec!["127.0.0.1".parse().unwrap()];
-    let server =
-        serve_with(listener, None, proxies, Health::default(), router, CancellationToken::new());
-    let server = tokio::spawn(server);
+    tokio::spawn(serve_with(
+        listener,
+        None,
+        proxies,
+        Health::default(),
+        router,
+        CancellationToken::new(),
+    ));
+    address
+}
+
+#[tokio::test]
+async fn clients_of_a_proxy_wait_separately() {
+    let release = CancellationToken::new();
+    let released = release.clone();
+    let (count, mut counted) = watch::channel(0_usize);
+    let slow = move || {
+        count.send_modify(|count| *count += 1);
+        released.clone().cancelled_owned()
+    };
+    let address =
+        start(Router::new().route("/fast", get(async || "ok")).route("/slow", get(slow))).await;
 
     let mut slow = JoinSet::new();
     let streams = usize::try_from(MAX_STREAMS).unwrap();
@@ -48,11 +65,34 @@ async fn clients_of_a_proxy_are_limited_separately() {
             });
         }
     }
-    let rejected = timeout(TIMEOUT, slow.join_next()).await.expect("no request was rejected");
-    assert_eq!(rejected.unwrap().unwrap(), StatusCode::SERVICE_UNAVAILABLE);
+    timeout(TIMEOUT, counted.wait_for(|count| *count >= MAX_PER_CLIENT)).await.unwrap().unwrap();
     let fast = connect(address).await.send_request(request("/fast", "192.0.2.2")).await;
     assert_eq!(fast.unwrap().status(), StatusCode::OK);
-    server.abort();
+    assert_eq!(*counted.borrow(), MAX_PER_CLIENT);
+    release.cancel();
+    assert!(timeout(TIMEOUT, slow.join_all()).await.unwrap().iter().all(StatusCode::is_success));
+}
+
+#[tokio::test]
+async fn unread_uploads_of_a_proxy_leave_room_for_others() {
+    const UPLOADS: usize = 10;
+    static CHUNK: [u8; 16 << 10] = [0; 16 << 10];
+    async fn hold(_body: Body) {
+        pending::<()>().await;
+    }
+    let mut sender = connect(start(Router::new().route("/", post(hold))).await).await;
+    let (count, mut sent) = watch::channel(0_usize);
+    for _ in 0..UPLOADS {
+        let count = count.clone();
+        let chunks = stream::repeat(()).map(move |()| {
+            count.send_modify(|count| *count += CHUNK.len());
+            Ok::<_, Infallible>(Bytes::from_static(&CHUNK))
+        });
+        let upload = Request::post("http://knot/").body(Body::from_stream(chunks)).unwrap();
+        tokio::spawn(sender.send_request(upload));
+    }
+    let all_windows = UPLOADS * usize::try_from(NARROW).unwrap();
+    timeout(TIMEOUT, sent.wait_for(|sent| *sent >= all_windows)).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

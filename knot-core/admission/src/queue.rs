@@ -13,20 +13,21 @@ use tokio::{
 
 use super::{Activity, Admission, Holder, Seat, Seats};
 
-/// Maximum number of waiting requests.
-const MAX_WAITING: usize = 4_096;
-/// Maximum number of them in one line.
-const MAX_PER_LINE: usize = 2_048;
-/// How long a request may wait.
-const MAX_WAIT: Duration = Duration::from_secs(120);
+/// Maximum number of waiting requests, by default.
+pub(super) const MAX_WAITING: usize = 4_096;
+/// How long a request may wait, by default.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(120);
 /// How long a line must stand still before others make way for it.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The reason why a request got no seat.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Rejection {
+#[non_exhaustive]
+pub enum Rejection {
+    /// Too many requests wait already.
     #[error("the queue is full")]
     Full,
+    /// No seat became free in time.
     #[error("it waited for too long")]
     TimedOut,
 }
@@ -49,14 +50,31 @@ struct Waiter {
 
 impl<H: Holder> Admission<H> {
     /// Waits for a seat that counts for all `holders`. Dropping the future leaves the queue.
-    pub(crate) async fn wait(&self, holders: &[H]) -> Result<Seat<H>, Rejection> {
-        let (activity, began) = (Activity::start(), Instant::now());
+    pub async fn wait(&self, holders: &[H]) -> Result<Seat<H>, Rejection> {
+        self.enqueue(holders, Activity::start()).await
+    }
+
+    /// Like [`Admission::admit`], but waits if nothing makes way at once.
+    pub async fn admit_or_wait(
+        &self,
+        holders: &[H],
+        activity: &Arc<Activity>,
+    ) -> Result<Seat<H>, Rejection> {
+        match self.admit(holders, activity) {
+            Some(seat) => Ok(seat),
+            None => self.enqueue(holders, Arc::clone(activity)).await,
+        }
+    }
+
+    async fn enqueue(&self, holders: &[H], activity: Arc<Activity>) -> Result<Seat<H>, Rejection> {
+        let began = Instant::now();
         let (seated, mut turn) = oneshot::channel();
         let waiter = Waiter { activity: Arc::clone(&activity), seated };
         let id = self.0.lock().join(holders, waiter, began)?;
         let seat = Seat { id, activity, admission: self.clone() };
         while timeout(PATIENCE, &mut turn).await.is_err() {
-            if began.elapsed() >= MAX_WAIT {
+            let max_wait = self.0.lock().policy.max_wait;
+            if began.elapsed() >= max_wait {
                 return Err(Rejection::TimedOut);
             }
             self.0.lock().unblock(holders, Instant::now());
@@ -75,9 +93,10 @@ impl<H: Holder> Seats<H> {
             return Ok(id);
         }
         let waiting: usize = self.lines.iter().map(|line| line.waiters.len()).sum();
-        let is_full = waiting >= MAX_WAITING;
+        let is_full = waiting >= self.policy.max_waiting;
+        let max_in_line = self.policy.max_waiting / if holders.is_empty() { 1 } else { 2 };
         match self.lines.iter_mut().find(|line| line.holders == holders) {
-            Some(line) if is_full || line.waiters.len() >= MAX_PER_LINE => {
+            Some(line) if is_full || line.waiters.len() >= max_in_line => {
                 return Err(Rejection::Full);
             }
             Some(line) => {
@@ -151,7 +170,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::ports::admission::MIN_IDLE;
+    use crate::MIN_IDLE;
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     struct Visitor(u8);
@@ -205,11 +224,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_lasting_seat_never_makes_way() {
+        let admission = Admission::<()>::lasting(1, 2, MIN_IDLE * 2);
+        let seat = admission.wait(&[]).await.unwrap();
+        let mut waiting = [(); 2].map(|()| admission.wait(&[]).boxed());
+        assert!(waiting.iter_mut().all(|one| one.as_mut().now_or_never().is_none()));
+        assert_eq!(admission.wait(&[]).await.unwrap_err(), Rejection::Full);
+        let [first, second] = waiting;
+        assert_eq!(first.await.unwrap_err(), Rejection::TimedOut);
+        drop(seat);
+        second.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_queue_and_the_wait_are_bounded() {
         let admission = Admission::new(0);
         let mut waiting = Vec::new();
         for visitor in [1, 2] {
-            waiting.extend((0..MAX_PER_LINE).map(|_| enqueue(&admission, visitor)));
+            waiting.extend((0..MAX_WAITING / 2).map(|_| enqueue(&admission, visitor)));
             assert_eq!(admission.wait(&[Visitor(visitor)]).await.unwrap_err(), Rejection::Full);
         }
         assert_eq!(admission.wait(&[Visitor(3)]).await.unwrap_err(), Rejection::Full);

@@ -3,8 +3,10 @@
 //!
 //! If no seat is free, the connection or request that has been idle the longest makes way. If none
 //! has been idle for long, the holder with the most seats gives one to a smaller holder. Otherwise,
-//! the new connection or request is rejected. So others are not kept out by clients that send or
-//! read nothing, nor by a few busy ones. Requests to ports first wait in a [`queue`].
+//! the new connection or request waits in a bounded queue. So others are not kept out by clients that
+//! send or read nothing, nor by a few busy ones. With [`Admission::lasting`], nothing makes way.
+
+#![forbid(unsafe_code)]
 
 mod queue;
 mod watched;
@@ -24,7 +26,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use watched::Watched;
+pub use queue::Rejection;
+pub use watched::Watched;
 
 /// How long a connection or request must have been idle before it makes way. knot's own streams
 /// stay, because they send a keep-alive every 15 s.
@@ -33,14 +36,21 @@ const MIN_IDLE: Duration = Duration::from_secs(20);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A party that can take a limited number of seats.
-pub(crate) trait Holder: Copy + Eq + Hash {
+pub trait Holder: Copy + Eq + Hash {
     /// Returns the maximum number of seats of this holder.
     fn limit(self) -> usize;
 }
 
+/// For seats of which only the total counts.
+impl Holder for () {
+    fn limit(self) -> usize {
+        usize::MAX
+    }
+}
+
 /// A client that limits apply to: an IPv4 address, or the IPv6 `/64` that one subscriber has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Client(IpAddr);
+pub struct Client(IpAddr);
 
 impl From<IpAddr> for Client {
     fn from(address: IpAddr) -> Self {
@@ -53,7 +63,7 @@ impl From<IpAddr> for Client {
 
 /// When a connection or request last made progress, and whether it must make way for another.
 #[derive(Debug)]
-pub(crate) struct Activity {
+pub struct Activity {
     began: Instant,
     /// Time of the last progress, in milliseconds after `began`.
     last: AtomicU64,
@@ -61,13 +71,14 @@ pub(crate) struct Activity {
 }
 
 impl Activity {
-    pub(crate) fn start() -> Arc<Self> {
+    /// Returns an activity that has just made progress.
+    pub fn start() -> Arc<Self> {
         let (last, displaced) = Default::default();
         Arc::new(Self { began: Instant::now(), last, displaced })
     }
 
     /// Records progress.
-    pub(crate) fn record(&self) {
+    pub fn record(&self) {
         let elapsed = self.began.elapsed().as_millis();
         self.last.store(elapsed.try_into().unwrap_or(u64::MAX), Relaxed);
     }
@@ -78,7 +89,7 @@ impl Activity {
     }
 
     /// Waits until there has been no progress for this long.
-    pub(crate) async fn idle_for(&self, limit: Duration) {
+    pub async fn idle_for(&self, limit: Duration) {
         loop {
             let left = limit.saturating_sub(self.idle(Instant::now()));
             if left.is_zero() {
@@ -89,14 +100,14 @@ impl Activity {
     }
 
     /// Waits until this must make way for another connection or request.
-    pub(crate) async fn displaced(&self) {
+    pub async fn displaced(&self) {
         self.displaced.cancelled().await;
     }
 }
 
 /// A limited number of seats. Clones share them.
 #[derive(Debug)]
-pub(crate) struct Admission<H>(Arc<Mutex<Seats<H>>>);
+pub struct Admission<H>(Arc<Mutex<Seats<H>>>);
 
 impl<H> Clone for Admission<H> {
     fn clone(&self) -> Self {
@@ -105,9 +116,21 @@ impl<H> Clone for Admission<H> {
 }
 
 impl<H: Holder> Admission<H> {
-    pub(crate) fn new(capacity: usize) -> Self {
+    /// Returns seats whose holders must end once they are [displaced](Activity::displaced).
+    pub fn new(capacity: usize) -> Self {
+        let (max_waiting, max_wait) = (queue::MAX_WAITING, queue::MAX_WAIT);
+        Self::with(capacity, Policy { max_waiting, max_wait, displaces: true })
+    }
+
+    /// Returns seats that stay taken until they are dropped. `max_wait` is rounded up to a multiple of 5 s.
+    pub fn lasting(capacity: usize, max_waiting: usize, max_wait: Duration) -> Self {
+        Self::with(capacity, Policy { max_waiting, max_wait, displaces: false })
+    }
+
+    fn with(capacity: usize, policy: Policy) -> Self {
         let seats = Seats {
             capacity,
+            policy,
             taken: HashMap::new(),
             by_holder: HashMap::new(),
             last_id: 0,
@@ -119,13 +142,13 @@ impl<H: Holder> Admission<H> {
 
     /// Takes a seat that counts for all `holders`, or returns `None` if no seat is free. Several
     /// seats can share an activity: those of a connection and of its requests.
-    pub(crate) fn admit(&self, holders: &[H], activity: &Arc<Activity>) -> Option<Seat<H>> {
+    pub fn admit(&self, holders: &[H], activity: &Arc<Activity>) -> Option<Seat<H>> {
         let id = self.0.lock().take(holders, activity, Instant::now())?;
         Some(Seat { id, activity: Arc::clone(activity), admission: self.clone() })
     }
 
     /// Returns whether to log a rejection, which is true at most once a minute.
-    pub(crate) fn should_warn(&self) -> bool {
+    pub fn should_warn(&self) -> bool {
         let mut seats = self.0.lock();
         let is_due = seats.warned.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
         if is_due {
@@ -137,14 +160,15 @@ impl<H: Holder> Admission<H> {
 
 /// A taken seat, which is free again once this is dropped.
 #[derive(Debug)]
-pub(crate) struct Seat<H: Holder> {
+pub struct Seat<H: Holder> {
     id: u64,
     activity: Arc<Activity>,
     admission: Admission<H>,
 }
 
 impl<H: Holder> Seat<H> {
-    pub(crate) fn activity(&self) -> &Arc<Activity> {
+    /// Returns the activity of the connection or request on this seat.
+    pub fn activity(&self) -> &Arc<Activity> {
         &self.activity
     }
 }
@@ -155,10 +179,20 @@ impl<H: Holder> Drop for Seat<H> {
     }
 }
 
+/// The rules for requests that find no free seat.
+#[derive(Debug)]
+struct Policy {
+    /// The length of the queue. Requests with the same holders may fill half of it.
+    max_waiting: usize,
+    max_wait: Duration,
+    displaces: bool,
+}
+
 /// State machine that decides who gets a seat, and who must make way.
 #[derive(Debug)]
 struct Seats<H> {
     capacity: usize,
+    policy: Policy,
     taken: HashMap<u64, TakenSeat<H>>,
     by_holder: HashMap<H, usize>,
     last_id: u64,
@@ -189,6 +223,9 @@ impl<H: Holder> Seats<H> {
             let full = holders.iter().copied().find(is_full);
             if full.is_none() && self.taken.len() < self.capacity {
                 return Some(());
+            }
+            if !self.policy.displaces {
+                return None;
             }
             let idle = self.longest_idle(full, now).filter(|(idle, _)| *idle >= MIN_IDLE);
             let (_, rival) = match (idle, full) {

@@ -13,7 +13,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::Activity;
 
 /// The stream, and what to hold until it is dropped, such as a seat.
-pub(crate) struct Watched<S, H = ()> {
+pub struct Watched<S, H = ()> {
     stream: S,
     activity: Arc<Activity>,
     displaced: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -21,7 +21,8 @@ pub(crate) struct Watched<S, H = ()> {
 }
 
 impl<S, H> Watched<S, H> {
-    pub(crate) fn new(stream: S, activity: Arc<Activity>, held: H) -> Self {
+    /// Wraps a stream, whose reads and writes then count as progress of `activity`.
+    pub fn new(stream: S, activity: Arc<Activity>, held: H) -> Self {
         let displaced = Box::pin(activity.displaced.clone().cancelled_owned());
         Self { stream, activity, displaced, _held: held }
     }
