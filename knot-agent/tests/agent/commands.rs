@@ -139,8 +139,11 @@ async fn a_server_that_finished_its_half_receives_the_exit_status() {
 #[tokio::test]
 async fn an_invalid_command_is_explained() {
     let (_server, _agent, link) = connected_agent().await;
-    let outcome = run(&link, &command(&["no-such-program"])).await;
-    assert!(outcome.failed.unwrap().contains("`no-such-program` was not found in "));
+    for (program, status) in [("no-such-program", 127), ("./missing", 127), ("/etc/passwd", 126)] {
+        let outcome = run(&link, &command(&[program])).await;
+        assert_eq!(outcome.exit, Some(Exit::Code(status)));
+        assert!(String::from_utf8_lossy(&outcome.stderr).contains(program));
+    }
     let mut open = shell("true");
     open.directory = Some("/no/such".to_owned());
     assert!(run(&link, &open).await.failed.unwrap().contains("/no/such"));
