@@ -24,7 +24,7 @@ use crate::hosts;
 
 /// The port with which the control connection to an attendant begins.
 pub(crate) const CONTROL: u16 = 0;
-/// The request for only those sockets that other containers reach. It is no host name.
+/// The request for only those sockets that other containers reach. It is not a host name.
 pub(crate) const WITHOUT_LOOPBACK: &str = "?";
 /// How long the attendants may take to list their ports. A backup pauses services.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -41,7 +41,7 @@ pub trait Holder: Copy + Eq + Hash {
     fn limit(self) -> usize;
 }
 
-/// For seats of which only the total counts.
+/// The holder for seats that have only a total limit.
 impl Holder for () {
     fn limit(self) -> usize {
         usize::MAX
