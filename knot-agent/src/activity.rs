@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 
 /// How often to record a use that lasts.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
+/// A heartbeat has at most this many bytes, in at most this many pieces, within this time.
+const HEARTBEAT: (usize, usize, Duration) = (128, 2, Duration::from_secs(2));
 
 /// The time when the space was last used. Clones share it.
 #[derive(Clone, Debug)]
@@ -54,9 +56,42 @@ impl Activity {
     }
 }
 
+/// The recent traffic in one direction of a connection. It tells use from heartbeats, whatever the protocol.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    since: Option<Instant>,
+    bytes: usize,
+    pieces: usize,
+}
+
+impl Traffic {
+    /// Adds a piece, and returns whether the traffic is more than a heartbeat.
+    pub(crate) fn is_use(&mut self, bytes: usize, now: Instant) -> bool {
+        let (max_bytes, max_pieces, period) = HEARTBEAT;
+        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= period) {
+            *self = Self { since: Some(now), bytes: 0, pieces: 0 };
+        }
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.pieces += 1;
+        self.bytes > max_bytes || self.pieces > max_pieces
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_and_typing_are_use_and_heartbeats_are_not() {
+        let is_use = |bytes, millis: u64| {
+            let (mut traffic, start) = (Traffic::default(), Instant::now());
+            (0..100).any(|n| traffic.is_use(bytes, start + Duration::from_millis(n * millis)))
+        };
+        assert!(!is_use(21, 30_000), "the ping of Vite");
+        assert!(!is_use(19, 5_000), "the keep-alive of VS Code");
+        assert!(is_use(1, 500), "typing");
+        assert!(is_use(400, 30_000), "a request");
+    }
 
     #[test]
     fn the_latest_use_counts() {

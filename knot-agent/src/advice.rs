@@ -1,4 +1,4 @@
-//! Rewrites advice for a terminal inside the space, which lacks the `knot` command.
+//! Rewrites advice for a terminal inside the space, which lacks the full `knot` command.
 
 /// The place in the web interface that does what a command does.
 const PLACES: [(&str, &str); 10] = [

@@ -36,6 +36,7 @@ use crate::{
     engine, enrol,
     forwards::{Forwards, ServerLinks},
     gate, helper,
+    inside::{Inside, Socket},
     launch::Settings,
     link::{self, Dialler, Event},
     links::{Action, Input, Links},
@@ -128,6 +129,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     log_receiver.export_addresses(&mut environment);
     crate::compat::add_old_variables(&mut environment);
     let profile = profile::install(&mut environment);
+    let socket = Socket::install(&mut environment);
     let (activity, server_links) = (Activity::new(Instant::now()), ServerLinks::default());
     let workspace = launch.workspace.take().map(|settings| {
         let (name, environment) = (&launch.name, environment.clone());
@@ -141,6 +143,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     if let Some(Err(error)) = profile.as_ref().map(|file| context.give(file.path())) {
         tracing::warn!(%error, "login shells may lose PATH");
     }
+    let socket = socket.and_then(|socket| socket.give(&context));
     let home = monitor::scanned(context.home());
     let checkout = workspace.as_ref().and_then(Workspace::checkout);
     let directories =
@@ -179,6 +182,13 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         stop: (launch.name.clone(), config.clone()),
     });
     sessions.answer_from(Arc::clone(&sources));
+    let inside = Inside {
+        sources: Arc::clone(&sources),
+        reports: reports.clone(),
+        reception: workspace.as_ref().map(Workspace::reception),
+        activity: activity.clone(),
+        links: server_links.clone(),
+    };
     let stop_warnings = stop_warning::run(&launch.name, config.clone());
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let hello = Hello {
@@ -246,6 +256,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         never = monitor.run_with(commands) => match never {},
         never = log_receiver.run(tokio::io::stderr()) => match never {},
         never = forwards.run() => match never {},
+        never = inside.serve(socket) => match never {},
         never = stop_warnings => match never {},
         never = Workspace::serve(workspace.as_ref()) => match never {},
     };

@@ -30,7 +30,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(crate) use self::asking::Servers;
+pub(crate) use self::asking::{Servers, ask_once};
 use self::{asking::Asker, directory::Directory};
 use crate::program::Environment;
 

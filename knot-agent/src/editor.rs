@@ -2,8 +2,10 @@
 //!
 //! It listens on a Unix socket, so it is not among the space's ports, and other spaces cannot reach it.
 
+mod extension;
 pub(crate) mod preferences;
 mod release;
+pub(crate) mod windows;
 mod withheld;
 
 use std::{
@@ -30,7 +32,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use self::{preferences::Preferences, release::Copies};
+use self::{preferences::Preferences, release::Copies, windows::Windows};
 use crate::{
     interpreter::program,
     output::{Sink, Tail},
@@ -60,6 +62,7 @@ const FLAGS: &str = "--auth=none --socket-mode=600 --disable-proxy --disable-tel
 /// The editor of this space.
 #[derive(Debug)]
 pub(crate) struct Editor {
+    pub(crate) windows: Windows,
     shell: Shell,
     /// The directory that it opens.
     folder: PathBuf,
@@ -139,7 +142,18 @@ impl Editor {
         };
         let (data, copies) = (kept.join(DATA), Copies::new(&temporary));
         let (receiving, running) = (Semaphore::new(1), Mutex::default());
-        Self { shell, folder, data, scratch, temporary, preferences, copies, receiving, running }
+        Self {
+            windows: Windows::default(),
+            shell,
+            folder,
+            data,
+            scratch,
+            temporary,
+            preferences,
+            copies,
+            receiving,
+            running,
+        }
     }
 
     /// Connects to the editor. If it does not run, starts the release for this machine among these.
@@ -232,6 +246,11 @@ impl Editor {
             words.insert(1, format!("--require={}", self.scratch.join(script).display()));
         }
         words.extend(FLAGS.split(' ').map(str::to_owned));
+        let extensions = self.scratch.join("extensions");
+        match extension::install(&root, &extensions) {
+            Ok(()) => words.push(format!("--builtin-extensions-dir={}", extensions.display())),
+            Err(error) => tracing::warn!(%error, "the editor lacks knot's extension"),
+        }
         words.extend([format!("--socket={}", socket.display()), self.folder.display().to_string()]);
         let variables = self.variables();
         let (shell, data, preferences) =

@@ -102,8 +102,8 @@ impl Forwards {
         let ((send, receive), _counted) = self.open(port).await?;
         let _ = connection.set_nodelay(true);
         let (reader, writer) = connection.into_split();
-        let forth = pump(reader, send, &self.activity);
-        let back = pump(receive, writer, &self.activity);
+        let forth = pump(reader, send, || self.activity.touch());
+        let back = pump(receive, writer, || self.activity.touch());
         tokio::try_join!(forth, back).map(drop)
     }
 

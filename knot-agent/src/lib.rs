@@ -27,6 +27,7 @@
 //! - `neighbours` finds the ports of services with addresses of their own, through an `attendant` in each.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
+//! - `inside` serves the commands `knot` and `code` in the space, and the editor's extension.
 //! - [`log_receiver`] accepts log lines from programs in the space.
 //! - [`script`] runs the template's scripts and its main command, with the [`interpreter`] that
 //!   they name, and [`output`] logs what they write. [`startup`] tells users who enter how the start
@@ -70,6 +71,8 @@ pub mod helper;
 pub mod hosts;
 #[doc(hidden)]
 pub mod image_files;
+#[doc(hidden)]
+pub mod inside;
 pub mod interpreter;
 pub mod launch;
 pub mod link;

@@ -9,8 +9,8 @@ use std::{
 
 use knot_agent::{
     addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, hosts, image_files,
-    launch, launch::Settings, ownership, probe, session_leader, sessions, supervisor, system,
-    trial,
+    inside, launch, launch::Settings, ownership, probe, session_leader, sessions, supervisor,
+    system, trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -33,6 +33,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(300);
 
 fn main() -> ExitCode {
+    if let Some(status) = inside::run() {
+        return status;
+    }
     let mut arguments = env::args_os().skip(1);
     match arguments.next() {
         None => {}

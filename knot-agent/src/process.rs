@@ -7,9 +7,11 @@ use std::{
     io::{self, Write as _},
     os::fd::OwnedFd,
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use knot_protocol::agent::{self, CommandSpec, TerminalSize};
+use rustix::fs::{Mode, OFlags};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::unix::pipe,
@@ -23,6 +25,9 @@ use crate::{
     pty::{Pty, PtyPair},
     session_leader,
 };
+
+/// How often to check whether a shell has returned to its prompt.
+const PROMPT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The command was not started.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +94,24 @@ impl Control {
     /// Returns whether the command is a login shell that waits at its prompt.
     pub fn is_at_prompt(&self) -> bool {
         self.has_prompt && self.terminal.as_ref().and_then(Pty::foreground) == Some(self.group)
+    }
+
+    /// Returns whether the command is a login shell whose terminal is still open.
+    pub(crate) fn is_open_shell(&self) -> bool {
+        self.has_prompt && self.terminal.as_ref().and_then(Pty::path).is_some()
+    }
+
+    /// Prints a text once the shell is at its prompt, so that it spoils no program's screen. A full terminal loses it.
+    pub(crate) async fn print_at_prompt(&self, text: &str) {
+        while self.is_open_shell() && !self.is_at_prompt() {
+            tokio::time::sleep(PROMPT_POLL_INTERVAL).await;
+        }
+        let flags = OFlags::WRONLY | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        if let Some(path) = self.terminal.as_ref().and_then(Pty::path)
+            && let Ok(theirs) = rustix::fs::open(path, flags, Mode::empty())
+        {
+            File::from(theirs).write_all(text.as_bytes()).ok();
+        }
     }
 
     /// Hangs up the terminal, if there is one, once the input and the output are dropped too. Linux

@@ -1,5 +1,7 @@
 //! Resolves the command of a session: program, arguments, working directory and environment.
 
+pub(crate) mod own_commands;
+
 use std::{
     collections::BTreeMap,
     env,
@@ -284,6 +286,7 @@ impl CommandContext {
         if spec.terminal.is_some() {
             default("TERM", DEFAULT_TERM);
         }
+        own_commands::add(&mut environment);
         environment.insert(SPACE_VARIABLE.into(), self.space.as_str().into());
         let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
         environment.insert(PATH_VARIABLE.into(), path);

@@ -4,11 +4,17 @@ use std::sync::Arc;
 
 use knot_protocol::agent::workspace::{Step, WorkspaceReport};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{
+    Notify,
+    broadcast::{self, error::RecvError},
+    watch,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of problems to show. A new terminal must buffer them without a reader.
 const MAX_SHOWN: usize = 4;
+/// Maximum number of pieces of output that wait for an attachment.
+const OUTPUT_CAPACITY: usize = 64;
 /// The steps that need never end.
 const ENDLESS: [&str; 2] = ["postStartCommand", "postAttachCommand"];
 
@@ -24,7 +30,32 @@ struct Shared {
     report: watch::Receiver<Option<Box<WorkspaceReport>>>,
     ready: CancellationToken,
     visitors: Mutex<usize>,
-    first_visitor: Notify,
+    attached: Notify,
+    output: Audience,
+}
+
+/// Takes the lines of `postAttachCommand`, and `None` at the end of each run.
+pub(crate) type Audience = broadcast::Sender<Option<String>>;
+
+/// The output of one run of `postAttachCommand`.
+#[derive(Default)]
+pub(crate) struct Attachment(Option<broadcast::Receiver<Option<String>>>);
+
+impl Attachment {
+    /// Returns the next lines; `None` after the end.
+    pub(crate) async fn next(&mut self) -> Option<String> {
+        let received = self.0.as_mut()?.recv().await;
+        match received {
+            Ok(Some(text)) => Some(text),
+            Err(RecvError::Lagged(_)) => {
+                Some("knot: more lines are in the space's log\n".to_owned())
+            }
+            Ok(None) | Err(RecvError::Closed) => {
+                self.0 = None;
+                None
+            }
+        }
+    }
 }
 
 /// An open terminal or SSH session.
@@ -36,9 +67,10 @@ impl Reception {
         notices: &[String],
         report: watch::Receiver<Option<Box<WorkspaceReport>>>,
     ) -> Self {
-        let (ready, visitors, first_visitor) = Default::default();
+        let (ready, visitors, attached) = Default::default();
+        let output = Audience::new(OUTPUT_CAPACITY);
         let (space, notices) = (space.to_owned(), notices.to_vec());
-        Self(Arc::new(Shared { space, notices, report, ready, visitors, first_visitor }))
+        Self(Arc::new(Shared { space, notices, report, ready, visitors, attached, output }))
     }
 
     /// Returns the lines for a user who enters now. `script` returns those about the startup script.
@@ -49,10 +81,10 @@ impl Reception {
         has_terminal: bool,
         script: impl FnOnce() -> Option<String>,
     ) -> Option<String> {
-        let Shared { space, notices, report, ready, .. } = &*self.0;
+        let Shared { space, report, ready, .. } = &*self.0;
         let report = report.borrow().clone().unwrap_or_default();
-        let problems = notices.iter().chain(&report.problems);
-        let problems = problems.take(if has_terminal { MAX_SHOWN } else { 0 });
+        let problems = self.problems();
+        let problems = problems.iter().take(if has_terminal { MAX_SHOWN } else { 0 });
         let mut text: String = problems.flat_map(|problem| ["knot: ", problem, "\n"]).collect();
         let is_awaited = |step: &&Step| {
             step.millis.is_none() && !ENDLESS.iter().any(|name| step.name.starts_with(name))
@@ -71,17 +103,29 @@ impl Reception {
 
     /// Counts a visitor until the result is dropped.
     pub(crate) fn visit(&self) -> Visit<'_> {
-        let mut visitors = self.0.visitors.lock();
-        if *visitors == 0 {
-            self.0.first_visitor.notify_one();
-        }
-        *visitors += 1;
+        *self.0.visitors.lock() += 1;
         Visit(&self.0)
     }
 
-    /// Waits until a user has entered while no other one was there, since the last call.
-    pub(crate) async fn next_visit(&self) {
-        self.0.first_visitor.notified().await;
+    /// Asks for a run of `postAttachCommand`.
+    pub(crate) fn attach(&self) -> Attachment {
+        self.0.attached.notify_one();
+        Attachment(Some(self.0.output.subscribe()))
+    }
+
+    /// Waits until a user has attached since the last call.
+    pub(crate) async fn next_attachment(&self) {
+        self.0.attached.notified().await;
+    }
+
+    pub(crate) fn audience(&self) -> &Audience {
+        &self.0.output
+    }
+
+    /// Returns the problems of the home, and those of the set-up so far.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let report = self.0.report.borrow().clone().unwrap_or_default();
+        self.0.notices.iter().cloned().chain(report.problems).collect()
     }
 
     pub(crate) fn has_visitors(&self) -> bool {

@@ -43,8 +43,8 @@ use self::{
     terminals::Terminals,
 };
 use crate::{
-    activity::Activity, advice, children::Children, files::Trees, program::CommandContext, pulse,
-    reception::Reception, startup::Notice, stop_warning,
+    activity::Activity, advice, children::Children, files::Trees, process::Control,
+    program::CommandContext, pulse, reception::Reception, startup::Notice, stop_warning,
 };
 
 /// Maximum number of simultaneous sessions.
@@ -55,6 +55,8 @@ const MAX_WAITING: usize = 1_000;
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// How long the last frame of a session may take to reach the server if the agent stops.
 const FINAL_FRAME_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often to check whether a terminal that waits for the output of `postAttachCommand` has closed.
+const OUTPUT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// All sessions of this agent.
 #[derive(Clone, Debug)]
@@ -213,6 +215,27 @@ impl Shared {
             .filter(|all| !all.is_empty())
     }
 
+    /// Runs `postAttachCommand` for a new terminal, and shows its output there.
+    fn attach_terminal(&self, control: &Control) {
+        let Some(mut output) = self.reception.get().map(Reception::attach) else { return };
+        let control = control.clone();
+        tokio::spawn(async move {
+            // The first line must not continue the prompt.
+            let mut start = "\n";
+            while control.is_open_shell() {
+                match timeout(OUTPUT_CHECK_INTERVAL, output.next()).await {
+                    Ok(Some(text)) => {
+                        control
+                            .print_at_prompt(&[std::mem::take(&mut start), text.as_str()].concat())
+                            .await;
+                    }
+                    Ok(None) => break,
+                    Err(_) => {}
+                }
+            }
+        });
+    }
+
     /// Lists the trees, and adds the pulse. It is not a query, because older agents count an unknown query as use.
     async fn list_trees(&self, mut send: Sender) -> Result<(), Disconnected> {
         self.trees.list(&mut send).await?;
@@ -265,9 +288,13 @@ impl Shared {
             return self.query(query, send, receive).await;
         }
         // Neither a backup nor a page that lists the terminals may keep an idle space running.
+        // A connection counts once it succeeds: a forgotten tab keeps trying to reach a program that has ended.
         if !matches!(
             open,
-            Open::Files { .. } | Open::Terminals | Open::Exec(CommandSpec { unattended: true, .. })
+            Open::Files { .. }
+                | Open::Connect(_)
+                | Open::Terminals
+                | Open::Exec(CommandSpec { unattended: true, .. })
         ) {
             self.activity.touch();
         }
@@ -277,7 +304,13 @@ impl Shared {
             }
             other => matches!(other, Open::Attach(_)),
         };
-        let _visit = self.reception.get().filter(|_| is_visit).map(Reception::visit);
+        let reception = self.reception.get().filter(|_| is_visit);
+        // A desktop editor runs many commands over SSH. Terminals attach when they are created.
+        let lacks_terminal = matches!(&open, Open::Exec(spec) if spec.terminal.is_none());
+        if let Some(reception) = reception.filter(|one| lacks_terminal && !one.has_visitors()) {
+            reception.attach();
+        }
+        let _visit = reception.map(Reception::visit);
         match open {
             Open::Exec(spec) => self.run(&spec, send, receive).await,
             Open::Connect(target) => match self.connect(&target).await {

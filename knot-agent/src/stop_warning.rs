@@ -24,24 +24,30 @@ const LEADS: [i64; 2] = [600_000, 60_000];
 const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// Returns the last warning that is due by now, as its lead.
-fn due(stop: &PlannedStop, now: Timestamp) -> Option<i64> {
+pub(crate) fn due(stop: &PlannedStop, now: Timestamp) -> Option<i64> {
     LEADS.into_iter().rfind(|lead| (1..=*lead).contains(&stop.at.0.saturating_sub(now.0)))
 }
 
 /// Returns the warning, if the stop is near.
 pub(crate) fn text(space: &str, stop: &PlannedStop, now: Timestamp) -> Option<String> {
     due(stop, now)?;
-    let left = match stop.at.0.saturating_sub(now.0).saturating_add(30_000) / 60_000 {
-        0 => "less than a minute".to_owned(),
-        1 => "1 minute".to_owned(),
-        minutes => format!("{minutes} minutes"),
-    };
+    let left = time_left(stop.at, now);
     let advice =
         if stop.latest > stop.at { ", or postpone the stop on the space's page" } else { "" };
     Some(format!(
         "knot: {space} stops in {left}, because {}. Save your work{advice}.\n",
         stop.cause()
     ))
+}
+
+/// Returns the time until a stop, for users.
+pub(crate) fn time_left(at: Timestamp, now: Timestamp) -> String {
+    match at.0.saturating_sub(now.0).saturating_add(30_000) / 60_000 {
+        ..=0 => "less than a minute".to_owned(),
+        1 => "1 minute".to_owned(),
+        minutes @ 2..120 => format!("{minutes} minutes"),
+        minutes => format!("{} h {} min", minutes / 60, minutes % 60),
+    }
 }
 
 /// Warns of each stop that the servers announce, for as long as the future is polled.

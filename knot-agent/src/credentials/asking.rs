@@ -13,6 +13,7 @@ use knot_protocol::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use quinn::Connection;
+use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::server_links::ServerLinks;
@@ -108,6 +109,25 @@ impl Asker {
         }
         Err(failure)
     }
+}
+
+/// Asks up to `servers` servers about the space itself, each only once, until one replies.
+pub(crate) async fn ask_once(
+    links: &ServerLinks,
+    wanted: Wanted,
+    servers: usize,
+) -> Result<Reply, String> {
+    let (request, mut links) = (Request { wanted, for_clone: false }, links.all());
+    // The user's next attempt must have a chance to reach another server.
+    links.shuffle(&mut rand::rng());
+    for link in links.into_iter().take(servers) {
+        match ask_one(&link.connection, &request).await {
+            Ok(reply) => return Ok(reply),
+            Err(Failure::Denied(why)) => return Err(why),
+            Err(Failure::Silent | Failure::Outdated) => {}
+        }
+    }
+    Err("the server is unreachable or too old: try again, or use knot's web interface".to_owned())
 }
 
 async fn ask_one(connection: &Connection, request: &Request) -> Result<Reply, Failure> {

@@ -30,16 +30,20 @@ pub(crate) struct Directory {
 impl Directory {
     /// Creates a directory that other users cannot enter yet.
     pub(crate) fn create() -> io::Result<Self> {
+        Self::named(&format!("knot-{}", Uuid::new_v4().simple()))
+    }
+
+    /// Like [`Directory::create`], with this name. It never uses a directory that exists.
+    pub(crate) fn named(name: &str) -> io::Result<Self> {
         let mut parents = [env::temp_dir(), "/tmp".into(), "/dev/shm".into()];
         // In a container, this is not part of a saved image, and outlasts `rm -rf /tmp/*`.
         if processes::is_init() {
             parents.rotate_right(1);
         }
-        let name = format!("knot-{}", Uuid::new_v4().simple());
         let mut created = Err(io::ErrorKind::NotFound.into());
         for parent in parents {
             created = created.or_else(|_: io::Error| {
-                let path = std::path::absolute(parent.join(&name))?;
+                let path = std::path::absolute(parent.join(name))?;
                 fs::DirBuilder::new().mode(0o700).create(&path)?;
                 Ok(Self { handle: File::open(&path)?, path })
             });
@@ -48,7 +52,7 @@ impl Directory {
     }
 
     /// Creates a socket that only `owner` can connect to, and returns its path too.
-    pub(super) fn listen(
+    pub(crate) fn listen(
         &self,
         name: &str,
         owner: Option<(u32, u32)>,
@@ -86,7 +90,7 @@ impl Drop for Directory {
 }
 
 /// Returns the agent's directory in `/proc`, by a path that other processes can use too.
-pub(super) fn own_process() -> PathBuf {
+pub(crate) fn own_process() -> PathBuf {
     let id = fs::read_link("/proc/self").unwrap_or_else(|_| std::process::id().to_string().into());
     Path::new("/proc").join(id)
 }

@@ -3,7 +3,7 @@
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::BytesMut;
@@ -20,7 +20,7 @@ use tokio::{
 use tokio_util::{io::InspectReader, sync::CancellationToken};
 
 use super::{Disconnected, Refused, Shared, answer};
-use crate::{activity::Activity, dns, listeners::Listeners, neighbours};
+use crate::{activity::Traffic, dns, listeners::Listeners, neighbours};
 
 /// How long a connection may take to be established.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -155,15 +155,17 @@ impl Shared {
         receive: Receiver,
     ) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
-        self.carry(connection, send, receive).await
+        self.activity.touch();
+        self.carry(connection, send, receive, || self.activity.touch()).await
     }
 
-    /// Like [`Shared::proxy`], after the answer.
+    /// Like [`Shared::proxy`], after the answer. Calls `on_use` for all traffic except heartbeats.
     pub(super) async fn carry(
         &self,
         connection: Connection,
         send: Sender,
         mut receive: Receiver,
+        on_use: impl Fn(),
     ) -> Result<(), Disconnected> {
         let stopped = send.stopped();
         let closed = CancellationToken::new();
@@ -176,11 +178,11 @@ impl Shared {
             other => other,
         };
         let forth = async {
-            unless_closed(pump(&mut receive, connection.writer, &self.activity).await)?;
+            unless_closed(pump(&mut receive, connection.writer, &on_use).await)?;
             // If the stream refused more input, the server would give up before it reads the output.
             tokio::io::copy(&mut receive, &mut tokio::io::sink()).await
         };
-        let back = async { unless_closed(pump(connection.reader, send, &self.activity).await) };
+        let back = async { unless_closed(pump(connection.reader, send, &on_use).await) };
         let lingered = async {
             closed.cancelled().await;
             sleep(LINGER_TIME).await;
@@ -195,20 +197,22 @@ impl Shared {
     }
 }
 
-/// Copies bytes until the source ends, then ends the destination. Each chunk counts as use of the
-/// space.
+/// Copies bytes until the source ends, then ends the destination. Calls `on_use` for each chunk that is
+/// more than a heartbeat.
 pub(crate) async fn pump(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    activity: &Activity,
+    on_use: impl Fn(),
 ) -> io::Result<()> {
-    let mut buffer = BytesMut::new();
+    let (mut buffer, mut traffic) = (BytesMut::new(), Traffic::default());
     loop {
         buffer.reserve(READ_SIZE);
         if (&mut from).take(READ_SIZE as u64).read_buf(&mut buffer).await? == 0 {
             return to.shutdown().await;
         }
-        activity.touch();
+        if traffic.is_use(buffer.len(), Instant::now()) {
+            on_use();
+        }
         to.write_all_buf(&mut buffer).await?;
     }
 }

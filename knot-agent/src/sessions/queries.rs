@@ -49,11 +49,17 @@ impl Shared {
             (Query::Editor(releases), _) => releases,
             _ => return finish(send, &()).await,
         };
-        self.activity.touch();
+        // An open window talks and reconnects by itself. Its extension reports whether somebody works.
+        let on_use = || {
+            if sources.editor.windows.current().is_none() {
+                self.activity.touch();
+            }
+        };
+        on_use();
         match sources.editor.connect(&releases).await {
             Ok(stream) => {
                 write_frame(&mut send, &EditorState::Connected, MAX_AGENT_FRAME).await?;
-                self.carry(stream.into(), send, receive).await
+                self.carry(stream.into(), send, receive, on_use).await
             }
             Err(EditorState::Wanted(checksum)) => {
                 let wanted = EditorState::Wanted(checksum.clone());

@@ -85,6 +85,9 @@ impl Shared {
         let started = process::start_after(notice.as_deref(), spec, &self.context, &self.children);
         let last = match started {
             Ok(process) => {
+                if spec.terminal.is_some() {
+                    self.attach_terminal(&process.control);
+                }
                 FromAgent::Exit(self.supervise(spec, process, &mut send, &mut receive).await?)
             }
             Err(error) => match shell_status(&error).filter(|_| !spec.unattended) {
@@ -148,6 +151,7 @@ impl Shared {
             _ = stopped => Err(Disconnected),
             () = abandoned => Err(Disconnected),
         };
+        control.close();
         tracing::debug!(process = id, exit = ?ended.as_ref().ok(), "session ended");
         if spec.unattended {
             for open in [output, stderr].into_iter().filter_map(Source::into_stream) {

@@ -23,7 +23,7 @@ use knot_protocol::agent::{CommandSpec, Refusal};
 use knot_protocol::net::lanes::{Receiver, Sender};
 use rustix::process::getuid;
 use tokio::io::{AsyncReadExt as _, stdin, stdout};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{io::InspectReader, task::AbortOnDropHandle};
 
 use super::{Disconnected, Refused, Shared, connect::Connection, refuse};
 use crate::{account::Account, interpreter, process, program::is_executable};
@@ -93,6 +93,9 @@ impl Shared {
                 let server = tokio::spawn(server::serve(theirs, program.directory));
                 let _server = AbortOnDropHandle::new(server);
                 let (reader, writer) = tokio::io::split(ours);
+                // Even the smallest request can change a file, and the pulse must show that.
+                let activity = self.activity.clone();
+                let reader = InspectReader::new(reader, move |_: &[u8]| activity.touch());
                 let (reader, writer) = (Box::new(reader), Box::new(writer));
                 self.proxy(Connection { reader, writer }, send, receive).await
             }

@@ -151,6 +151,7 @@ impl Shared {
             &self.children,
         )
         .map_err(|error| Refused { refusal: Refusal::Failed, why: error.to_string() })?;
+        self.attach_terminal(&process.control);
         let (terminal, task) =
             Terminal::new(attach.terminal, name, creator, command, size, process);
         let terminal = Arc::new(terminal);

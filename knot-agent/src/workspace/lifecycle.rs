@@ -2,10 +2,14 @@
 
 use std::{convert::Infallible, fs, future::pending, path::Path, time::Duration};
 
-use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage};
+use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage, Step};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Workspace, checkout, dotfiles, environment, runner::Task, services};
+use super::{
+    Workspace, checkout, dotfiles, environment,
+    runner::{Output, Task},
+    services,
+};
 use crate::{script::Error, supervisor::Restarts, system::CREATED_PATH};
 
 /// How long the creation commands may take, each.
@@ -109,8 +113,9 @@ impl Workspace {
         self.run_stage(container, Stage::PostStart, UNLIMITED).await?;
         self.reception.set_ready();
         loop {
-            self.reception.next_visit().await;
+            self.reception.next_attachment().await;
             self.run_stage(container, Stage::PostAttach, UNLIMITED).await;
+            self.reception.audience().send(None).ok();
         }
     }
 
@@ -127,7 +132,11 @@ impl Workspace {
         limit: Duration,
     ) -> Option<()> {
         for hook in container.hooks.iter().filter(|hook| hook.stage == stage) {
-            let runner = self.journal.begin(&hook.name, &self.shell);
+            let mut runner = self.journal.begin(&hook.name, &self.shell);
+            if stage == Stage::PostAttach {
+                runner.output =
+                    Output::Shown(Step::prefix(&hook.name), self.reception.audience().clone());
+            }
             let ran = runner.run(Task::new(&hook.programs, limit)).await;
             self.journal.end(&hook.name, ran.is_ok());
             if let Err(error) = ran {

@@ -16,6 +16,7 @@ use crate::{
     interpreter::program,
     output::Tail,
     process::{self, Process},
+    reception::Audience,
     script::{Error, Shell},
 };
 
@@ -31,6 +32,8 @@ const READ_SIZE: usize = 8 << 10;
 pub(crate) enum Output {
     /// To the agent's log, with this text before each line.
     Log(String),
+    /// To the log in the same way, and to the users who have attached.
+    Shown(String, Audience),
     /// To the server of a builder.
     Server(mpsc::Sender<Bytes>),
 }
@@ -119,14 +122,12 @@ impl Runner {
                 let new = buffer.get(..count).unwrap_or_default();
                 tail.push(new);
                 match &output {
-                    Output::Log(prefix) => log(prefix, lines.push(new)).await,
+                    Output::Log(_) | Output::Shown(..) => log(&output, lines.push(new)).await,
                     // After the step, the output of background processes is discarded.
                     Output::Server(sender) => drop(sender.send(Bytes::copy_from_slice(new)).await),
                 }
             }
-            if let Output::Log(prefix) = &output {
-                log(prefix, Vec::from_iter(lines.finish())).await;
-            }
+            log(&output, Vec::from_iter(lines.finish())).await;
         })
     }
 }
@@ -144,8 +145,15 @@ fn summary(output: &[u8]) -> String {
     excerpt(last.join(" ").as_bytes())
 }
 
-async fn log(prefix: &str, lines: Vec<String>) {
-    let text: String = lines.iter().flat_map(|line| [prefix, line, "\n"]).collect();
+async fn log(output: &Output, lines: Vec<String>) {
+    let (Output::Log(prefix) | Output::Shown(prefix, _)) = output else { return };
+    let text: String =
+        lines.iter().flat_map(|line| [prefix.as_str(), line.as_str(), "\n"]).collect();
+    if let Output::Shown(_, audience) = output
+        && !text.is_empty()
+    {
+        audience.send(Some(text.clone())).ok();
+    }
     let mut log = stderr();
     if log.write_all(text.as_bytes()).await.and(log.flush().await).is_err() {
         tracing::debug!("cannot log the output of a step");

@@ -12,6 +12,7 @@ mod commands;
 mod connections;
 mod editor;
 mod fixture;
+mod inside;
 mod lifecycle;
 mod links;
 mod monitoring;

@@ -1,4 +1,4 @@
-//! The credentials that git and `ssh` in a space ask a server for.
+//! The credentials that git and `ssh` in a space ask a server for, and the requests of a space about itself.
 //!
 //! The agent opens a stream, and sends [`ANNOUNCEMENT`] and one [`Request`]. The server sends one
 //! [`Reply`], from its own replica. A server that knows no such requests sends an
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Outgoing;
+use crate::clock::Timestamp;
 
 /// The first frame of a stream with a [`Request`]. No program can connect to port 0.
 pub const ANNOUNCEMENT: Outgoing = Outgoing { port: 0 };
@@ -27,7 +28,7 @@ pub struct Request {
     pub for_clone: bool,
 }
 
-/// A credential that a program needs.
+/// What a program needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Wanted {
@@ -44,6 +45,13 @@ pub enum Wanted {
         key: Bytes,
         /// A request for user authentication (RFC 4252, section 7). Servers sign nothing else.
         data: Bytes,
+    },
+    /// A [`Reply::Addresses`]. Servers before 0.3.0 end the stream instead.
+    Addresses {},
+    /// A [`Reply::Postponed`]. Servers before 0.3.0 end the stream instead.
+    Postponement {
+        /// By how much to postpone the next stop; `None` for the default. A smaller unit would allow more edits.
+        minutes: Option<u32>,
     },
 }
 
@@ -70,6 +78,18 @@ pub enum Reply {
     Denied {
         /// The cause and the remedy, for users.
         why: String,
+    },
+    /// The addresses of the space on this server.
+    Addresses {
+        /// The URL of its page.
+        page: String,
+        /// The URL of its ports, with `{port}` in place of the number; `None` if the server serves no ports.
+        ports: Option<String>,
+    },
+    /// The next stop was postponed.
+    Postponed {
+        /// Its new time.
+        to: Timestamp,
     },
 }
 

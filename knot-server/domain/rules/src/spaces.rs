@@ -8,6 +8,7 @@ pub mod duplicate;
 pub mod edit;
 mod former_archives;
 pub(crate) mod former_owners;
+pub mod inside;
 pub(crate) mod kept;
 pub mod lifecycle;
 pub mod lifetime;

@@ -20,7 +20,7 @@ use knot_core::{
 pub(crate) use self::requests::serve_builder;
 pub use self::{
     repairs::remove_ended_consents,
-    requests::{RequestRate, answer, serve},
+    requests::{RequestRate, answer, serve, serve_with},
     scope::{Holder, Reach, in_scope, is_void},
 };
 use crate::{confinement, drivers::RegistryAuth};

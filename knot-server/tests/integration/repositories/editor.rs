@@ -106,6 +106,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
     let page = |server: &str| format!("{server}/spaces/{space}");
     cluster.block_on(async {
         edit(&mut browser, &page(&beta), "first").await;
+        browser.until("document.getElementById('knot.space.page')").await;
         press(&mut browser, "`", "Backquote", 192).await;
         let input = "document.querySelector('.xterm-helper-textarea')";
         browser
@@ -113,7 +114,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
             .await;
         browser
             .type_line(
-                "echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; httpd -p 8000 && touch ~/started",
+                "echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; code index.html && httpd -p 8000 && touch ~/started",
             )
             .await;
     });

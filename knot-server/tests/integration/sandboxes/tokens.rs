@@ -1,9 +1,11 @@
 //! The rights of confined tokens, and the limits of times to live and of `outgoing`, through the API.
 
 use knot_core::{
+    agent::credentials::{Reply, Wanted},
     generation::Generation,
     model::{ObservedState, Space, SpaceStatus},
 };
+use knot_server_rules::spaces::inside;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -71,6 +73,15 @@ async fn the_token_of_an_admin_is_as_confined_as_any_other() {
     let bot = bot(&server.root().await, "bot", json!({})).await;
     assert_eq!(names(&bot, "spaces").await, Vec::<Value>::new());
     bot.get("/spaces/anna%2Fprivate").await.problem("not_found");
+}
+
+#[tokio::test]
+async fn a_confined_space_cannot_postpone_its_own_stop() {
+    let server = start_server().await;
+    let bot = bot(&anna(&server).await, "bot", json!({})).await;
+    let id = bot.create_space("box", "sandbox").await.parse().unwrap();
+    let reply = inside::answer(&server.app, id, &Wanted::Postponement { minutes: None }).await;
+    assert!(matches!(&reply, Some(Reply::Denied { why }) if why.contains("confined")), "{reply:?}");
 }
 
 #[tokio::test]

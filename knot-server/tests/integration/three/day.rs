@@ -84,6 +84,12 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
         knot(&cluster, "space show dev").ok().filter(|shown| shown.contains("because it reaches"))
     });
     assert!(knot(&cluster, "space postpone dev --by 31m").unwrap_err().contains("at most 30 min"));
+    let inside = |words: &str| knot(&cluster, &format!("space exec dev -- knot-space {words}"));
+    assert!(inside("status").unwrap().contains("because it reaches"));
+    assert!(inside("ports").unwrap().contains(&format!("//{}--dev--admin.", numbers[0])));
+    assert!(inside("port share").unwrap_err().contains("/spaces/"));
+    assert!(inside("postpone --by 31m").unwrap_err().contains("at most 30 min"));
+    assert!(inside("postpone --by 5m").unwrap().contains("dev now stops in"));
     knot(&cluster, "space postpone dev --by 20m").unwrap();
     eventually("the rest of the postponement", || knot(&cluster, "space postpone dev").ok());
     eventually("the limit", || {

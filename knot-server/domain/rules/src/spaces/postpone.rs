@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use knot_core::{
     agent::PlannedStop,
+    clock::Timestamp,
+    id::Author,
     model::{DesiredState, Space, SpaceStatus},
-    replica::Committed,
+    replica::{Committed, Doc},
 };
 use knot_server_monitoring::health::span;
 use knot_server_state::{
@@ -13,8 +15,6 @@ use knot_server_state::{
     app::App,
     problem::{Code, Problem},
 };
-
-use super::change;
 
 /// The postponement of a request that names none, unless the template allows less.
 const DEFAULT: Duration = Duration::from_secs(3_600);
@@ -33,14 +33,36 @@ pub async fn postpone(
     key: &str,
     by: Option<Duration>,
 ) -> Result<Committed<Space>, Problem> {
-    let lookup = Lookup::new(app);
-    let space = lookup.find_for(caller, key, SpaceAction::Run)?;
-    let (name, status) =
-        (lookup.space_name(&space), app.replica.record(space.id(), space.placement.server));
+    let space = Lookup::new(app).find_for(caller, key, SpaceAction::Run)?;
+    let to = new_time(app, &space, by)?;
+    store(app, caller.author(), &space, to).await
+}
+
+/// Like [`postpone`], for a program in the space. Returns the new time of the stop.
+pub(super) async fn from_inside(
+    app: &App,
+    space: &Doc<Space>,
+    by: Option<Duration>,
+) -> Result<Timestamp, Problem> {
+    if space.confined_to.is_some() {
+        let why = "a confined space cannot postpone its own stop: its owner can, on its page";
+        return Err(Problem::new(Code::Forbidden, why));
+    }
+    let to = new_time(app, space, by)?;
+    store(app, Author::Server(app.replica.me()), space, to).await?;
+    Ok(to)
+}
+
+/// Returns the time of the stop after a postponement, if the template allows it.
+fn new_time(app: &App, space: &Doc<Space>, by: Option<Duration>) -> Result<Timestamp, Problem> {
+    let (name, status) = (
+        Lookup::new(app).space_name(space),
+        app.replica.record(space.id(), space.placement.server),
+    );
     let refuse = |why: String| {
         Problem::new(Code::InvalidValue, format!("cannot postpone the stop of {name}: {why}"))
     };
-    let stop = next_stop(&space, status.as_ref()).ok_or_else(|| {
+    let stop = next_stop(space, status.as_ref()).ok_or_else(|| {
         refuse(
             "none is planned; only running spaces with a schedule or a maximum uptime have one"
                 .to_owned(),
@@ -57,9 +79,18 @@ pub async fn postpone(
             span(room)
         )));
     }
-    let to = stop.at.plus(by.unwrap_or(DEFAULT.min(room)));
-    change(app, caller, &space, move |edit| {
-        edit.set(Space::postponed_to, to.max(edit.postponed_to))
-    })
-    .await
+    Ok(stop.at.plus(by.unwrap_or(DEFAULT.min(room))))
+}
+
+async fn store(
+    app: &App,
+    author: Author,
+    space: &Doc<Space>,
+    to: Timestamp,
+) -> Result<Committed<Space>, Problem> {
+    let edited = app.edit(space.id(), author, move |edit| {
+        edit.set(Space::postponed_to, to.max(edit.postponed_to));
+        Ok(())
+    });
+    Ok(edited.await?)
 }

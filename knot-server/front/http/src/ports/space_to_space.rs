@@ -2,6 +2,7 @@
 //! server connects it to the agent of the other space, if the owner may use both.
 //!
 //! An agent's requests for credentials arrive in the same way, and go to [`knot_reconciler::secrets`].
+//! Those about its own space go to [`inside`].
 
 use std::{iter::successors, sync::Arc, time::Duration};
 
@@ -13,6 +14,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_reconciler::secrets::{self, RequestRate};
+use knot_server_rules::spaces::inside;
 use knot_server_state::{
     access::Lookup,
     app::{AgentReader, AgentWriter, App, agent_stream},
@@ -53,7 +55,12 @@ async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
     let Ok(Ok(Some(Outgoing { port }))) = request else { return };
     if port == credentials::ANNOUNCEMENT.port {
         let (obstacle, streams) = (obstacle(app, &call), (call.send, call.receive));
-        return secrets::serve(app.keys.keyring(), rate, call.space, obstacle, streams).await;
+        let space = call.space;
+        let reply_to = move |request: credentials::Request| async move {
+            let reply = inside::answer(app, space, &request.wanted).await;
+            reply.unwrap_or_else(|| secrets::answer(app.keys.keyring(), space, &request))
+        };
+        return secrets::serve_with(rate, space, obstacle, streams, reply_to).await;
     }
     let (reader, writer, to) = match open(app, &call, port).await {
         Ok(opened) => opened,

@@ -91,13 +91,26 @@ pub async fn serve(
     rate: &RequestRate,
     space: Id<Space>,
     obstacle: Option<String>,
+    streams: (SendStream, RecvStream),
+) {
+    let reply_to = |request: Request| std::future::ready(answer(keyring, space, &request));
+    serve_with(rate, space, obstacle, streams, reply_to).await;
+}
+
+/// Like [`serve`], with the reply of `reply_to`.
+#[doc(hidden)]
+pub async fn serve_with<F: Future<Output = Reply>>(
+    rate: &RequestRate,
+    space: Id<Space>,
+    obstacle: Option<String>,
     (mut send, mut receive): (SendStream, RecvStream),
+    reply_to: impl FnOnce(Request) -> F,
 ) {
     let exchange = async {
         let request: Request = wire::read_frame(&mut receive, MAX_REQUEST).await.ok()??;
         let reply = match obstacle {
             Some(why) => Reply::Denied { why },
-            None if rate.wait(space).await => answer(keyring, space, &request),
+            None if rate.wait(space).await => reply_to(request).await,
             None => Reply::Denied {
                 why: "this space asks for credentials too often: try again in ten seconds"
                     .to_owned(),

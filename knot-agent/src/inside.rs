@@ -1,0 +1,140 @@
+//! Serves programs inside the space: the commands `knot` and `code`, and the editor's extension.
+//!
+//! Every program of the space's user can connect, so no request has the rights of a user of knot.
+
+mod answers;
+mod command;
+mod messages;
+mod window;
+
+use std::{
+    convert::Infallible,
+    env,
+    ffi::OsStr,
+    fs::{self, Permissions},
+    future::pending,
+    io,
+    os::unix::fs::{PermissionsExt as _, symlink},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+
+use knot_protocol::agent::Report;
+use tokio::{
+    net::UnixListener,
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+pub use self::command::run;
+use self::messages::{Peer, Request};
+use crate::{
+    activity::Activity,
+    credentials::directory::{Directory, own_process},
+    processes,
+    program::{CommandContext, Environment, is_executable, own_commands::SOCKET_VARIABLE},
+    reception::Reception,
+    server_links::ServerLinks,
+    sessions::queries::Sources,
+};
+
+/// The name of the socket. It also marks a directory in `PATH` as that of an agent.
+const SOCKET: &str = "knot.socket";
+/// Maximum number of connections that are served at once. Further ones wait to be accepted.
+const MAX_CONNECTIONS: usize = 128;
+/// How long a program may take to send its request.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait before accepting again, after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The socket and the commands. Dropping it removes their files.
+pub(crate) struct Socket {
+    listener: UnixListener,
+    path: PathBuf,
+    _directory: Directory,
+}
+
+impl Socket {
+    /// Creates the files, and adds the variable that names them to `environment`.
+    pub(crate) fn install(environment: &mut Environment) -> io::Result<Self> {
+        // The agent may itself run in a space.
+        environment.remove(OsStr::new(SOCKET_VARIABLE));
+        // Some build tools discard their caches if `PATH` changes.
+        let directory = match processes::is_init() {
+            true => Directory::named("knot-commands").or_else(|_| Directory::create())?,
+            false => Directory::create()?,
+        };
+        let (listener, path) = directory.listen(SOCKET, None)?;
+        let file = env::current_exe().ok().filter(|file| is_executable(file));
+        let file = file.unwrap_or_else(|| own_process().join("exe"));
+        // Links also work on a file system with `noexec`.
+        for name in command::NAMES {
+            symlink(&file, path.with_file_name(name))?;
+        }
+        // Shells list the directory for completion.
+        fs::set_permissions(path.with_file_name("."), Permissions::from_mode(0o755))?;
+        environment.insert(SOCKET_VARIABLE.into(), path.clone().into());
+        Ok(Self { listener, path, _directory: directory })
+    }
+
+    /// Lets the user of commands connect.
+    pub(crate) fn give(self, context: &CommandContext) -> io::Result<Self> {
+        context.give(&self.path)?;
+        Ok(self)
+    }
+}
+
+/// The parts of the agent that know the answers.
+pub(crate) struct Inside {
+    pub(crate) sources: Arc<Sources>,
+    pub(crate) reports: watch::Receiver<Report>,
+    pub(crate) reception: Option<Reception>,
+    pub(crate) activity: Activity,
+    pub(crate) links: ServerLinks,
+}
+
+impl Inside {
+    /// Serves the socket for as long as the future is polled.
+    pub(crate) async fn serve(self, socket: io::Result<Socket>) -> Infallible {
+        let socket = match socket {
+            Ok(socket) => socket,
+            Err(error) => {
+                tracing::warn!(%error, "the space lacks the commands `knot` and `code`");
+                return pending().await;
+            }
+        };
+        let (inside, mut connections) = (Arc::new(self), JoinSet::new());
+        loop {
+            let has_room = connections.len() < MAX_CONNECTIONS;
+            let accepted = tokio::select! {
+                accepted = socket.listener.accept(), if has_room => accepted,
+                Some(_) = connections.join_next() => continue,
+            };
+            let Ok((stream, _)) = accepted else {
+                sleep(RETRY_DELAY).await;
+                continue;
+            };
+            let inside = Arc::clone(&inside);
+            connections.spawn(async move { inside.serve_one(Peer::new(stream)).await });
+        }
+    }
+
+    async fn serve_one(&self, mut peer: Peer) -> io::Result<()> {
+        let request = timeout(READ_TIMEOUT, peer.read::<Request>()).await??;
+        let outcome = match request {
+            Request::Window => return self.serve_window(peer).await,
+            Request::Status => Ok(self.status().await),
+            Request::Ports => Ok(self.ports().await),
+            Request::Postpone { minutes } => self.postpone(minutes).await,
+            Request::Address { port } => self.address(port).await,
+            Request::Other => Err(self.refusal().await),
+            Request::Open { paths, wait } => tokio::select! {
+                outcome = self.open(paths, wait) => outcome,
+                interrupted = peer.read::<()>() => return interrupted,
+            },
+        };
+        peer.write(&outcome).await
+    }
+}

@@ -1,0 +1,121 @@
+//! The agent's answers to the commands in its space.
+
+use knot_protocol::{
+    agent::{
+        PlannedStop, Startup,
+        credentials::{Reply, Wanted},
+        query::Listener,
+        workspace::{MAX_PROBLEM_LEN, line},
+    },
+    clock::Timestamp,
+};
+use tokio::sync::oneshot;
+
+use super::{Inside, messages::Outcome};
+use crate::{
+    advice, credentials::ask_once, editor::windows::Opening, reception::Reception,
+    stop_warning::time_left,
+};
+
+const UNEXPECTED: &str = "unexpected reply from the server: use the space's page";
+/// Stands for the number in the address of a port.
+const PLACEHOLDER: &str = "{port}";
+
+impl Inside {
+    pub(super) fn name(&self) -> &str {
+        &self.sources.stop.0
+    }
+
+    pub(super) fn stop(&self) -> Option<PlannedStop> {
+        self.sources.stop.1.borrow().stop
+    }
+
+    /// Returns the problems of the set-up.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut all = self.reception.as_ref().map(Reception::problems).unwrap_or_default();
+        let report = self.reports.borrow();
+        if let Startup::Failed(why) = &report.startup {
+            all.push(format!("the startup script failed: {why}"));
+        }
+        all.extend(report.command_failure.iter().map(|why| format!("the main command {why}")));
+        all.iter().map(|one| advice::without_commands(&line(one, MAX_PROBLEM_LEN))).collect()
+    }
+
+    pub(super) async fn status(&self) -> String {
+        let page = self.address(None).await.unwrap_or_else(|why| why);
+        let stop = self.stop().map_or_else(
+            || "none is planned".to_owned(),
+            |stop| format!("in {}, because {}", time_left(stop.at, Timestamp::now()), stop.cause()),
+        );
+        let mut lines = vec![format!("Space    {}\nPage     {page}\nStop     {stop}", self.name())];
+        lines.extend(self.problems().iter().map(|problem| format!("Problem  {problem}")));
+        lines.join("\n")
+    }
+
+    pub(super) async fn ports(&self) -> String {
+        let listeners = self.sources.listeners.list().await;
+        if listeners.is_empty() {
+            return "No program listens on a port.".to_owned();
+        }
+        let pattern = self.addresses().await.ok().and_then(|(_, ports)| ports);
+        let row = |one: &Listener| {
+            let pattern = pattern.as_deref().filter(|_| one.speaks_http != Some(false));
+            let address = pattern.unwrap_or("-").replace(PLACEHOLDER, &one.port.to_string());
+            format!("{:<6} {:<16} {address}", one.port, line(&one.program, 16))
+        };
+        let rows: Vec<_> = listeners.iter().map(row).collect();
+        format!("PORT   PROGRAM          ADDRESS\n{}", rows.join("\n"))
+    }
+
+    pub(super) async fn postpone(&self, minutes: Option<u32>) -> Outcome {
+        // A second server could postpone the stop once more.
+        match ask_once(&self.links, Wanted::Postponement { minutes }, 1).await? {
+            Reply::Postponed { to } => {
+                Ok(format!("{} now stops in {}.", self.name(), time_left(to, Timestamp::now())))
+            }
+            _ => Err(UNEXPECTED.to_owned()),
+        }
+    }
+
+    /// Returns the address of a port, or else of the space's page.
+    pub(super) async fn address(&self, port: Option<u16>) -> Outcome {
+        let (page, ports) = self.addresses().await?;
+        let address = match port {
+            Some(port) => ports.map(|pattern| pattern.replace(PLACEHOLDER, &port.to_string())),
+            None => Some(page),
+        };
+        address.ok_or_else(|| {
+            "the server serves no ports: use `knot port-forward` on your computer".to_owned()
+        })
+    }
+
+    pub(super) async fn refusal(&self) -> String {
+        let page = self.page().await;
+        format!(
+            "inside a space, only `status`, `ports` and `postpone` work; for anything else, use {page}"
+        )
+    }
+
+    pub(super) async fn open(&self, paths: Vec<String>, wait: bool) -> Outcome {
+        let Some(window) = self.sources.editor.windows.current() else {
+            let page = self.page().await;
+            return Err(format!("the editor is not open: click Editor on {page}"));
+        };
+        let (done, result) = oneshot::channel();
+        window.send(Opening { paths, wait, done }).await.ok();
+        let closed = "the editor's window was closed before the file: try again";
+        result.await.unwrap_or_else(|_| Err(closed.to_owned())).map(|()| String::new())
+    }
+
+    /// Returns the space's page for a message.
+    async fn page(&self) -> String {
+        self.address(None).await.unwrap_or_else(|_| "the space's page".to_owned())
+    }
+
+    async fn addresses(&self) -> Result<(String, Option<String>), String> {
+        match ask_once(&self.links, Wanted::Addresses {}, usize::MAX).await? {
+            Reply::Addresses { page, ports } => Ok((page, ports)),
+            _ => Err(UNEXPECTED.to_owned()),
+        }
+    }
+}

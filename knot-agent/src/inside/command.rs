@@ -1,0 +1,144 @@
+//! The agent's program under the names `knot` and `code`. It passes one request to the running agent.
+
+use std::{
+    env,
+    ffi::OsString,
+    fs,
+    io::{self, BufRead as _, BufReader, Write as _},
+    os::unix::{net::UnixStream, process::CommandExt as _},
+    path::{self, Path, PathBuf},
+    process::{Command, ExitCode},
+};
+
+use super::{
+    SOCKET,
+    messages::{Outcome, Request},
+};
+use crate::program::{
+    is_executable,
+    own_commands::{EDITOR, SOCKET_VARIABLE},
+};
+
+/// The names of the commands. `knot-space` is `knot`, for spaces that have the full command too.
+pub(super) const NAMES: [&str; 4] = ["knot", "knot-space", "code", EDITOR];
+const EXIT_USAGE: u8 = 2;
+const KNOT_HELP: &str = "Usage: knot [COMMAND]
+
+  status                Show this space, its next stop and its problems
+  ports                 List the ports that programs listen on
+  postpone [--by TIME]  Postpone the next stop, for example by 30m or 2h [default: 1h]
+
+For anything else, use the space's page.";
+const CODE_HELP: &str = "Usage: code [--wait] FILE...
+
+Opens files or directories in the editor in your browser.
+
+  -w, --wait  Wait until you close the files";
+
+/// Runs the command that the program was called as. Returns `None` for any other name.
+pub fn run() -> Option<ExitCode> {
+    let mut arguments = env::args_os();
+    let called = PathBuf::from(arguments.next()?);
+    let name = NAMES.into_iter().find(|name| called.ends_with(name))?;
+    let fail = |why: &str, status: u8| {
+        writeln!(io::stderr(), "{name}: {why}").ok();
+        Some(ExitCode::from(status))
+    };
+    if let Some(other) = shadowed(name) {
+        let error = Command::new(&other).args(arguments).exec();
+        return fail(&format!("cannot run {}: {error}", other.display()), 126);
+    }
+    let Ok(words) = arguments.map(OsString::into_string).collect::<Result<Vec<_>, _>>() else {
+        return fail("an argument is not valid UTF-8", EXIT_USAGE);
+    };
+    let words: Vec<_> = words.iter().map(String::as_str).collect();
+    let (help, request) = match name {
+        "code" | EDITOR => (CODE_HELP, parse_code(&words, name == EDITOR)),
+        _ => (KNOT_HELP, parse_knot(&words)),
+    };
+    let outcome = match (words.as_slice(), request) {
+        ([.., "-h" | "--help"], _) | (["help"], Some(Request::Other)) => Ok(help.to_owned()),
+        (["--version"], _) => Ok(format!("knot-agent {}", env!("CARGO_PKG_VERSION"))),
+        (_, None) => return fail(&format!("invalid arguments\n\n{help}"), EXIT_USAGE),
+        (_, Some(request)) => ask(&request).unwrap_or_else(|error| {
+            Err(format!(
+                "cannot reach the agent: {error}; run this as the space's user, or restart the space"
+            ))
+        }),
+    };
+    match outcome {
+        Ok(text) if text.is_empty() => {}
+        Ok(text) => drop(writeln!(io::stdout(), "{text}")),
+        Err(why) => return fail(&why, 1),
+    }
+    Some(ExitCode::SUCCESS)
+}
+
+/// Finds a program of this name after the agent's in `PATH`. An earlier one may be a wrapper that has called this one.
+fn shadowed(name: &str) -> Option<PathBuf> {
+    let all: Vec<_> = env::split_paths(&env::var_os("PATH")?).collect();
+    let own = all.iter().rposition(|directory| directory.join(SOCKET).exists())?;
+    let (earlier, later) = all.split_at_checked(own + 1)?;
+    let later = later.iter().filter(|directory| !earlier.contains(directory));
+    let is_other = |file: &Path| fs::canonicalize(file).ok() != env::current_exe().ok();
+    later.map(|directory| directory.join(name)).find(|file| is_executable(file) && is_other(file))
+}
+
+fn parse_knot(words: &[&str]) -> Option<Request> {
+    let by = |time: &str| Some(Request::Postpone { minutes: Some(minutes(time)?) });
+    match words {
+        [] | ["status"] => Some(Request::Status),
+        ["ports"] => Some(Request::Ports),
+        ["postpone"] => Some(Request::Postpone { minutes: None }),
+        ["postpone", "--by", time] => by(time),
+        ["postpone", option] => by(option.strip_prefix("--by=")?),
+        ["status" | "ports" | "postpone", ..] => None,
+        _ => Some(Request::Other),
+    }
+}
+
+/// Parses a time such as `30m`, `2h` or `1h30m`.
+fn minutes(time: &str) -> Option<u32> {
+    let (hours, rest) = time.split_once('h').unwrap_or(("0", time));
+    let rest: u32 = if rest.is_empty() { 0 } else { rest.strip_suffix('m')?.parse().ok()? };
+    hours.parse::<u32>().ok()?.checked_mul(60)?.checked_add(rest).filter(|sum| *sum > 0)
+}
+
+fn parse_code(words: &[&str], mut wait: bool) -> Option<Request> {
+    let (mut files, mut words) = (Vec::new(), words.iter().copied());
+    while let Some(word) = words.next() {
+        match word {
+            "-w" | "--wait" => wait = true,
+            "-r" | "--reuse-window" => {}
+            "--" => files.extend(words.by_ref()),
+            _ if word.starts_with('-') => return None,
+            _ => files.push(word),
+        }
+    }
+    let resolve = |file: &str| {
+        let found = fs::canonicalize(file).or_else(|_| path::absolute(file));
+        found.ok()?.into_os_string().into_string().ok()
+    };
+    let paths = files.into_iter().map(resolve).collect::<Option<Vec<_>>>()?;
+    (!paths.is_empty()).then_some(Request::Open { paths, wait })
+}
+
+fn ask(request: &Request) -> io::Result<Outcome> {
+    let unset = || io::Error::other(format!("{SOCKET_VARIABLE} is not set"));
+    let mut stream = UnixStream::connect(env::var_os(SOCKET_VARIABLE).ok_or_else(unset)?)?;
+    writeln!(stream, "{}", serde_json::to_string(request)?)?;
+    let mut reply = String::new();
+    BufReader::new(stream).read_line(&mut reply)?;
+    Ok(serde_json::from_str(&reply)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_hours_or_minutes() {
+        assert_eq!(["30m", "2h", "1h30m"].map(minutes), [30, 120, 90].map(Some));
+        assert_eq!(["", "30", "0m", "5s", "99999999h"].map(minutes), [None; 5]);
+    }
+}

@@ -1,0 +1,109 @@
+//! The commands inside a space, and the agent's side of the editor's extension.
+
+use knot_protocol::{
+    agent::{
+        CommandSpec, Exit, FromAgent, Launch, MonitorConfig, PlannedStop, TerminalSize,
+        workspace::{DevContainer, Hook, Stage, Workspace},
+    },
+    clock::Timestamp,
+};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::UnixStream,
+};
+
+use crate::fixture::{Agent, Link, Server, Session, connected_agent, run, shell, within};
+
+/// Stands in for the extension.
+struct Window(BufReader<UnixStream>);
+
+impl Window {
+    async fn open(link: &Link) -> Self {
+        let path = output(link, "printf %s \"$KNOT_SOCKET\"").await;
+        let mut window = Self(BufReader::new(UnixStream::connect(path).await.unwrap()));
+        window.send(json!("window")).await;
+        window
+    }
+
+    async fn send(&mut self, message: Value) {
+        self.0.get_mut().write_all(format!("{message}\n").as_bytes()).await.unwrap();
+    }
+
+    /// Returns the next value that a message has at this JSON pointer.
+    async fn next(&mut self, pointer: &str) -> Value {
+        loop {
+            let mut line = String::new();
+            within(pointer, self.0.read_line(&mut line)).await.unwrap();
+            let message: Value = serde_json::from_str(&line).unwrap();
+            if let Some(value) = message.pointer(pointer) {
+                return value.clone();
+            }
+        }
+    }
+}
+
+async fn output(link: &Link, script: &str) -> String {
+    String::from_utf8(run(link, &shell(script)).await.output).unwrap()
+}
+
+#[tokio::test]
+async fn a_window_learns_of_a_stop_and_opens_files() {
+    let (server, _agent, link) = connected_agent().await;
+    let (mut stop, now) = (PlannedStop::default(), Timestamp::now().0);
+    (stop.at, stop.latest) = (Timestamp(now + 500_000), Timestamp(now + 900_000));
+    server.monitor(MonitorConfig { stop: Some(stop), ..MonitorConfig::default() });
+    let mut window = Window::open(&link).await;
+    assert_eq!(window.next("/state/warning/may_postpone").await, json!(true));
+
+    let edit = shell("cd /; PATH=${KNOT_SOCKET%/*}; code --wait 'a b'");
+    let mut session = Session::open(&link.connection, &edit).await;
+    assert_eq!(window.next("/open").await, json!({"id": 1, "paths": ["/a b"], "wait": true}));
+    window.send(json!({"work": {"has_focus": true}})).await;
+    window.send(json!({"done": {"id": 1, "error": null}})).await;
+    assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
+
+    // git must not commit a message that the user has not finished.
+    let mut session = Session::open(&link.connection, &shell("knot-editor message")).await;
+    assert_eq!(window.next("/open/wait").await, json!(true));
+    drop(window);
+    assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(1)));
+}
+
+#[tokio::test]
+async fn an_installed_command_wins_even_at_the_end_of_the_path() {
+    let (_server, _agent, link) = connected_agent().await;
+    let script = r"printf '#!/bin/sh\necho full $1' >~/knot; chmod +x ~/knot
+        PATH=${KNOT_SOCKET%/*}:$HOME; knot login; knot-space --help";
+    let printed = output(&link, script).await;
+    assert!(printed.starts_with("full login\nUsage: knot"), "{printed}");
+}
+
+#[tokio::test]
+async fn each_terminal_and_window_sees_one_run_of_the_attach_command() {
+    let count = ["sh", "-c", "echo >>~/runs; echo run $(wc -l <~/runs)"].map(str::to_owned);
+    let (name, programs) = ("postAttachCommand".to_owned(), vec![count.to_vec()]);
+    let hooks = vec![Hook { stage: Stage::PostAttach, name, programs }];
+    let container = Some(DevContainer { hooks, ..DevContainer::default() });
+    let workspace = Some(Box::new(Workspace { container, ..Workspace::default() }));
+    let mut server = Server::start(1, "a");
+    let launch = Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
+    let _agent = Agent::with_settings(launch, &[]);
+    let link = server.link().await;
+
+    let terminal = Some(TerminalSize { columns: 80, rows: 24 });
+    let login = CommandSpec { terminal, ..CommandSpec::default() };
+    let mut session = Session::open(&link.connection, &login).await;
+    let mut seen = String::new();
+    while !seen.contains("[postAttachCommand] run 1") {
+        if let FromAgent::Stdout(bytes) = session.next().await.unwrap() {
+            seen += &String::from_utf8_lossy(&bytes);
+        }
+    }
+    link.report("the end of the first run", |report| {
+        report.workspace.iter().flat_map(|one| &one.steps).any(|step| step.millis.is_some())
+    })
+    .await;
+    let mut window = Window::open(&link).await;
+    assert_eq!(window.next("/output").await, "[postAttachCommand] run 2\n");
+}

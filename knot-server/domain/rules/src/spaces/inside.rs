@@ -1,0 +1,39 @@
+//! The requests of a space about itself. Any program in it can send them, so they have no rights of a user.
+
+use std::time::Duration;
+
+use knot_core::{
+    agent::credentials::{Reply, Wanted},
+    id::Id,
+    model::Space,
+};
+use knot_reconciler::port_variables::PortUrls as _;
+use knot_server_state::{
+    access::{Lookup, lookup::user_name},
+    app::App,
+};
+
+use super::postpone;
+
+/// Returns the reply; `None` if the request is for a credential, or if the space was deleted.
+pub async fn answer(app: &App, id: Id<Space>, wanted: &Wanted) -> Option<Reply> {
+    let space = app.replica.get(id)?;
+    match wanted {
+        Wanted::Addresses {} => {
+            let (name, owner) =
+                (Lookup::new(app).space_name(&space), user_name(app, space.owner()));
+            Some(Reply::Addresses {
+                page: format!("{}/spaces/{id}", app.address()),
+                ports: app.ports().and_then(|urls| urls.pattern(id, &name, &owner)),
+            })
+        }
+        Wanted::Postponement { minutes } => {
+            let by = minutes.map(|minutes| Duration::from_secs(u64::from(minutes) * 60));
+            Some(match postpone::from_inside(app, &space, by).await {
+                Ok(to) => Reply::Postponed { to },
+                Err(problem) => Reply::Denied { why: problem.detail },
+            })
+        }
+        _ => None,
+    }
+}
