@@ -1,4 +1,4 @@
-//! The lines of JSON on the agent's socket. Both ends come with the same agent, so there are no versions.
+//! The lines of JSON on the agent's socket. Both ends come with the same agent, so they need no version.
 
 use std::io;
 
@@ -64,7 +64,7 @@ pub(super) enum FromWindow {
     },
 }
 
-/// What a window shows of its space.
+/// The state of the space, for a window.
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct State {
     pub(super) name: String,
