@@ -1,5 +1,7 @@
 //! Resolves the command of a session: program, arguments, working directory and environment.
 
+pub(crate) mod own_commands;
+
 use std::{
     collections::BTreeMap,
     env,
@@ -65,7 +67,10 @@ pub enum Error {
         /// The value of `PATH`.
         path: String,
     },
-    /// The file does not exist, or is not executable.
+    /// The file does not exist.
+    #[error("`{0}` was not found")]
+    NoFile(String),
+    /// The file is not executable.
     #[error("`{0}` is not an executable file")]
     NotExecutable(String),
     /// The working directory does not exist.
@@ -281,6 +286,7 @@ impl CommandContext {
         if spec.terminal.is_some() {
             default("TERM", DEFAULT_TERM);
         }
+        own_commands::add(&mut environment);
         environment.insert(SPACE_VARIABLE.into(), self.space.as_str().into());
         let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
         environment.insert(PATH_VARIABLE.into(), path);
@@ -339,6 +345,8 @@ fn find(name: &str, environment: &Environment, directory: &Path) -> Result<PathB
         let file = directory.join(name);
         return if is_executable(&file) {
             Ok(file)
+        } else if matches!(file.try_exists(), Ok(false)) {
+            Err(Error::NoFile(name.to_owned()))
         } else {
             Err(Error::NotExecutable(name.to_owned()))
         };

@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use knot_admission::Admission;
 use knot_protocol::{
     agent::{Answer, CommandSpec, FromAgent, Open, Refusal, files::Request, query::Query},
     clock::Timestamp,
@@ -29,7 +30,7 @@ use knot_protocol::{
 };
 use quinn::{RecvStream, SendStream};
 use serde::Serialize;
-use tokio::{io::AsyncRead, sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{io::AsyncRead, task::spawn_blocking, time::timeout};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -38,18 +39,24 @@ use tokio_util::{
 pub(crate) use self::sftp::rescue;
 pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{
-    connect::connect, datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources,
-    sockets::Sockets, terminals::Terminals,
+    datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources, sockets::Sockets,
+    terminals::Terminals,
 };
 use crate::{
-    activity::Activity, advice, children::Children, files::Trees, program::CommandContext, pulse,
-    reception::Reception, startup::Notice, stop_warning,
+    activity::Activity, advice, children::Children, files::Trees, process::Control,
+    program::CommandContext, pulse, reception::Reception, startup::Notice, stop_warning,
 };
 
 /// Maximum number of simultaneous sessions.
 pub const MAX_SESSIONS: usize = 1_000;
+/// Maximum number of further sessions that wait.
+const MAX_WAITING: usize = 1_000;
+/// How long each may wait. A server expects an answer within 12 s.
+const MAX_WAIT: Duration = Duration::from_secs(10);
 /// How long the last frame of a session may take to reach the server if the agent stops.
 const FINAL_FRAME_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often to check whether a terminal that waits for the output of `postAttachCommand` has closed.
+const OUTPUT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// All sessions of this agent.
 #[derive(Clone, Debug)]
@@ -69,7 +76,7 @@ struct Shared {
     reception: OnceLock<Reception>,
     sources: OnceLock<Arc<Sources>>,
     widenable: Widenable,
-    slots: Semaphore,
+    slots: Admission<()>,
     tasks: TaskTracker,
     /// Cancelled when the processes of the space get SIGTERM.
     stopping: CancellationToken,
@@ -126,7 +133,7 @@ impl Sessions {
             stopping: CancellationToken::new(),
             closing_terminals: CancellationToken::new(),
             widenable: Widenable::default(),
-            slots: Semaphore::new(MAX_SESSIONS),
+            slots: Admission::lasting(MAX_SESSIONS, MAX_WAITING, MAX_WAIT),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),
         }))
@@ -208,6 +215,27 @@ impl Shared {
             .filter(|all| !all.is_empty())
     }
 
+    /// Runs `postAttachCommand` for a new terminal, and shows its output there.
+    fn attach_terminal(&self, control: &Control) {
+        let Some(mut output) = self.reception.get().map(Reception::attach) else { return };
+        let control = control.clone();
+        tokio::spawn(async move {
+            // The first line must not continue the prompt.
+            let mut start = "\n";
+            while control.is_open_shell() {
+                match timeout(OUTPUT_CHECK_INTERVAL, output.next()).await {
+                    Ok(Some(text)) => {
+                        control
+                            .print_at_prompt(&[std::mem::take(&mut start), text.as_str()].concat())
+                            .await;
+                    }
+                    Ok(None) => break,
+                    Err(_) => {}
+                }
+            }
+        });
+    }
+
     /// Lists the trees, and adds the pulse. It is not a query, because older agents count an unknown query as use.
     async fn list_trees(&self, mut send: Sender) -> Result<(), Disconnected> {
         self.trees.list(&mut send).await?;
@@ -221,7 +249,7 @@ impl Shared {
         (send, mut receive): Streams,
         lost: &CancellationToken,
     ) -> Result<(), Disconnected> {
-        let slot = self.slots.try_acquire();
+        let slot = self.slots.admit(&[], &knot_admission::Activity::start());
         let mut first = read_first(&mut receive).await?;
         if let First::Lanes(Opening::Lane(lane)) = first {
             drop(slot);
@@ -240,8 +268,16 @@ impl Shared {
             First::Unreadable(why) => return finish(send, &FromAgent::Failed(why)).await,
             First::Lanes(_) => return Err(Disconnected),
         };
+        let slot = match slot {
+            Some(slot) => Ok(slot),
+            None => {
+                self.shutdown.run_until_cancelled(self.slots.wait(&[])).await.ok_or(Disconnected)?
+            }
+        };
         let Ok(_slot) = slot else {
-            tracing::warn!(limit = MAX_SESSIONS, "session refused");
+            if self.slots.should_warn() {
+                tracing::warn!(limit = MAX_SESSIONS, "session refused");
+            }
             let why = format!("{MAX_SESSIONS} sessions are open in this space: close some");
             return match open {
                 Open::Exec(_) => finish(send, &FromAgent::Failed(why)).await,
@@ -252,9 +288,13 @@ impl Shared {
             return self.query(query, send, receive).await;
         }
         // Neither a backup nor a page that lists the terminals may keep an idle space running.
+        // A connection counts once it succeeds: a forgotten tab keeps trying to reach a program that has ended.
         if !matches!(
             open,
-            Open::Files { .. } | Open::Terminals | Open::Exec(CommandSpec { unattended: true, .. })
+            Open::Files { .. }
+                | Open::Connect(_)
+                | Open::Terminals
+                | Open::Exec(CommandSpec { unattended: true, .. })
         ) {
             self.activity.touch();
         }
@@ -264,10 +304,16 @@ impl Shared {
             }
             other => matches!(other, Open::Attach(_)),
         };
-        let _visit = self.reception.get().filter(|_| is_visit).map(Reception::visit);
+        let reception = self.reception.get().filter(|_| is_visit);
+        // A desktop editor runs many commands over SSH. Terminals attach when they are created.
+        let lacks_terminal = matches!(&open, Open::Exec(spec) if spec.terminal.is_none());
+        if let Some(reception) = reception.filter(|one| lacks_terminal && !one.has_visitors()) {
+            reception.attach();
+        }
+        let _visit = reception.map(Reception::visit);
         match open {
             Open::Exec(spec) => self.run(&spec, send, receive).await,
-            Open::Connect(target) => match connect(&target).await {
+            Open::Connect(target) => match self.connect(&target).await {
                 Ok(connection) => self.proxy(connection, send, receive).await,
                 Err(refused) => refuse(send, refused).await,
             },

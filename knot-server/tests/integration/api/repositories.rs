@@ -6,6 +6,7 @@ use knot_core::{
     id::Id,
     model::{self, ObservedState, Omission, ServerStatus, SpaceStatus, WorkspaceStatus},
 };
+use knot_server::app::PortSettings;
 use reqwest::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -275,7 +276,15 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
     let home = tempfile::tempdir().unwrap();
     let run = async |line: &str, input: &str| {
         let result = knot(&server, home.path(), &Vec::from_iter(line.split(' ')), input).await;
-        assert_eq!(result.code, Some(0), "{line}: {}{}", result.output, result.errors);
+        // Each set-up of this space fails.
+        let starts = line.starts_with("space create") || line.starts_with("space rebuild");
+        assert_eq!(
+            result.code,
+            Some(i32::from(starts)),
+            "{line}: {}{}",
+            result.output,
+            result.errors
+        );
         assert!(!result.output.contains('\u{1b}') && !result.errors.contains('\u{1b}'));
         result.output
     };
@@ -336,4 +345,77 @@ async fn no_shortcut_skips_the_address_of_a_repository() {
     assert!(creates("plain") && !creates("any"), "{first}");
     assert!(first.contains("href=\"/spaces/new?template=any\""), "{first}");
     assert!(page(&browser, "/spaces/new?template=any").await.contains("id=\"repo\""));
+}
+
+#[tokio::test]
+async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let browser = server.sign_in_browser("root").await;
+    let (domain, main) = (Some("spaces.test".to_owned()), "http://knot.test".to_owned());
+    server.app.open_ports(PortSettings { domain, url: None, main });
+    root.create_template("plain").await;
+    assert!(!page(&browser, "/").await.contains("open-repository"));
+    assert!(!page(&browser, "/spaces/new").await.contains("no-repository"));
+    allow(&root, "team", "git.example/team", "").await;
+    assert!(page(&browser, "/").await.contains("open-repository"));
+    assert!(page(&browser, "/spaces/new?template=team").await.contains("no-repository"));
+
+    let space = root.post("/spaces", json!({"repository": {"url": APP}, "start": true})).await.ok();
+    server.publish_status(text(&space["id"]), running(1, "")).await;
+    let form = format!("/spaces/new?repo={APP}");
+    let ways = [
+        (form.as_str(), "Create and open editor"),
+        ("/", "data-editor=\"http://0--app--root.spaces.test/\""),
+        ("/spaces/app/terminal", "href=\"http://0--app--root.spaces.test/\""),
+    ];
+    for (path, way) in ways {
+        assert!(!page(&browser, path).await.contains(way), "{path}");
+    }
+    let added = server.replica.put(model::Editor::id(), server.author(), |edit| {
+        edit.put(model::Editor::releases, &"x86_64".to_owned(), "0".repeat(64));
+        Ok(())
+    });
+    added.await.unwrap();
+    for (path, way) in ways {
+        assert!(page(&browser, path).await.contains(way), "{path}");
+    }
+    assert!(page(&browser, "/spaces/new").await.contains("Create and open terminal"));
+}
+
+#[tokio::test]
+async fn only_the_owner_corrects_a_repository_and_only_after_a_failed_clone() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    allow(&root, "team", "https://git.example/team", "").await;
+    let space = create(&anna, "https://git.example/team/typo").await;
+    let (id, address) = (text(&space["id"]), json!({"repository_url": APP}));
+    let path = format!("/spaces/{id}");
+    let failed = |head: Option<Head>| {
+        let steps = vec![Step { name: "clone".to_owned(), millis: Some(1), failed: true }];
+        let workspace = WorkspaceStatus { head, steps, ..WorkspaceStatus::default() };
+        SpaceStatus { workspace: Some(Box::new(workspace)), ..running(1, "") }
+    };
+    anna.patch(&path, address.clone()).await.problem("invalid_value");
+    server.publish_status(id, failed(None)).await;
+    root.patch(&path, address.clone()).await.problem("forbidden");
+    let outside = json!({"repository_url": "https://git.example/other/app"});
+    assert!(anna.patch(&path, outside).await.text.contains("does not allow"));
+    let corrected = anna.patch(&path, address).await.ok();
+    assert_eq!(corrected["repository"]["url"], APP);
+    assert_eq!(corrected["repository"]["consent"], true);
+
+    let consent = format!("{path}/consent");
+    for reference in ["refs/pull/7/head", ""] {
+        let corrected = anna.patch(&path, json!({"repository_ref": reference})).await.ok();
+        assert_eq!(corrected["repository"]["consent"], false);
+        assert_ne!(anna.get(&consent).await.ok()["state"], "missing");
+    }
+    anna.post(&format!("{path}/shares"), json!({"user": "root"})).await.ok();
+    anna.put(&consent, json!({})).await.ok();
+    anna.patch(&path, json!({"repository_ref": "fix"})).await.ok();
+    assert_eq!(anna.get(&consent).await.ok()["state"], "missing");
+
+    server.publish_status(id, failed(Some(Head::default()))).await;
+    anna.patch(&path, json!({"repository_ref": "main"})).await.problem("invalid_value");
 }

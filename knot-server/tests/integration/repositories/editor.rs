@@ -54,7 +54,9 @@ async fn edit(browser: &mut Browser, page: &str, text: &str) {
     browser.open(page).await;
     follow(browser, "#editor[href]").await;
     browser.click(".explorer-item[aria-label*='index.html']").await;
-    browser.until("document.querySelector('.editor-instance .view-line')?.innerText").await;
+    browser
+        .until("document.querySelector('.editor-instance .view-line')?.innerText.includes('page')")
+        .await;
     press(browser, "1", "Digit1", b'1').await;
     browser.until("document.activeElement.closest('.editor-instance')").await;
     browser.write(text).await;
@@ -97,13 +99,14 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         browser.loaded("#server").await;
         browser.value("document.querySelector('#server').selectedIndex = 1").await;
         browser.click("form[data-form=create] .primary").await;
-        browser.until("location.pathname.endsWith('/terminal')").await;
+        browser.until("document.querySelector('.explorer-item')").await;
     });
     let space = cluster.get(0, "/spaces").ok()["spaces"][0]["id"].as_str().unwrap().to_owned();
     scene.adopt(&space);
     let page = |server: &str| format!("{server}/spaces/{space}");
     cluster.block_on(async {
         edit(&mut browser, &page(&beta), "first").await;
+        browser.until("document.getElementById('knot.space.page')").await;
         press(&mut browser, "`", "Backquote", 192).await;
         let input = "document.querySelector('.xterm-helper-textarea')";
         browser
@@ -111,7 +114,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
             .await;
         browser
             .type_line(
-                "echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; httpd -p 8000 && touch ~/started",
+                "echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; code index.html && httpd -p 8000 && touch ~/started",
             )
             .await;
     });
@@ -158,7 +161,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
     user.sees("Delete it anyway?");
     user.types("\r");
     user.sees("was not deleted");
-    scene.knot(&format!("space start {space}"));
+    scene.despite_problems(&format!("space start {space}"));
     scene.shell(&space, "cd ~/.local/share/code-server; grep hello Machine/settings.json; ls extensions/tests.greeter-*");
 
     scene.shell(&space, "mv .git .lost");
