@@ -268,6 +268,7 @@ fn agent_frames() -> Vec<Vec<u8>> {
             terminal: Some(size),
             modes: vec![(53, 0)],
             unattended: false,
+            job: None,
         })),
         encoded(&Open::Connect(here.clone())),
         encoded(&Open::Listen { listener: SERVER.0, at: Target::Unix(String::new()), user: None }),

@@ -45,7 +45,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
-    command::{Command, CommandSpec, Exit, TerminalSize},
+    command::{Command, CommandSpec, Exit, Job, TerminalSize},
     health::{FAILURES_RANGE, HealthCheck, INTERVAL_RANGE, ParseProbeError, Probe, TIMEOUT_RANGE},
     report::{Health, Report, Startup, Usage, excerpt},
     session::{

@@ -11,7 +11,7 @@ pub struct CommandSpec {
     pub command: Command,
     /// Variables to add to the agent's own environment.
     pub environment: BTreeMap<String, String>,
-    /// Working directory; the home directory by default.
+    /// Working directory; by default the checkout, or else the home directory. A relative one begins there.
     pub directory: Option<String>,
     /// Size of the terminal to run the command on; `None` for pipes. On a terminal, stderr is part
     /// of the output.
@@ -24,6 +24,31 @@ pub struct CommandSpec {
     /// use, and ends with its first process. The output of what it leaves running goes to the log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unattended: bool,
+    /// Makes the command a job. Older agents ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<Job>,
+}
+
+/// A command whose processes the agent ends together, including those in other groups and sessions.
+///
+/// The agent does so at the time limit, for a [`Signal`](super::ToAgent::Signal) with SIGKILL, and at the
+/// [`End`](super::Open::End) of the job's terminal. It reports the exit status only when none is left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Job {
+    /// Seconds after which the agent kills an [`Exec`](super::Open::Exec), even if its stream is lost. Such a
+    /// command ends with its first process. The output of what it leaves running is discarded.
+    pub time_limit: Option<u64>,
+    /// Whether a confined token runs it, so that [`Query::EndConfined`](super::query::Query) ends it.
+    pub confined: bool,
+}
+
+impl Job {
+    /// Returns a job that the agent kills after this number of seconds.
+    pub fn limited_to(seconds: u64) -> Self {
+        Self { time_limit: Some(seconds), confined: false }
+    }
 }
 
 /// Program to run, and its arguments.

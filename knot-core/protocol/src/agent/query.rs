@@ -33,6 +33,9 @@ pub enum Query {
     /// Connect to the editor. These are the checksums of its archives, by architecture. The result is an
     /// [`EditorState`].
     Editor(BTreeMap<String, String>),
+    /// Kill all processes of [confined jobs](super::Job::confined). The result is the number of those that still run,
+    /// as a `usize`. Older agents refuse it.
+    EndConfined,
 }
 
 impl Query {
@@ -41,6 +44,7 @@ impl Query {
         let words = match self {
             Self::Listeners => "listeners".to_owned(),
             Self::Work => "work".to_owned(),
+            Self::EndConfined => "end-confined".to_owned(),
             Self::Editor(releases) => {
                 releases.iter().fold("editor".to_owned(), |all, (architecture, sum)| {
                     format!("{all} {architecture}={sum}")
@@ -61,6 +65,7 @@ impl Query {
         match words.next()? {
             "listeners" => Some(Self::Listeners),
             "work" => Some(Self::Work),
+            "end-confined" => Some(Self::EndConfined),
             "editor" => words.map(release).collect::<Option<_>>().map(Self::Editor),
             _ => None,
         }
@@ -151,7 +156,7 @@ mod tests {
     #[test]
     fn a_query_is_never_taken_for_a_socket_or_a_path() {
         let editor = |sum: &str| Query::Editor([("x86_64".to_owned(), sum.to_owned())].into());
-        for query in [Query::Listeners, Query::Work, editor(&"0f".repeat(32))] {
+        for query in [Query::Listeners, Query::Work, Query::EndConfined, editor(&"0f".repeat(32))] {
             assert_eq!(Query::of(&query.open()), Some(query));
         }
         assert_eq!(Query::of(&editor("../../etc").open()), None);

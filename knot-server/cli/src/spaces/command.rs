@@ -345,7 +345,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             command,
         } => {
             let environment = environment.into_iter().collect();
-            let open = Open { command, environment, directory, terminal: None };
+            let open = Open { command, environment, directory, terminal: None, timeout: None };
             let result = match terminal {
                 true => exec::run_on_terminal(context, &name, open).await,
                 false => exec::run(context, &name, open).await,

@@ -28,10 +28,18 @@ pub struct Open {
     /// Environment variables to add to those of the space.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
-    /// The working directory; null for the home directory.
+    /// The working directory; null for the checkout, or else the home directory. A relative one begins there, and `~`
+    /// is the home directory.
     pub directory: Option<String>,
     /// The size of the terminal to run the command on; null to run it without a terminal.
     pub terminal: Option<TerminalSize>,
+    /// Seconds after which the space's agent kills the command with all its processes, even if the connection is lost.
+    /// The signal 9 does the same at once. The last message is then the exit by signal 9, or `failed` if some still run.
+    ///
+    /// Such a command ends with its first process: programs that it leaves in the background keep running.
+    /// Older servers and agents ignore the field, so send the signal 9 too when the time has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u64>,
 }
 
 /// The size of a terminal, in characters.

@@ -80,9 +80,14 @@ pub struct CreateTerminal {
     /// Environment variables to add to those of the space.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
-    /// The working directory; null for the home directory.
+    /// The working directory; null for the checkout, or else the home directory. A relative one begins there, and `~`
+    /// is the home directory.
     #[serde(default)]
     pub directory: Option<String>,
+    /// Whether ending the terminal ends all processes that its command has started: with SIGHUP, and 2 s later with
+    /// SIGKILL. Viewers get the exit status only when none is left. Always so for a confined token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub job: bool,
 }
 
 /// A text message from a viewer, after the first one.

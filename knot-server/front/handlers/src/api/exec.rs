@@ -107,13 +107,16 @@ impl Bridge {
             Ok(run) => self.check_features(&run).await.map(|()| run),
             Err(why) => Err(why),
         };
-        let run = match run {
+        let mut run = match run {
             Ok(run) => run,
             Err(why) => {
                 let (sink, stream) = socket.split();
                 return close(sink, stream, ServerMessage::Failed(why)).await;
             }
         };
+        if self.caller.is_confined() {
+            knot_server_rules::spaces::confined::claim_command(&mut run);
+        }
         let (mut sink, mut stream) = socket.split();
         let activity = ClientActivity::default();
         let (sender, mut frames) = mpsc::channel(FRAME_QUEUE_CAPACITY);
@@ -236,6 +239,7 @@ async fn receive_command(socket: &mut WebSocket) -> Result<agent::CommandSpec, S
         environment: open.environment,
         directory: open.directory,
         terminal: open.terminal.map(size),
+        job: open.timeout.map(agent::Job::limited_to),
         ..agent::CommandSpec::default()
     })
 }

@@ -505,6 +505,7 @@ fn parse_attach(
             },
             environment: new.environment,
             directory: new.directory,
+            job: new.job.then(agent::Job::default),
             ..agent::CommandSpec::default()
         },
     });
