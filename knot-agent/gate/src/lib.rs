@@ -10,6 +10,7 @@
 
 pub mod container;
 mod copy;
+mod events;
 mod gate;
 pub mod handover;
 mod policy;

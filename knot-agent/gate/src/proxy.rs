@@ -9,6 +9,7 @@ use std::{
 
 use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
 use knot_input::{address::HostPort, outbound::Proxy};
+use knot_protocol::agent::gate_events::Event;
 use rustix::{
     net::sockopt::set_socket_keepalive,
     process::{Resource, Rlimit, getrlimit, setrlimit},
@@ -86,6 +87,7 @@ async fn answer(mut inner: TcpStream, state: Arc<State>) {
         Ok(opened) => opened,
         Err(failure) => return drop(timeout(HEAD_TIMEOUT, send_failure(inner, failure)).await),
     };
+    state.record(Event::Connected(to.to_string()));
     let copied = async {
         // Each side has already decided how to group its data.
         inner.set_nodelay(true)?;
@@ -231,6 +233,7 @@ fn is_own(ip: IpAddr) -> bool {
 /// Reports the entry that is missing, and returns the message for the program.
 fn refuse(to: &HostPort, refusal: &Refusal, state: &State) -> Failure {
     const REMEDY: &str = "ask an admin to add it to `outgoing` of the template";
+    state.record(Event::Refused(to.to_string()));
     let why = match refusal {
         Refusal::Unlisted => {
             state.report(to);

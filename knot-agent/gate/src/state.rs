@@ -1,4 +1,4 @@
-//! The shared state of a gate: its current rules, and its report of refusals.
+//! The shared state of a gate: its current rules, and its reports.
 
 use std::{
     collections::VecDeque,
@@ -8,11 +8,14 @@ use std::{
 };
 
 use knot_input::address::HostPort;
-use knot_protocol::agent::gate::{REFUSED, Rules};
+use knot_protocol::agent::{
+    gate::{REFUSED, Rules},
+    gate_events::Event,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::policy::Policy;
+use crate::{events::Events, policy::Policy};
 
 /// How often open connections check the rules.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,11 +46,13 @@ struct Report {
     to: Box<dyn Write + Send>,
     recent: VecDeque<HostPort>,
     count: usize,
+    events: Events,
 }
 
 impl State {
     pub(crate) fn new(source: Source, report: Box<dyn Write + Send>) -> Self {
-        let report = Report { to: report, recent: VecDeque::new(), count: 0 };
+        let report =
+            Report { to: report, recent: VecDeque::new(), count: 0, events: Events::default() };
         let reading = Reading { at: Instant::now(), failing_since: None, policy: Arc::default() };
         let state = Self { source, reading: reading.into(), report: report.into() };
         state.read_policy();
@@ -77,6 +82,15 @@ impl State {
     pub(crate) fn policy(&self) -> Arc<Policy> {
         let Reading { at, policy, .. } = self.reading.lock().clone();
         if at.elapsed() < RECHECK_INTERVAL { policy } else { self.read_policy() }
+    }
+
+    /// Reports an event for the owner's review. This shortens long strings, leaves out repetitions other than
+    /// pushes, and bounds the number of reports. The home stores them; the caller has nothing else to do.
+    pub(crate) fn record(&self, event: Event) {
+        let mut report = self.report.lock();
+        if let Some(line) = report.events.line(event) {
+            let _ = report.to.write_all(line.as_bytes());
+        }
     }
 
     /// Tells the home about a refusal.

@@ -20,6 +20,7 @@ pub mod credentials;
 pub mod escape_sequences;
 pub mod files;
 pub mod gate;
+pub mod gate_events;
 mod health;
 #[doc(hidden)]
 pub mod outbound;
