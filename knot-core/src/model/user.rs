@@ -323,7 +323,7 @@ crate::entity! {
     ///
     /// A key of the cluster signs each token. Servers that do not hold this document yet accept the
     /// token by its signature, the others by its hash.
-    pub struct Token("token", 4) {
+    pub struct Token("token", 5) {
         /// The purpose of the token.
         name: Field<String>,
         /// The user for whom the token acts.
@@ -351,6 +351,11 @@ crate::entity! {
         secrets: Set<Id<Secret>> [RemovalWins],
         /// Whether its spaces get the user's dotfiles.
         dotfiles: Field<bool>,
+        /// The addresses of the repositories that the git gate serves to its spaces, each with the
+        /// user's git token for it. The spaces do not get these secrets.
+        repositories: Map<String, Id<Secret>> [RemovalWins],
+        /// The branches of these repositories that its spaces may push to. A final `*` matches any text.
+        push: Set<String> [RemovalWins],
     }
 }
 

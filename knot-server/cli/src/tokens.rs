@@ -68,6 +68,12 @@ pub(crate) struct Limits {
     /// With --confined: give its spaces your dotfiles
     #[arg(long, requires = "confined", conflicts_with = "scopes")]
     dotfiles: bool,
+    /// With --confined: a repository that its spaces fetch without seeing your git token (repeatable)
+    #[arg(long = "repo", value_name = "URL", requires = "confined", conflicts_with = "scopes")]
+    repositories: Vec<String>,
+    /// With --repo: a branch that its spaces may push to, such as 'bot/*' (repeatable) [default: none]
+    #[arg(long, value_name = "BRANCH", requires = "repositories", conflicts_with = "scopes")]
+    push: Vec<String>,
 }
 
 impl Limits {
@@ -76,6 +82,7 @@ impl Limits {
         (wanted.templates, wanted.secrets) = (self.templates, self.secrets);
         (wanted.max_spaces, wanted.ttl, wanted.dotfiles) =
             (self.max_spaces, self.ttl, self.dotfiles);
+        (wanted.repositories, wanted.push) = (self.repositories, self.push);
         Some(wanted)
     }
 }
@@ -115,6 +122,14 @@ async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure>
             false => failure,
         })?;
     let CreatedToken { token, secret } = &response.value;
+    // An older server ignores the fields that it does not know.
+    let has_repositories = |limits: &Confinement| !limits.repositories.is_empty();
+    if request.confined.as_ref().is_some_and(has_repositories)
+        && !token.confined.as_ref().is_some_and(has_repositories)
+    {
+        client.delete(&routes::DELETE_MY_TOKEN.at([token.id.as_str()])).await?;
+        return Err(Failure::operation("this server is too old for --repo: use another one"));
+    }
     context.output.show(&response.raw, |_| format!("{}\n", clean(secret)))?;
     if context.shows_progress() {
         let (name, scopes) = (clean(&token.name), clean(&token.purpose()));

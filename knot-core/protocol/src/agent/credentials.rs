@@ -45,6 +45,8 @@ pub enum Wanted {
         /// A request for user authentication (RFC 4252, section 7). Servers sign nothing else.
         data: Bytes,
     },
+    /// A [`Reply::GitGate`]. An older server ends the stream without a reply.
+    GitGate {},
 }
 
 /// The reply to a [`Request`].
@@ -71,6 +73,9 @@ pub enum Reply {
         /// The cause and the remedy, for users.
         why: String,
     },
+    /// The rest of the stream is an HTTP/1.1 connection to the git gate, which adds the owner's token.
+    /// The repository `SCHEME://HOST/PATH` has the path `/SCHEME/HOST/PATH` there.
+    GitGate {},
 }
 
 /// A token for git. `Debug` does not show it.

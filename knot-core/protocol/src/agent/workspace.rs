@@ -81,6 +81,9 @@ pub struct GitSettings {
     pub known_hosts: String,
     /// Whether git and `ssh` ask the servers for credentials. Otherwise, the space gets only the author.
     pub has_credentials: bool,
+    /// The addresses of the repositories that git reaches through the git gate.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gated: Vec<String>,
 }
 
 /// The part of a `devcontainer.json` that the agent carries out. All variables are filled in.

@@ -22,6 +22,13 @@ pub struct Confinement {
     pub secrets: Vec<String>,
     /// Whether its spaces get the user's dotfiles.
     pub dotfiles: bool,
+    /// The HTTP addresses of the repositories that its spaces fetch through the git gate. The user needs a git token
+    /// for each, which the spaces do not get.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repositories: Vec<String>,
+    /// The branches of these repositories that its spaces may push to. A final `*` matches any text.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub push: Vec<String>,
 }
 
 /// For example `its own spaces of sandbox (at most 5, each for 2h)`.
@@ -32,6 +39,9 @@ impl fmt::Display for Confinement {
             self.ttl.map(|seconds| format!("each for {}", duration::format(seconds))),
             (!self.secrets.is_empty()).then(|| format!("with {}", self.secrets.join(" and "))),
             self.dotfiles.then(|| "with dotfiles".to_owned()),
+            (!self.repositories.is_empty())
+                .then(|| format!("fetching {}", self.repositories.join(" and "))),
+            (!self.push.is_empty()).then(|| format!("pushing to {}", self.push.join(" and "))),
         ];
         let limits = Vec::from_iter(limits.into_iter().flatten());
         match self.templates.join(" or ").as_str() {

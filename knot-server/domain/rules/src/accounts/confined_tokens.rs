@@ -1,16 +1,17 @@
 //! Checks the limits of a new confined token.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::Confinement;
 use knot_core::{
     id::Id,
-    model::{Secret, Token},
+    model::{Secret, Template, Token},
     names::Purpose,
 };
+use knot_input::repository::Url;
 use knot_reconciler::{
     confinement,
-    secrets::{Holder, is_void},
+    secrets::{Holder, git, is_void},
 };
 use knot_server_state::{
     access::{
@@ -26,15 +27,14 @@ use crate::spaces::lifetime;
 
 /// Maximum number of templates of a token, and of secrets.
 const MAX_ENTRIES: usize = 64;
+/// Maximum number of repositories of a token, and of branches.
+const MAX_GIT_ENTRIES: usize = 16;
 /// The highest limit for the number of a token's spaces.
 const MAX_SPACES: u64 = 10_000;
 
 /// Returns the fields with the limits of a token that the caller creates.
 pub(super) fn limits(app: &App, caller: &Caller, wanted: &Confinement) -> Result<Token, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
-    let invalid = |field: &str, why: String| {
-        Problem::new(Code::InvalidValue, why).of_field(format!("confined/{field}"))
-    };
     if !(1..=MAX_ENTRIES).contains(&wanted.templates.len()) {
         return Err(invalid(
             "templates",
@@ -59,10 +59,76 @@ pub(super) fn limits(app: &App, caller: &Caller, wanted: &Confinement) -> Result
         confinement::obstacle(&template).map_or(Ok(()), |why| Err(invalid("templates", why)))?;
         templates.insert(template.id());
     }
-    let secrets =
+    let secrets: BTreeSet<_> =
         wanted.secrets.iter().map(|key| find_secret(app, caller, key)).collect::<Result<_, _>>()?;
     let Confinement { max_spaces, ttl, dotfiles, .. } = *wanted;
-    Ok(Token { templates, max_spaces, ttl, secrets, dotfiles, ..Token::default() })
+    let repositories = repositories(app, caller, wanted, &templates, &secrets)
+        .map_err(|why| invalid("repositories", why))?;
+    let push = branches(wanted).map_err(|why| invalid("push", why))?;
+    Ok(Token {
+        templates,
+        max_spaces,
+        ttl,
+        secrets,
+        dotfiles,
+        repositories,
+        push,
+        ..Token::default()
+    })
+}
+
+fn invalid(field: &str, why: String) -> Problem {
+    Problem::new(Code::InvalidValue, why).of_field(format!("confined/{field}"))
+}
+
+/// Returns the repositories for the git gate, each with its git token. The spaces get the secrets in `given`.
+fn repositories(
+    app: &App,
+    caller: &Caller,
+    wanted: &Confinement,
+    templates: &BTreeSet<Id<Template>>,
+    given: &BTreeSet<Id<Secret>>,
+) -> Result<BTreeMap<String, Id<Secret>>, String> {
+    if wanted.repositories.len() > MAX_GIT_ENTRIES {
+        return Err(format!("too many repositories: name at most {MAX_GIT_ENTRIES}"));
+    }
+    let mut all = BTreeMap::new();
+    for text in &wanted.repositories {
+        let url = Url::parse(text).map_err(|error| error.to_string())?;
+        let mut templates = templates.iter().filter_map(|id| app.replica.get(*id));
+        if url.is_ssh() {
+            return Err(format!("the git gate does not use SSH: name the HTTPS address of {url}"));
+        } else if !templates.any(|template| git::specificity(&template, &url).is_some()) {
+            return Err(format!(
+                "no template of this token allows {url}: ask an admin to add it to `repositories`"
+            ));
+        }
+        let tokens = git::tokens_for(&app.replica, caller.user, &url);
+        if let Some(exposed) = tokens.iter().find(|token| given.contains(&token.id())) {
+            return Err(format!(
+                "with the secret {}, the spaces could bypass the limits for {url}: leave that secret out",
+                exposed.name
+            ));
+        }
+        let best = tokens.first().ok_or_else(|| {
+            format!("you have no git token for {url}: add one with `knot secret add NAME --kind token --scope {url}`")
+        })?;
+        all.insert(url.to_string(), best.id());
+    }
+    Ok(all)
+}
+
+fn branches(wanted: &Confinement) -> Result<BTreeSet<String>, String> {
+    if wanted.push.len() > MAX_GIT_ENTRIES {
+        Err(format!("too many branches: name at most {MAX_GIT_ENTRIES}"))
+    } else if wanted.repositories.is_empty() && !wanted.push.is_empty() {
+        Err("these branches belong to no repository: name one".to_owned())
+    } else if !wanted.push.iter().all(|pattern| git::is_pattern(pattern)) {
+        Err("invalid branch: expected a name without refs/, which may end in `*`, such as bot/*"
+            .to_owned())
+    } else {
+        Ok(wanted.push.iter().cloned().collect())
+    }
 }
 
 fn find_secret(app: &App, caller: &Caller, key: &str) -> Result<Id<Secret>, Problem> {

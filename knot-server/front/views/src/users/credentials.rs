@@ -61,6 +61,8 @@ pub fn show_confinement(app: &App, token: &model::Token) -> Confinement {
         .secrets
         .extend(token.secrets.iter().filter_map(|id| Some(app.replica.get(*id)?.name.clone())));
     (shown.max_spaces, shown.ttl, shown.dotfiles) = (token.max_spaces, token.ttl, token.dotfiles);
+    shown.repositories.extend(token.repositories.keys().cloned());
+    shown.push.extend(token.push.iter().cloned());
     shown
 }
 
