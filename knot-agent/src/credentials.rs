@@ -1,10 +1,12 @@
 //! Lends the owner's credentials to git and `ssh`. The agent stores none: it asks a server each time.
 //!
 //! One socket serves git's [credential program](crate::git_credential), and another one is an SSH agent.
+//! In a confined space, a third one can lead to the [git gate](git_gate).
 
 mod asking;
 mod configuration;
 pub(crate) mod directory;
+pub(crate) mod git_gate;
 mod ssh_agent;
 
 use std::{
@@ -25,7 +27,7 @@ use knot_protocol::{
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{UnixListener, UnixStream},
+    net::{TcpListener, TcpStream, UnixListener, UnixStream},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -53,6 +55,30 @@ pub(crate) struct Credentials {
 struct Sockets {
     git: UnixListener,
     ssh: UnixListener,
+    gate: Option<TcpListener>,
+}
+
+/// A connection to one of the [`Sockets`].
+enum Client {
+    Git(UnixStream),
+    Ssh(UnixStream),
+    Gate(TcpStream),
+}
+
+impl Sockets {
+    async fn accept(&self) -> io::Result<Client> {
+        let gate = async {
+            match &self.gate {
+                Some(gate) => gate.accept().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            accepted = self.git.accept() => Ok(Client::Git(accepted?.0)),
+            accepted = self.ssh.accept() => Ok(Client::Ssh(accepted?.0)),
+            accepted = gate => Ok(Client::Gate(accepted?.0)),
+        }
+    }
 }
 
 impl Credentials {
@@ -70,10 +96,15 @@ impl Credentials {
         let directory = Directory::create()?;
         let (mut sockets, mut git_socket) = (None, None);
         let mut added = Environment::new();
+        let listener = (!git.gated.is_empty()).then(git_gate::listen).transpose()?;
+        let gate = listener.as_ref().map(TcpListener::local_addr).transpose()?;
+        if gate.is_some() {
+            added.insert(git_gate::VARIABLE.into(), "1".into());
+        }
         if git.has_credentials {
             let (git, git_path) = directory.listen("git", owner)?;
             let (ssh, ssh_path) = directory.listen("ssh", owner)?;
-            (sockets, git_socket) = (Some(Sockets { git, ssh }), Some(git_path));
+            (sockets, git_socket) = (Some(Sockets { git, ssh, gate: listener }), Some(git_path));
             // The machine or the template may have an SSH agent of its own.
             if environment.get(std::ffi::OsStr::new("SSH_AUTH_SOCK")).is_none_or(|at| at.is_empty())
             {
@@ -81,7 +112,7 @@ impl Credentials {
             }
         }
         let socket = git_socket.as_deref();
-        let settings = configuration::Settings { git, checkout, socket, owner, environment };
+        let settings = configuration::Settings { git, checkout, socket, gate, owner, environment };
         added.extend(settings.write(&directory)?);
         directory.open()?;
         environment.extend(added);
@@ -90,24 +121,24 @@ impl Credentials {
 
     /// Serves the sockets for as long as the future is polled.
     pub(crate) async fn serve(&self) -> Infallible {
-        let Some(Sockets { git, ssh }) = &self.sockets else { return pending().await };
+        let Some(sockets) = &self.sockets else { return pending().await };
         let mut connections = JoinSet::new();
         loop {
             let has_room = connections.len() < MAX_CONNECTIONS;
-            let (accepted, is_git) = tokio::select! {
-                accepted = git.accept(), if has_room => (accepted, true),
-                accepted = ssh.accept(), if has_room => (accepted, false),
+            let accepted = tokio::select! {
+                accepted = sockets.accept(), if has_room => accepted,
                 Some(_) = connections.join_next() => continue,
             };
-            let Ok((stream, _)) = accepted else {
+            let Ok(client) = accepted else {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
             let asker = Arc::clone(&self.asker);
             connections.spawn(async move {
-                let served = match is_git {
-                    true => serve_git(stream, &asker).await,
-                    false => ssh_agent::serve(stream, &asker).await,
+                let served = match client {
+                    Client::Git(stream) => serve_git(stream, &asker).await,
+                    Client::Ssh(stream) => ssh_agent::serve(stream, &asker).await,
+                    Client::Gate(stream) => git_gate::serve(stream, &asker).await,
                 };
                 if let Err(error) = served {
                     tracing::debug!(%error, "a request for a credential has failed");

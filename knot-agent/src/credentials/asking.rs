@@ -12,8 +12,9 @@ use knot_protocol::{
     agent::credentials::{ANNOUNCEMENT, MAX_REQUEST, Reply, Request, Wanted},
     wire::{self, MAX_AGENT_FRAME},
 };
-use quinn::Connection;
+use quinn::{Connection, RecvStream, SendStream};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::server_links::ServerLinks;
 
@@ -46,6 +47,15 @@ pub(super) struct Asker {
     first_denial: OnceLock<Instant>,
 }
 
+/// The reply of a server that has accepted a request, and the rest of the stream.
+pub(super) struct Granted {
+    reply: Reply,
+    pub(super) send: SendStream,
+    pub(super) receive: RecvStream,
+    /// Keeps the connection of a link open.
+    pub(super) session: Option<TaskTrackerToken>,
+}
+
 /// Why a server has given no credential. Users get the largest.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Failure {
@@ -61,12 +71,17 @@ impl Asker {
 
     /// Returns a credential, or why there is none.
     pub(super) async fn ask(&self, wanted: Wanted) -> Reply {
+        self.open(wanted).await.map_or_else(|why| Reply::Denied { why }, |granted| granted.reply)
+    }
+
+    /// Returns the stream of the first server that accepts a request, or why none does.
+    pub(super) async fn open(&self, wanted: Wanted) -> Result<Granted, String> {
         let request = Request { wanted, for_clone: self.is_cloning.load(Relaxed) };
         let patience = if request.for_clone { CLONE_PATIENCE } else { Duration::ZERO };
         let began = Instant::now();
         let why = loop {
             let failure = match self.ask_each(&request).await {
-                Ok(reply) => return reply,
+                Ok(granted) => return Ok(granted),
                 Err(failure) => failure,
             };
             let is_over = match failure {
@@ -87,11 +102,11 @@ impl Asker {
                 }
             }
         };
-        Reply::Denied { why }
+        Err(why)
     }
 
     /// Asks each server once. The error is `None` if there is no server.
-    async fn ask_each(&self, request: &Request) -> Result<Reply, Option<Failure>> {
+    async fn ask_each(&self, request: &Request) -> Result<Granted, Option<Failure>> {
         let links = match &self.servers {
             Servers::Builder(connection) => {
                 return ask_one(connection, request).await.map_err(Some);
@@ -101,7 +116,9 @@ impl Asker {
         let mut failure = None;
         for link in links {
             match link.lost.run_until_cancelled(ask_one(&link.connection, request)).await {
-                Some(Ok(reply)) => return Ok(reply),
+                Some(Ok(granted)) => {
+                    return Ok(Granted { session: Some(link.sessions.token()), ..granted });
+                }
                 Some(Err(next)) => failure = failure.max(Some(next)),
                 None => {}
             }
@@ -110,18 +127,20 @@ impl Asker {
     }
 }
 
-async fn ask_one(connection: &Connection, request: &Request) -> Result<Reply, Failure> {
+async fn ask_one(connection: &Connection, request: &Request) -> Result<Granted, Failure> {
     let exchange = async {
         // One write, because an older server stops reading after the first frame.
         let mut frames = wire::encode_frame(&ANNOUNCEMENT, MAX_REQUEST)?;
         frames.extend(wire::encode_frame(request, MAX_REQUEST)?);
         let (mut send, mut receive) = connection.open_bi().await.map_err(std::io::Error::from)?;
         send.write_all(&frames).await.map_err(std::io::Error::from)?;
-        wire::read_frame::<_, Reply>(&mut receive, MAX_AGENT_FRAME).await
+        let reply = wire::read_frame::<_, Reply>(&mut receive, MAX_AGENT_FRAME).await?;
+        Ok::<_, wire::Error>(reply.map(|reply| Granted { reply, send, receive, session: None }))
     };
     match timeout(REPLY_TIMEOUT, exchange).await {
-        Ok(Ok(Some(Reply::Denied { why }))) => Err(Failure::Denied(why)),
-        Ok(Ok(Some(reply))) => Ok(reply),
+        Ok(Ok(Some(Granted { reply: Reply::Denied { why }, .. }))) => Err(Failure::Denied(why)),
+        Ok(Ok(Some(granted))) => Ok(granted),
+        Ok(Ok(None)) if matches!(request.wanted, Wanted::GitGate {}) => Err(Failure::Outdated),
         Ok(Err(wire::Error::Unknown(_))) => Err(Failure::Outdated),
         Ok(Err(error @ wire::Error::TooLong { .. })) => Err(Failure::Denied(error.to_string())),
         _ => Err(Failure::Silent),

@@ -5,6 +5,7 @@ use std::{
     env,
     ffi::OsStr,
     fs, io,
+    net::SocketAddr,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
 };
@@ -12,7 +13,10 @@ use std::{
 use knot_protocol::agent::{gate, workspace::GitSettings};
 use rustix::process::getuid;
 
-use super::directory::{Directory, own_process};
+use super::{
+    directory::{Directory, own_process},
+    git_gate,
+};
 use crate::{
     account::Account,
     gate::TUNNEL,
@@ -35,6 +39,8 @@ pub(super) struct Settings<'a> {
     pub(super) checkout: Option<&'a Path>,
     /// The socket for the credential program, if the space has credentials.
     pub(super) socket: Option<&'a Path>,
+    /// The address that leads to the git gate, if the space uses it.
+    pub(super) gate: Option<SocketAddr>,
     pub(super) owner: Option<(u32, u32)>,
     pub(super) environment: &'a Environment,
 }
@@ -52,7 +58,8 @@ impl Settings<'_> {
         let system = match self.socket {
             None => identity + &include,
             Some(socket) => {
-                let (ssh, own) = (self.ssh(directory)?, identity + &self.credentials(socket));
+                let (ssh, own) =
+                    (self.ssh(directory)?, identity + &self.credentials(socket) + &self.rewrites());
                 if self.has_old_git() {
                     let file = directory.write("gitconfig-old", &format!("{ssh}{own}"))?;
                     let parameter =
@@ -86,6 +93,18 @@ impl Settings<'_> {
         text.extend(
             self.checkout.map(|path| setting("safe", "directory", &path.to_string_lossy())),
         );
+        text
+    }
+
+    /// Returns the settings that send repositories through the git gate. A checkout stores only their real
+    /// addresses, so it still works after a take-over.
+    fn rewrites(&self) -> String {
+        let Some(address) = self.gate else { return String::new() };
+        let mut text = setting(&format!("http \"http://{address}\""), "proxy", "");
+        for url in &self.git.gated {
+            let (real, gated) = git_gate::rewrite(url, address);
+            text += &setting(&format!("url {}", quoted(&gated)), "insteadOf", real);
+        }
         text
     }
 

@@ -8,6 +8,7 @@ use tokio::{io::AsyncReadExt as _, time::timeout};
 
 use super::runner::{Runner, Task};
 use crate::{
+    credentials::git_gate,
     interpreter::program,
     output::Sink,
     process::{self, Process},
@@ -37,14 +38,17 @@ pub(crate) fn other_owner(checkout: &Path) -> Option<(u32, u32)> {
 }
 
 impl Git {
-    /// `url` is the checkout's address. Only a repository on plain HTTP may name others there.
+    /// `url` is the checkout's address. Only a repository on plain HTTP may name others there, unless
+    /// the space uses the git gate, which git reaches with plain HTTP too.
     pub(super) fn new(runner: &Runner, url: &str, limit: Duration) -> Self {
-        let protocols = if url.starts_with("http://") { "http:https:ssh" } else { "https:ssh" };
+        let git = Self { runner: runner.clone(), environment: BTreeMap::new(), limit };
+        let needs_http = url.starts_with("http://") || git.is_switched_on(git_gate::VARIABLE);
+        let protocols = if needs_http { "http:https:ssh" } else { "https:ssh" };
         // Files in Git LFS come in a step of their own, whose failure does not fail the clone.
         let environment =
             [("GIT_ALLOW_PROTOCOL", protocols), ("GIT_TERMINAL_PROMPT", "0"), (SKIP_SMUDGE, "1")];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Self { runner: runner.clone(), environment: environment.into(), limit }
+        Self { environment: environment.into(), ..git }
     }
 
     /// Runs git as the owner of an existing checkout, if it would otherwise run as root.
