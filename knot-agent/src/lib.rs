@@ -60,6 +60,7 @@ mod editor;
 mod engine;
 pub mod enrol;
 mod etc_environment;
+mod family;
 pub mod files;
 pub mod forwards;
 #[doc(hidden)]

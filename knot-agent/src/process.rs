@@ -18,6 +18,7 @@ use tokio::{
 use self::widening::Widening;
 use crate::{
     children::{Child, Children, Group},
+    family::{self, Family},
     modes,
     program::{self, CommandContext, Program},
     pty::{Pty, PtyPair},
@@ -65,9 +66,15 @@ pub struct Control {
     terminal: Option<Pty>,
     /// Whether the command is a login shell on a terminal.
     has_prompt: bool,
+    job: Option<Family>,
 }
 
 impl Control {
+    /// Returns all processes of the command, if it is a job.
+    pub(crate) fn job(&self) -> Option<Family> {
+        self.job.clone()
+    }
+
     /// Signals the foreground process group of the terminal; without a terminal, the command's own
     /// group.
     pub fn signal(&self, signal: rustix::process::Signal) {
@@ -129,11 +136,17 @@ pub fn start_after(
     context: &CommandContext,
     children: &Children,
 ) -> Result<Process, Error> {
-    let program = context.resolve(spec)?;
-    match spec.terminal {
-        Some(size) => on_terminal(program, size, spec, notice, children),
-        None => on_pipes(&program, children),
+    let mut program = context.resolve(spec)?;
+    let mark = spec.job.map(family::new_mark);
+    if let Some(mark) = mark {
+        program.environment.insert(family::MARK_VARIABLE.into(), mark.to_string().into());
     }
+    let mut process = match spec.terminal {
+        Some(size) => on_terminal(program, size, spec, notice, children)?,
+        None => on_pipes(&program, children)?,
+    };
+    process.control.job = mark.map(|mark| Family::of_job(&process.child, mark));
+    Ok(process)
 }
 
 /// Creates a command with its environment and working directory, but without stdin and outputs.
@@ -148,7 +161,7 @@ fn on_pipes(program: &Program, children: &Children) -> Result<Process, Error> {
     let mut command = command(program);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let (child, pipes) = children.spawn(&mut command).map_err(failed)?;
-    let control = Control { group: child.group(), terminal: None, has_prompt: false };
+    let control = Control { group: child.group(), terminal: None, has_prompt: false, job: None };
     let streams = || -> Option<(OwnedFd, OwnedFd, OwnedFd)> {
         Some((pipes.stdin?.into(), pipes.stdout?.into(), pipes.stderr?.into()))
     };
@@ -195,7 +208,7 @@ fn on_terminal(
     let (child, _) = children.spawn(&mut command).map_err(|cause| start_error(&program, cause))?;
     let has_prompt = spec.command == agent::Command::Login;
     Ok(Process {
-        control: Control { group: child.group(), terminal: Some(terminal), has_prompt },
+        control: Control { group: child.group(), terminal: Some(terminal), has_prompt, job: None },
         child,
         input: Box::new(input),
         output: Box::new(output),

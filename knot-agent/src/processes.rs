@@ -11,6 +11,8 @@ pub struct Entry {
     pub id: Pid,
     /// The id of its parent; `None` if that is outside the PID namespace.
     pub parent: Option<Pid>,
+    /// The id of its session's leader; `None` if that is outside the PID namespace.
+    pub session: Option<Pid>,
     /// Whether it has exited, and only waits for its parent to collect the status.
     pub has_exited: bool,
     /// Whether it has a controlling terminal.
@@ -86,6 +88,7 @@ fn parse(line: &str) -> Option<Entry> {
     Some(Entry {
         id: pid(line.split_once(' ')?.0)?,
         parent: pid(field(4)?),
+        session: pid(field(6)?),
         // If only the first thread has exited, the state is the same.
         has_exited: matches!(field(3)?, "Z" | "X") && count(20)? <= 1,
         has_terminal: field(7)? != "0",

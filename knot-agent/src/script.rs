@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     children::{Child, Children, hang_up},
+    family::Family,
     interpreter::Script,
     output::{Sink, Tail},
     process,
@@ -72,7 +73,7 @@ impl Shell {
     /// Runs a script, and returns the end of its output; `log_output` also copies all output to the
     /// log. Programs that the script leaves running keep that output.
     ///
-    /// The script's process group is killed after `limit`. If `cancel` is cancelled, the script is
+    /// The script's session is killed after `limit`. If `cancel` is cancelled, the script is
     /// left to the stop of the space.
     ///
     /// # Errors
@@ -107,7 +108,7 @@ impl Shell {
         if timeout(limit, job.child.ended()).await.is_ok() {
             return job.finished().await;
         }
-        hang_up(|| vec![job.child.group()]).await;
+        Family::of([&job.child]).hang_up(self).await;
         Err(Error::TimedOut(limit, job.last_output().await))
     }
 

@@ -19,7 +19,7 @@ use rustix::{
     termios::isatty,
 };
 
-use crate::{program::Program, user};
+use crate::{family, program::Program, user};
 
 /// The first argument that selects this mode. The program's file, name and arguments follow.
 pub const ARGUMENT: &str = "session-leader";
@@ -76,11 +76,13 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     }
     // A sandbox may forbid this. The command is then as likely to be killed as before.
     let _ = fs::write("/proc/self/oom_score_adj", score);
+    family::assume_mark();
     if let Err(error) = user::assume() {
         return failed(&file, &error);
     }
     let error = Command::new(&file)
         .env_remove(user::IDS_VARIABLE)
+        .env_remove(family::MARK_VARIABLE)
         .arg0(name)
         .args(arguments)
         .stdin(Stdio::inherit())

@@ -43,7 +43,7 @@ use self::{
 };
 use crate::{
     activity::Activity, advice, children::Children, files::Trees, program::CommandContext, pulse,
-    reception::Reception, startup::Notice, stop_warning,
+    reception::Reception, script::Shell, startup::Notice, stop_warning,
 };
 
 /// Maximum number of simultaneous sessions.
@@ -190,6 +190,10 @@ impl Sessions {
 }
 
 impl Shared {
+    fn shell(&self) -> Shell {
+        Shell { context: self.context.clone(), children: self.children.clone() }
+    }
+
     /// Returns what a user who enters the space now must know about its start.
     fn notice(&self, has_terminal: bool) -> Option<String> {
         let script = || self.notice.get()?.text();

@@ -56,6 +56,18 @@ pub async fn end_processes(grace: Duration, shell: &Shell, close_terminals: impl
     signals.kill(grace).await;
 }
 
+/// Signals processes of other users, which `sudo` has most likely started. Returns whether that worked.
+pub(crate) async fn signal_with_sudo(shell: &Shell, signal: &str, processes: &[Pid]) -> bool {
+    let script = format!(r#"kill -s {signal} "$@"; true"#);
+    let words = ["sudo", "-n", "/bin/sh", "-c", script.as_str(), "sh"];
+    let words = words.map(str::to_owned).into_iter().chain(processes.iter().map(Pid::to_string));
+    let spec = CommandSpec { command: Command::Program(words.collect()), ..Default::default() };
+    let Ok(mut sudo) = process::start(&spec, &shell.context, &shell.children) else {
+        return false;
+    };
+    timeout(SUDO_TIMEOUT, sudo.child.ended()).await == Ok(Exit::Code(0))
+}
+
 /// Sends the signals of one stop.
 struct Signals<'a> {
     shell: &'a Shell,
@@ -84,26 +96,13 @@ impl Signals<'_> {
                 _ => drop(kill_process(process.id, Signal::CONT)),
             }
         }
-        if !foreign.is_empty() && !self.terminate_with_sudo(&foreign).await {
+        if !foreign.is_empty() && !signal_with_sudo(self.shell, "TERM", &foreign).await {
             tracing::warn!(
                 processes = foreign.len(),
                 "cannot send SIGTERM to processes of other users: stop them in the shutdown script"
             );
             self.refused.extend(foreign);
         }
-    }
-
-    /// Sends SIGTERM to processes of other users, which `sudo` has most likely started. Returns
-    /// whether that worked.
-    async fn terminate_with_sudo(&self, processes: &[Pid]) -> bool {
-        let words = ["sudo", "-n", "/bin/sh", "-c", r#"kill -s TERM "$@"; true"#, "sh"];
-        let words =
-            words.map(str::to_owned).into_iter().chain(processes.iter().map(Pid::to_string));
-        let spec = CommandSpec { command: Command::Program(words.collect()), ..Default::default() };
-        let Ok(mut sudo) = process::start(&spec, &self.shell.context, &self.shell.children) else {
-            return false;
-        };
-        timeout(SUDO_TIMEOUT, sudo.child.ended()).await == Ok(Exit::Code(0))
     }
 
     /// Waits while a process satisfies the condition, at most until the deadline.

@@ -13,7 +13,7 @@ use knot_protocol::{
 use tokio::sync::watch;
 
 use super::{Disconnected, Shared, answer, finish};
-use crate::{editor::Editor, listeners::Listeners};
+use crate::{editor::Editor, family::Family, listeners::Listeners};
 
 /// Knows the work in a checkout.
 pub(crate) trait WorkSource: std::fmt::Debug + Send + Sync {
@@ -42,6 +42,13 @@ impl Shared {
         let releases = match (query, &sources.work) {
             (Query::Listeners, _) => return finish(send, &sources.listeners.list().await).await,
             (Query::Work, Some(work)) => return finish(send, &work.recent().await).await,
+            (Query::EndConfined, _) => {
+                let remaining = match Family::confined() {
+                    Some(mut family) => Some(family.kill(&self.shell()).await),
+                    None => None,
+                };
+                return finish(send, &remaining).await;
+            }
             (Query::Editor(releases), _) => releases,
             _ => return finish(send, &()).await,
         };

@@ -1,7 +1,7 @@
 //! Runs one command on one stream: its input, its outputs and its exit status.
 //!
 //! As with `sshd`, the end of the stream closes the command's pipes or hangs up its terminal, and
-//! nothing more.
+//! nothing more. Only a [job](knot_protocol::agent::Job) with a time limit is killed later.
 
 mod source;
 
@@ -21,7 +21,7 @@ use rustix::process::Signal;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     sync::mpsc,
-    time::sleep,
+    time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -44,9 +44,15 @@ const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Its own output is in the pipes by then, and by default no Linux pipe holds more than this.
 const MAX_OUTPUT_AFTER_EXIT: usize = 2 << 20;
 
+/// How long to wait for that output in total, if background processes keep writing.
+const MAX_WAIT_AFTER_EXIT: Duration = Duration::from_secs(2);
+
 /// How long a command may outlive its outputs before the server learns that they have ended. An exit closes them a
 /// moment before its status is known, and some SSH clients miss a status that follows EOF.
 const EXIT_PATIENCE: Duration = Duration::from_millis(100);
+
+const SURVIVED: &str = "cannot kill all processes of the command: some belong to another user, or wait for a \
+                        device; restart the space to end them";
 
 /// When a command counts as ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,28 +78,28 @@ impl Shared {
         }
         let started = process::start_after(notice.as_deref(), spec, &self.context, &self.children);
         let last = match started {
-            Ok(process) => {
-                FromAgent::Exit(self.supervise(spec, process, &mut send, &mut receive).await?)
-            }
+            Ok(process) => self.supervise(spec, process, &mut send, &mut receive).await?,
             Err(error) => FromAgent::Failed(error.to_string()),
         };
         finish(send, &last).await
     }
 
-    /// Forwards input and output until the command has ended, or until the server is gone.
+    /// Forwards input and output until the command has ended, or until the server is gone. Returns the last frame.
     async fn supervise(
         &self,
         spec: &CommandSpec,
         process: process::Process,
         send: &mut Sender,
         receive: &mut Receiver,
-    ) -> Result<Exit, Disconnected> {
+    ) -> Result<FromAgent, Disconnected> {
         let process::Process { mut child, input, output, stderr, control } = process;
         let id = child.id();
         tracing::debug!(process = id, "session started");
         let (mut output, mut stderr) = (Source::new(Some(output)), Source::new(stderr));
         let has_terminal = spec.terminal.is_some();
-        let ends_with = if has_terminal || spec.unattended {
+        let (began, limit) =
+            (Instant::now(), spec.job.and_then(|job| job.time_limit).map(Duration::from_secs));
+        let ends_with = if has_terminal || spec.unattended || limit.is_some() {
             EndsWith::FirstProcess
         } else {
             EndsWith::Outputs
@@ -106,6 +112,17 @@ impl Shared {
             // By now the outputs have ended, or processes that do not end hold them open.
             sleep(FINAL_FRAME_TIMEOUT).await;
         };
+        let (mut job, killing) = (control.job(), CancellationToken::new());
+        let survived = async {
+            if let Some(job) = &mut job {
+                killing.run_until_cancelled(overdue(limit, &exited)).await;
+                killing.cancel();
+                if job.kill(&self.shell()).await > 0 {
+                    return;
+                }
+            }
+            pending::<()>().await;
+        };
         let outputs = forward_output(
             &mut child,
             &mut output,
@@ -115,9 +132,10 @@ impl Shared {
             send,
             activity,
         );
-        let ended = tokio::select! {
-            ended = outputs => ended,
-            never = forward_input(receive, input, &exited, &control, activity) => match never {
+        let mut ended = tokio::select! {
+            ended = outputs => ended.map(Some),
+            () = survived => Ok(None),
+            never = forward_input(receive, input, &exited, &killing, &control, activity) => match never {
                 Ok(never) => match never {},
                 Err(disconnected) => Err(disconnected),
             },
@@ -127,13 +145,40 @@ impl Shared {
             () = abandoned => Err(Disconnected),
         };
         tracing::debug!(process = id, exit = ?ended.as_ref().ok(), "session ended");
-        if spec.unattended {
+        if spec.unattended || (limit.is_some() && !has_terminal && ended.is_ok()) {
             for open in [output, stderr].into_iter().filter_map(Source::into_stream) {
-                self.children.outputs().copy(open, Sink::Stderr, Vec::new());
+                let sink = if spec.unattended { Sink::Stderr } else { Sink::Nowhere };
+                self.children.outputs().copy(open, sink, Vec::new());
             }
         }
-        ended
+        match (job, limit) {
+            // The first process may have ended before the others.
+            (Some(mut job), _) if killing.is_cancelled() && !matches!(ended, Ok(None)) => {
+                let remaining = job.kill(&self.shell()).await;
+                ended = ended.map(|exit| exit.filter(|_| remaining == 0));
+            }
+            (Some(mut job), Some(limit)) if ended.is_err() && !exited.is_cancelled() => {
+                let (shell, stopping) = (self.shell(), self.stopping.clone());
+                tokio::spawn(stopping.run_until_cancelled_owned(async move {
+                    // The closed pipes may end the first process early, and not its children.
+                    let _ = timeout(limit.saturating_sub(began.elapsed()), child.ended()).await;
+                    job.kill(&shell).await;
+                }));
+            }
+            _ => {}
+        }
+        Ok(ended?.map_or_else(|| FromAgent::Failed(SURVIVED.to_owned()), FromAgent::Exit))
     }
+}
+
+/// Returns when a time limit has passed, unless the first process has `exited` before.
+async fn overdue(limit: Option<Duration>, exited: &CancellationToken) {
+    if let Some(limit) = limit
+        && timeout(limit, exited.cancelled()).await.is_err()
+    {
+        return;
+    }
+    pending().await
 }
 
 /// Sends all output, and returns how the command ended. Cancels `exited` when its first process has.
@@ -149,15 +194,16 @@ async fn forward_output<R: AsyncRead + Unpin>(
     activity: &Activity,
 ) -> Result<Exit, Disconnected> {
     let (mut ended, mut has_reported_end) = (None, false);
-    let mut remaining = MAX_OUTPUT_AFTER_EXIT;
+    let (mut remaining, mut waited) = (MAX_OUTPUT_AFTER_EXIT, Duration::ZERO);
     loop {
         let open = output.is_open() || stderr.is_open();
         if let Some(exit) = ended
-            && (!open || remaining == 0)
+            && (!open || remaining == 0 || waited > MAX_WAIT_AFTER_EXIT)
         {
             return Ok(exit);
         }
         let is_ending = ended.is_some() && ends_with == EndsWith::FirstProcess;
+        let since = is_ending.then(Instant::now);
         let chunk = tokio::select! {
             more = output.next(), if output.is_open() => {
                 more.then_some((FromAgent::Stdout(Bytes::new()), output.take()))
@@ -182,7 +228,8 @@ async fn forward_output<R: AsyncRead + Unpin>(
         };
         let Some((empty, chunk)) = chunk else { continue };
         activity.touch();
-        if is_ending {
+        if let Some(since) = since {
+            waited += since.elapsed().min(OUTPUT_IDLE_TIMEOUT);
             remaining = remaining.saturating_sub(chunk.len());
         }
         send.write_all_chunks(&mut frames(&empty, &chunk)?).await?;
@@ -200,11 +247,12 @@ fn frames(empty: &FromAgent, output: &Bytes) -> Result<Vec<Bytes>, wire::Error> 
 }
 
 /// Handles frames from the server until it is gone. Closes the input once the first process has
-/// `exited`, so that no background process waits for it.
+/// `exited`, so that no background process waits for it. SIGKILL for a job cancels `killing`.
 async fn forward_input(
     receive: &mut Receiver,
     input: impl AsyncWrite + Unpin,
     exited: &CancellationToken,
+    killing: &CancellationToken,
     control: &Control,
     activity: &Activity,
 ) -> Result<Infallible, Disconnected> {
@@ -214,7 +262,7 @@ async fn forward_input(
         pending().await
     };
     tokio::select! {
-        disconnected = receive_frames(receive, chunks, control, activity) => disconnected,
+        disconnected = receive_frames(receive, chunks, killing, control, activity) => disconnected,
         never = written => never,
     }
 }
@@ -222,6 +270,7 @@ async fn forward_input(
 async fn receive_frames(
     receive: &mut Receiver,
     chunks: mpsc::Sender<Bytes>,
+    killing: &CancellationToken,
     control: &Control,
     activity: &Activity,
 ) -> Result<Infallible, Disconnected> {
@@ -242,6 +291,9 @@ async fn receive_frames(
             ToAgent::StdinEof => chunks = None,
             ToAgent::Resize(size) => control.resize(size),
             ToAgent::Signal(number) => match Signal::from_named_raw(number) {
+                Some(signal) if signal == Signal::KILL && control.job().is_some() => {
+                    killing.cancel()
+                }
                 Some(signal) => control.signal(signal),
                 None => tracing::debug!(number, "unknown signal ignored"),
             },

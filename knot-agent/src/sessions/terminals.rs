@@ -16,7 +16,8 @@ use std::{
 };
 
 use knot_protocol::agent::{
-    Answer, Attach, Command, MAX_TERMINAL_NAME, MAX_TERMINALS, NewTerminal, Refusal, TerminalInfo,
+    Answer, Attach, Command, MAX_TERMINAL_NAME, MAX_TERMINALS, NewTerminal, Refusal,
+    TerminalCreator, TerminalInfo,
 };
 use knot_protocol::net::lanes::Sender;
 use parking_lot::{Mutex, MutexGuard};
@@ -143,7 +144,10 @@ impl Shared {
         let mut names = std::iter::once(base.clone()).chain(names);
         let name = names.find(|name| !taken(name)).unwrap_or(base);
         let size = screen::bounded(attach.size);
-        let spec = knot_protocol::agent::CommandSpec { terminal: Some(size), ..spec };
+        let mut spec = knot_protocol::agent::CommandSpec { terminal: Some(size), ..spec };
+        if creator == TerminalCreator::ConfinedToken {
+            spec.job.get_or_insert_default().confined = true;
+        }
         let process = process::start_after(
             self.notice(true).as_deref(),
             &spec,
@@ -157,7 +161,9 @@ impl Shared {
         tracing::debug!(terminal = %attach.terminal, "terminal created");
         let (running, activity) = (Arc::clone(&terminal), self.activity.clone());
         let (stopping, closing) = (self.stopping.clone(), self.closing_terminals.clone());
-        self.tasks.spawn(async move { running.run(task, &activity, &stopping, &closing).await });
+        let shell = self.shell();
+        self.tasks
+            .spawn(async move { running.run(task, &shell, &activity, &stopping, &closing).await });
         all.insert(attach.terminal, Arc::clone(&terminal));
         Ok(terminal)
     }

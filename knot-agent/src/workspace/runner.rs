@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    children::hang_up,
+    family::Family,
     interpreter::program,
     output::Tail,
     process::{self, Process},
@@ -86,7 +86,8 @@ impl Runner {
             }
         };
         if timeout(task.limit, ended).await.is_err() {
-            hang_up(|| running.iter().map(|(child, ..)| child.group()).collect()).await;
+            let mut family = Family::of(running.iter().map(|(child, ..)| child));
+            family.hang_up(&self.shell).await;
             failure = Some(Error::TimedOut(task.limit, String::new()));
         }
         for (mut child, copies, tail) in running {

@@ -1,6 +1,9 @@
 //! Commands without a terminal.
 
-use knot_protocol::agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent};
+use knot_protocol::agent::{
+    Answer, CommandSpec, Exit, FromAgent, Job, MAX_CHUNK, ToAgent, query::Query,
+};
+use knot_protocol::wire::{MAX_AGENT_FRAME, read_frame};
 use quinn::VarInt;
 
 use crate::fixture::{Outcome, Session, command, connected_agent, run, runs, shell, until, within};
@@ -182,4 +185,56 @@ async fn sessions_beyond_the_limit_are_refused() {
         }
     })
     .await;
+}
+
+/// Prints the ids of a daemon without variables, of a process in another group, and of the shell.
+const SCATTER: &str = "d=$(env -i setsid sh -c 'echo $$; exec sleep 1000 >&- 2>&-' &); \
+                       timeout 1000 sleep 1000 & echo $d $! $$";
+
+fn job(job: Job, script: &str) -> CommandSpec {
+    CommandSpec { job: Some(job), ..shell(script) }
+}
+
+#[tokio::test]
+async fn a_killed_job_ends_only_with_all_its_processes() {
+    let (_server, _agent, link) = connected_agent().await;
+    let spec = job(Job::limited_to(u64::MAX), &format!("{SCATTER}; wait"));
+    let mut session = Session::open(&link.connection, &spec).await;
+    let processes = numbers(&session.output_up_to("\n").await);
+    session.send_frame(ToAgent::Signal(9)).await;
+    assert!(session.read_to_end().await.exit.is_some());
+    assert_eq!(Vec::from_iter(processes.into_iter().map(runs)), [false; 3]);
+}
+
+#[tokio::test]
+async fn the_agent_holds_the_time_limit_with_and_without_a_stream() {
+    let (_server, _agent, link) = connected_agent().await;
+    let outcome = run(&link, &job(Job::limited_to(0), "exec sleep 1000")).await;
+    assert_eq!(outcome.exit, Some(Exit::Signal(9)));
+    let spec = job(Job::limited_to(1), &format!("{SCATTER}; wait"));
+    let mut session = Session::open(&link.connection, &spec).await;
+    // On an overloaded machine, the limit may come first.
+    let Some(FromAgent::Stdout(line)) = session.next().await else { return };
+    drop(session);
+    let processes = numbers(&String::from_utf8_lossy(&line));
+    until("all to end", || !processes.iter().any(|process| runs(*process))).await;
+}
+
+#[tokio::test]
+async fn the_daemons_of_a_confined_token_outlive_their_command_but_not_the_token() {
+    let (_server, _agent, link) = connected_agent().await;
+    let mut confined = Job::limited_to(1_000);
+    let mut of_owner = Session::open(&link.connection, &job(confined, "echo $$; exec cat")).await;
+    let spared = numbers(&of_owner.output_up_to("\n").await)[0];
+    confined.confined = true;
+    let outcome = run(&link, &job(confined, SCATTER)).await;
+    assert_eq!(outcome.exit, Some(Exit::Code(0)));
+    let left = numbers(&String::from_utf8_lossy(&outcome.output));
+    assert!(runs(left[0]) && runs(left[1]));
+    let (_send, mut receive) =
+        crate::fixture::open(&link.connection, &Query::EndConfined.open()).await;
+    let answer: Option<Answer> = read_frame(&mut receive, MAX_AGENT_FRAME).await.unwrap();
+    let remaining: Option<Option<usize>> = read_frame(&mut receive, MAX_AGENT_FRAME).await.unwrap();
+    assert_eq!((answer, remaining), (Some(Answer::Ready), Some(Some(0))));
+    assert_eq!([left[0], left[1], spared].map(runs), [false, false, true]);
 }

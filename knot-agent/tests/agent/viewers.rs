@@ -190,3 +190,15 @@ async fn an_invalid_command_creates_no_terminal() {
     assert!(why.contains("no-such-program"), "{why}");
     assert_eq!(list(&link).await, []);
 }
+
+#[tokio::test]
+async fn a_job_that_ignores_the_hangup_is_killed_before_its_end_is_reported() {
+    let (_server, _agent, link) = connected_agent().await;
+    let script = "trap '' HUP; (setsid sleep 1000 & echo $! $$); exec sleep 1000";
+    let mut viewer = Viewer::attach(&link, 7, Some(script), None).await.unwrap();
+    let processes = viewer.output_up_to("\n").await;
+    assert_eq!(request(&link, Open::End(TERMINAL)).await.0, Answer::Ready);
+    let end = viewer.until(|frame| matches!(frame, FromTerminal::Ended(_))).await;
+    assert_eq!(end, FromTerminal::Ended(Exit::Signal(9)));
+    assert!(!processes.split_whitespace().any(|process| runs(process.parse().unwrap())));
+}

@@ -8,11 +8,11 @@ use knot_protocol::{
     clock::Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::{mpsc, watch},
-    time::{sleep_until, timeout},
+    time::{sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -20,8 +20,9 @@ use uuid::Uuid;
 use super::state::{EndReason, Read, State};
 use crate::{
     activity::Activity,
-    children::Child,
+    children::{Child, GRACE},
     process::{Control, Process},
+    script::Shell,
 };
 
 /// Number of input chunks that wait if the command does not read.
@@ -31,8 +32,6 @@ const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How many bytes to read after the command has exited. The kernel buffers far less of its own
 /// output.
 const MAX_OUTPUT_AFTER_EXIT: usize = 1 << 20;
-/// How long to wait for the exit status after a hangup. A process that ignores SIGHUP lives on.
-const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One terminal.
 pub(super) struct Terminal {
@@ -154,6 +153,7 @@ impl Terminal {
     pub(super) async fn run(
         &self,
         task: TerminalTask,
+        shell: &Shell,
         activity: &Activity,
         stopping: &CancellationToken,
         closing: &CancellationToken,
@@ -191,16 +191,26 @@ impl Terminal {
             () = written => None,
             never = activity.touch_while(is_awaited) => match never {},
         };
+        let mut job = self.control.job().filter(|_| self.hang_up.is_cancelled());
         drop((input, output));
         self.control.close();
-        let exit = match exit {
-            Some(exit) => exit,
-            None => timeout(HANGUP_TIMEOUT, child.ended())
-                .await
-                .unwrap_or(Exit::Signal(Signal::HUP.as_raw())),
+        let ended = async {
+            if let Some(job) = &mut job
+                && job.hang_up(shell).await > 0
+            {
+                // The terminal counts as running for as long as one of them does.
+                while !job.running().is_empty() {
+                    sleep(GRACE).await;
+                }
+            }
+            match exit {
+                Some(exit) => exit,
+                None => end_first_process(&mut child).await,
+            }
         };
-        let reason =
-            if stopping.is_cancelled() { EndReason::Stopping } else { EndReason::Exit(exit) };
+        // A stop has its own grace period.
+        let exit = stopping.run_until_cancelled(ended).await.filter(|_| !stopping.is_cancelled());
+        let reason = exit.map_or(EndReason::Stopping, EndReason::Exit);
         tracing::debug!(terminal = %self.id, ?exit, "terminal ended");
         *lock(&self.ended) = Some(Instant::now());
         self.change(|state| state.end(reason));
@@ -253,6 +263,16 @@ impl Terminal {
             self.change(|state| state.output(&bytes, Instant::now()));
         }
     }
+}
+
+/// Waits for the first process of a terminal that was hung up, and kills it if it continues.
+async fn end_first_process(child: &mut Child) -> Exit {
+    if timeout(GRACE, child.ended()).await.is_err()
+        && let Some(id) = Pid::from_raw(child.id())
+    {
+        let _ = kill_process(id, Signal::KILL);
+    }
+    child.ended().await
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -34,7 +34,7 @@ pub enum Query {
     /// [`EditorState`].
     Editor(BTreeMap<String, String>),
     /// Kill all processes of [confined jobs](super::Job::confined). The result is the number of those that still run,
-    /// as a `usize`. Older agents refuse it.
+    /// or `None` if the agent cannot tell. Older agents refuse it.
     EndConfined,
 }
 
