@@ -94,7 +94,9 @@ impl Settings {
         let command = std::mem::take(&mut self.command);
         (!command.is_empty()).then(|| CommandSpec {
             command: Command::Program(command),
-            directory: directory.map(|path| path.to_string_lossy().into_owned()),
+            // For an engine, a relative directory begins at the root.
+            directory: directory
+                .map(|path| std::path::Path::new("/").join(path).to_string_lossy().into_owned()),
             ..CommandSpec::default()
         })
     }

@@ -214,15 +214,12 @@ impl CommandContext {
         let environment = self.environment(spec, &account);
         // Programs like `rsync` and `scp` expect what `sshd` does.
         let is_ssh = spec.terminal.is_none() && spec.environment.contains_key("SSH_CONNECTION");
+        let home = environment.get(OsStr::new("HOME")).map(PathBuf::from);
+        let mut usual = self.folder.iter().filter(|_| !is_ssh).chain(&home);
+        let usual = usual.find(|path| path.is_dir() && !self.is_closed(path));
         let directory = match &spec.directory {
-            Some(named) => named_directory(named)?,
-            None => {
-                let home = environment.get(OsStr::new("HOME")).map(PathBuf::from);
-                let mut usual = self.folder.clone().filter(|_| !is_ssh).into_iter().chain(home);
-                usual
-                    .find(|path| path.is_dir() && !self.is_closed(path))
-                    .unwrap_or_else(|| "/".into())
-            }
+            Some(named) => named_directory(named, usual, home.as_ref())?,
+            None => usual.cloned().unwrap_or_else(|| "/".into()),
         };
         if let (Command::Program(_), Some((first, arguments))) =
             (&spec.command, words.split_first())
@@ -320,8 +317,19 @@ pub fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-fn named_directory(named: &str) -> Result<PathBuf, Error> {
-    match Path::new("/").join(named) {
+/// Resolves a directory. A relative one begins at `usual`, and never at `/` for lack of that.
+fn named_directory(
+    named: &str,
+    usual: Option<&PathBuf>,
+    home: Option<&PathBuf>,
+) -> Result<PathBuf, Error> {
+    let path = Path::new(named);
+    let found = match path.strip_prefix("~") {
+        Ok(rest) => home.map(|home| home.join(rest)),
+        Err(_) if path.is_absolute() => Some(path.to_owned()),
+        Err(_) => usual.map(|usual| usual.join(path)),
+    };
+    match found.ok_or_else(|| Error::NoDirectory(named.to_owned()))? {
         directory if !directory.is_dir() => Err(Error::NoDirectory(named.to_owned())),
         directory if is_closed(&directory) => {
             Err(Error::ClosedDirectory(directory.display().to_string()))
@@ -401,6 +409,21 @@ mod tests {
     fn an_empty_command_starts_a_login_shell() {
         let shell = resolve(&CommandSpec::default()).unwrap();
         assert!(shell.name.to_string_lossy().starts_with('-'));
+    }
+
+    #[test]
+    fn a_relative_directory_begins_where_commands_do() {
+        let temporary = tempfile::tempdir().unwrap();
+        let (home, checkout) = (temporary.path(), temporary.path().join("app"));
+        fs::create_dir_all(checkout.join("lib")).unwrap();
+        let environment = Environment::from([("HOME".into(), home.into())]);
+        let context = CommandContext::new(String::new(), environment).with_folder(Some(checkout));
+        for (named, expected) in
+            [(".", "app"), ("lib", "app/lib"), ("~", ""), ("~/app", "app"), ("/", "/")]
+        {
+            let spec = CommandSpec { directory: Some(named.to_owned()), ..command(&["sh"]) };
+            assert_eq!(context.resolve(&spec).unwrap().directory, home.join(expected), "{named}");
+        }
     }
 
     #[test]
