@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::client::{ApiResponse, Body};
+use super::client::{ApiResponse, Body, Client};
 use super::context::Context;
 use super::credentials::{Owner, expiry, expiry_or_never};
 use super::failure::Failure;
@@ -139,6 +139,9 @@ async fn create(context: &Context, request: &CreateToken) -> Result<(), Failure>
         };
         eprintln!("knot: created {name} for {scopes}; it {expires}, and is not shown again");
     }
+    if let Some(limits) = &request.confined {
+        warn_of_open_templates(&client, &limits.templates).await;
+    }
     Ok(())
 }
 
@@ -177,8 +180,41 @@ async fn delete(context: &Context, key: &str, owner: &Owner) -> Result<(), Failu
     let id = find_id(&known.value.tokens, key)?;
     let target = owner.one(routes::DELETE_MY_TOKEN, routes::DELETE_USER_TOKEN, id);
     client.delete(&target).await?;
+    if known.value.tokens.iter().any(|token| token.id == id && token.confined.is_some()) {
+        name_running_spaces(&client, id).await;
+    }
     let result = json!({ "token": id, "state": "gone" });
     context.output.show(&result, |_| format!("Deleted API token {}\n", clean(key)))
+}
+
+/// Says which spaces of a deleted token still run. They now name the token by its id.
+async fn name_running_spaces(client: &Client, token: &str) {
+    let Ok(all) = client.get::<knot_api::Spaces>(&routes::LIST_SPACES.at([])).await else { return };
+    for space in all.value.spaces.iter().filter(|space| space.confined_to.as_deref() == Some(token))
+    {
+        let name = clean(&format!("{}/{}", space.owner, space.name));
+        if space.desired == knot_api::DesiredState::Running {
+            eprintln!(
+                "knot: {name} keeps running; `knot space stop {name}` also ends programs that hide from knot"
+            );
+        } else if space.enterable {
+            eprintln!("knot: the token's commands may run in {name} until its home has stopped it");
+        }
+    }
+}
+
+/// Warns of the templates of a new confined token that have no `outgoing`.
+async fn warn_of_open_templates(client: &Client, names: &[String]) {
+    for name in names {
+        let found =
+            client.get::<knot_api::Template>(&routes::GET_TEMPLATE.at([name.as_str()])).await;
+        if found.is_ok_and(|template| template.value.outgoing.is_none()) {
+            eprintln!(
+                "knot: warning: spaces of {} may connect to any host; an admin can add `outgoing` to the template",
+                clean(name)
+            );
+        }
+    }
 }
 
 /// Returns the id of the token with this id or name. If there is none, returns `key`: the server's

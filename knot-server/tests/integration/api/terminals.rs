@@ -357,9 +357,10 @@ async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names
         Entry { id, name, command: "sh", size: SIZE, viewers: 0, since, creator }
     }));
     let (server, root, _, token) = server_with_confined_space().await;
+    root.post("/spaces/web/start", json!({})).await.ok();
     let agent = async {
         let end = |id| Open::End(Uuid::from_u128(id));
-        for expected in [Open::Terminals, end(4), end(5)] {
+        for expected in [Open::Terminals, end(4), end(5), agent::query::Query::EndConfined.open()] {
             let (_, mut agent) = server.agents.next_session().await;
             let open: Open =
                 within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap().unwrap();
@@ -367,9 +368,12 @@ async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names
             send(&mut agent, &Answer::Ready).await;
             if open == Open::Terminals {
                 send(&mut agent, &list).await;
+            } else if matches!(open, Open::Connect(_)) {
+                send(&mut agent, &Some(1_usize)).await;
             }
         }
     };
     let (deleted, ()) = tokio::join!(root.delete(&token), agent);
     deleted.ok();
+    assert_eq!(root.get("/spaces/web").await.ok()["desired"], "stopped", "a process has survived");
 }

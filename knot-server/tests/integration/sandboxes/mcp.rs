@@ -94,7 +94,7 @@ fn revoked_token() {
     {
         let mut params = json!({"name": name, "arguments": more});
         (params["arguments"]["space"], params["arguments"]["command"]) =
-            (json!("box"), json!("exec sleep 7777"));
+            (json!("box"), json!("trap '' HUP; (setsid sleep 7777 &); exec sleep 7777"));
         let call = json!({"jsonrpc": "2.0", "id": id, "method": "tools/call", "params": params});
         writeln!(mcp.0.stdin.as_mut().unwrap(), "{call}").unwrap();
     }
@@ -103,7 +103,7 @@ fn revoked_token() {
             (world.shell("box", "pgrep -x sleep || :").lines().count() == count).then_some(())
         });
     };
-    wait_for_commands(2);
+    wait_for_commands(4);
     assert!(world.knot("space terminals box").contains("token: job"));
     world.knot("token delete bot");
     wait_for_commands(0);

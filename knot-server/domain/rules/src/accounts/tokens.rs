@@ -21,7 +21,7 @@ use super::{
     restriction::{check_scopes, expiry, normal_scopes},
     sessions::Proven,
 };
-use crate::spaces::confined::end_terminals;
+use crate::spaces::confined::end_commands;
 
 /// Maximum length of a token's name, in characters.
 const MAX_TOKEN_NAME_LEN: usize = 100;
@@ -127,7 +127,7 @@ pub async fn delete(
     app.replica.delete(token.id(), caller.author()).await?;
     tracing::info!(token = %token.id(), user = %user.id(), by = %caller.user, "API token deleted");
     if token.confined {
-        Box::pin(end_terminals(app, &token)).await;
+        Box::pin(end_commands(app, caller, &token)).await?;
     }
     Ok(token.id())
 }

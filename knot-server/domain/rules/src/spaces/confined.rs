@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use knot_api::counted;
 use knot_core::{
-    agent::{NewTerminal, Open, TerminalCreator, TerminalInfo},
+    agent::{CommandSpec, NewTerminal, Open, TerminalCreator, TerminalInfo, query::Query},
     id::Id,
-    model::{Space, Template, Token},
+    model::{DesiredState, Space, SpaceStatus, Template, Token},
     replica::{Committed, Doc},
     wire::{MAX_AGENT_FRAME, read_frame},
 };
@@ -22,10 +22,10 @@ use knot_server_state::{
 
 use tokio::time::timeout;
 
-use super::{change, lifetime};
+use super::{change, lifetime, order};
 
-/// How long the deletion of a token may take to end its terminals.
-const END_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an agent may take to end the commands of a token.
+const END_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Returns an error if a confined caller may not create another space of a template.
 pub(super) fn admit(app: &App, caller: &Caller, template: &Template) -> Result<(), Problem> {
@@ -62,7 +62,7 @@ pub fn check_free(app: &App, space: &Doc<Space>, what: &str) -> Result<(), Probl
 }
 
 /// Makes a confined space an ordinary one of its owner. Its token loses it, and it lives as long as its template
-/// allows. It gets no secrets until the owner consents.
+/// allows. It gets no secrets until the owner consents. The token's commands end.
 pub async fn take_over(app: &App, caller: &Caller, key: &str) -> Result<Committed<Space>, Problem> {
     // From its next start on, its programs reach the owner's other spaces.
     let space = Lookup::new(app).find_for(caller, key, SpaceAction::Forward)?;
@@ -76,6 +76,9 @@ pub async fn take_over(app: &App, caller: &Caller, key: &str) -> Result<Committe
     });
     let committed = committed.await?;
     tracing::info!(space = %space.id(), user = %caller.user, "space taken over");
+    if space.confined_to.is_some() {
+        Box::pin(end_in(app, &space)).await;
+    }
     Ok(committed)
 }
 
@@ -85,19 +88,57 @@ pub fn claim_terminal(new: &mut NewTerminal) {
     new.name = compat::marked(&new.name);
 }
 
-/// Ends the terminals that a deleted token has created, as far as their spaces can be reached now.
-pub(crate) async fn end_terminals(app: &App, token: &Doc<Token>) {
+/// Makes a command one of a confined token, so that all its processes end with the token.
+pub fn claim_command(command: &mut CommandSpec) {
+    command.job.get_or_insert_default().confined = true;
+}
+
+/// Ends the commands of a deleted token. Stops each of its spaces whose agent does not confirm that.
+pub(crate) async fn end_commands(
+    app: &App,
+    caller: &Caller,
+    token: &Doc<Token>,
+) -> Result<(), Problem> {
     let mut spaces = Lookup::new(app).owned_by(token.user);
-    spaces.retain(|space| space.confined_to == Some(token.id()));
-    let end_all = async |space: Id<Space>| {
-        let mut list = open_ready(&*app.reach, space, &Open::Terminals).await.ok()?.reader;
-        let terminals: Vec<TerminalInfo> = read_frame(&mut list, MAX_AGENT_FRAME).await.ok()??;
-        for terminal in
-            terminals.iter().filter(|one| compat::creator(one) == TerminalCreator::ConfinedToken)
+    // An ordinary space may have been unreachable when its owner took it over.
+    spaces.retain(|space| space.confined_to.is_none_or(|id| id == token.id()));
+    let confirmed = join_all(spaces.iter().map(|space| end_in(app, space))).await;
+    let mut result = Ok(());
+    for (space, is_confirmed) in spaces.iter().zip(confirmed) {
+        if !is_confirmed && app.replica.get(space.id()).is_some_and(|now| now.confined_to.is_some())
         {
-            open_ready(&*app.reach, space, &Open::End(terminal.id)).await.ok();
+            tracing::info!(space = %space.id(), "stopping a space in which a deleted token may have commands");
+            let stop = order::request(space.id(), DesiredState::Stopped);
+            let stopped = change(app, caller, space, stop).await.map(drop);
+            result = result.and(stopped);
         }
-        Some(())
+    }
+    result
+}
+
+/// Ends the commands and terminals of confined tokens in a space. Returns whether none is left.
+async fn end_in(app: &App, space: &Doc<Space>) -> bool {
+    let status = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
+    if space.desired == DesiredState::Stopped && !status.is_some_and(|status| status.is_usable()) {
+        return true;
+    }
+    let ended = async {
+        end_terminals(app, space.id()).await?;
+        let query = Query::EndConfined.open();
+        let mut answer = open_ready(&*app.reach, space.id(), &query).await.ok()?.reader;
+        let remaining: Option<usize> = read_frame(&mut answer, MAX_AGENT_FRAME).await.ok()??;
+        Some(remaining? == 0)
     };
-    timeout(END_TIMEOUT, join_all(spaces.iter().map(|space| end_all(space.id())))).await.ok();
+    matches!(timeout(END_TIMEOUT, ended).await, Ok(Some(true)))
+}
+
+/// Hangs up the terminals of confined tokens. Older agents can do no more.
+async fn end_terminals(app: &App, space: Id<Space>) -> Option<()> {
+    let mut list = open_ready(&*app.reach, space, &Open::Terminals).await.ok()?.reader;
+    let mut terminals: Vec<TerminalInfo> = read_frame(&mut list, MAX_AGENT_FRAME).await.ok()??;
+    terminals.retain(|one| compat::creator(one) == TerminalCreator::ConfinedToken);
+    for terminal in terminals {
+        open_ready(&*app.reach, space, &Open::End(terminal.id)).await.ok();
+    }
+    Some(())
 }
