@@ -144,6 +144,10 @@ impl Stage {
             .await?;
         for space in self.spaces_that_are(Life::Live) {
             let server = self.together()[self.count % self.together().len()];
+            let is_confined = !self.spaces[space].seen["confined_to"].is_null();
+            ensure(is_confined || !self.rights.is_confined(space), || {
+                format!("#{space} has the files of a confined token, but is not confined")
+            })?;
             self.check_backup(server, space).await?;
             if !self.is_away(self.spaces[space].home()) {
                 self.check_logs(server, space).await?;

@@ -317,6 +317,9 @@ impl Stage {
             Action::Create | Action::RestoreAsNew | Action::Copy => {
                 rights.give(new, deed.by.unwrap(), step);
                 rights.set_consent(new, action == Action::Create);
+                if action != Action::Create {
+                    rights.inherit(space, new);
+                }
             }
             Action::CreateConfined => {
                 rights.give(new, user, step);

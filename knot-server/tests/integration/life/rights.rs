@@ -210,6 +210,21 @@ impl Rights {
         self.0.insert(Fact::Confined(space, bot, user, self.credentials(user)));
     }
 
+    /// Confines a space that begins with the files of a confined one.
+    pub(super) fn inherit(&mut self, old: Space, new: Space) {
+        let inherited = self.0.iter().find_map(|fact| match *fact {
+            Fact::Confined(of, bot, user, credentials) if of == old => {
+                Some(Fact::Confined(new, bot, user, credentials))
+            }
+            _ => None,
+        });
+        self.0.extend(inherited);
+    }
+
+    pub(super) fn is_confined(&self, space: Space) -> bool {
+        self.count(|fact| matches!(fact, Fact::Confined(of, ..) if *of == space)) > 0
+    }
+
     pub(super) fn take_over(&mut self, space: Space) {
         self.0.retain(|fact| !matches!(fact, Fact::Confined(of, ..) if *of == space));
     }

@@ -199,3 +199,39 @@ async fn outgoing_is_refused_where_it_would_not_hold() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_copy_of_a_confined_space_is_confined_until_it_is_taken_over() {
+    let server = start_server().await;
+    let anna = anna(&server).await;
+    bot(&anna, "bot", json!({})).await.create_space("job", "sandbox").await;
+    let copy = anna.post("/spaces/job/copy", json!({"name": "look", "start": false})).await.ok();
+    assert_eq!(copy["confined_to"], "bot");
+    anna.post("/spaces/look/shares", json!({"user": "root"})).await.problem("invalid_value");
+    assert!(anna.post("/spaces/look/take-over", json!({})).await.ok()["confined_to"].is_null());
+}
+
+#[tokio::test]
+async fn an_idempotency_key_serves_only_its_first_request() {
+    let server = start_server().await;
+    anna(&server).await;
+    let root = server.root().await;
+    let send = async |path: &str, body: Value| {
+        fetch(root.request(Method::POST, path).header("idempotency-key", "one").json(&body)).await
+    };
+    let first = json!({"name": "app", "template": "sandbox"});
+    let created = send("/spaces", first.clone()).await.ok();
+    send("/users", json!({"name": "bert"})).await.ok();
+    for (path, body) in [
+        ("/spaces/app/copy", json!({"name": "app"})),
+        ("/spaces", json!({"name": "trial", "template": "sandbox"})),
+        ("/spaces", json!({"name": "app", "template": "other"})),
+        ("/spaces", json!({"repository": {"url": "https://git.example/team/app"}})),
+        ("/users", json!({"name": "cleo"})),
+    ] {
+        let refused = send(path, body).await;
+        assert!(refused.text.contains("use a new key"), "{}", refused.text);
+    }
+    root.patch("/spaces/app", json!({"name": "renamed"})).await.ok();
+    assert_eq!(send("/spaces", first).await.ok()["id"], created["id"]);
+}

@@ -69,6 +69,8 @@ pub async fn create(
     if let Some(id) = key
         && let Some(user) = created_before(app, id)?
     {
+        let what = format!("the user {}", user.name);
+        crate::repeated::check(app, &user, &what, |user: &User| user.name == wanted.name).await?;
         return Ok(Created { user, is_new: false, groups: CausalityToken::new() });
     }
     users::check_new_name(app, &wanted.name, None)?;

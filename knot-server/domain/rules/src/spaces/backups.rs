@@ -20,7 +20,7 @@ use knot_server_state::{
 
 use super::{
     change, duplicate, former_owners, kept,
-    lifecycle::{self, Created},
+    lifecycle::{self, Created, FirstFiles},
     newer_work,
     start::{check_can_restart, check_with_home},
     to_change,
@@ -103,8 +103,9 @@ pub async fn restore_as(
     if ends_notice {
         open(app, caller, &snapshot.reference).await?;
     }
-    let files = Some(snapshot.reference.clone());
-    let created = lifecycle::create(app, caller, idempotency_key, new, files).await?;
+    let files = Some(FirstFiles::Snapshot(snapshot.reference.clone()));
+    let created =
+        lifecycle::create_with(app, caller, idempotency_key, new, files, space.confined_to).await?;
     if ends_notice {
         // Last, because a crash then only leaves the notice. Retention now keeps the backup for the new space.
         change(app, caller, &space, move |edit| newer_work::settle(edit, &snapshot)).await?;

@@ -76,6 +76,7 @@ pub async fn copy(
         idempotency_key,
         new,
         Some(FirstFiles::Original(space.id())),
+        space.confined_to,
     )
     .await
 }

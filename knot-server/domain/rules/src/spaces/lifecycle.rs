@@ -26,6 +26,7 @@ use knot_server_state::{
     names,
     problem::{Code, Problem},
 };
+use knot_templates::template_file::notation::is_sealed;
 use uuid::Uuid;
 
 use super::{
@@ -35,7 +36,7 @@ use super::{
     start::template_heads,
     to_change,
 };
-use crate::secrets;
+use crate::{repeated, secrets};
 
 /// How often a request chooses a name again, because a concurrent one has taken it.
 const MAX_NAME_ATTEMPTS: usize = 32;
@@ -59,7 +60,7 @@ pub async fn create(
     wanted: CreateSpace,
     files: Option<model::SnapshotRef>,
 ) -> Result<Created, Problem> {
-    create_with(app, caller, key, wanted, files.map(FirstFiles::Snapshot)).await
+    create_with(app, caller, key, wanted, files.map(FirstFiles::Snapshot), None).await
 }
 
 /// The files that a new space begins with.
@@ -80,13 +81,14 @@ impl FirstFiles {
     }
 }
 
-/// Like [`create`], with any files.
+/// Like [`create`], with any files. If those come from a space of the token `distrusted`, the new space is confined too.
 pub(super) async fn create_with(
     app: &App,
     caller: &Caller,
     key: Option<&[u8]>,
     mut wanted: CreateSpace,
     files: Option<FirstFiles>,
+    distrusted: Option<Id<model::Token>>,
 ) -> Result<Created, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
     let asked = wanted.repository.take();
@@ -98,6 +100,7 @@ pub(super) async fn create_with(
     }
     let confined_to = caller.confinement.as_ref().map(|confinement| confinement.token.id());
     let creator = confined_to.map_or(caller.user.uuid(), Id::uuid);
+    let confined_to = confined_to.or(distrusted);
     let key = key.map(|key| Id::from_natural_key(&[b"space", creator.as_bytes(), key]));
     if let Some(id) = key.filter(|id| app.replica.get(*id).is_none()) {
         // An earlier attempt may have chosen another home, by the loads of that time.
@@ -106,13 +109,23 @@ pub(super) async fn create_with(
     let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
     caller.check_unchanged(app)?;
     let takeovers = app.replica.get(caller.user).map_or(0, |user| user.takeover_count());
+    let named =
+        asked.as_ref().and_then(|asked| asked.template.as_deref()).unwrap_or(&wanted.template);
     if let Some(id) = key
         && let Some(space) = created_before(app, caller, id)?
     {
+        let template =
+            find_template_of(app, caller, named, Purpose::Using).ok().map(|one| one.id());
+        let fits = |space: &Space| {
+            (namesake.is_some() || space.name == wanted.name)
+                && template.is_none_or(|template| template == space.template)
+                && began_with(space, files.as_ref(), source.as_ref(), &wanted)
+        };
+        let what = format!("the space {}", space.name);
+        Box::pin(repeated::check(app, &space, &what, fits)).await?;
         return Ok(Created::Before(space));
     }
-    let named = asked.as_ref().and_then(|asked| asked.template.as_deref());
-    let template = template_for(app, caller, named.unwrap_or(&wanted.template), source.as_ref())?;
+    let template = template_for(app, caller, named, source.as_ref())?;
     parameters::check_template(app, &template).await?;
     confined::admit(app, caller, &template)?;
     let ttl = lifetime::of_new_space(caller, &template, wanted.ttl)
@@ -302,6 +315,30 @@ fn created_before(
         ));
     }
     Ok(Some(space))
+}
+
+/// Returns whether a space has the first files of a request, or else its repository and its parameters.
+fn began_with(
+    space: &Space,
+    files: Option<&FirstFiles>,
+    source: Option<&Source>,
+    wanted: &CreateSpace,
+) -> bool {
+    let is_restored = matches!(space.fill.source, model::Source::Snapshot(_));
+    let has_value = |(name, value): (&String, &String)| {
+        space.parameters.get(name).is_none_or(|stored| stored == value || is_sealed(stored))
+    };
+    match files {
+        Some(FirstFiles::Original(original)) => space.original == Some(*original),
+        // The latest backup may be another one by now.
+        Some(FirstFiles::Snapshot(_)) => is_restored,
+        None => {
+            space.original.is_none()
+                && !is_restored
+                && space.repository == source.map(Source::stored)
+                && wanted.parameters.iter().all(has_value)
+        }
+    }
 }
 
 /// Deletes a space.
