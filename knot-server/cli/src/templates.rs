@@ -250,9 +250,13 @@ async fn change_outgoing(
     for host in hosts {
         last = Some(client.query(&entry.at([&name, &host.to_string()]), &[]).await?);
     }
-    let Some(ApiResponse { value: AppliedTemplate { template, .. }, raw, .. }) = last else {
+    let Some(ApiResponse { value: AppliedTemplate { template, warnings, .. }, raw, .. }) = last
+    else {
         return Ok(());
     };
+    for warning in &warnings {
+        eprintln!("knot: warning: {}", clean(warning));
+    }
     let hosts = template.outgoing_text().unwrap_or_default();
     context.output.show(&raw, |_| {
         clean(&format!("Spaces of {} may connect to {hosts}", template.name)) + "\n"
@@ -284,7 +288,8 @@ fn print_outcome(
         match response.value.outcome {
             ApplyOutcome::Created => format!("Created {name}, revision {revision}\n"),
             ApplyOutcome::Changed => {
-                format!("Changed {name}, revision {revision}; running spaces use it from their next start\n")
+                let hosts = template.outgoing.as_ref().map_or("", |_| ", but their gates follow `outgoing` at once");
+                format!("Changed {name}, revision {revision}; running spaces use it from their next start{hosts}\n")
             }
             ApplyOutcome::Unchanged => format!("{name} is unchanged, revision {revision}\n"),
         }

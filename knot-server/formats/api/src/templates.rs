@@ -212,6 +212,9 @@ pub struct AppliedTemplate {
     pub template: Template,
     /// What the request changed.
     pub outcome: ApplyOutcome,
+    /// After a host was allowed or denied: sentences that name the running spaces in which that does not apply yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The template of a `template-deleted` event.

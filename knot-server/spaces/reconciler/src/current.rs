@@ -60,6 +60,13 @@ pub async fn current(replica: &Replica, doc: &Doc<Template>) -> Result<Current, 
     }
 }
 
+/// Returns whether the spaces that were started with this config hash are known to have a gate.
+pub async fn has_gate(replica: &Replica, doc: &Doc<Template>, config_hash: String) -> bool {
+    let suits = move |one: &Template| one.limits_outgoing() && one.config_hash() == config_hash;
+    let merged: &Template = doc;
+    suits(merged) || matches!(last_valid(replica, doc, suits).await, Ok(Some(_)))
+}
+
 /// Returns the valid state after the highest-ranked change for which `suits` holds, with that change.
 pub(crate) async fn last_valid(
     replica: &Replica,

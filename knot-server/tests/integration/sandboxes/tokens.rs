@@ -235,3 +235,27 @@ async fn an_idempotency_key_serves_only_its_first_request() {
     root.patch("/spaces/app", json!({"name": "renamed"})).await.ok();
     assert_eq!(send("/spaces", first).await.ok()["id"], created["id"]);
 }
+
+#[tokio::test]
+async fn a_change_of_hosts_names_the_spaces_without_a_gate_and_the_hosts_that_go() {
+    let server = start_server().await;
+    let root = server.root().await;
+    let file = |rest: &str| format!("name: box\nplatform: docker\nimage: {rest}\n");
+    for (name, rest) in
+        [("open", "x"), ("older", "x\noutgoing: none"), ("newer", "y\noutgoing: none")]
+    {
+        let applied = root.apply(&file(rest)).await.ok();
+        let running = SpaceStatus {
+            state: ObservedState::Running,
+            generation: Generation { term: 1, n: 1 },
+            config_hash: server.template(applied["template"]["id"].as_str().unwrap()).config_hash(),
+            ..SpaceStatus::default()
+        };
+        server.publish_status(&root.create_space(name, "box").await, running).await;
+    }
+    let allowed = root.put("/templates/box/outgoing/a.example", json!({})).await;
+    assert!(allowed.text.contains("restarts. That concerns 1 space (open)."), "{}", allowed.text);
+    let again = json!({"file": file("y\noutgoing: none"), "apply": true});
+    let check = root.post("/template-checks", again).await;
+    assert!(check.text.contains("removes a.example from"), "{}", check.text);
+}

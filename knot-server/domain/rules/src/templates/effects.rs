@@ -47,6 +47,17 @@ pub(super) async fn on_spaces(app: &App, before: &Doc<Template>, after: &Templat
             some_of(&names)
         ));
     }
+    if before.limits_outgoing() && after.limits_outgoing() && before.outgoing != after.outgoing {
+        let removed =
+            Vec::from_iter(before.outgoing.difference(&after.outgoing).map(String::as_str));
+        if !removed.is_empty() {
+            effects.push(format!(
+                "This removes {} from `outgoing`. That applies at once, also to running spaces.",
+                removed.join(", ")
+            ));
+        }
+        effects.extend(super::outgoing::gaps(app, before.id()).await);
+    }
     effects
 }
 
@@ -157,7 +168,7 @@ pub(crate) fn volume_names(template: &Template) -> BTreeSet<String> {
     template.volumes.keys().cloned().chain(of_services).collect()
 }
 
-fn some_of(spaces: &[String]) -> String {
+pub(super) fn some_of(spaces: &[String]) -> String {
     let more = if spaces.len() > MAX_NAMED { ", …" } else { "" };
     let named = spaces.get(..MAX_NAMED).unwrap_or(spaces).join(", ");
     format!("{} ({named}{more})", counted(spaces.len(), "space"))

@@ -1,18 +1,25 @@
-//! Adds and removes single hosts that the spaces of a template may connect to. Running spaces follow at once.
+//! Adds and removes single hosts that the spaces of a template may connect to. Their homes pass that on to the gates.
 
-use knot_core::{model::Template, names::Purpose};
+use std::collections::BTreeMap;
+
+use knot_core::{
+    id::Id,
+    model::{DesiredState, ObservedState, SpaceStatus, Template},
+    names::Purpose,
+};
 use knot_input::outgoing::Entry;
+use knot_reconciler::{current::has_gate, indexes::Among};
 use knot_server_state::{
     access::{
         Caller, check_author,
         lookup::find_template_of,
         permissions::{self, Action},
     },
-    app::App,
+    app::{App, Reachability},
     problem::{Code, Problem},
 };
 
-use super::{Written, outcome, texts};
+use super::{Written, effects::some_of, outcome, texts};
 
 /// Lets the spaces of a template connect to a host, or no longer.
 pub async fn set(
@@ -59,4 +66,39 @@ pub async fn set(
     let committed = edit.await?;
     tracing::info!(template = %template.id(), is_allowed, user = %caller.user, "outgoing host changed");
     Ok(Written { outcome: outcome(Some(&template), &committed), committed })
+}
+
+/// Returns sentences that name the running spaces in which a change of a template's `outgoing` does not apply now.
+pub async fn gaps(app: &App, template: Id<Template>) -> Vec<String> {
+    let Some(template) = app.replica.get(template) else { return Vec::new() };
+    let (mut cut_off, mut by_config) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+    let all = Among::Template(template.id()).by_name(&app.replica);
+    for space in all.take(usize::MAX).iter() {
+        let home = space.placement.server;
+        let status: SpaceStatus = app.replica.record(space.id(), home).unwrap_or_default();
+        let runs = status.is_usable() || status.state == ObservedState::Starting;
+        if (runs || space.desired == DesiredState::Running)
+            && app.reachability(home) != Reachability::Reachable
+        {
+            cut_off.push(space.name.clone());
+        }
+        if runs {
+            by_config.entry(status.config_hash).or_default().push(space.name.clone());
+        }
+        tokio::task::consume_budget().await;
+    }
+    let mut open = Vec::new();
+    for (config, names) in by_config {
+        if !has_gate(&app.replica, &template, config).await {
+            open.extend(names);
+        }
+    }
+    [
+        (cut_off, "A space whose home is unreachable keeps its earlier hosts until the home returns."),
+        (open, "A space that was started without `outgoing` can connect to any host until it restarts."),
+    ]
+    .into_iter()
+    .filter(|(names, _)| !names.is_empty())
+    .map(|(names, gap)| format!("{gap} That concerns {}.", some_of(&names)))
+    .collect()
 }

@@ -138,10 +138,19 @@ pub(super) fn all(app: &App, caller: &Caller) -> Vec<Template> {
 fn applied(
     app: &App,
     caller: &Caller,
+    written: Written,
+) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
+    applied_with(app, caller, written, Vec::new())
+}
+
+fn applied_with(
+    app: &App,
+    caller: &Caller,
     Written { committed, outcome }: Written,
+    warnings: Vec<String>,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
     let template = find_template_of(app, caller, &committed.id.to_string(), Purpose::Reading)?;
     let token: CausalityToken = document_token(&template);
     let template = show(app, &template, &template_names(app).1);
-    Ok(caller.answer(Json(AppliedTemplate { template, outcome }), &token))
+    Ok(caller.answer(Json(AppliedTemplate { template, outcome, warnings }), &token))
 }

@@ -6,7 +6,7 @@ use knot_server_http::http::{causality::WithToken, extract::PathParam};
 use knot_server_rules::templates::outgoing;
 use knot_server_state::{access::Caller, app::App, problem::Problem};
 
-use super::applied;
+use super::applied_with;
 use crate::api::endpoint::handlers;
 
 handlers! {
@@ -22,7 +22,9 @@ async fn allow(
     caller: Caller,
     PathParam((key, host)): PathParam<(String, String)>,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
-    applied(&app, &caller, outgoing::set(&app, &caller, &key, &host, true).await?)
+    let written = outgoing::set(&app, &caller, &key, &host, true).await?;
+    let warnings = outgoing::gaps(&app, written.committed.id).await;
+    applied_with(&app, &caller, written, warnings)
 }
 
 async fn deny(
@@ -30,5 +32,7 @@ async fn deny(
     caller: Caller,
     PathParam((key, host)): PathParam<(String, String)>,
 ) -> Result<WithToken<Json<AppliedTemplate>>, Problem> {
-    applied(&app, &caller, outgoing::set(&app, &caller, &key, &host, false).await?)
+    let written = outgoing::set(&app, &caller, &key, &host, false).await?;
+    let warnings = outgoing::gaps(&app, written.committed.id).await;
+    applied_with(&app, &caller, written, warnings)
 }
