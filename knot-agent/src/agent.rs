@@ -127,6 +127,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
     crate::compat::add_old_variables(&mut environment);
+    gate::add_java_options(&mut environment);
     let profile = profile::install(&mut environment);
     let (activity, server_links) = (Activity::new(Instant::now()), ServerLinks::default());
     let workspace = launch.workspace.take().map(|settings| {

@@ -1,7 +1,7 @@
 //! The inside of a space that has a [gate](knot_protocol::agent::gate).
 
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
     net::{Ipv4Addr, Shutdown, TcpStream},
     process::ExitCode,
@@ -11,12 +11,12 @@ use std::{
 use knot_protocol::{
     agent::{
         Launch, ServerAddress,
-        gate::{PORT, alias},
+        gate::{PORT, alias, proxy},
     },
     net::families::has_route,
 };
 
-use crate::addresses;
+use crate::{addresses, program::Environment};
 
 pub use knot_gate::container::run;
 pub use knot_protocol::agent::gate::ARGUMENT;
@@ -41,6 +41,24 @@ pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut Vec<ServerAddress>) + 
             }
         }
     }
+}
+
+/// Gives Java the gate as its proxy, if the space has one. Java ignores the usual variables.
+pub(crate) fn add_java_options(environment: &mut Environment) {
+    let value = |name: &str| {
+        environment.get(OsStr::new(name)).and_then(|value| value.to_str()).unwrap_or_default()
+    };
+    if value("https_proxy") != proxy() {
+        return;
+    }
+    let names = value("no_proxy").split(',').filter(|name| !name.contains([':', '/', ' ']));
+    let direct = names.fold("127.*|[::1]".to_owned(), |all, name| all + "|" + name);
+    let [http, https] = ["http", "https"]
+        .map(|scheme| format!("-D{scheme}.proxyHost=127.0.0.1 -D{scheme}.proxyPort={PORT}"));
+    // The options of the image come last, and win.
+    let options =
+        format!("{http} {https} -Dhttp.nonProxyHosts={direct} {}", value("JAVA_TOOL_OPTIONS"));
+    environment.insert("JAVA_TOOL_OPTIONS".into(), options.trim_end().into());
 }
 
 /// Connects stdin and stdout to a host, through the gate.
@@ -84,5 +102,25 @@ fn copy_through(to: &str) -> io::Result<()> {
         stdout.write_all(chunk)?;
         stdout.flush()?;
         replies.consume(length);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn java_uses_the_gate_except_for_the_space_itself() {
+        let mut all = BTreeMap::from([("JAVA_TOOL_OPTIONS".to_owned(), "-Xmx1g".to_owned())]);
+        knot_protocol::agent::gate::add_variables(&mut all, [&"db".to_owned()]);
+        let mut all: Environment =
+            all.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        add_java_options(&mut all);
+        let options = all[OsStr::new("JAVA_TOOL_OPTIONS")].to_str().unwrap();
+        for part in ["-Dhttps.proxyPort=61080 ", "|0.0.0.0|", "|db -Xmx1g"] {
+            assert!(options.contains(part), "{options}");
+        }
     }
 }

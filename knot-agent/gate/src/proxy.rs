@@ -235,6 +235,20 @@ fn refuse(to: &HostPort, refusal: &Refusal, state: &State) -> Failure {
     const REMEDY: &str = "ask an admin to add it to `outgoing` of the template";
     state.record(Event::Refused(to.to_string()));
     let why = match refusal {
+        Refusal::Unlisted
+            if to
+                .host
+                .parse::<IpAddr>()
+                .is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified()) =>
+        {
+            format!("this space may not connect to {to} through the proxy: use `localhost`")
+        }
+        Refusal::Unlisted if !to.host.contains(['.', ':']) => {
+            state.report(to);
+            format!(
+                "this space may not connect to {to}: {REMEDY}; for the space itself, use `localhost`"
+            )
+        }
         Refusal::Unlisted => {
             state.report(to);
             format!("this space may not connect to {to}: {REMEDY}")

@@ -75,8 +75,9 @@ pub fn add_variables<'a>(
     local: impl IntoIterator<Item = &'a String>,
 ) {
     let proxy = proxy();
-    let direct =
-        local.into_iter().fold("localhost,127.0.0.1,::1".to_owned(), |all, name| all + "," + name);
+    // Not every program knows networks.
+    let own = "localhost,127.0.0.1,::1,0.0.0.0,127.0.1.1,127.0.0.0/8";
+    let direct = local.into_iter().fold(own.to_owned(), |all, name| all + "," + name);
     for (name, value) in [("http_proxy", &proxy), ("https_proxy", &proxy), ("no_proxy", &direct)] {
         environment.insert(name.to_owned(), value.clone());
         environment.insert(name.to_ascii_uppercase(), value.clone());

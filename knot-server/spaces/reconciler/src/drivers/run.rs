@@ -288,7 +288,10 @@ impl InstanceSpec {
     pub fn full_environment(&self, owner: Owner) -> serde_json::Result<BTreeMap<String, String>> {
         let mut all = self.environment.clone();
         if self.outgoing.is_some() {
-            gate::add_variables(&mut all, self.hosts.keys());
+            // An entry also covers the names below it, so a space `dev` would lose all of that top-level domain.
+            let own = Some(self.slug(63))
+                .filter(|name| !name.bytes().all(|byte| byte.is_ascii_alphabetic()));
+            gate::add_variables(&mut all, self.hosts.keys().chain(&own));
         }
         all.insert(LAUNCH_VARIABLE.to_owned(), serde_json::to_string(&self.launch)?);
         all.insert(COMMAND_VARIABLE.to_owned(), serde_json::to_string(&self.command)?);

@@ -197,6 +197,11 @@ impl Asker<'_> {
 
     /// Returns what the owner must do to get a credential. It does not show which secrets exist.
     fn remedy(&self, kind: SecretKind, url: Option<&Url>, is_cloning: bool) -> String {
+        if self.space.confined_to.is_some() && !allows(Reach::of_owner(self.space), is_cloning) {
+            return "a confined space that begins at a commit or a pull request gets secrets only for its clone; \
+                    create a space from a branch or a tag"
+                .to_owned();
+        }
         if self.space.confined_to.is_some() {
             return "a confined space gets only the secrets that its token lists; the owner can create a token \
                     with `--secret NAME`"
