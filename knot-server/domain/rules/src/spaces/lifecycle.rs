@@ -1,5 +1,7 @@
 //! Creates and deletes spaces.
 
+use std::collections::BTreeMap;
+
 use knot_api::{CreateSpace, NewRepository};
 use knot_backups::keepers::keeper_of;
 use knot_core::{
@@ -116,10 +118,15 @@ pub(super) async fn create_with(
     {
         let template =
             find_template_of(app, caller, named, Purpose::Using).ok().map(|one| one.id());
+        // A stored value can have another spelling than the given one.
+        let validated = app.replica.get(space.template).and_then(|template| {
+            parameters::validate(app, id, &template, wanted.parameters.clone(), false).ok()
+        });
+        let values = validated.unwrap_or_default();
         let fits = |space: &Space| {
             (namesake.is_some() || space.name == wanted.name)
                 && template.is_none_or(|template| template == space.template)
-                && began_with(space, files.as_ref(), source.as_ref(), &wanted)
+                && began_with(space, files.as_ref(), source.as_ref(), &values)
         };
         let what = format!("the space {}", space.name);
         Box::pin(repeated::check(app, &space, &what, fits)).await?;
@@ -322,7 +329,7 @@ fn began_with(
     space: &Space,
     files: Option<&FirstFiles>,
     source: Option<&Source>,
-    wanted: &CreateSpace,
+    values: &BTreeMap<String, String>,
 ) -> bool {
     let is_restored = matches!(space.fill.source, model::Source::Snapshot(_));
     let has_value = |(name, value): (&String, &String)| {
@@ -336,7 +343,7 @@ fn began_with(
             space.original.is_none()
                 && !is_restored
                 && space.repository == source.map(Source::stored)
-                && wanted.parameters.iter().all(has_value)
+                && values.iter().all(has_value)
         }
     }
 }
