@@ -193,11 +193,11 @@ async fn name_running_spaces(client: &Client, token: &str) {
     for space in all.value.spaces.iter().filter(|space| space.confined_to.as_deref() == Some(token))
     {
         let name = clean(&format!("{}/{}", space.owner, space.name));
-        if space.desired == knot_api::DesiredState::Running {
+        if space.desired == knot_api::Desired::Running {
             eprintln!(
                 "knot: {name} keeps running; `knot space stop {name}` also ends programs that hide from knot"
             );
-        } else if space.enterable {
+        } else if space.enterable || !space.home_reachable {
             eprintln!("knot: the token's commands may run in {name} until its home has stopped it");
         }
     }

@@ -132,7 +132,7 @@ async fn end_in(app: &App, space: &Doc<Space>) -> bool {
     matches!(timeout(END_TIMEOUT, ended).await, Ok(Some(true)))
 }
 
-/// Hangs up the terminals of confined tokens. Older agents can do no more.
+/// Hangs up the terminals of confined tokens. Older agents support only this.
 async fn end_terminals(app: &App, space: Id<Space>) -> Option<()> {
     let mut list = open_ready(&*app.reach, space, &Open::Terminals).await.ok()?.reader;
     let mut terminals: Vec<TerminalInfo> = read_frame(&mut list, MAX_AGENT_FRAME).await.ok()??;
