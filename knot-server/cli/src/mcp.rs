@@ -1,39 +1,46 @@
 //! `knot mcp`: serves the Model Context Protocol on stdin and stdout, so that a coding agent can use spaces.
 //!
 //! It is a client of the HTTP API like every other command, with the same failover. The token decides what it
-//! may do. The protocol needs four methods, so this module has them itself. The crate `rmcp` would add a tree
+//! may do. The protocol needs five methods, so this module has them itself. The crate `rmcp` would add a tree
 //! of dependencies, and needs futures that can move between threads, which those of the client cannot.
 
 mod arguments;
 mod call;
 mod commands;
+mod content;
 mod excerpt;
 mod files;
+mod jobs;
+mod outputs;
 mod ports;
 mod rpc;
+mod session;
 mod spaces;
 mod terminals;
 mod tools;
+mod viewer;
 
-use std::{collections::HashMap, io, pin::pin, time::Duration};
+use std::{
+    collections::HashMap,
+    io::{self, IsTerminal as _},
+    pin::pin,
+    time::Duration,
+};
 
 use clap::Args;
 use futures_util::{Stream, StreamExt as _, stream, stream::FuturesUnordered};
-use knot_api::Confinement;
-use knot_api::routes;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    time::timeout,
+    time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-use self::rpc::Incoming;
-use crate::{
-    client::Client,
-    context::Context,
-    failure::{Exit, Failure},
+use self::{
+    rpc::{Incoming, Request},
+    session::Session,
 };
+use crate::{context::Context, failure::Failure};
 
 /// Maximum size of a message, in bytes.
 const MAX_MESSAGE: u64 = 16 << 20;
@@ -41,6 +48,8 @@ const MAX_MESSAGE: u64 = 16 << 20;
 const MAX_CALLS: usize = 64;
 /// How long calls may still take after the end of stdin, and then to end their commands.
 const LAST_CALLS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a call reports progress, if its client has asked for that.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(crate) struct Mcp {
@@ -49,35 +58,48 @@ pub(crate) struct Mcp {
     unconfined: bool,
 }
 
-/// Serves requests until stdin ends.
-pub(crate) async fn run(context: &Context, options: Mcp) -> Result<(), Failure> {
-    let client = context.client()?;
-    let limits = match client.get::<Confinement>(&routes::GET_CONFINEMENT.at([])).await {
-        Ok(response) => Some(response.value),
-        Err(failure) if failure.exit() != Exit::NotFound => return Err(failure),
-        Err(_) if options.unconfined => None,
-        Err(_) => {
-            return Err(Failure::usage(
-                "this token is not confined, so a coding agent could use all your spaces and secrets: set KNOT_TOKEN \
-                 to one from `knot token create NAME --confined --template TEMPLATE`, or add --unconfined",
-            ));
-        }
-    };
-    client.discover_servers().await;
-    serve(&client, &tools::instructions(limits.as_ref()))
-        .await
-        .map_err(|error| Failure::output(&error))
+/// A call that is under way.
+struct Running {
+    cancel: CancellationToken,
+    /// The token under which the client expects progress.
+    progress: Option<Value>,
+    since: Instant,
 }
 
-async fn serve(client: &Client, instructions: &str) -> io::Result<()> {
+/// Serves requests until stdin ends.
+///
+/// It also does so if the check of the token fails, because a client shows no reason for an exit.
+pub(crate) async fn run(context: &Context, options: Mcp) -> Result<(), Failure> {
+    let session = Session::new(context.client(), options.unconfined);
+    let (instructions, failure) = match session.admit().await {
+        Ok((_, limits)) => (tools::instructions(limits), None),
+        Err(failure) if io::stdin().is_terminal() => return Err(failure),
+        Err(failure) => {
+            failure.report(false);
+            let usual = tools::instructions(None);
+            (format!("{usual} Calls fail until this is resolved: {failure}"), Some(failure))
+        }
+    };
+    serve(&session, &instructions).await.map_err(|error| Failure::output(&error))?;
+    failure.filter(|_| !session.is_admitted()).map_or(Ok(()), Err)
+}
+
+async fn serve(session: &Session, instructions: &str) -> io::Result<()> {
     let (mut lines, mut calls) = (pin!(lines()), FuturesUnordered::new());
-    let (stop, mut cancels) = (CancellationToken::new(), HashMap::new());
+    let (stop, mut running) = (CancellationToken::new(), HashMap::<Value, Running>::new());
+    let mut ticks = interval(PROGRESS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let line = tokio::select! {
             line = lines.next() => line,
-            Some((id, result)) = calls.next() => {
-                cancels.remove(&id);
-                reply(&id, result).await?;
+            Some((request, result)) = calls.next() => {
+                let request: Request = request;
+                running.remove(&request.id);
+                reply(&request, result).await?;
+                continue;
+            }
+            _ = ticks.tick() => {
+                report_progress(&running).await?;
                 continue;
             }
         };
@@ -86,27 +108,30 @@ async fn serve(client: &Client, instructions: &str) -> io::Result<()> {
             Some(Incoming::Nothing) => {}
             Some(Incoming::Reply(reply)) => send(&reply).await?,
             Some(Incoming::Cancel(id)) => {
-                cancels.get(&id).into_iter().for_each(CancellationToken::cancel)
+                running.get(&id).into_iter().for_each(|call| call.cancel.cancel())
             }
-            Some(Incoming::Call { id, .. }) if calls.len() >= MAX_CALLS => {
+            Some(Incoming::Call { request, .. }) if calls.len() >= MAX_CALLS => {
                 let why = format!(
                     "{MAX_CALLS} calls are under way: wait for one of them, and call again"
                 );
-                reply(&id, Some(Ok(call::result(Err(Failure::operation(why)))))).await?;
+                send(&request.reply(call::result(Err(Failure::operation(why))))).await?;
             }
-            Some(Incoming::Call { id, name, arguments }) => {
-                let cancel = stop.child_token();
-                cancels.insert(id.clone(), cancel.clone());
+            Some(Incoming::Call { request, name, arguments, progress }) => {
+                let (cancel, since) = (stop.child_token(), Instant::now());
+                running.insert(
+                    request.id.clone(),
+                    Running { cancel: cancel.clone(), progress, since },
+                );
                 calls.push(async move {
-                    let result = tools::call(client, &name, arguments, &cancel).await;
+                    let result = tools::call(session, &name, arguments, &cancel).await;
                     // Nobody waits for a cancelled call.
-                    (id, Some(result).filter(|_| !cancel.is_cancelled()))
+                    (request, Some(result).filter(|_| !cancel.is_cancelled()))
                 });
             }
         }
     }
-    while let Ok(Some((id, result))) = timeout(LAST_CALLS_TIMEOUT, calls.next()).await {
-        reply(&id, result).await?;
+    while let Ok(Some((request, result))) = timeout(LAST_CALLS_TIMEOUT, calls.next()).await {
+        reply(&request, result).await?;
     }
     stop.cancel();
     timeout(LAST_CALLS_TIMEOUT, calls.count()).await.ok();
@@ -127,10 +152,19 @@ fn lines() -> impl Stream<Item = Option<Vec<u8>>> {
     })
 }
 
-async fn reply(id: &Value, result: Option<Result<Value, String>>) -> io::Result<()> {
+async fn report_progress(running: &HashMap<Value, Running>) -> io::Result<()> {
+    for call in running.values().filter(|call| !call.cancel.is_cancelled()) {
+        if let Some(token) = &call.progress {
+            send(&rpc::progress(token, call.since.elapsed())).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn reply(request: &Request, result: Option<Result<Value, String>>) -> io::Result<()> {
     match result {
-        Some(Ok(result)) => send(&json!({ "jsonrpc": "2.0", "id": id, "result": result })).await,
-        Some(Err(why)) => send(&rpc::error(id, rpc::INVALID_PARAMETERS, &why)).await,
+        Some(Ok(result)) => send(&request.reply(result)).await,
+        Some(Err(why)) => send(&rpc::error(&request.id, rpc::INVALID_PARAMETERS, &why)).await,
         None => Ok(()),
     }
 }

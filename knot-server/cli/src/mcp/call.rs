@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use knot_api::{Desired, Observed, Space, routes};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::arguments::Arguments;
+use super::{arguments::Arguments, session::Session};
 use crate::{
     client::{ApiResponse, Client},
     failure::{Exit, Failure},
@@ -20,8 +20,13 @@ use crate::{
 pub(super) const DEFAULT_WAIT: u64 = 50;
 /// How long a step that can be repeated is tried, while servers take over from one that has failed.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// How long the search for the cause of a stop may delay a result.
+const CAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The field of an answer with an image, which becomes a block of its own.
+pub(super) const IMAGE: &str = "image";
 
 /// What a tool returns.
 pub(super) type Answer = Result<Value, Failure>;
@@ -29,6 +34,7 @@ pub(super) type Answer = Result<Value, Failure>;
 /// A call of a tool.
 pub(super) struct Call<'a> {
     pub(super) client: &'a Client,
+    pub(super) session: &'a Session,
     pub(super) arguments: Arguments,
     /// Cancelled if the client no longer waits.
     pub(super) cancel: &'a CancellationToken,
@@ -46,7 +52,26 @@ impl Call<'_> {
     }
 
     pub(super) async fn read_space(&self) -> Result<ApiResponse<Space>, Failure> {
-        repeat(async || self.client.get(&routes::GET_SPACE.at([self.space()])).await).await
+        let target = routes::GET_SPACE.at([self.space()]);
+        let space = repeat(async || self.client.get::<Space>(&target).await).await?;
+        if let Some(cause) = stop_cause(&space.value, space.now) {
+            self.session.jobs.note_stop(&space.value.id, &cause);
+        }
+        Ok(space)
+    }
+
+    /// Returns why the space is stopping or has stopped; `None` if it runs, or if no server responds.
+    pub(super) async fn stop_cause(&self) -> Option<String> {
+        let target = routes::GET_SPACE.at([self.space()]);
+        let space = timeout(CAUSE_TIMEOUT, self.client.get::<Space>(&target)).await.ok()?.ok()?;
+        stop_cause(&space.value, space.now)
+    }
+
+    /// Adds the cause of the space's stop to the failure of a command.
+    pub(super) async fn explain(&self, failure: Failure) -> Failure {
+        let Some(cause) = self.stop_cause().await else { return failure };
+        let code = failure.code().to_owned();
+        failure.with_hint(&code, &cause)
     }
 
     /// Takes a step that needs a running space, and that can be repeated. A space that starts on connections is started.
@@ -73,14 +98,9 @@ impl Call<'_> {
         limit: Duration,
     ) -> Result<ApiResponse<Space>, Failure> {
         let before = self.read_space().await?;
-        let deadline = before.value.deadline.as_ref().filter(|deadline| !deadline.unused);
-        if deadline
-            .and_then(|deadline| parse_rfc3339(&deadline.at))
-            .zip(before.now)
-            .is_some_and(|(at, now)| at < now)
-        {
+        if has_expired(&before.value, before.now) {
             let why = format!(
-                "the time of {} has passed, and knot deletes it: call create_space",
+                "the time of {} has passed, and knot deletes it: call extend_space at once, or create_space",
                 before.value.name
             );
             return Err(Failure::operation(why));
@@ -129,6 +149,40 @@ impl Call<'_> {
     }
 }
 
+/// Whether the time to live of a space has passed at the server's time `now`.
+fn has_expired(space: &Space, now: Option<i64>) -> bool {
+    let deadline = space.deadline.as_ref().filter(|deadline| !deadline.unused);
+    deadline
+        .and_then(|deadline| parse_rfc3339(&deadline.at))
+        .zip(now)
+        .is_some_and(|(at, now)| at <= now)
+}
+
+fn stop_cause(space: &Space, now: Option<i64>) -> Option<String> {
+    let is_down =
+        matches!(space.observed, Observed::Stopping | Observed::Stopped | Observed::Failed);
+    if space.desired != Desired::Stopped && (space.enterable || !is_down) {
+        return None;
+    }
+    Some(match &space.cause {
+        _ if has_expired(space, now) => {
+            "the space's time to live has passed, and knot deletes it unless extend_space succeeds"
+                .to_owned()
+        }
+        Some(cause) => format!("the space was stopped ({cause})"),
+        None => "the space was stopped".to_owned(),
+    })
+}
+
+/// Adds the fields that have a value to an answer.
+pub(super) fn with<const N: usize>(mut answer: Value, fields: [(&str, Value); N]) -> Value {
+    if let Some(all) = answer.as_object_mut() {
+        let given = fields.into_iter().filter(|(_, value)| !value.is_null());
+        all.extend(given.map(|(name, value)| (name.to_owned(), value)));
+    }
+    answer
+}
+
 /// Takes a step that can be repeated, until it succeeds or fails for a reason that lasts.
 pub(super) async fn repeat<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let end = Instant::now() + PATIENCE;
@@ -145,15 +199,20 @@ pub(super) async fn repeat<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Res
 /// Returns the result of `tools/call`. Models read its text, and programs its structure.
 pub(super) fn result(answer: Answer) -> Value {
     let is_error = answer.is_err();
-    let value = answer.unwrap_or_else(|failure| {
+    let mut value = answer.unwrap_or_else(|failure| {
         json!({ "error": failure.code(), "message": failure.to_string(), "next": next_step(&failure) })
     });
-    json!({ "content": [{ "type": "text", "text": value.to_string() }], "structuredContent": value, "isError": is_error })
+    let image = value.as_object_mut().and_then(|all| all.remove(IMAGE));
+    let mut content = vec![json!({ "type": "text", "text": value.to_string() })];
+    content.extend(image);
+    json!({ "content": content, "structuredContent": value, "isError": is_error })
 }
 
 fn next_step(failure: &Failure) -> &'static str {
     match failure.code() {
-        "unauthenticated" => "Stop: the token has ended, and only your user can create a new one.",
+        "unauthenticated" => {
+            "Stop: the token is missing or has ended, and only your user can create a new one."
+        }
         "forbidden" => "Do not try again. Tell your user if you need this.",
         "not_found" => {
             "Call list_spaces or list_templates for the names. A space is deleted when its time has passed."
@@ -171,5 +230,29 @@ fn next_step(failure: &Failure) -> &'static str {
         }
         _ if failure.is_transient() => "Repeat this call in a few seconds.",
         _ => "Follow the message. The same call would fail again.",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_api::Deadline;
+
+    use super::*;
+
+    #[test]
+    fn a_stop_is_explained_by_the_time_to_live_or_by_the_cause_of_the_space() {
+        let mut deadline = Deadline::default();
+        deadline.at = "1970-01-01T00:01:00Z".to_owned();
+        let mut space = Space {
+            desired: Desired::Running,
+            observed: Observed::Running,
+            deadline: Some(deadline),
+            ..Space::default()
+        };
+        assert_eq!(stop_cause(&space, Some(60)), None);
+        space.desired = Desired::Stopped;
+        assert!(stop_cause(&space, Some(60)).unwrap().contains("time to live"));
+        space.cause = Some("idle".to_owned());
+        assert!(stop_cause(&space, Some(59)).unwrap().contains("idle"));
     }
 }

@@ -10,7 +10,8 @@ use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{
-    call::{Answer, Call, repeat},
+    call::{Answer, Call, IMAGE, repeat, with},
+    content::{self, MAX_IMAGE},
     excerpt::Excerpt,
 };
 use crate::{client::Liveness, failure::Failure, websocket};
@@ -57,7 +58,16 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         .split_at(response.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |at| at + 4));
     let (mut headers, mut body) = (Excerpt::default(), Excerpt::default());
     headers.add(head);
-    body.add(page);
+    let (image, next) = match content::image_type(page) {
+        Some(media_type) if is_whole && page.len() <= MAX_IMAGE => {
+            (Some(content::image(media_type, page)), None)
+        }
+        None if !page.contains(&0) => {
+            body.add(page);
+            (None, None)
+        }
+        _ => (None, Some("The body is neither text nor a small image. Save it with run_command.")),
+    };
     let headers = headers.text();
     let status = headers
         .strip_prefix("HTTP/")
@@ -71,11 +81,12 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         repeat(async || call.client.get(&routes::LIST_PORTS.at([call.space()])).await).await?.value;
     let named =
         ports.ports.into_iter().find(|one| one.number.to_string() == port).and_then(|one| one.url);
-    Ok(json!({
+    let answer = json!({
         "url": named.or_else(|| Some(ports.any_url?.replace("PORT", &port))),
         "status": status,
         "headers": Vec::from_iter(headers.trim_end().lines().skip(1)),
         "body": body.text(),
-        "cut": body.is_cut() || !is_whole,
-    }))
+        "cut": body.is_cut() || !is_whole || next.is_some(),
+    });
+    Ok(with(answer, [(IMAGE, image.unwrap_or_default()), ("next", json!(next))]))
 }

@@ -1,8 +1,9 @@
-//! The tools that list templates, and that create, list and delete spaces.
+//! The tools that list templates, and that manage spaces.
 
 use knot_api::routes::{self, Target};
 use knot_api::{
-    CopySpace, CreateSpace, NewRepository, Observed, Space, Spaces, Template, Templates,
+    CopySpace, CreateSpace, ExtendSpace, NewRepository, Observed, Space, Spaces, Template,
+    Templates,
 };
 use knot_input::{duration, repository::Url};
 use serde::Serialize;
@@ -14,6 +15,7 @@ use super::{
     excerpt::Excerpt,
 };
 use crate::{
+    client::Body,
     create,
     failure::{Exit, Failure},
     input::parse_ttl,
@@ -27,6 +29,7 @@ pub(super) async fn list_templates(call: &Call<'_>) -> Answer {
         json!({
             "name": template.name,
             "description": template.description,
+            "readme": template.readme,
             "image": template.image,
             "repositories": template.repositories,
             "outgoing": template.outgoing.map_or(json!("any"), Value::from),
@@ -80,6 +83,8 @@ pub(super) async fn copy(call: &Call<'_>) -> Answer {
 }
 
 async fn create_and_wait(call: &Call<'_>, target: &Target, request: &impl Serialize) -> Answer {
+    // The name may have belonged to a space with another image.
+    call.session.shells.borrow_mut().clear();
     let key = call.arguments.given("key").unwrap_or_else(|| Uuid::new_v4().to_string());
     let space =
         repeat(async || create::space(call.client, target, request, Some(&key)).await).await?;
@@ -91,6 +96,24 @@ async fn create_and_wait(call: &Call<'_>, target: &Target, request: &impl Serial
 
 pub(super) async fn start(call: &Call<'_>) -> Answer {
     Ok(show(&call.start(&[], call.timeout(DEFAULT_WAIT)).await?.value))
+}
+
+pub(super) async fn stop(call: &Call<'_>) -> Answer {
+    let before = call.read_space().await?.value;
+    let target = routes::STOP_SPACE.at([&before.id]);
+    let space = repeat(async || call.client.query::<Space>(&target, &[]).await).await?;
+    let expectation = Expectation::new(Goal::Stopped, Some(&before));
+    Ok(show(&call.wait(&expectation, space, call.timeout(DEFAULT_WAIT)).await?.value))
+}
+
+pub(super) async fn extend(call: &Call<'_>) -> Answer {
+    let mut request = ExtendSpace::default();
+    request.seconds = Some(parse_ttl(call.arguments.text("by")).map_err(Failure::usage)?);
+    // The read finds a server that responds. A repeated extension would count twice.
+    let id = call.read_space().await?.value.id;
+    let target = routes::EXTEND_SPACE.at([&id]);
+    let space: Space = call.client.send(&target, Body::Json(&request)).await?.value;
+    Ok(show(&space))
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Answer {
@@ -145,6 +168,7 @@ fn show(space: &Space) -> Value {
         ("repository", json!(repository.map(|repository| &repository.url))),
         ("directory", json!(repository.and_then(|repository| repository.folder.as_ref()))),
         ("deleted_at", json!(space.deadline.as_ref().map(|deadline| &deadline.at))),
+        ("idle_timeout", json!(space.idle_timeout.map(duration::format))),
         ("refused_hosts", json!(Some(&space.refused).filter(|hosts| !hosts.is_empty()))),
     ];
     fields.into_iter().filter(|(_, value)| !value.is_null()).collect()

@@ -1,147 +1,138 @@
 //! The tools for commands that outlast a call. They run in terminals, which the space's owner can watch.
 
-use std::time::Duration;
-
-use futures_util::{SinkExt as _, StreamExt as _};
 use knot_api::routes;
-use knot_api::terminals::{
-    ClientMessage, Closed, CreateTerminal, Reason, ServerMessage, TerminalSize, View,
-};
+use knot_api::terminals::{CreateTerminal, Terminal, TerminalList};
 use serde_json::json;
-use tokio::time::{Instant, timeout_at};
-use tokio_tungstenite::tungstenite::Message;
 use uuid::Uuid;
 
 use super::{
-    call::{Answer, Call},
+    call::{Answer, Call, repeat},
     commands::shell,
-    excerpt::Excerpt,
+    jobs::{self, Job},
+    viewer::Viewer,
 };
-use crate::{
-    client::Liveness,
-    exit_status::shell_status,
-    failure::{Exit, Failure},
-    websocket::{self, NO_WAIT, text},
-};
+use crate::failure::{Exit, Failure};
 
-const SIZE: TerminalSize = TerminalSize { columns: 160, rows: 50 };
-/// How long a server may take to attach to a terminal.
-const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long to wait for more of the output that exists already.
-const REPLAY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum size of the input of one call, in bytes. A terminal drops the rest of a longer line.
+const MAX_INPUT: usize = 4_000;
+/// Maximum length of a name or a command in the list, in characters.
+const MAX_SHOWN: usize = 200;
 
 pub(super) async fn start(call: &Call<'_>) -> Answer {
+    let id = Uuid::new_v4();
+    match call.cancel.run_until_cancelled(create(call, id)).await {
+        Some(answer) => answer,
+        // The client will never get the id.
+        None => end(call, id).await.map(|()| json!({})),
+    }
+}
+
+async fn create(call: &Call<'_>, terminal: Uuid) -> Answer {
     let arguments = &call.arguments;
-    let (name, environment) = (arguments.text("name").to_owned(), arguments.texts("environment"));
-    let create = CreateTerminal {
-        name,
-        command: shell(call),
+    let mut environment = arguments.texts("environment");
+    for pager in ["PAGER", "GIT_PAGER"] {
+        environment.entry(pager.to_owned()).or_insert_with(|| "cat".to_owned());
+    }
+    let mut viewer = Viewer::new(terminal);
+    viewer.create = Some(CreateTerminal {
+        name: arguments.text("name").to_owned(),
+        command: shell(call).await?,
         environment,
         directory: arguments.given("directory"),
+        job: true,
+    });
+    let space = call.read_space().await?.value.id;
+    let result = match call.enter(async || viewer.watch(call, call.timeout(1)).await).await {
+        Ok(result) => result,
+        Err(failure) => return Err(call.explain(failure).await),
     };
-    // The id makes it safe to repeat: the agent creates a terminal only once.
-    let id = Uuid::new_v4();
-    call.enter(async || watch(call, id, Some(create.clone()), call.timeout(1)).await).await
+    let [name, command] = ["name", "command"]
+        .map(|argument| arguments.text(argument).chars().take(MAX_SHOWN).collect::<String>());
+    call.session.jobs.add(space, Job { terminal, name, command, running: true, cause: None });
+    Ok(result)
 }
 
 pub(super) async fn read(call: &Call<'_>) -> Answer {
-    let id: Uuid = call.arguments.text("terminal").parse().map_err(|_| {
-        Failure::usage(
-            "invalid argument `terminal`: expected the id that start_command has returned",
-        )
-    })?;
     if call.arguments.switch("stop") {
-        // A change goes to one server only. This read finds one that reaches the space.
-        call.client.bytes(&routes::LIST_TERMINALS.at([call.space()]), &[]).await.ok();
-        match call.client.delete(&routes::END_TERMINAL.at([call.space(), &id.to_string()])).await {
-            // It has ended by itself.
-            Err(failure) if failure.exit() == Exit::NotFound => {}
-            ended => ended?,
-        }
+        return stop(call).await;
     }
-    call.enter(async || watch(call, id, None, call.timeout(10)).await).await
+    follow(call, find(call).await?, Vec::new(), 10).await
 }
 
-/// Returns the output from the argument `offset` on, when the command ends or after `limit`.
-async fn watch(
-    call: &Call<'_>,
-    id: Uuid,
-    create: Option<CreateTerminal>,
-    limit: Duration,
-) -> Answer {
-    let target = routes::OPEN_TERMINAL.at([call.space(), &id.to_string()]);
-    let mut socket = websocket::open(call.client, &target, NO_WAIT, Liveness::Silent).await?;
-    let lost = || Failure::unreachable("lost the connection to the terminal");
-    let mut offset = call.arguments.number("offset").unwrap_or(0);
-    let view =
-        View { create, viewer: Uuid::new_v4(), size: SIZE, resume_at: Some(offset), acked: 0 };
-    socket.send(text(&view)).await.map_err(|_| lost())?;
-    let (mut output, mut end, mut live_from) = (Excerpt::default(), None, 0);
-    // The bytes that have arrived, and those of a snapshot of the screen that have not.
-    let (mut received, mut snapshot, mut has_gap) = (0, 0, false);
-    let exit = loop {
-        let until = match end {
-            None => Instant::now() + ATTACH_TIMEOUT,
-            Some(end) if offset < live_from || snapshot > 0 => {
-                (Instant::now() + REPLAY_TIMEOUT).max(end)
-            }
-            Some(end) if Instant::now() >= end => break None,
-            Some(end) => end,
-        };
-        let message = match timeout_at(until, socket.next()).await {
-            Ok(Some(Ok(message))) => message,
-            Err(_) if end.is_some() => break None,
-            _ => {
-                // An older server keeps waiting for the space.
-                call.client.leave_if_cut_off(call.space()).await;
-                return Err(lost());
-            }
-        };
-        match message {
-            Message::Binary(data) => {
-                let (length, of_snapshot) = (data.len() as u64, snapshot.min(data.len() as u64));
-                (received, snapshot, offset) =
-                    (received + length, snapshot - of_snapshot, offset + length - of_snapshot);
-                output.add(&data);
-                socket.send(text(&ClientMessage::Ack(received))).await.ok();
-            }
-            Message::Text(message) => match serde_json::from_str(&message) {
-                Ok(ServerMessage::Attached(attached)) => {
-                    (end, live_from) = (Some(Instant::now() + limit), attached.live_from)
-                }
-                Ok(ServerMessage::Snapshot(screen)) => {
-                    (offset, snapshot, has_gap) = (screen.at, screen.length, true)
-                }
-                Ok(ServerMessage::Closed(Closed { reason: Reason::Ended, exit, .. })) => {
-                    break Some(exit);
-                }
-                Ok(ServerMessage::Closed(Closed { reason, detail, .. })) => {
-                    if matches!(reason, Reason::Unreachable) {
-                        call.client.leave_if_cut_off(call.space()).await;
-                    }
-                    return Err(failure(reason, &detail));
-                }
-                _ => {}
-            },
-            _ => {}
-        }
+pub(super) async fn stop(call: &Call<'_>) -> Answer {
+    let terminal = find(call).await?;
+    end(call, terminal).await?;
+    follow(call, terminal, Vec::new(), 10).await
+}
+
+pub(super) async fn send_input(call: &Call<'_>) -> Answer {
+    // The Enter key sends a carriage return.
+    let input = call.arguments.text("text").replace("\r\n", "\r").replace('\n', "\r");
+    if input.len() > MAX_INPUT {
+        return Err(Failure::usage(format!(
+            "`text` has more than {MAX_INPUT} bytes: use write_file"
+        )));
+    }
+    follow(call, find(call).await?, input.into_bytes(), 1).await
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Answer {
+    let commands = all(call).await?;
+    Ok(json!({ "commands": commands }))
+}
+
+/// Watches an existing command. It does not start a stopped space, which no longer has the command.
+async fn follow(call: &Call<'_>, terminal: Uuid, input: Vec<u8>, default_wait: u64) -> Answer {
+    let mut viewer = Viewer::new(terminal);
+    viewer.input = input;
+    let failure = match repeat(async || viewer.watch(call, call.timeout(default_wait)).await).await
+    {
+        Err(failure) if !failure.is_transient() && failure.exit() != Exit::NotAllowed => failure,
+        answer => return answer,
     };
-    Ok(json!({
-        "terminal": id,
-        "running": exit.is_none(),
-        "exit_code": exit.flatten().map(shell_status),
-        "output": output.plain_text(),
-        "cut": output.is_cut() || has_gap,
-        "offset": offset,
+    let current = call.stop_cause().await;
+    Err(call.session.jobs.cause(terminal).or(current).map_or(failure, |cause| {
+        Failure::operation(format!(
+            "the command and its output are gone: {cause}; start the command again once the space runs"
+        ))
     }))
 }
 
-fn failure(reason: Reason, detail: &str) -> Failure {
-    match reason {
-        Reason::ServerDraining | Reason::Unreachable => Failure::unreachable(detail),
-        Reason::SpaceStopped => {
-            Failure::operation(format!("{detail}; call start_space, and start the command again"))
+async fn end(call: &Call<'_>, terminal: Uuid) -> Result<(), Failure> {
+    // A change goes to one server only. This read finds one that reaches the space.
+    call.client.bytes(&routes::LIST_TERMINALS.at([call.space()]), &[]).await.ok();
+    let target = routes::END_TERMINAL.at([call.space(), &terminal.to_string()]);
+    match call.client.delete(&target).await {
+        // It has ended by itself, or with its space.
+        Err(failure) if failure.exit() == Exit::NotFound || failure.has_code("not_running") => {
+            Ok(())
         }
-        _ => Failure::operation(detail),
+        ended => ended,
     }
+}
+
+/// Returns the id for the argument `terminal`.
+async fn find(call: &Call<'_>) -> Result<Uuid, Failure> {
+    let name = call.arguments.text("terminal");
+    match Uuid::parse_str(name) {
+        Ok(id) => Ok(id),
+        Err(_) => jobs::find(&all(call).await?, name),
+    }
+}
+
+async fn all(call: &Call<'_>) -> Result<Vec<Job>, Failure> {
+    let space = call.read_space().await?.value.id;
+    let target = routes::LIST_TERMINALS.at([call.space()]);
+    let running = match repeat(async || call.client.get::<TerminalList>(&target).await).await {
+        Err(failure) if failure.has_code("not_running") => Vec::new(),
+        list => list?.value.terminals,
+    };
+    let job = |Terminal { id, name, command, .. }: Terminal| Job {
+        terminal: id,
+        name,
+        command,
+        running: true,
+        cause: None,
+    };
+    Ok(call.session.jobs.merge(&space, running.into_iter().map(job).collect()))
 }

@@ -5,6 +5,7 @@ use knot_api::Confinement;
 use serde_json::{Map, Value, json};
 use tokio_util::sync::CancellationToken;
 
+use self::Trait::{Finishes, Idempotent, OpenWorld};
 use super::{
     arguments::{
         self, Arguments,
@@ -12,14 +13,21 @@ use super::{
         Parameter,
     },
     call::{self, Answer, Call},
-    commands, files, ports, spaces, terminals,
+    commands, files,
+    outputs::{self, Output},
+    ports,
+    session::Session,
+    spaces, terminals,
 };
-use crate::{client::Client, continuation};
+use crate::continuation;
 
 struct Tool {
     name: &'static str,
+    title: &'static str,
     description: &'static str,
     effect: Effect,
+    traits: &'static [Trait],
+    output: Output,
     parameters: &'static [Parameter],
     run: for<'a> fn(&'a Call<'a>) -> LocalBoxFuture<'a, Answer>,
 }
@@ -29,8 +37,16 @@ enum Effect {
     Reads,
     Adds,
     Changes,
-    /// It changes something, and must not be dropped halfway. A command is killed if its call is cancelled.
-    Runs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trait {
+    /// A second call with the same arguments changes nothing more.
+    Idempotent,
+    /// It runs programs, which may reach hosts outside the space.
+    OpenWorld,
+    /// It must not be dropped halfway, and handles the cancellation of its call itself.
+    Finishes,
 }
 
 const SPACE: Parameter = Parameter::required("space", Text, "The name or id of the space.");
@@ -54,11 +70,15 @@ const WAIT: Parameter = Parameter::optional(
     Number(1, 3_600),
     "Seconds to wait until it runs; 50 by default. The start continues after that.",
 );
-const COMMAND: Parameter = Parameter::required("command", Text, "A command line for `sh`.");
+const COMMAND: Parameter = Parameter::required(
+    "command",
+    Text,
+    "A command line for bash, or for sh if the space has no bash.",
+);
 const DIRECTORY: Parameter = Parameter::optional(
     "directory",
     Text,
-    "The working directory; by default the checkout, or else the home directory.",
+    "The working directory. The default, and the base of a relative one, is the checkout, or else the home directory.",
 );
 const ENVIRONMENT: Parameter =
     Parameter::optional("environment", Texts, "Further environment variables.");
@@ -67,21 +87,38 @@ const PATH: Parameter = Parameter::required(
     Text,
     "An absolute path, or one from the checkout, or else from the home directory.",
 );
+const TERMINAL: Parameter =
+    Parameter::required("terminal", Text, "The id or name of a command from start_command.");
+const OFFSET: Parameter = Parameter::optional(
+    "offset",
+    Number(0, MAX_OFFSET),
+    "The `offset` of the last result, to get only new output.",
+);
+const SHORT_WAIT: Parameter =
+    Parameter::optional("timeout", Number(0, 3_600), "Seconds to wait for its end; 1 by default.");
+const LONG_WAIT: Parameter =
+    Parameter::optional("timeout", Number(0, 3_600), "Seconds to wait for its end; 10 by default.");
 /// The largest whole number that JSON has everywhere.
 const MAX_OFFSET: u64 = 1 << 53;
 
 const TOOLS: &[Tool] = &[
     Tool {
         name: "list_templates",
-        description: "Lists the templates that you can create spaces from, with the repositories and hosts that each one allows.",
+        title: "List templates",
+        description: "Lists the templates that you can create spaces from, each with its readme and the repositories and hosts that it allows.",
         effect: Effect::Reads,
+        traits: &[],
+        output: &[("array", &["templates"])],
         parameters: &[],
         run: |call| Box::pin(spaces::list_templates(call)),
     },
     Tool {
         name: "create_space",
+        title: "Create a space",
         description: "Creates a space, clones a repository into it if you name one, and waits until it runs.",
         effect: Effect::Adds,
+        traits: &[OpenWorld],
+        output: outputs::SPACE,
         parameters: &[
             Parameter::optional("repository", Text, "The address of a git repository."),
             Parameter::optional("ref", Text, "Its branch, tag or commit."),
@@ -100,15 +137,21 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "copy_space",
+        title: "Copy a space",
         description: "Creates a space with the files of another one, to try something there. No program of the original runs in it.",
         effect: Effect::Adds,
+        traits: &[OpenWorld],
+        output: outputs::SPACE,
         parameters: &[SPACE, NAME, TTL, KEY, WAIT],
         run: |call| Box::pin(spaces::copy(call)),
     },
     Tool {
         name: "start_space",
+        title: "Start or restart a space",
         description: "Starts a space that has stopped or failed, or waits for one that is still starting.",
-        effect: Effect::Adds,
+        effect: Effect::Changes,
+        traits: &[OpenWorld],
+        output: outputs::SPACE,
         parameters: &[
             SPACE,
             Parameter::optional(
@@ -121,24 +164,53 @@ const TOOLS: &[Tool] = &[
         run: |call| Box::pin(spaces::start(call)),
     },
     Tool {
+        name: "stop_space",
+        title: "Stop a space",
+        description: "Stops a space and its programs. Only the files that its template keeps survive. Its time to live continues.",
+        effect: Effect::Changes,
+        traits: &[Idempotent],
+        output: outputs::SPACE,
+        parameters: &[SPACE],
+        run: |call| Box::pin(spaces::stop(call)),
+    },
+    Tool {
+        name: "extend_space",
+        title: "Extend the life of a space",
+        description: "Postpones the deletion of a space, within the limits of your token and its template.",
+        effect: Effect::Adds,
+        traits: &[],
+        output: outputs::SPACE,
+        parameters: &[SPACE, Parameter::required("by", Text, "The time to add, such as 30m.")],
+        run: |call| Box::pin(spaces::extend(call)),
+    },
+    Tool {
         name: "list_spaces",
+        title: "List spaces",
         description: "Lists your spaces, with the time of their deletion and the hosts that they were not allowed to reach.",
         effect: Effect::Reads,
+        traits: &[],
+        output: &[("array", &["spaces"])],
         parameters: &[],
         run: |call| Box::pin(spaces::list(call)),
     },
     Tool {
         name: "delete_space",
+        title: "Delete a space",
         description: "Deletes a space with its files.",
         effect: Effect::Changes,
+        traits: &[Idempotent],
+        output: &[("string", &["deleted"])],
         parameters: &[SPACE],
         run: |call| Box::pin(spaces::delete(call)),
     },
     Tool {
         name: "run_command",
+        title: "Run a command",
         description: "Runs a command, and returns its exit code and the first 8 and last 24 KiB of each output. \
                       Use start_command for servers and long jobs.",
-        effect: Effect::Runs,
+        effect: Effect::Changes,
+        traits: &[OpenWorld, Finishes],
+        output: outputs::COMMAND,
         parameters: &[
             SPACE,
             COMMAND,
@@ -155,59 +227,124 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "start_command",
+        title: "Start a command",
         description: "Starts a command in a terminal, where it keeps running and your user can watch it. \
-                      Returns the terminal's id for read_command.",
+                      A space with an `idle_timeout` stops despite a light job, unless you keep calling read_command.",
         effect: Effect::Changes,
+        traits: &[OpenWorld, Finishes],
+        output: outputs::TERMINAL,
         parameters: &[
             SPACE,
             COMMAND,
             Parameter::required("name", Text, "A short name for the terminal, such as `tests`."),
             DIRECTORY,
             ENVIRONMENT,
-            Parameter::optional(
-                "timeout",
-                Number(0, 3_600),
-                "Seconds to wait for its end; 1 by default.",
-            ),
+            SHORT_WAIT,
         ],
         run: |call| Box::pin(terminals::start(call)),
     },
     Tool {
         name: "read_command",
-        description: "Returns the output of a command from start_command, and its exit code for ten minutes after its end. Can stop it.",
-        effect: Effect::Changes,
+        title: "Read the output of a command",
+        description: "Returns the output of a command from start_command, and its exit code for ten minutes after its end. \
+                      Long output is cut in the middle: read the rest of its last 1.5 MiB with `offset` and `length`.",
+        effect: Effect::Reads,
+        traits: &[],
+        output: outputs::TERMINAL,
         parameters: &[
             SPACE,
-            Parameter::required("terminal", Text, "The id that start_command has returned."),
-            Parameter::optional(
-                "offset",
-                Number(0, MAX_OFFSET),
-                "The `offset` of the last result, to get only new output.",
-            ),
-            Parameter::optional(
-                "timeout",
-                Number(0, 3_600),
-                "Seconds to wait for its end; 10 by default.",
-            ),
-            Parameter::optional("stop", Switch, "Whether to end the command."),
+            TERMINAL,
+            OFFSET,
+            Parameter::optional("length", Number(1, 32 << 10), "The maximum number of bytes."),
+            LONG_WAIT,
+            Parameter::unlisted("stop", Switch),
         ],
         run: |call| Box::pin(terminals::read(call)),
     },
     Tool {
-        name: "read_file",
-        description: "Returns at most 64 KiB of a text file. If there is more, continue at `next_offset`.",
+        name: "send_input",
+        title: "Type into a command",
+        description: "Types into the terminal of a command from start_command, and returns its output.",
+        effect: Effect::Changes,
+        traits: &[OpenWorld],
+        output: outputs::TERMINAL,
+        parameters: &[
+            SPACE,
+            TERMINAL,
+            Parameter::required(
+                "text",
+                Text,
+                "The keys. A line break is Enter, U+0003 is Ctrl-C, and U+0004 ends the input.",
+            ),
+            OFFSET,
+            SHORT_WAIT,
+        ],
+        run: |call| Box::pin(terminals::send_input(call)),
+    },
+    Tool {
+        name: "stop_command",
+        title: "Stop a command",
+        description: "Ends a command from start_command, and returns its output.",
+        effect: Effect::Changes,
+        traits: &[Idempotent],
+        output: outputs::TERMINAL,
+        parameters: &[SPACE, TERMINAL, OFFSET, LONG_WAIT],
+        run: |call| Box::pin(terminals::stop(call)),
+    },
+    Tool {
+        name: "list_commands",
+        title: "List commands",
+        description: "Lists the commands that run in a space's terminals, and your earlier ones from start_command.",
         effect: Effect::Reads,
+        traits: &[],
+        output: &[("array", &["commands"])],
+        parameters: &[SPACE],
+        run: |call| Box::pin(terminals::list(call)),
+    },
+    Tool {
+        name: "read_file",
+        title: "Read a file",
+        description: "Returns at most 64 KiB of a text file. If there is more, continue at `next_line` or `next_offset`. \
+                      Shows a PNG, JPEG, GIF or WebP file of at most 3 MiB as an image.",
+        effect: Effect::Reads,
+        traits: &[],
+        output: outputs::FILE,
         parameters: &[
             SPACE,
             PATH,
-            Parameter::optional("offset", Number(0, MAX_OFFSET), "The first byte to read."),
+            Parameter::optional("line", Number(1, MAX_OFFSET), "The first line to read, from 1."),
+            Parameter::optional("lines", Number(1, MAX_OFFSET), "The maximum number of lines."),
+            Parameter::optional(
+                "offset",
+                Number(0, MAX_OFFSET),
+                "The first byte, instead of `line`.",
+            ),
         ],
         run: |call| Box::pin(files::read(call)),
     },
     Tool {
+        name: "edit_file",
+        title: "Edit a file",
+        description: "Replaces a piece of text in a file. It must occur exactly once, unless you set `replace_all`.",
+        effect: Effect::Changes,
+        traits: &[Finishes],
+        output: &[("integer", &["replacements", "line", "size"])],
+        parameters: &[
+            SPACE,
+            PATH,
+            Parameter::required("old_text", Text, "The exact text, with its white space."),
+            Parameter::required("new_text", Text, "The text to put in its place."),
+            Parameter::optional("replace_all", Switch, "Whether to replace every occurrence."),
+        ],
+        run: |call| Box::pin(files::edit(call)),
+    },
+    Tool {
         name: "write_file",
+        title: "Write a file",
         description: "Replaces the content of a file, or creates it with its directories.",
-        effect: Effect::Runs,
+        effect: Effect::Changes,
+        traits: &[Idempotent, Finishes],
+        output: &[("integer", &["size"])],
         parameters: &[
             SPACE,
             PATH,
@@ -217,8 +354,11 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "list_files",
+        title: "List files",
         description: "Lists at most 500 entries of a directory.",
         effect: Effect::Reads,
+        traits: &[],
+        output: &[("array", &["entries"]), ("boolean", &["cut"])],
         parameters: &[
             SPACE,
             Parameter::optional(
@@ -231,8 +371,11 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "read_logs",
+        title: "Read the logs of a space",
         description: "Returns the output of a space's clone, of its scripts and of its main command.",
         effect: Effect::Reads,
+        traits: &[],
+        output: &[("string", &["log"]), ("boolean", &["cut"])],
         parameters: &[
             SPACE,
             Parameter::optional(
@@ -245,8 +388,11 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "read_port",
-        description: "Gets a page over HTTP from a port of a space. Also returns that port's URL for your user's browser.",
+        title: "Read a page",
+        description: "Gets a page or an image over HTTP from a port of a space. Also returns that port's URL for your user's browser.",
         effect: Effect::Reads,
+        traits: &[],
+        output: outputs::PAGE,
         parameters: &[
             SPACE,
             Parameter::required("port", Number(1, 65_535), "The port in the space."),
@@ -272,11 +418,16 @@ pub(super) fn list() -> Value {
     let describe = |tool: &Tool| {
         json!({
             "name": tool.name,
+            "title": tool.title,
             "description": tool.description,
             "inputSchema": arguments::schema(tool.parameters),
+            "outputSchema": outputs::schema(tool.output),
             "annotations": {
+                "title": tool.title,
                 "readOnlyHint": tool.effect == Effect::Reads,
-                "destructiveHint": matches!(tool.effect, Effect::Changes | Effect::Runs),
+                "destructiveHint": tool.effect == Effect::Changes,
+                "idempotentHint": tool.effect == Effect::Reads || tool.traits.contains(&Idempotent),
+                "openWorldHint": tool.traits.contains(&OpenWorld),
             },
         })
     };
@@ -285,7 +436,7 @@ pub(super) fn list() -> Value {
 
 /// Returns the result of `tools/call`, or an error if there is no such tool.
 pub(super) async fn call(
-    client: &Client,
+    session: &Session,
     name: &str,
     arguments: Map<String, Value>,
     cancel: &CancellationToken,
@@ -293,14 +444,18 @@ pub(super) async fn call(
     let tool =
         TOOLS.iter().find(|tool| tool.name == name).ok_or("unknown tool: see `tools/list`")?;
     let answer = async {
-        let call =
-            Call { client, arguments: Arguments::check(arguments, tool.parameters)?, cancel };
-        let answer = match tool.effect {
-            Effect::Runs => (tool.run)(&call).await,
-            _ => cancel.run_until_cancelled((tool.run)(&call)).await.unwrap_or(Ok(Value::Null)),
+        let arguments = Arguments::check(arguments, tool.parameters)?;
+        let (client, _) = session.admit().await?;
+        let call = Call { client, session, arguments, cancel };
+        let answer = if tool.traits.contains(&Finishes) {
+            (tool.run)(&call).await
+        } else {
+            cancel.run_until_cancelled((tool.run)(&call)).await.unwrap_or(Ok(Value::Null))
         };
         match answer {
             Err(failure) if !call.space().is_empty() => {
+                // The space may have another image by now.
+                session.shells.borrow_mut().remove(call.space());
                 Err(continuation::add_for(client, call.space(), failure).await)
             }
             answer => answer,

@@ -1,4 +1,4 @@
-//! `knot mcp`, with the protocol's official Python SDK as its client. The cases are in `mcp_client.py`.
+//! `knot mcp`, with the protocol's official SDKs as its clients. The cases are in `mcp_client.py` and `mcp_client.cjs`.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -16,20 +16,23 @@ use serde_json::json;
 use super::world::{ENTRANCE, HOME, World};
 use crate::machine::fixture::output;
 
+/// Gives a client the environment of `knot`, and its path as the next argument.
+fn give_knot(client: &mut Command, world: &World, token: &str) {
+    let knot = world.command(token);
+    client.envs(knot.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    // `knot` learns no address to which it would send its token without TLS.
+    let urls = [ENTRANCE, HOME].map(|n| format!("http://{}", world.cluster.http(n)));
+    client.env("KNOT_URL", urls.join(",")).arg(knot.get_program());
+}
+
 /// Runs a case. Whenever it prints a line, the server that it uses is killed.
 fn play(world: &mut World, token: &str, arguments: &[&str]) -> Option<()> {
     let mut python = Command::new(tool("bin/python")?);
     python.arg(
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/sandboxes/mcp_client.py"),
     );
-    let knot = world.command(token);
-    python.envs(knot.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    // `knot` learns no address to which it would send its token without TLS.
-    python.env(
-        "KNOT_URL",
-        [ENTRANCE, HOME].map(|n| format!("http://{}", world.cluster.http(n))).join(","),
-    );
-    python.arg(knot.get_program()).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
+    give_knot(&mut python, world, token);
+    python.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut python = Process(python.spawn().unwrap());
     let status = bounded(python.0.id(), || {
         for _ in BufReader::new(python.0.stdout.take().unwrap()).lines() {
@@ -73,10 +76,25 @@ fn a_coding_agent_at_work() {
 #[ignore = "slow"]
 fn server_dies_in_a_call() {
     let Some(mut world) = World::start("local") else { return };
-    let refused = output(world.command(&world.cluster.token()).arg("mcp"));
+    let refused = output(world.command(&world.cluster.token()).arg("mcp").stdin(Stdio::null()));
     assert!(describe(&refused).contains("this token is not confined"), "{}", describe(&refused));
     let token = world.confined_token("bot", "--template sandbox");
     play(&mut world, &token, &["interruption"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn both_official_sdks_accept_the_tools() {
+    let Some(sdk) = tool("node_modules/@modelcontextprotocol/client/package.json") else { return };
+    let Some(mut world) = World::start("local") else { return };
+    let token = world.confined_token("bot", "--template sandbox --ttl 2h");
+    world.knot_as(&token, "space create box --template sandbox --ttl 1h --start");
+    let mut node = Command::new("node");
+    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/sandboxes/mcp_client.cjs"));
+    give_knot(&mut node, &world, &token);
+    let judged = output(node.arg(sdk).env("UNCONFINED_TOKEN", world.cluster.token()));
+    assert!(judged.status.success(), "{}", describe(&judged));
+    play(&mut world, &token, &["tools"]);
 }
 
 #[test]

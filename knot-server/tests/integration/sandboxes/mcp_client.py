@@ -41,9 +41,17 @@ async def work(client: Any, repository: str) -> None:
     failed = await run(client, app, "./test")
     assert (failed["exit_code"], failed["stderr"]) == (3, "wrong answer\n"), failed
     assert (await call(client, "read_file", space=app, path="answer"))["content"] == "41\n"
-    await call(client, "write_file", space=app, path="answer", content="42\n")
+    await call(client, "edit_file", space=app, path="answer", old_text="41", new_text="42")
     assert (await run(client, app, "./test"))["exit_code"] == 0
     assert {"name": "answer", "kind": "file", "size": 3} in (await call(client, "list_files", space=app))["entries"]
+
+    await run(client, app, "echo old >/dev/shm/keep; head -c 200000000 /dev/zero >/dev/shm/full")
+    await fail(client, "operation_failed", "write_file", space=app, path="/dev/shm/keep", content="x" * 40_000)
+    assert (await run(client, app, "cd /dev/shm && rm full && ls -A && cat keep"))["stdout"] == "keep\nold\n"
+    # No other file can take the place of a mount.
+    for name in ["a-long-name" * 9, "short"]:
+        await call(client, "write_file", space=app, path="/etc/hostname", content=name)
+        assert (await call(client, "read_file", space=app, path="/etc/hostname"))["content"] == name
 
     await kill_server()
     await call(client, "copy_space", space=app, name="other")
@@ -104,10 +112,57 @@ async def interruption(client: Any) -> None:
     assert (await run(client, box, "cat count"))["stdout"] == "ran\n"
 
 
+async def files(client: Any) -> None:
+    await run(client, "box", "seq -f 'line %g.' 30000 >long; chmod 750 long; ln -s long link")
+    await fail(client, "usage", "edit_file", space="box", path="link", old_text="line 2619", new_text="")
+    await asyncio.gather(*(
+        call(client, "edit_file", space="box", path="link", old_text=f"line {n}.", new_text="new") for n in [26190, 26191]
+    ))
+    part = await call(client, "read_file", space="box", path="long", line=26189, lines=3)
+    assert (part["content"], part["next_line"], part["total_lines"]) == ("line 26189.\nnew\nnew\n", 26192, 30000), part
+    assert (await run(client, "box", "[[ -L link ]] && stat -c %a long"))["stdout"] == "750\n"
+
+
+async def commands(client: Any) -> None:
+    left = await run(client, "box", "nohup sleep 600 & echo $!")
+    assert not left["timed_out"] and (await run(client, "box", f"kill {left['stdout']}"))["exit_code"] == 0, left
+    late = await run(client, "box", "timeout 900 sleep 704 | tail", timeout=1)
+    assert late["timed_out"] and (await run(client, "box", "pgrep -fx 'sleep 704'"))["exit_code"] == 1, late
+
+    await call(client, "start_command", space="box", name="ask", command='read -r a; echo "$a $PAGER"', timeout=0)
+    await kill_server()
+    typed = await call(client, "send_input", space="box", terminal="ask", text="yes\n", timeout=50)
+    assert typed["exit_code"] == 0 and "yes cat" in typed["output"], typed
+
+    await call(client, "start_command", space="box", name="flood", command="seq -f %0150g 15000", timeout=50)
+    page = await call(client, "read_command", space="box", terminal="flood", length=30_000)
+    assert page["cut"] and page["output"].count("\n") > 150 and page["offset"] == page["first_offset"] + 30_000, page
+
+    for name in ["first", "second"]:
+        await call(client, "start_command", space="box", name=name, command="sleep 600", timeout=0)
+    assert not (await call(client, "stop_command", space="box", terminal="first", timeout=50))["running"]
+    listed = (await call(client, "list_commands", space="box"))["commands"]
+    assert [one["name"] for one in listed if one["running"]] == ["second"] and len(listed) == 4, listed
+
+    await call(client, "extend_space", space="box", by="10m")
+    for tool, state in [("stop_space", "stopped"), ("start_space", "running")]:
+        assert (await call(client, tool, space="box"))["state"] == state
+        gone = await fail(client, "operation_failed", "read_command", space="box", terminal="second")
+        assert "the space was stopped" in gone["message"], gone
+
+
 async def main(knot: str, case: str, *arguments: str) -> None:
-    async with Client(StdioServerParameters(command=knot, args=["mcp"], env=dict(os.environ))) as client:
-        assert all(tool.description for tool in (await client.list_tools()).tools)
-        await (work(client, *arguments) if case == "work" else interruption(client))
+    server = StdioServerParameters(command=knot, args=["mcp"], env=dict(os.environ))
+    mode, version = ("legacy", "2025-11-25") if case == "interruption" else ("auto", "2026-07-28")
+    async with Client(server, mode=mode) as client:
+        assert client.protocol_version == version
+        # The SDK checks each result against the schema of its tool.
+        assert all(tool.description and tool.output_schema for tool in (await client.list_tools()).tools)
+        if case == "tools":
+            await files(client)
+            await commands(client)
+        else:
+            await (work(client, *arguments) if case == "work" else interruption(client))
 
 
 asyncio.run(main(*sys.argv[1:]))
