@@ -106,6 +106,8 @@ impl World {
             // The programs are those of this machine, as in a local space. The image's user is root.
             (file["image"], file["mounts"], file["persist"]) =
                 (json!(IMAGE), json!({"/usr": "/usr:ro"}), json!("all"));
+            // A test fills it.
+            file["shm_size"] = json!("64m");
         }
         self.cluster.apply(ENTRANCE, &file.to_string());
     }
