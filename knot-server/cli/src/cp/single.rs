@@ -112,7 +112,7 @@ impl Remote {
         old: Option<Attributes>,
         content: &[u8],
     ) -> Result<(), NotReplaced> {
-        let target = self.prepare(path, old.is_some()).await.map_err(NotReplaced::Content)?;
+        let target = self.prepare(path, old).await.map_err(NotReplaced::Content)?;
         let stamp = Stamp::of(&with_size(content.len() as u64));
         let part = target.with_name(&stamp.part_name(target.name().unwrap_or_default(), |_| false));
         let replaced: Result<(), NotReplaced> = async {
@@ -139,15 +139,16 @@ impl Remote {
         replaced
     }
 
-    /// Checks that a file may be written, or creates the directories of a new one. Returns its path behind a link.
-    async fn prepare(&mut self, path: &str, exists: bool) -> Result<RemotePath, Error> {
+    /// Refuses a read-only file, and creates the directories of a new one. Returns its path behind a link.
+    async fn prepare(&mut self, path: &str, old: Option<Attributes>) -> Result<RemotePath, Error> {
         let (files, target) = (&mut self.0, remote(path));
-        if exists {
+        // A rename would ignore that the file is read-only.
+        if old.and_then(|old| old.mode).is_some_and(|mode| mode & 0o200 == 0) {
             let file = files.open(&target, OpenFlags::WRITE).await?;
             files.close(file, Ok(())).await?;
         }
         let parents = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
-        for parent in parents.filter(|parent| !exists && !parent.is_empty()).map(remote) {
+        for parent in parents.filter(|parent| old.is_none() && !parent.is_empty()).map(remote) {
             if files.find(&parent).await?.is_none() {
                 files.create_directory(&parent).await?;
                 files.set(&parent, with_mode(0o755)).await?;
