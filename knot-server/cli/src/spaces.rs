@@ -4,10 +4,12 @@ mod arguments;
 mod change;
 mod command;
 mod continuation;
+mod fetch;
 mod lifetime;
 mod other_copy;
 mod relocate;
 mod repository;
+mod review;
 mod stops;
 
 use serde_json::json;

@@ -21,6 +21,7 @@ use knot_reconciler::{
     Engines,
     drivers::{self, Platform},
     home_queries::{HomeQuery, HomeQueryServer},
+    journal::Line,
 };
 use knot_server_operations::config::join_line::Newcomer;
 use knot_server_state::app::{
@@ -37,7 +38,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     Node,
     peer_queries::{
-        ask_for_files, ask_for_obstacle, ask_home, fetch_asset, fetch_space, holds,
+        ask_for_files, ask_for_obstacle, ask_home, fetch_asset, fetch_journal, fetch_space, holds,
         wait_for_members,
     },
 };
@@ -271,6 +272,10 @@ impl ClusterControl for Cluster {
 
     fn asset<'a>(&'a self, set: &'a str, name: &'a str) -> BoxFuture<'a, Option<Bytes>> {
         Box::pin(fetch_asset(&self.node, set, name))
+    }
+
+    fn journal(&self, server: ServerId, space: Id<Space>) -> BoxFuture<'_, Option<Vec<Line>>> {
+        Box::pin(fetch_journal(&self.node.net, server, space))
     }
 
     fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()> {

@@ -18,7 +18,10 @@ use knot_core::{
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
 };
-use knot_reconciler::home_queries::{HomeQuery, HomeQueryServer};
+use knot_reconciler::{
+    home_queries::{HomeQuery, HomeQueryServer},
+    journal::{self, Line},
+};
 use knot_server_http::html::assets;
 use knot_server_monitoring::{
     activity::{LogQuery, LogReply, Peers},
@@ -28,7 +31,7 @@ use knot_server_monitoring::{
 use knot_server_state::app::{AgentReader, AgentWriter};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
-    io::{AsyncBufReadExt as _, BufReader},
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader},
     sync::mpsc,
     time::timeout,
 };
@@ -80,6 +83,8 @@ enum PeerQuery {
     KeptLane { lane: Lane },
     /// Requests a trial of the engines. Answered with the number of the request, if the server accepts it.
     Trial,
+    /// Answered with the server's lines in the journal of a space, as a JSON array without a frame.
+    Journal { space: Id<Space> },
 }
 
 /// Answers queries from other servers, until the future is dropped.
@@ -153,6 +158,10 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
                 frame_of(node.replica.wait_for(&token, SPREAD_TIMEOUT).await.is_ok())
             }
             PeerQuery::Obstacle { space } => frame_of(spaces.obstacle(space).await),
+            PeerQuery::Journal { space } => {
+                let lines = spaces.journals().read(space).await?;
+                serde_json::to_vec(&lines).map(Bytes::from).map_err(io::Error::other)
+            }
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
             PeerQuery::Trial => frame_of(knot_reconciler::trials::request(&node.replica)),
             PeerQuery::Asset { name } => frame_of(assets::asset(&name)),
@@ -271,6 +280,21 @@ pub(super) async fn has_caught_up(net: &Net, peer: ServerId) -> bool {
 /// Requests a trial of a peer's engines, and returns the number of the request. Releases up to 0.2 do not answer.
 pub(super) async fn request_trial(net: &Net, peer: ServerId) -> Option<u64> {
     exchange(net, peer, PeerQuery::Trial).await.ok()?
+}
+
+/// Returns a server's lines in the journal of a space. Releases up to 0.2 do not answer.
+pub(super) async fn fetch_journal(
+    net: &Net,
+    server: ServerId,
+    space: Id<Space>,
+) -> Option<Vec<Line>> {
+    let fetched = async {
+        let reply = ask(net, server, &PeerQuery::Journal { space }).await.ok()?;
+        let mut json = Vec::new();
+        reply.take(journal::MAX_SIZE).read_to_end(&mut json).await.ok()?;
+        serde_json::from_slice::<Vec<Line>>(&json).ok()
+    };
+    timeout(QUERY_TIMEOUT, fetched).await.ok()?
 }
 
 /// Fetches a static file from a peer whose files have the hash `set`.

@@ -165,6 +165,7 @@ fn app(
         backups,
     });
     app.editors.get_or_init(|| spaces.query_server().editor_archives().clone());
+    app.journals.get_or_init(|| spaces.query_server().journals().clone());
     if let Some(ports) = port_settings(config) {
         app.open_ports(ports);
     }

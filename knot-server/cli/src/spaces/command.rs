@@ -9,8 +9,8 @@ use super::arguments::{
     transfer_timeout,
 };
 use super::{
-    change, change_state, continuation, copy, create, delete, lifetime, list, other_copy,
-    parameters, relocate, repository, show, stops,
+    change, change_state, continuation, copy, create, delete, fetch, lifetime, list, other_copy,
+    parameters, relocate, repository, review, show, stops,
 };
 use crate::context::Context;
 use crate::failure::Failure;
@@ -136,6 +136,24 @@ pub(crate) enum Command {
         /// Remove its time to live
         #[arg(long, alias = "forever", conflicts_with = "by")]
         for_ever: bool,
+    },
+    /// Show the work of a confined token: pushes, hosts, written files, commands and the diff
+    Review {
+        /// Name or id of the space, which may be deleted
+        name: String,
+        /// Leave out the diff, so that nothing runs in the space
+        #[arg(long)]
+        no_diff: bool,
+    },
+    /// Fetch a branch of a space into the clone in this directory, as knot/NAME
+    Fetch {
+        /// Name or id of the space
+        name: String,
+        /// Branch to fetch [default: the one that is checked out]
+        branch: Option<String>,
+        /// Serve as git's connection to the space
+        #[arg(long, hide = true, value_name = "PATH")]
+        upload_pack: Option<String>,
     },
     /// Make the space of a confined token an ordinary one of yours; the token loses it
     TakeOver {
@@ -331,6 +349,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         }
         Command::Postpone { name, by } => stops::postpone(context, &name, by).await,
         Command::Extend { name, by, for_ever: _ } => lifetime::extend(context, &name, by).await,
+        Command::Review { name, no_diff } => review::show(context, &name, no_diff).await,
+        Command::Fetch { name, upload_pack: Some(_), .. } => {
+            fetch::upload_pack(context, &name).await
+        }
+        Command::Fetch { name, branch, .. } => fetch::run(context, &name, branch.as_deref()).await,
         Command::TakeOver { name } => lifetime::take_over(context, &name).await,
         Command::Delete { change, yes } => delete(context, &change, yes).await,
         Command::Forward { name, port, to, remove: _ } => {

@@ -7,6 +7,7 @@ pub mod accounts;
 pub mod cluster;
 pub mod merge;
 mod repeated;
+pub mod review;
 pub mod secrets;
 pub mod spaces;
 pub mod templates;

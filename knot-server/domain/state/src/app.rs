@@ -115,6 +115,9 @@ pub struct Inner {
     /// The archives of the editor, if this server has a data directory.
     #[doc(hidden)]
     pub editors: OnceLock<knot_reconciler::editor::Archives>,
+    /// The journals of confined spaces, if this server has a data directory.
+    #[doc(hidden)]
+    pub journals: OnceLock<knot_reconciler::journal::Journals>,
     /// Where ports of spaces are served, if this server exposes any.
     ports: OnceLock<PortSettings>,
     /// The terminals, commands and connections that run through this server.
@@ -159,6 +162,7 @@ impl App {
             sign_ins: Mutex::default(),
             open_backups: parking_lot::Mutex::default(),
             editors: OnceLock::new(),
+            journals: OnceLock::new(),
             ports: OnceLock::new(),
             sessions: TaskTracker::new(),
         }))

@@ -60,7 +60,7 @@ pub struct ActivityEntry {
     /// What identified the user: `session`, `token`, `confined-token`, `ssh-key` or `ssh-certificate`; `operator` for
     /// `knot-server` commands. Empty for sign-ins.
     pub credential: String,
-    /// The objects that the request concerned.
+    /// The objects that the request concerned. The kind `confined-token` is the token that sent it.
     pub objects: Vec<ActivityObject>,
     /// The client's address.
     pub address: String,

@@ -59,6 +59,7 @@ pub mod ports;
 mod providers;
 mod relocation;
 mod repositories;
+pub mod review;
 // Only for knot's own crates: its form changes with them. Other programs rely on the OpenAPI description.
 #[doc(hidden)]
 pub mod routes;

@@ -3,6 +3,7 @@
 mod chart;
 mod log;
 pub(super) mod overview;
+pub(super) mod review;
 pub(super) mod settings;
 mod setup;
 mod start;
@@ -18,6 +19,7 @@ use axum::{
 use knot_api::{
     BackupDirectory, SpaceBackups,
     ports::{Access, Ports},
+    review::Review,
     terminals::Terminal,
 };
 use knot_core::{model::Space, names::Purpose, replica::Doc};
@@ -102,6 +104,10 @@ impl SpacePage {
             ("activity", matches!(tab, Tab::Activity(_))),
             ("backups", matches!(tab, Tab::Backups(_))),
         ];
+        let is_review = matches!(tab, Tab::Review(_));
+        if is_review || (may.enter && self.space.confined_to.is_some()) {
+            tabs.insert(1, ("review", is_review));
+        }
         let has_settings = may.edit || may.relocate;
         tabs.extend(may.share.then_some(("sharing", matches!(tab, Tab::Sharing(_)))));
         tabs.extend(has_settings.then_some(("settings", matches!(tab, Tab::Settings(_)))));
@@ -132,6 +138,8 @@ pub enum Tab {
     Sharing(SharingTab),
     /// Everything else that users can change.
     Settings(SettingsTab),
+    /// The work of its confined token.
+    Review(Box<Review>),
 }
 
 /// The first tab of a space.

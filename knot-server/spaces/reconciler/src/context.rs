@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Options, builds::Builds, editor::Archives, engines::Engines, freshness::DataFreshness,
-    helpers::Helpers, logs::Logs, usage::Usages,
+    helpers::Helpers, journal::Journals, logs::Logs, usage::Usages,
 };
 
 /// The handles and settings of a server for its spaces.
@@ -28,6 +28,7 @@ pub(super) struct Context {
     pub(super) helpers: Helpers,
     pub(super) backups: Repositories,
     pub(super) logs: Logs,
+    pub(super) journals: Journals,
     pub(super) usages: Usages,
     pub(super) freshness: DataFreshness,
     /// Limits how many spaces are provisioned at the same time.

@@ -21,6 +21,7 @@ use super::{
     context::Context,
     editor::Archives,
     files::rescue,
+    journal::Journals,
     logs::Kind,
     masks,
     transfer::{self, CopyRequest, ImageRequest},
@@ -192,6 +193,12 @@ impl HomeQueryServer {
     /// Returns this server's archives of the editor.
     pub fn editor_archives(&self) -> &Archives {
         &self.0.editors
+    }
+
+    /// Returns this server's part of the journals of confined spaces.
+    #[doc(hidden)]
+    pub fn journals(&self) -> &Journals {
+        &self.0.journals
     }
 
     fn starts(&self, space: Uuid) -> Vec<Start> {

@@ -27,6 +27,7 @@ pub mod host_policy;
 pub mod http_client;
 mod images;
 pub mod indexes;
+pub mod journal;
 pub mod logs;
 mod mask;
 mod masks;

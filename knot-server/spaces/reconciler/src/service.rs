@@ -36,6 +36,7 @@ use super::{
     freshness::DataFreshness,
     helpers::Helpers,
     home_queries::HomeQueryServer,
+    journal::Journals,
     logs::Logs,
     record::Event,
     setbacks, stored, survey,
@@ -75,6 +76,7 @@ impl Service {
     ) -> Self {
         let context = Arc::new(Context {
             me: replica.me(),
+            journals: Journals::new(data.join("journals"), net.keyring().clone()),
             options,
             replica,
             net,
@@ -98,6 +100,7 @@ impl Service {
         let mut tasks = JoinSet::new();
         tasks.spawn(context.engines.clone().poll(context.stop.clone()));
         tasks.spawn(manage(Arc::clone(&context)));
+        tasks.spawn(context.journals.clone().maintain(context.stop.clone()));
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
         tasks.spawn(stored::measure(Arc::clone(&context)));

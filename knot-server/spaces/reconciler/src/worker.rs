@@ -6,6 +6,7 @@ mod decide;
 mod end;
 mod files;
 mod gate;
+mod journal;
 mod observe;
 mod revive;
 mod rival;
@@ -63,6 +64,7 @@ pub(super) struct Worker {
     workspace_reports: (Generation, u32),
     services: Option<services::ServiceWatch>,
     gate: Option<gate::GateWatch>,
+    journal: journal::JournalWatch,
     check: Option<start::RestartCheck>,
 }
 
@@ -94,6 +96,7 @@ impl Worker {
             workspace_reports: (Generation::default(), 0),
             services: None,
             gate: None,
+            journal: journal::JournalWatch::default(),
             check: None,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use knot_api::{ActivityEntry, ActivityObject};
 use knot_core::{
     id::Id,
-    model::{Space, User},
+    model::{Space, Token, User},
     replica::{CausalityToken, Replica},
 };
 use parking_lot::Mutex;
@@ -22,6 +22,8 @@ pub struct Notes {
     pub user: Option<ActivityObject>,
     /// The kind of credential.
     pub credential: &'static str,
+    /// The credential, if it is a confined token.
+    pub token: Option<ActivityObject>,
     /// The documents that the response shows. That includes those that the request has changed.
     pub shown: CausalityToken,
     /// The space of another user that the request enters.
@@ -44,6 +46,11 @@ pub fn note_user(id: Id<User>, name: &str, credential: &'static str) {
         notes.user = Some(object("user", id.to_string(), name));
         notes.credential = credential;
     });
+}
+
+/// Notes which confined token sent the current request.
+pub fn note_token(id: Id<Token>, name: &str) {
+    note(|notes| notes.token = Some(object("confined-token", id.to_string(), name)));
 }
 
 /// Returns whether the current request has shown a valid credential.

@@ -28,7 +28,7 @@ use super::{
     notes::{self, Notes, add_owner},
 };
 
-/// Maximum number of objects in an entry, without the owner of a space.
+/// Maximum number of objects in an entry, without the owner of a space and the confined token.
 const MAX_OBJECTS: usize = 8;
 
 /// What is known about a request before it runs.
@@ -46,8 +46,9 @@ pub struct Request {
     pub id: String,
 }
 
-/// The content of a memo: the request, its user, and the kind of credential.
-type Described = (Request, ActivityObject, String);
+/// The content of a memo: the request, its user, the kind of credential, and the confined token if there is one.
+#[derive(Deserialize)]
+struct Described(Request, ActivityObject, String, #[serde(default)] Option<ActivityObject>);
 
 /// Returns whether an action is one of users who have no credential yet.
 fn is_sign_in(action: &str) -> bool {
@@ -61,7 +62,11 @@ impl Request {
         Memo::new(move || {
             let notes = notes.lock();
             let user = notes.user.as_ref().filter(|_| !is_sign_in(&self.action))?;
-            serde_json::to_vec(&(&*self, user, notes.credential)).ok().map(Into::into)
+            let json = match &notes.token {
+                Some(token) => serde_json::to_vec(&(&*self, user, notes.credential, token)),
+                None => serde_json::to_vec(&(&*self, user, notes.credential)),
+            };
+            json.ok().map(Into::into)
         })
     }
 
@@ -82,7 +87,7 @@ impl Request {
         outcome: ActivityOutcome,
         past: &Past,
     ) -> ActivityEntry {
-        let Notes { mut user, credential, shown, entered } = notes;
+        let Notes { mut user, credential, token, shown, entered } = notes;
         let signs_in = is_sign_in(&self.action);
         let object = |(doc, heads)| {
             let now = object(replica, doc, heads, self.writes && !signs_in);
@@ -106,6 +111,7 @@ impl Request {
         };
         objects.sort_by_key(|object| !is_named(object));
         objects.truncate(MAX_OBJECTS);
+        objects.extend(token);
         let mut entry = ActivityEntry {
             action: self.action.clone(),
             outcome,
@@ -174,7 +180,9 @@ impl Log {
         let mut written = BTreeMap::new();
         for memo in replica.take_memos() {
             let Some(StoredMemo { time, text, writes, .. }) = memo.stored() else { continue };
-            let Ok((request, user, credential)) = serde_json::from_slice::<Described>(&text) else {
+            let Ok(Described(request, user, credential, token)) =
+                serde_json::from_slice::<Described>(&text)
+            else {
                 tracing::error!(%time, "cannot read the memo about a request, so it has no entry");
                 continue;
             };
@@ -191,7 +199,7 @@ impl Log {
                 continue;
             }
             let past = Past::after(replica, &writes).await;
-            let notes = Notes { user: Some(user), shown: writes, ..Notes::default() };
+            let notes = Notes { user: Some(user), token, shown: writes, ..Notes::default() };
             let entry = request.entry_in(replica, notes, ActivityOutcome::Done, &past);
             let entry = self.as_own(ActivityEntry { credential, ..entry });
             self.queue(Body::new(time, &entry), Some(memo));

@@ -248,6 +248,11 @@ impl<'a> Bin<'a> {
         last.filter(|doc| E::may_undelete(self, doc)).ok_or_else(|| not_found::<E>(key))
     }
 
+    /// Returns the deleted space that a key means, if the caller could undelete it.
+    pub(crate) fn space(&self, key: &str) -> Result<Doc<Space>, Problem> {
+        self.find(key)
+    }
+
     /// Returns the deleted user that a key means, if the caller could undelete the user.
     pub(super) fn user_to_erase(&self, key: &str) -> Result<Id<User>, Problem> {
         let id = self.candidate::<User>(key).map(|user| user.id()).map_err(|_| {

@@ -11,7 +11,7 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_rights::Rights;
-use knot_server_monitoring::activity::notes::note_user;
+use knot_server_monitoring::activity::notes::{note_token, note_user};
 use tokio::time::timeout;
 
 use super::confinement::Confinement;
@@ -141,6 +141,9 @@ impl Caller {
             &user.name,
             if token.is_some() { "confined-token" } else { credential.kind() },
         );
+        if let Some(token) = &token {
+            note_token(token.id(), &token.name);
+        }
         let confinement = token.map(|token| Confinement { token, of_user: permissions });
         let allowed = match credential.scopes(claims, &app.replica, &user) {
             _ if confinement.is_some() => Permissions::default(),

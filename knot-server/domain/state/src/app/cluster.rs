@@ -11,6 +11,7 @@ use knot_core::{
 use knot_reconciler::{
     drivers::{self, Platform},
     indexes::{Among, volumes_on},
+    journal::Line,
 };
 use knot_server_monitoring::health::{Contact, Overview, was_drained};
 use tokio::sync::watch;
@@ -60,6 +61,12 @@ pub trait ClusterControl: Send + Sync {
     fn fetch_space(&self, space: Id<Space>) -> BoxFuture<'_, ()> {
         let _ = space;
         Box::pin(std::future::ready(()))
+    }
+
+    /// Asks another server for its lines in the journal of a space, for a limited time.
+    #[doc(hidden)]
+    fn journal(&self, _server: ServerId, _space: Id<Space>) -> BoxFuture<'_, Option<Vec<Line>>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Fetches a static file of another release from a member that runs it. `set` is its hash.

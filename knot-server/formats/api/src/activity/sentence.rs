@@ -61,7 +61,11 @@ impl ActivityEntry {
         };
         let mut parts = vec![subject];
         self.fill(&predicate, &mut parts);
-        if self.credential == "confined-token" {
+        if let Some(token) = self.objects.iter().find(|object| object.kind == "confined-token") {
+            parts.push(SentencePart::Words(
+                format!(", with the confined token {}", token.label()).into(),
+            ));
+        } else if self.credential == "confined-token" {
             parts.push(SentencePart::Words(", with a confined token".into()));
         }
         parts

@@ -67,6 +67,8 @@ routes! {
             for_confined();
         TAKE_OVER_SPACE = Post "/spaces/{space}/take-over",
             action("take-over-space", "take over space {space} of {owner}");
+        REVIEW_SPACE = Get "/spaces/{space}/review",
+            action("review-space", "open the review of space {space} of {owner}");
         SET_PARAMETERS = Put "/spaces/{space}/parameters",
             action("set-parameters", "set the parameters of space {space} of {owner}");
         PREVIEW_RECOVERY = Get "/spaces/{space}/recover";

@@ -25,6 +25,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_http::http::extract::PathParam;
+use knot_server_rules::review::Recorder;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup},
     app::{AgentReader, AgentWriter, App, ReachError},
@@ -117,12 +118,13 @@ impl Bridge {
         if self.caller.is_confined() {
             knot_server_rules::spaces::confined::claim_command(&mut run);
         }
+        let recorder = Recorder::command(&self.app, &self.caller, &self.space, &run);
         let (mut sink, mut stream) = socket.split();
         let activity = ClientActivity::default();
         let (sender, mut frames) = mpsc::channel(FRAME_QUEUE_CAPACITY);
         let reader = AbortOnDropHandle::new(tokio::spawn(read_frames(reader, sender)));
         let last = {
-            let input = copy_input(&mut stream, &mut writer, run, &activity);
+            let input = copy_input(&mut stream, &mut writer, run, &activity, &recorder);
             let output = self.copy_output(&mut sink, &mut frames, &activity);
             let revoked = async {
                 tokio::select! {
@@ -147,6 +149,12 @@ impl Bridge {
                 end = &mut revoked => Err(end),
             }
         };
+        match &last {
+            Ok(ServerMessage::Exit(exit)) => recorder.ended(*exit),
+            Ok(ServerMessage::Failed(why)) | Err(End::Failed(why)) => recorder.failed(why),
+            Err(End::Client) => recorder.failed("the client has disconnected"),
+        }
+        drop(recorder);
         if last.is_err()
             && self.caller.is_confined()
             && !self.caller.may_still_enter(&self.app, self.space.id())
@@ -251,6 +259,7 @@ async fn copy_input(
     writer: &mut AgentWriter,
     run: agent::CommandSpec,
     activity: &ClientActivity,
+    recorder: &Recorder,
 ) -> End {
     let mut written = wire::write_frame(writer, &agent::Open::Exec(run), MAX_AGENT_FRAME).await;
     if let Err(wire::Error::TooLong { limit, .. }) = written {
@@ -265,7 +274,10 @@ async fn copy_input(
         };
         activity.touch();
         let frames = match message {
-            Message::Binary(data) => chunks(data),
+            Message::Binary(data) => {
+                recorder.input(&data);
+                chunks(data)
+            }
             Message::Text(text) => match serde_json::from_str(&text) {
                 Ok(message) => to_frame(message).into_iter().collect(),
                 Err(error) => return End::Failed(format!("invalid `ClientMessage`: {error}")),

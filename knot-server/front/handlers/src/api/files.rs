@@ -5,6 +5,7 @@
 use axum::{extract::State, response::Response};
 use knot_core::agent::Open;
 use knot_server_http::http::extract::{PathParam, QueryParams};
+use knot_server_rules::review::Recorder;
 use knot_server_state::{
     access::{Caller, Feature, lookup::find_with_feature},
     app::{App, ReachError, agent_stream},
@@ -54,6 +55,7 @@ async fn files(
         opened => opened,
     };
     let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
+    let (reader, writer) = Recorder::files(&app, &caller, &space, reader, writer);
     let bridge = Bridge { app, caller, space: space.id(), kind: Kind::Bytes };
     Ok(bridge.answer(upgrade, reader, writer))
 }

@@ -12,6 +12,7 @@ mod parameters;
 mod recover;
 mod rehome;
 mod resolve;
+mod review;
 mod select;
 mod stops;
 
@@ -51,7 +52,7 @@ use utoipa::IntoParams;
 use crate::api::endpoint::handlers;
 
 handlers! {
-    mod backups, copies, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, stops;
+    mod backups, copies, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, stops;
 
     /// Lists the spaces that the caller may see.
     LIST_SPACES => list { responses((status = 200, body = Spaces)) }

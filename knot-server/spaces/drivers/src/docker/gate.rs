@@ -25,8 +25,8 @@ use super::{
     network,
 };
 
-/// The number of earlier reports that the home reads.
-const EARLIER_REPORTS: usize = 20;
+/// The number of earlier reports that the home reads: more than a gate writes, so that the journal gets all.
+const EARLIER_REPORTS: usize = 5_000;
 
 impl Docker {
     /// Starts the gate of a container that has not started, if it needs one.

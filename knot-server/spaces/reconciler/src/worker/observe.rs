@@ -111,6 +111,7 @@ impl Worker {
             rights,
         };
         seen.refused = self.watch_gate(&seen);
+        self.keep_journal(&seen);
         seen.services = self.check_services(&seen).await;
         seen
     }

@@ -26,7 +26,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_monitoring::metrics::METRICS;
-use knot_server_rules::spaces::confined;
+use knot_server_rules::{review::Recorder, spaces::confined};
 use knot_server_state::{
     access::{self, Caller, Feature},
     app::{
@@ -97,6 +97,7 @@ struct Client {
     dialect: Dialect,
     activity: ClientActivity,
     input: Input,
+    recorder: Recorder,
     acked_output: watch::Sender<u64>,
 }
 
@@ -156,6 +157,7 @@ impl Bridge {
                     dialect,
                     activity: ClientActivity::default(),
                     input: Input::new(attach.acked, attach.size),
+                    recorder: Recorder::terminal(&self.app, &self.caller, &self.space, &attach),
                     acked_output: watch::Sender::new(0),
                 };
                 let at = attach.resume_at;
@@ -386,6 +388,7 @@ impl ViewerPosition {
             }
             FromTerminal::Ended(exit) => {
                 let detail = "the command has ended".to_owned();
+                client.recorder.ended(ended(exit));
                 let exit = Some(ended(exit));
                 return Err(End::Closed(Closed { reason: Reason::Ended, detail, exit }));
             }
@@ -413,6 +416,7 @@ impl Client {
             match message {
                 Message::Binary(bytes) if bytes.is_empty() => {}
                 Message::Binary(bytes) => {
+                    self.recorder.input(&bytes);
                     if let Err(error) = self.input.push(bytes) {
                         return closed(Reason::Refused, error.to_string());
                     }

@@ -1,0 +1,108 @@
+//! The review of a confined space: who may read its [journal](knot_reconciler::journal), and how requests get there.
+
+mod diff;
+mod entries;
+mod file_changes;
+mod recorder;
+mod terminal_end;
+
+use futures_util::future::join_all;
+use knot_api::review::Review;
+use knot_core::{
+    clock::Timestamp,
+    id::{Id, ServerId},
+    model::Space,
+    names::Purpose,
+    replica::Doc,
+};
+use knot_reconciler::journal::{Kind, Line};
+use knot_server_monitoring::activity::notes::note_entry;
+use knot_server_state::{
+    access::{
+        Caller, Lookup,
+        permissions::{self, SpaceAction},
+    },
+    app::{App, Reachability, cluster::members},
+    auth::roles::Permission,
+    problem::{Code, Problem},
+};
+
+pub use self::recorder::Recorder;
+use crate::undo::bin::Bin;
+
+/// Maximum number of spaces in one review: the space itself, and those that it was copied or undeleted from.
+const MAX_SOURCES: usize = 4;
+
+/// Returns a space that the caller may review. It may be a deleted one.
+pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
+    let space = match Lookup::new(app).find(caller, key, Purpose::Reading) {
+        Err(problem) if problem.code == Code::NotFound => Bin::new(app, caller)
+            .space(key)
+            .map_err(|other| if other.code == Code::NotFound { problem } else { other })?,
+        found => found?,
+    };
+    permissions::check_space(caller, &space, &space.name, SpaceAction::Enter)?;
+    if space.owner() != caller.user {
+        note_entry(space.id(), &space.name);
+    }
+    Ok(space)
+}
+
+/// Collects the journal of a space from all servers, and asks the space for its diff. [`find`] returns the space.
+pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: bool) -> Review {
+    let (sources, servers) = (sources(app, space), members(app));
+    let mut parts = Vec::new();
+    for server in &servers {
+        parts.push(part(app, ServerId(server.id().uuid()), &sources));
+    }
+    let parts = join_all(parts).await;
+    let (mut lines, mut unreachable) = (Vec::new(), Vec::new());
+    for (server, part) in servers.iter().zip(parts) {
+        match part {
+            Some(part) => lines.extend(part),
+            None => unreachable.push(server.name.clone()),
+        }
+    }
+    // Guests and later owners get the files, but not what another user's token has sent.
+    let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
+    lines.retain(|line| {
+        reads_all || line.owner == caller.user || matches!(line.kind, Kind::Base | Kind::Gap)
+    });
+    let mut review = entries::arrange(lines);
+    (review.name, review.unreachable) = (space.name.clone(), unreachable);
+    review.has_gaps |= sources.len() > MAX_SOURCES;
+    if with_diff {
+        let found = diff::of(app, caller, space, review.base.as_deref()).await;
+        (review.diff, review.diff_problem) = found;
+    }
+    review
+}
+
+/// Returns the spaces whose work is in the files of a space, each with the time up to which that holds.
+fn sources(app: &App, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
+    let all = std::iter::successors(Some((space.id(), Timestamp(i64::MAX))), |&(id, until)| {
+        let space = app.replica.get(id).or_else(|| app.replica.deleted(id))?;
+        let original = space.original.map(|original| (original, space.created));
+        space.predecessor().map(|deleted| (deleted, until)).or(original)
+    });
+    all.take(MAX_SOURCES + 1).collect()
+}
+
+/// Returns the lines of one server, if it sends them all.
+async fn part(
+    app: &App,
+    server: ServerId,
+    sources: &[(Id<Space>, Timestamp)],
+) -> Option<Vec<Line>> {
+    let mut all = Vec::new();
+    for &(space, until) in sources.iter().take(MAX_SOURCES) {
+        let mut lines = match app.reachability(server) {
+            _ if server == app.replica.me() => app.journals.get()?.read(space).await.ok()?,
+            Reachability::Reachable => app.cluster.journal(server, space).await?,
+            Reachability::Unreachable { .. } => return None,
+        };
+        lines.retain(|line| line.at <= until || matches!(line.kind, Kind::End | Kind::Gap));
+        all.append(&mut lines);
+    }
+    Some(all)
+}

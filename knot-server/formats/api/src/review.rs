@@ -1,0 +1,98 @@
+//! The review of a confined space: its journal, and the changes in its checkout.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The work of a confined token in a space. The token or the space has chosen most strings: show them only as text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Review {
+    /// The space's name.
+    pub name: String,
+    /// The token's commands and their input, oldest first.
+    pub commands: Vec<ReviewEntry>,
+    /// The files that the token has changed through the API, but not those that its commands have changed.
+    pub files: Vec<ReviewEntry>,
+    /// The hosts and repositories that the gate has reached or refused.
+    pub hosts: Vec<ReviewEntry>,
+    /// The pushes that the gate has passed on or refused.
+    pub pushes: Vec<ReviewEntry>,
+    /// Whether entries were dropped, because of a limit or a failed write.
+    pub has_gaps: bool,
+    /// The names of the servers that have not sent their entries.
+    pub unreachable: Vec<String>,
+    /// The starting commit; null if it is unknown.
+    pub base: Option<String>,
+    /// The changes since that commit, including uncommitted ones. The space computes them, so they can be forged.
+    pub diff: Option<String>,
+    /// The reason why the diff is missing or incomplete.
+    pub diff_problem: Option<String>,
+}
+
+/// An observation of a server or of the gate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReviewEntry {
+    /// The time, by the observer's clock.
+    pub time: String,
+    /// The name of the confined token.
+    pub token: String,
+    /// The command line, input, path, host, repository or reference.
+    pub text: String,
+    /// Further facts, such as a command's directory or the reason for a refusal. For display only.
+    pub detail: String,
+    /// The result, such as `exit code 0`, `input`, `written`, `connected`, `accepted` or `refused`.
+    pub outcome: String,
+    /// The exit code of a command, or 128 plus its signal; null if no server has seen its end.
+    pub exit_code: Option<i32>,
+}
+
+impl Review {
+    /// Returns the lists with their headings.
+    pub fn sections(&self) -> [(&'static str, &[ReviewEntry]); 4] {
+        [
+            ("Pushes through the gate", self.pushes.as_slice()),
+            ("Hosts through the gate", self.hosts.as_slice()),
+            ("Written files", self.files.as_slice()),
+            ("Commands", self.commands.as_slice()),
+        ]
+    }
+
+    /// Returns a sentence for each reason why the lists are incomplete.
+    pub fn warnings(&self) -> Vec<String> {
+        let gaps = "Some entries were dropped, because there were too many or a write failed.";
+        let servers = self.unreachable.iter().map(|server| {
+            format!("{server} has not sent its entries. Try again when it is online and upgraded.")
+        });
+        servers.chain(self.has_gaps.then(|| gaps.to_owned())).collect()
+    }
+}
+
+/// Escapes the characters that could hide or reorder text on a screen. Line breaks and tabs remain.
+pub fn visible(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\n' | '\t' => shown.push(character),
+            '\u{61c}'
+            | '\u{200b}'..='\u{200f}'
+            | '\u{2028}'..='\u{202e}'
+            | '\u{2060}'..='\u{2069}'
+            | '\u{feff}'
+            | '\u{e0000}'..='\u{e007f}' => shown.extend(character.escape_default()),
+            _ if character.is_control() => shown.extend(character.escape_default()),
+            _ => shown.push(character),
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_character_hides_another() {
+        assert_eq!(super::visible("é\r\x1b[K\u{202e}\n"), "é\\r\\u{1b}[K\\u{202e}\n");
+    }
+}

@@ -1,0 +1,130 @@
+//! The files of journals: a directory for each space, with lines of JSON.
+//!
+//! Each section has its own limit, so that many commands cannot displace a push. Of a long section, the beginning and
+//! the end remain: one file is filled once, and two are rotated.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, OpenOptions},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::PathBuf,
+};
+
+use knot_core::{id::Id, model::Space};
+
+use super::line::{Kind, Line};
+
+/// The size from which a file gets no further line, in bytes.
+const PART_SIZE: u64 = 256 << 10;
+
+pub(super) struct Store {
+    directory: PathBuf,
+    /// The gaps that failed writes have left, until they can be written themselves.
+    gaps: BTreeMap<Id<Space>, Line>,
+}
+
+impl Store {
+    pub(super) fn new(directory: PathBuf) -> Self {
+        Self { directory, gaps: BTreeMap::new() }
+    }
+
+    pub(super) fn append(&mut self, space: Id<Space>, line: &Line) {
+        let gap = self.gaps.remove(&space);
+        let written = gap.iter().chain([line]).try_for_each(|line| self.write(space, line));
+        if let Err(error) = written {
+            if gap.is_none() {
+                tracing::warn!(%space, %error, "storing a space's journal failed");
+            }
+            self.gaps.insert(space, line.gap());
+        }
+    }
+
+    fn write(&self, space: Id<Space>, line: &Line) -> io::Result<()> {
+        let section = match line.kind {
+            Kind::Base => "base",
+            Kind::Command | Kind::Input | Kind::End => "commands",
+            Kind::File => "files",
+            Kind::Host => "hosts",
+            Kind::RefusedHost | Kind::RefusedPush => "refusals",
+            Kind::Push => "pushes",
+            Kind::Gap => "gap",
+        };
+        let directory = self.directory.join(space.to_string());
+        let [first, older, last] = [1, 2, 3].map(|n| directory.join(format!("{section}.{n}")));
+        let [first_size, last_size] =
+            [&first, &last].map(|path| fs::metadata(path).map_or(0, |file| file.len()));
+        if matches!(line.kind, Kind::Base | Kind::Gap) && first_size > 0 {
+            return Ok(());
+        }
+        if last_size >= PART_SIZE {
+            if older.exists() {
+                self.write(space, &line.gap())?;
+            }
+            fs::rename(&last, older)?;
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        let path = if first_size < PART_SIZE { first } else { last };
+        // The line break comes first, so that an interrupted write damages no later line.
+        let json = format!("\n{}", serde_json::to_string(line)?);
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(path)?
+            .write_all(json.as_bytes())
+    }
+
+    /// Returns the lines of a space, each section in its order. A damaged line becomes a gap.
+    pub(super) fn read(&self, space: Id<Space>) -> io::Result<Vec<Line>> {
+        let mut lines = Vec::from_iter(self.gaps.get(&space).cloned());
+        let files = match fs::read_dir(self.directory.join(space.to_string())) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(lines),
+            files => files?,
+        };
+        let mut paths = files.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
+        paths.sort();
+        for path in paths {
+            let bytes = fs::read(path)?;
+            let all = bytes.split(|byte| *byte == b'\n').filter(|json| !json.is_empty());
+            lines.extend(all.map(|json| serde_json::from_slice::<Line>(json).unwrap_or_default()));
+        }
+        Ok(lines)
+    }
+
+    pub(super) fn remove_if(&mut self, is_gone: impl Fn(Id<Space>) -> bool) {
+        self.gaps.retain(|space, _| !is_gone(*space));
+        for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().parse::<Id<Space>>().is_ok_and(&is_gone)
+                && let Err(error) = fs::remove_dir_all(entry.path())
+            {
+                tracing::warn!(journal = %entry.path().display(), %error, "removing a journal failed");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_commands_leave_a_gap_and_displace_nothing_else() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut store, space) = (Store::new(directory.path().to_owned()), Id::default());
+        let line =
+            |kind, text: &str| Line::default().with(kind, text.to_owned(), "x".repeat(4_000), "");
+        for (kind, text) in [(Kind::Base, "first"), (Kind::Base, "second"), (Kind::Push, "fix")] {
+            store.append(space, &line(kind, text));
+        }
+        for n in 0..400 {
+            store.append(space, &line(Kind::Command, &n.to_string()));
+        }
+        let lines = store.read(space).unwrap();
+        let has = |text: &str| lines.iter().any(|line| line.text == text);
+        assert!(["first", "fix", "0", "399"].into_iter().all(has) && !has("second"));
+        assert!(lines.len() < 200 && lines.iter().any(|line| line.kind == Kind::Gap));
+        store.remove_if(|_| true);
+        assert!(store.read(space).unwrap().is_empty());
+    }
+}

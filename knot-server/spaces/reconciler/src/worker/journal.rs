@@ -1,0 +1,76 @@
+//! Writes the home's part of a confined space's journal: the starting commit, and the reports of the gate.
+
+use std::{collections::HashSet, sync::Arc};
+
+use futures_util::StreamExt as _;
+use knot_core::{id::Id, model::Space};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{RETRY_DELAY, Worker, decide::Observation};
+use crate::{
+    drivers::{Gates, Instance},
+    journal::{Journals, Kind, Line},
+};
+
+/// A worker's progress with the journal.
+#[derive(Default)]
+pub(super) struct JournalWatch {
+    has_base: bool,
+    gate: Option<(Instance, AbortOnDropHandle<()>)>,
+}
+
+impl Worker {
+    /// Adds new observations to the journal, if the space is confined. Call it after [`Worker::watch_gate`].
+    pub(super) fn keep_journal(&mut self, seen: &Observation) {
+        let (id, replica) = (self.space, &self.context.replica);
+        let space = replica.get(id).or_else(|| replica.deleted(id));
+        let Some(about) = space.and_then(|space| Line::about(replica, &space)) else {
+            self.journal.gate = None;
+            return;
+        };
+        let journals = self.context.journals.clone();
+        if !self.journal.has_base
+            && let Some(workspace) = &seen.status.workspace
+            && let Some(commit) = workspace.head.as_ref().and_then(|head| head.commit.clone())
+        {
+            journals.add(id, about.with(Kind::Base, commit, String::new(), ""));
+            self.journal.has_base = true;
+        }
+        let running = seen.running_instance();
+        self.journal.gate.take_if(|(followed, _)| running.is_none_or(|(_, now)| *now != *followed));
+        if let (None, Some(_), Some((platform, instance))) =
+            (&self.journal.gate, &self.gate, running)
+            && let Some(driver) = self.context.engines.driver(*platform)
+        {
+            let (driver, followed) = (Arc::clone(driver), instance.clone());
+            let task = tokio::spawn(async move {
+                if let Some(gates) = driver.gates() {
+                    follow(gates, &followed, &journals, id, &about).await;
+                }
+            });
+            self.journal.gate = Some((instance.clone(), AbortOnDropHandle::new(task)));
+        }
+    }
+}
+
+/// Stores each report once. A gate's output begins with the earlier ones, whose number the gate limits.
+async fn follow(
+    gates: &dyn Gates,
+    instance: &Instance,
+    journals: &Journals,
+    space: Id<Space>,
+    about: &Line,
+) {
+    let stored = journals.read(space).await.unwrap_or_default();
+    let mut known: HashSet<_> = stored.into_iter().map(|line| line.id).collect();
+    loop {
+        let mut reports = gates.reports(instance);
+        while let Some(output) = reports.next().await {
+            if let Some(line) = about.with_report(&output).filter(|line| known.insert(line.id)) {
+                journals.add(space, line);
+            }
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
