@@ -9,6 +9,7 @@ mod store;
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use knot_core::{
+    agent::gate_events::Event,
     id::Id,
     model::{SecretKind, Space},
     replica::Doc,
@@ -63,6 +64,15 @@ impl Journals {
         if is_first && let Ok(runtime) = Handle::try_current() {
             let inner = Arc::clone(&self.0);
             runtime.spawn_blocking(move || inner.flush());
+        }
+    }
+
+    /// Like [`Self::add`], for a fetch, push or refusal of this server's git gate. Ignores a space that is not confined.
+    pub fn add_event(&self, space: Id<Space>, event: Event) {
+        let replica = self.0.keyring.replica();
+        let found = replica.get(space).or_else(|| replica.deleted(space));
+        if let Some(about) = found.and_then(|found| Line::about(replica, &found)) {
+            self.add(space, about.with_event(event));
         }
     }
 

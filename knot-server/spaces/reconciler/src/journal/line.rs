@@ -98,7 +98,12 @@ impl Line {
     /// Like [`Self::with`], for a line of a gate's output. The same report always gets the same id.
     pub(crate) fn with_report(&self, output: &str) -> Option<Self> {
         let report: Report = serde_json::from_str(output.strip_prefix(PREFIX)?).ok()?;
-        let line = match report.event {
+        let id = Uuid::from_u64_pair(report.at.0.unsigned_abs(), report.number);
+        Some(Self { id, at: report.at, ..self.with_event(report.event) })
+    }
+
+    pub(super) fn with_event(&self, event: Event) -> Self {
+        match event {
             Event::Connected(to) => self.with(Kind::Host, to, String::new(), "connected"),
             Event::Fetched(url) => self.with(Kind::Host, url, String::new(), "fetched"),
             Event::Refused(to) => self.with(Kind::RefusedHost, to, String::new(), "refused"),
@@ -119,9 +124,7 @@ impl Line {
                 }
             }
             _ => self.gap(),
-        };
-        let id = Uuid::from_u64_pair(report.at.0.unsigned_abs(), report.number);
-        Some(Self { id, at: report.at, ..line })
+        }
     }
 
     pub(super) fn gap(&self) -> Self {
