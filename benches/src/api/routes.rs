@@ -40,7 +40,7 @@ const PAGES: &str = "/ /?sort=name /?q=space-1 /?status=Running /search?q=space-
     /servers/{server} /write-policy /variables /activity /users /users/{user} /groups /groups/{group} \
     /roles /providers /health /account/secrets /templates/{template}/secrets /host-policy /manual \
     /search?q=user /users?q=user-77 /users?role=admin /users?status=Active /volumes?q=other-77 \
-    /volumes?owner=admin /deleted?q=other-77";
+    /volumes?owner=admin /deleted?q=other-77 /spaces/{space}/review";
 /// Queries in addition to the routes of the API's description.
 const QUERIES: &str = "spaces?limit=50&sort=-created spaces?limit=50&filter=owner:owner-1 \
     spaces?limit=50&filter=template:plain spaces?filter=name:space-1 \

@@ -2,6 +2,7 @@
 
 mod mcp;
 mod outgoing;
+mod review;
 mod time;
 mod tokens;
 mod world;

@@ -152,6 +152,7 @@ impl Stage {
             if !self.is_away(self.spaces[space].home()) {
                 self.check_logs(server, space).await?;
                 self.check_inside(space).await?;
+                self.check_journal(server, space).await?;
             }
         }
         Ok(())
@@ -181,7 +182,9 @@ impl Stage {
                         continue;
                     }
                     let path = format!("/spaces/{}/backups/latest/directory", self.spaces[n].id);
+                    let review = format!("/spaces/{}/review", self.spaces[n].id);
                     let statuses = [
+                        self.client(token, server).get(&review).await.status.as_u16(),
                         self.enter(token, server, n).await.err().unwrap_or(101),
                         self.client(token, server).get(&path).await.status.as_u16(),
                     ];
@@ -198,6 +201,33 @@ impl Stage {
             }
         }
         Ok(())
+    }
+
+    /// Lets the token of a space run a command. Another server must show it to the admin, and none to the token.
+    async fn check_journal(&self, server: usize, n: Space) -> Result<(), String> {
+        let bot = (0..self.bots.len()).find(|bot| self.known_to(server).may_use(*bot, n));
+        let Some(bot) = bot.filter(|_| self.spaces[n].seen["observed"] == "running") else {
+            return Ok(());
+        };
+        let (token, script) = (&self.bots[bot], format!(": step {}", self.count));
+        if self.shell(token, server, n, &script).await.is_err() {
+            return Ok(());
+        }
+        let path = format!("/spaces/{}/review", self.spaces[n].id);
+        let status = self.client(token, server).get(&path).await.status;
+        ensure(!status.is_success(), || {
+            format!("the confined token {bot} reads the journal of #{n}")
+        })?;
+        let other = self.together().into_iter().find(|other| *other != server).unwrap_or(server);
+        let text = format!("sh -c '{script}'");
+        let is_shown = until(async || {
+            let review = self.look(other, &path).await?;
+            let mut commands = review["commands"].as_array().into_iter().flatten();
+            ensure(commands.any(|one| one["text"] == text && one["exit_code"] == 0), || {
+                format!("the journal of #{n} lacks {text}: {review}")
+            })
+        });
+        is_shown.await
     }
 
     /// Returns the marked files in a backup.

@@ -69,6 +69,8 @@ async fn run(
     allowed.map_err(|disabled| disabled.to_string())?;
     let open = Open::Exec(CommandSpec {
         command: Command::Program(["sh", "-ec", SCRIPT, "sh", base].map(str::to_owned).into()),
+        // An open page must not keep the space running.
+        unattended: true,
         job: Some(Job::limited_to(TIME_LIMIT.as_secs())),
         ..CommandSpec::default()
     });

@@ -37,5 +37,6 @@ async fn review_space(
 ) -> Result<WithToken<Json<Review>>, Problem> {
     let space = review::find(&app, &caller, &key)?;
     let found = review::read(&app, &caller, &space, !no_diff).await;
-    Ok(caller.answer(Json(found), &document_token(&space)))
+    let token = app.replica.get(space.id()).map(|live| document_token(&live));
+    Ok(caller.answer(Json(found), &token.unwrap_or_default()))
 }

@@ -1,0 +1,119 @@
+//! The review of a confined space: its journal, its diff, and the fetch of its branch.
+
+use std::process::Command;
+
+use futures_util::{SinkExt as _, StreamExt as _};
+use knot_core::{
+    agent::{Exit, FromAgent, Open, ToAgent},
+    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
+};
+use knot_reconciler::journal::Journals;
+use knot_test_support::{commands::describe, wait::eventually};
+use serde_json::{Value, json};
+use tokio_tungstenite::tungstenite::Message;
+
+use super::world::{ENTRANCE, HOME, World};
+use crate::{
+    api::fixture::{fetch, start_server, within},
+    machine::fixture::output,
+};
+
+#[tokio::test]
+async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
+    let server = start_server().await;
+    let (directory, keyring) =
+        (server.directory.path().join("journals"), server.app.keys.keyring().clone());
+    server.app.journals.get_or_init(|| Journals::new(directory, keyring));
+    let root = server.root().await;
+    root.apply("name: sandbox\nplatform: docker\nimage: x\noutgoing: none\n").await.ok();
+    let secret =
+        json!({"name": "CLOUD", "kind": "variable", "value": "it's-hidden", "scope": ["*"]});
+    root.post("/me/secrets", secret).await.ok();
+    let token = json!({"name": "bot", "confined": {"templates": ["sandbox"]}});
+    let mut bot = root.clone();
+    bot.token = root.post("/me/tokens", token).await.ok()["secret"].as_str().map(str::to_owned);
+    let id = bot.create_space("box", "sandbox").await;
+
+    // The owner's own command is not recorded.
+    for client in [&bot, &root] {
+        let mut socket = client.socket("/spaces/box/exec").await;
+        let open = json!({"command": ["echo", "<marquee> it's-hidden"]});
+        socket.send(Message::text(open.to_string())).await.unwrap();
+        let (_, mut agent) = server.agents.next_session().await;
+        let _: Option<Open> = within(read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap();
+        for piece in ["say it's-", "hidden"] {
+            socket.send(Message::binary(piece.as_bytes().to_vec())).await.unwrap();
+            let _: Option<ToAgent> = within(read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap();
+        }
+        write_frame(&mut agent, &FromAgent::Exit(Exit::Code(3)), MAX_AGENT_FRAME).await.unwrap();
+        while !within(socket.next()).await.unwrap().unwrap().is_text() {}
+    }
+    bot.get("/spaces/box/review").await.problem("forbidden");
+    let log = root.get("/activity?action=create-space").await.ok();
+    let objects = log["entries"][0]["objects"].as_array().unwrap();
+    assert!(objects.iter().any(|object| object["name"] == "bot"), "{log}");
+
+    let (stranger, browser) =
+        (server.create_user("anna").await, server.sign_in_browser("root").await);
+    let path = format!("/spaces/{id}/review");
+    for is_deleted in [false, true] {
+        if is_deleted {
+            assert!(bot.delete("/spaces/box").await.status.is_success());
+        }
+        let review = root.get("/spaces/box/review").await.ok();
+        let commands = review["commands"].as_array().unwrap().iter();
+        let found = commands.map(|one| json!([one["token"], one["text"], one["exit_code"]]));
+        assert_eq!(
+            Value::from_iter(found),
+            json!([["bot", "echo '<marquee> ***'", 3], ["bot", "say ***", null]])
+        );
+        stranger.get(&path).await.problem("not_found");
+        let request = browser.http.get(format!("http://{}{path}", server.address));
+        let page = fetch(request.header("cookie", &browser.cookies)).await.text;
+        assert!(page.contains("exit code 3") && !page.contains("<marquee>"), "{page}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_owner_reviews_and_fetches_the_work() {
+    let Some(mut world) = World::start("docker") else { return };
+    world.forge.commit("team/app", &[("answer", "41\n")]);
+    let (app, bot) =
+        (world.repository("team/app"), world.confined_token("bot", "--template sandbox"));
+    world.knot_as(&bot, &format!("space create box --template sandbox --repo {app} --start"));
+    let review = |world: &World, server| world.cluster.get(server, "/spaces/box/review").ok();
+    eventually("the starting commit", || review(&world, HOME)["base"].as_str().map(drop));
+    let script = "echo 42 >answer; git commit -qam Mend; echo fresh >new; curl -s http://other.example; exit 3";
+    output(world.command(&bot).args(["space", "exec", "box", "--", "sh", "-c", script]));
+    let clone = tempfile::tempdir().unwrap();
+    let note = clone.path().join("note");
+    std::fs::write(&note, "text").unwrap();
+    world.knot_as(&bot, &format!("cp {} box:/tmp/note", note.display()));
+
+    let has = |list: &Value, text: &str, outcome: &str| {
+        let mut entries = list.as_array().unwrap().iter();
+        entries.any(|one| one["text"].as_str().unwrap().contains(text) && one["outcome"] == outcome)
+    };
+    for server in [HOME, ENTRANCE] {
+        let found = eventually("the report of the gate", || {
+            Some(review(&world, server))
+                .filter(|found| has(&found["hosts"], "other.example:80", "refused"))
+        });
+        assert!(has(&found["commands"], script, "exit code 3"), "{found}");
+        assert!(has(&found["files"], "/tmp/note", "written"), "{found}");
+    }
+    let shown = world.knot("space review box");
+    assert!(["| -41", "| +42", "| +fresh"].into_iter().all(|line| shown.contains(line)), "{shown}");
+
+    let git =
+        |arguments: &[&str]| output(Command::new("git").current_dir(clone.path()).args(arguments));
+    git(&["init"]);
+    let mut knot = world.command(&world.cluster.token());
+    let fetched = output(knot.current_dir(clone.path()).args(["space", "fetch", "box"]));
+    assert!(fetched.status.success(), "{}", describe(&fetched));
+    assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"42\n");
+
+    world.cluster.kill(ENTRANCE);
+    assert_eq!(review(&world, HOME)["unreachable"].as_array().unwrap().len(), 1);
+}
