@@ -61,17 +61,10 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Returns the user name that goes with a token: its secret's, the address's, or the host's usual one.
+/// Returns the user name that goes with a token for git's description of a credential.
 fn user_name<'a>(input: &'a str, token: &'a Token) -> &'a str {
-    let usual = match &*attribute(input, "host").unwrap_or_default().to_ascii_lowercase() {
-        // An access token belongs to no account, but Bitbucket's addresses always name one.
-        "bitbucket.org" if token.password.starts_with("ATCT") => return "x-token-auth",
-        "bitbucket.org" => "x-bitbucket-api-token-auth",
-        "gitlab.com" => "oauth2",
-        _ => "x-access-token",
-    };
-    let named = [token.user.as_str(), attribute(input, "username").unwrap_or_default()];
-    named.into_iter().find(|user| !user.is_empty()).unwrap_or(usual)
+    let host = attribute(input, "host").unwrap_or_default();
+    token.user_for(host, attribute(input, "username").unwrap_or_default())
 }
 
 fn attribute<'a>(input: &'a str, name: &str) -> Option<&'a str> {

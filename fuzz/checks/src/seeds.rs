@@ -53,6 +53,7 @@ pub fn write(corpus: &Path) -> io::Result<()> {
         ("dockerfile", devcontainer::dockerfiles()),
         ("features", devcontainer::metadata()),
         ("gelf", text::gelf_messages()),
+        ("git_push", crate::targets::git_push::seeds()),
         ("input", text::inputs()),
         ("join_token", join_tokens()),
         ("membership", datagrams()),

@@ -8,6 +8,7 @@ pub mod compose;
 pub mod devcontainer;
 pub mod dockerfile;
 pub mod features;
+pub mod git_push;
 pub mod input;
 pub mod join_token;
 pub mod log_messages;

@@ -132,12 +132,14 @@ impl Runner {
     }
 }
 
-/// Returns the last lines of an output, or the advice of knot's credential program if it has given any.
+/// Returns the last lines of an output, or the advice of knot's credential program or git gate.
 fn summary(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let lines =
         || text.lines().filter_map(|line| line.rsplit('\r').find(|part| !part.trim().is_empty()));
-    if let Some(advice) = lines().rev().find_map(|line| line.strip_prefix("knot: ")) {
+    if let Some(advice) =
+        lines().rev().find_map(|line| line.trim_start_matches("remote: ").strip_prefix("knot: "))
+    {
         return excerpt(advice.as_bytes());
     }
     let mut last: Vec<_> = lines().rev().take(MAX_SUMMARY_LINES).collect();

@@ -6,7 +6,7 @@ use knot_fuzz::{observers, seeds, targets::*};
 
 type Check = fn(&[u8]);
 
-const TARGETS: [(&str, Check); 20] = [
+const TARGETS: [(&str, Check); 21] = [
     ("agent_frame", agent_frame::check),
     ("causality_token", |input| causality_token::check(text(input))),
     ("cbor", cbor::check),
@@ -16,6 +16,7 @@ const TARGETS: [(&str, Check); 20] = [
     ("dockerfile", dockerfile::check),
     ("features", features::check),
     ("gelf", log_messages::check_gelf),
+    ("git_push", git_push::check),
     ("input", input::check),
     ("join_token", |input| join_token::check(text(input))),
     ("membership", membership::check),

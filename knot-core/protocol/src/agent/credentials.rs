@@ -89,6 +89,20 @@ pub struct Token {
     pub password: String,
 }
 
+impl Token {
+    /// Returns the user name that goes with it: its secret's, the address's, or the host's usual one.
+    pub fn user_for<'a>(&'a self, host: &str, of_address: &'a str) -> &'a str {
+        let usual = match &*host.to_ascii_lowercase() {
+            // An access token belongs to no account, but Bitbucket's addresses always name one.
+            "bitbucket.org" if self.password.starts_with("ATCT") => return "x-token-auth",
+            "bitbucket.org" => "x-bitbucket-api-token-auth",
+            "gitlab.com" => "oauth2",
+            _ => "x-access-token",
+        };
+        [self.user.as_str(), of_address].into_iter().find(|user| !user.is_empty()).unwrap_or(usual)
+    }
+}
+
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Token").field("name", &self.name).finish_non_exhaustive()

@@ -1,9 +1,12 @@
-//! The start of each HTTP client of a server: its proxy and its CAs.
+//! The start of each HTTP client of a server: its proxy, its CAs, and the addresses of its host.
 
-use std::sync::Arc;
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::Arc,
+};
 
 use knot_input::outbound::{Outbound, Proxy};
-use reqwest::{Certificate, ClientBuilder};
+use reqwest::{Certificate, ClientBuilder, Url};
 
 /// Web application firewalls block requests without this header.
 const USER_AGENT: &str = concat!("knot-server/", env!("CARGO_PKG_VERSION"));
@@ -31,7 +34,7 @@ fn routed(outbound: Arc<Outbound>) -> ClientBuilder {
 
 /// Returns the remedy for a failed request, if a proxy or a missing CA can be its cause.
 pub fn advice(outbound: &Outbound, error: &reqwest::Error) -> Option<String> {
-    let url = error.url().map(reqwest::Url::as_str).unwrap_or_default();
+    let url = error.url().map(Url::as_str).unwrap_or_default();
     match error.status() {
         Some(status) => outbound.advice_on_status(url, status.as_u16()),
         None => outbound.advice(url, &knot_core::with_causes(error)),
@@ -41,4 +44,48 @@ pub fn advice(outbound: &Outbound, error: &reqwest::Error) -> Option<String> {
 /// Appends the remedy to a message, if there is one.
 pub fn with_advice(message: String, advice: Option<String>) -> String {
     advice.into_iter().fold(message, |message, advice| format!("{message}; {advice}"))
+}
+
+fn literal_address(url: &Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
+}
+
+pub(crate) fn is_loopback(url: &Url) -> bool {
+    url.host_str() == Some("localhost")
+        || literal_address(url).is_some_and(|address| address.is_loopback())
+}
+
+/// Returns the addresses of a URL's host; none if the look-up fails.
+pub(crate) async fn resolve(url: &Url) -> Vec<SocketAddr> {
+    if let Some(address) = literal_address(url) {
+        return vec![(address, 0).into()];
+    }
+    let found = tokio::net::lookup_host((url.host_str().unwrap_or_default(), 0)).await;
+    found.map(Iterator::collect).unwrap_or_default()
+}
+
+/// Returns whether an address belongs to the internet, and not to a machine or its own networks.
+pub(crate) fn is_public(address: IpAddr) -> bool {
+    let embedded = |high: u16, low: u16| {
+        is_public(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into())
+    };
+    match address.to_canonical() {
+        IpAddr::V4(address) => !matches!(
+            address.octets(),
+            [0 | 10 | 127 | 224..=255, ..]
+                | [100, 64..=127, ..]
+                | [169, 254, ..]
+                | [172, 16..=31, ..]
+                | [192, 168, ..]
+                | [192, 0, 0, _]
+                | [198, 18..=19, ..]
+        ),
+        IpAddr::V6(address) => match address.segments() {
+            // NAT64 and 6to4 lead to an IPv4 address.
+            [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => embedded(high, low),
+            // Teredo hides one.
+            [0x2001, 0, ..] => false,
+            [first, ..] => (0x2000..0x4000).contains(&first),
+        },
+    }
 }

@@ -1,8 +1,10 @@
 //! The secrets and settings that a space gets from its owner and its template.
 //!
 //! The home passes on variables at a start, and keeps registry logins to itself. Tokens and
-//! signatures are [requested](answer) one at a time, from any server.
+//! signatures are [requested](answer) one at a time, from any server. The [git gate](git) uses a token
+//! without handing it out.
 
+pub mod git;
 pub mod parameters;
 mod repairs;
 mod requests;
@@ -20,7 +22,7 @@ use knot_core::{
 pub(crate) use self::requests::serve_builder;
 pub use self::{
     repairs::remove_ended_consents,
-    requests::{RequestRate, answer, serve},
+    requests::{RequestRate, answer, serve, serve_with_git},
     scope::{Holder, Reach, in_scope, is_void},
 };
 use crate::{confinement, drivers::RegistryAuth};
@@ -83,13 +85,18 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
         || confinement::token_of(replica, space).is_some_and(|token| token.dotfiles);
     grants.dotfiles =
         owner.and_then(User::valid_dotfiles).filter(|_| gets_dotfiles).map(str::to_owned);
+    let gated: Vec<String> = confinement::token_of(replica, space)
+        .map(|token| token.repositories.keys().cloned().collect())
+        .unwrap_or_default();
     grants.git = GitSettings {
         name: owner.map(User::author_name).unwrap_or_default(),
         email: owner.map(User::author_email).unwrap_or_default(),
         known_hosts: template.known_hosts.clone(),
         has_credentials: grants.has_credentials
             || space.repository.is_some()
-            || grants.dotfiles.is_some(),
+            || grants.dotfiles.is_some()
+            || !gated.is_empty(),
+        gated,
     };
     grants
 }

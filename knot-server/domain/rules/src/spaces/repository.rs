@@ -11,9 +11,9 @@ use knot_core::{
 };
 use knot_input::{
     Invalid,
-    repository::{self as input, Prefix, Url},
+    repository::{self as input, Url},
 };
-use knot_reconciler::drivers::Platform;
+use knot_reconciler::{drivers::Platform, secrets::git::specificity};
 use knot_server_state::{
     access::{Caller, Lookup, permissions},
     app::App,
@@ -69,12 +69,6 @@ fn optional(
 
 fn invalid(field: &str, error: &Invalid) -> Problem {
     Problem::new(Code::InvalidValue, error.to_string()).of_field(field)
-}
-
-/// Returns how closely a template names a repository; `None` if it does not allow it.
-fn specificity(template: &Template, url: &Url) -> Option<usize> {
-    let prefixes = template.repositories.iter().filter_map(|prefix| Prefix::parse(prefix).ok());
-    prefixes.filter(|prefix| prefix.covers(url)).map(|prefix| prefix.specificity()).max()
 }
 
 /// Returns the templates from which the caller may create a space of a repository, the best first:

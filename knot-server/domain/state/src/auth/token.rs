@@ -99,6 +99,10 @@ pub async fn create_any_token(
             token.set(Token::confined, true);
             limits.templates.iter().for_each(|template| token.insert(Token::templates, template));
             limits.secrets.iter().for_each(|secret| token.insert(Token::secrets, secret));
+            for (url, secret) in &limits.repositories {
+                token.put(Token::repositories, url, *secret);
+            }
+            limits.push.iter().for_each(|branch| token.insert(Token::push, branch));
             token.set_sparse(Token::max_spaces, limits.max_spaces);
             token.set_sparse(Token::ttl, limits.ttl);
             token.set_sparse(Token::dotfiles, limits.dotfiles);

@@ -1,7 +1,7 @@
 //! Forwards connections from one space to another. The first space's agent opens a stream, and this
 //! server connects it to the agent of the other space, if the owner may use both.
 //!
-//! An agent's requests for credentials arrive in the same way, and go to [`knot_reconciler::secrets`].
+//! An agent's requests for credentials and for the git gate arrive in the same way, and go to [`knot_reconciler::secrets`].
 
 use std::{iter::successors, sync::Arc, time::Duration};
 
@@ -53,7 +53,9 @@ async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
     let Ok(Ok(Some(Outgoing { port }))) = request else { return };
     if port == credentials::ANNOUNCEMENT.port {
         let (obstacle, streams) = (obstacle(app, &call), (call.send, call.receive));
-        return secrets::serve(app.keys.keyring(), rate, call.space, obstacle, streams).await;
+        let (keyring, space) = (app.keys.keyring(), call.space);
+        let record = app.journals.get().map(|journals| journals.for_git(space));
+        return secrets::serve_with_git(keyring, rate, space, obstacle, streams, record).await;
     }
     let (reader, writer, to) = match open(app, &call, port).await {
         Ok(opened) => opened,

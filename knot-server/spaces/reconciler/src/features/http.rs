@@ -1,11 +1,7 @@
 //! Requests to hosts that a repository names. Such a host must not make the server reach anything
 //! else in its network, so this module follows redirects itself, and checks each address.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use knot_core::{
@@ -19,7 +15,11 @@ use reqwest::{
     redirect,
 };
 
-use crate::{drivers::Progress, failure::Failure, http_client};
+use crate::{
+    drivers::Progress,
+    failure::Failure,
+    http_client::{self, is_loopback, is_public, resolve},
+};
 
 /// Manifests of Features, and whatever else a URL has.
 const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, */*;q=0.5";
@@ -218,50 +218,6 @@ fn asked_delay(headers: &HeaderMap) -> Option<Duration> {
 pub(super) fn host(url: &Url) -> String {
     let name = url.host_str().unwrap_or_default();
     url.port().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"))
-}
-
-fn literal_address(url: &Url) -> Option<IpAddr> {
-    url.host_str()?.trim_matches(['[', ']']).parse().ok()
-}
-
-pub(super) fn is_loopback(url: &Url) -> bool {
-    url.host_str() == Some("localhost")
-        || literal_address(url).is_some_and(|address| address.is_loopback())
-}
-
-/// Returns the addresses of a URL's host; none if the look-up fails.
-async fn resolve(url: &Url) -> Vec<SocketAddr> {
-    if let Some(address) = literal_address(url) {
-        return vec![(address, 0).into()];
-    }
-    let found = tokio::net::lookup_host((url.host_str().unwrap_or_default(), 0)).await;
-    found.map(Iterator::collect).unwrap_or_default()
-}
-
-/// Returns whether an address belongs to the internet, and not to a machine or its own networks.
-pub(super) fn is_public(address: IpAddr) -> bool {
-    let embedded = |high: u16, low: u16| {
-        is_public(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into())
-    };
-    match address.to_canonical() {
-        IpAddr::V4(address) => !matches!(
-            address.octets(),
-            [0 | 10 | 127 | 224..=255, ..]
-                | [100, 64..=127, ..]
-                | [169, 254, ..]
-                | [172, 16..=31, ..]
-                | [192, 168, ..]
-                | [192, 0, 0, _]
-                | [198, 18..=19, ..]
-        ),
-        IpAddr::V6(address) => match address.segments() {
-            // NAT64 and 6to4 lead to an IPv4 address.
-            [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => embedded(high, low),
-            // Teredo hides one.
-            [0x2001, 0, ..] => false,
-            [first, ..] => (0x2000..0x4000).contains(&first),
-        },
-    }
 }
 
 fn unreachable_host(url: &Url, error: reqwest::Error) -> Failure {

@@ -79,7 +79,7 @@ impl Registries {
         }
         let name = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let mut base = Url::parse(&format!("https://{name}/v2/"))?;
-        if http::is_loopback(&base) {
+        if crate::http_client::is_loopback(&base) {
             // A server that expects TLS closes the connection, or answers 400.
             let plain = Url::parse(&format!("http://{name}/v2/"))?;
             match http.get(&plain, &plain, None).await {

@@ -11,8 +11,9 @@ use tokio::{
     net::TcpListener,
 };
 
-use super::{Fetcher, Package, archive::digest, http::is_public, unpack};
+use super::{Fetcher, Package, archive::digest, unpack};
 use crate::drivers::RegistryAuth;
+use crate::http_client::is_public;
 
 const METADATA: &str = r#"{"id": "tool"}"#;
 /// The login `anna:secret`.

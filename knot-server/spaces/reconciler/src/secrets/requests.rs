@@ -5,6 +5,7 @@
 use std::{
     cmp::Reverse,
     collections::HashMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,9 +24,10 @@ use knot_core::{
 use knot_input::repository::Url;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
-use tokio::time::timeout;
+use tokio::{io::join, time::timeout};
 
 use super::{
+    git::{self, Recorder},
     open,
     scope::{self, Reach},
 };
@@ -36,12 +38,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUESTS: u32 = 300;
 /// The period in which requests are counted.
 const RATE_PERIOD: Duration = Duration::from_secs(10);
+/// Maximum number of connections of one space to the git gate. Git LFS opens eight.
+const MAX_CONNECTIONS: usize = 32;
 /// Maximum number of requests of one builder that are served at once.
-const MAX_CONCURRENT: usize = 8;
+const MAX_CONCURRENT: usize = MAX_CONNECTIONS + 8;
 
 /// Counts the requests of each space, to limit them.
 #[derive(Debug, Default)]
-pub struct RequestRate(Mutex<Option<Period>>);
+pub struct RequestRate {
+    period: Mutex<Option<Period>>,
+    /// Each connection to the git gate holds a clone of its space's value.
+    connections: Mutex<HashMap<Id<Space>, Arc<()>>>,
+}
 
 #[derive(Debug)]
 struct Period {
@@ -52,12 +60,20 @@ struct Period {
 impl RequestRate {
     /// Counts a request, and returns whether it is within the limit.
     fn admits(&self, space: Id<Space>, now: Instant) -> bool {
-        let mut period = self.0.lock();
+        let mut period = self.period.lock();
         period.take_if(|period| now.duration_since(period.began) >= RATE_PERIOD);
         let period = period.get_or_insert_with(|| Period { began: now, requests: HashMap::new() });
         let count = period.requests.entry(space).or_default();
         *count = count.saturating_add(1);
         *count <= MAX_REQUESTS
+    }
+
+    /// Counts a connection to the git gate for as long as the result lives, if it is within the limit.
+    fn connect(&self, space: Id<Space>) -> Option<Arc<()>> {
+        let mut all = self.connections.lock();
+        all.retain(|_, count| Arc::strong_count(count) > 1);
+        let count = all.entry(space).or_default();
+        (Arc::strong_count(count) <= MAX_CONNECTIONS).then(|| Arc::clone(count))
     }
 }
 
@@ -68,27 +84,55 @@ pub async fn serve(
     rate: &RequestRate,
     space: Id<Space>,
     obstacle: Option<String>,
-    (mut send, mut receive): (SendStream, RecvStream),
+    streams: (SendStream, RecvStream),
 ) {
+    serve_with_git(keyring, rate, space, obstacle, streams, None).await;
+}
+
+/// Like [`serve`]. With a recorder, the stream can also become a connection to the [git gate](git).
+pub async fn serve_with_git(
+    keyring: &Keyring,
+    rate: &RequestRate,
+    space: Id<Space>,
+    obstacle: Option<String>,
+    (mut send, mut receive): (SendStream, RecvStream),
+    record: Option<Recorder>,
+) {
+    let denied = |why: &str| Reply::Denied { why: why.to_owned() };
+    let mut counted = None;
     let exchange = async {
         let request: Request = wire::read_frame(&mut receive, MAX_REQUEST).await.ok()??;
-        let reply = match obstacle {
+        let mut reply = match obstacle {
             Some(why) => Reply::Denied { why },
             None if rate.admits(space, Instant::now()) => answer(keyring, space, &request),
-            None => Reply::Denied {
-                why: "this space asks for credentials too often: try again in ten seconds"
-                    .to_owned(),
-            },
+            None => denied("this space asks for credentials too often: try again in ten seconds"),
         };
+        if matches!(reply, Reply::GitGate {}) {
+            counted = record.zip(rate.connect(space));
+            if counted.is_none() {
+                reply = denied("the git gate accepts no further connection now: try again later");
+            }
+        }
         wire::write_frame(&mut send, &reply, MAX_AGENT_FRAME).await.ok()?;
-        send.finish().ok()?;
-        send.stopped().await.ok()
+        if counted.is_none() {
+            send.finish().ok()?;
+            send.stopped().await.ok()?;
+        }
+        Some(())
     };
-    timeout(REQUEST_TIMEOUT, exchange).await.ok();
+    let replied = timeout(REQUEST_TIMEOUT, exchange).await;
+    if let (Ok(Some(())), Some((record, _count))) = (replied, counted) {
+        git::serve(keyring.clone(), space, join(receive, send), record).await;
+    }
 }
 
 /// Answers the requests of a space's builder, until its connection ends.
-pub(crate) async fn serve_builder(keyring: &Keyring, space: Id<Space>, connection: &Connection) {
+pub(crate) async fn serve_builder(
+    keyring: &Keyring,
+    space: Id<Space>,
+    connection: &Connection,
+    record: &Recorder,
+) {
     let rate = &RequestRate::default();
     let streams =
         stream::unfold((), |()| async move { Some((connection.accept_bi().await.ok()?, ())) });
@@ -96,7 +140,7 @@ pub(crate) async fn serve_builder(keyring: &Keyring, space: Id<Space>, connectio
         let first = wire::read_frame::<_, Outgoing>(&mut receive, MAX_REQUEST);
         let first = timeout(REQUEST_TIMEOUT, first).await;
         if matches!(first, Ok(Ok(Some(ANNOUNCEMENT)))) {
-            serve(keyring, rate, space, None, (send, receive)).await;
+            serve_with_git(keyring, rate, space, None, (send, receive), Some(record.clone())).await;
         }
     });
     served.await;
@@ -118,6 +162,9 @@ pub fn answer(keyring: &Keyring, space: Id<Space>, request: &Request) -> Reply {
         Wanted::Token { url } => asker.token(url),
         Wanted::Keys {} => asker.keys(),
         Wanted::Signature { key, data } => asker.signature(key, data),
+        Wanted::GitGate {} => {
+            git::admit(replica, space.id()).map(|_| Reply::GitGate {}).map_err(str::to_owned)
+        }
         _ => Err("this server does not know the request: upgrade it".to_owned()),
     };
     reply.unwrap_or_else(|why| Reply::Denied { why })
@@ -204,7 +251,7 @@ impl Asker<'_> {
         }
         if self.space.confined_to.is_some() {
             return "a confined space gets only the secrets that its token lists; the owner can create a token \
-                    with `--secret NAME`"
+                    with `--repo URL`, which needs an upgraded home, or with `--secret NAME`"
                 .to_owned();
         } else if !allows(Reach::of_owner(self.space), is_cloning) {
             return format!(
@@ -248,5 +295,10 @@ mod tests {
         assert!(!rate.admits(greedy, now + RATE_PERIOD / 2));
         assert!(rate.admits(other, now + RATE_PERIOD / 2));
         assert!(rate.admits(greedy, now + RATE_PERIOD));
+
+        let open: Vec<_> = (0..MAX_CONNECTIONS).map(|_| rate.connect(greedy).unwrap()).collect();
+        assert!(rate.connect(greedy).is_none() && rate.connect(other).is_some());
+        drop(open);
+        assert!(rate.connect(greedy).is_some());
     }
 }

@@ -85,7 +85,8 @@ impl Setup<'_> {
     ) -> T {
         let credentials = async {
             let (keyring, connection) = (self.context.net.keyring(), &builder.helper.connection);
-            secrets::serve_builder(keyring, self.space.id(), connection).await;
+            let record = self.context.journals.for_git(self.space.id());
+            secrets::serve_builder(keyring, self.space.id(), connection, &record).await;
             std::future::pending().await
         };
         tokio::select! {

@@ -1,0 +1,109 @@
+//! Decides what a space may do with a repository now, from this server's replica.
+
+use std::cmp::Reverse;
+
+use knot_core::{
+    agent::credentials,
+    id::Id,
+    model::{Secret, SecretKind, Space, Template, Token, User},
+    replica::{Doc, Replica},
+    secrets::Keyring,
+};
+use knot_input::repository::{Prefix, Url};
+use knot_rights::{grants_hold, may_use_template};
+
+use crate::{
+    confinement,
+    secrets::{
+        open,
+        scope::{self, Holder, Reach, is_void},
+    },
+};
+
+/// The right to use one repository.
+pub(super) struct Access {
+    /// The address as the owner has named it.
+    pub(super) url: Url,
+    pub(super) login: credentials::Token,
+    pub(super) template: Doc<Template>,
+    /// The branches that the space may push to, or why there are none.
+    pub(super) branches: Result<Vec<String>, &'static str>,
+}
+
+/// Returns a user's git tokens for a repository, the best first.
+pub fn tokens_for(replica: &Replica, user: Id<User>, url: &Url) -> Vec<Doc<Secret>> {
+    let mut tokens = Holder::User(user).secrets(replica);
+    tokens.retain(|secret| {
+        secret.secret_kind == Some(SecretKind::Token)
+            && !is_void(replica, secret)
+            && scope::specificity(secret, url).is_some()
+    });
+    tokens.sort_by_cached_key(|secret| Reverse((scope::specificity(secret, url), secret.id())));
+    tokens
+}
+
+/// Returns how closely a template names a repository: 0 for `*`, and `None` if it does not allow it.
+pub fn specificity(template: &Template, url: &Url) -> Option<usize> {
+    let prefixes = template.repositories.iter().filter_map(|prefix| Prefix::parse(prefix).ok());
+    prefixes.filter(|prefix| prefix.covers(url)).map(|prefix| prefix.specificity()).max()
+}
+
+/// Returns a space and its confined token, or why it may not use the gate at all.
+pub(crate) fn admit(
+    replica: &Replica,
+    space: Id<Space>,
+) -> Result<(Doc<Space>, Doc<Token>), &'static str> {
+    let space = replica.get(space).ok_or("this space was deleted")?;
+    if space.confined_to.is_none() {
+        return Err(
+            "this space is no longer confined: restart it, so that git leaves the git gate",
+        );
+    }
+    let may_lend = replica.get(space.owner()).is_some_and(|owner| owner.disabled.is_empty())
+        && grants_hold(replica, &space)
+        && space.shared_with().next().is_none();
+    let token = confinement::token_of(replica, &space).filter(|_| may_lend).ok_or(
+        "the confined token of this space is no longer valid: its owner can continue with `knot space take-over`",
+    )?;
+    Ok((space, token))
+}
+
+impl Access {
+    pub(super) fn of(keyring: &Keyring, space: Id<Space>, wanted: &Url) -> Result<Self, String> {
+        let replica = keyring.replica();
+        let (space, token) = admit(replica, space)?;
+        let mut named =
+            token.repositories.iter().filter_map(|(url, id)| Some((Url::parse(url).ok()?, *id)));
+        let (url, secret) = named.find(|(url, _)| url.same_repository(wanted)).ok_or_else(|| {
+            format!("this space may not use {wanted}: its owner can allow that with `knot token create --repo`")
+        })?;
+        let template = replica.get(space.template).filter(|template| {
+            may_use_template(replica, token.user, template) && specificity(template, &url).is_some()
+        });
+        let template = template.ok_or_else(|| {
+            format!("the template of this space does not allow {url}: ask an admin to check its `repositories` and `groups`")
+        })?;
+        let secret =
+            tokens_for(replica, token.user, &url).into_iter().find(|one| one.id() == secret);
+        let secret = secret.ok_or_else(|| {
+            format!("the git token for {url} is gone: the owner must add one, and repeat `knot token create`")
+        })?;
+        let branches = if Reach::of_owner(&space) != Reach::Always {
+            let why = "a space of a pull request or a commit can only fetch its own repository: create one from a branch";
+            scope::url_of(&space).filter(|own| own.same_repository(&url)).ok_or(why)?;
+            Err(why)
+        } else if token.push.is_empty() {
+            Err(
+                "this space may not push: its owner can allow branches with `knot token create --push`",
+            )
+        } else {
+            Ok(token.push.iter().cloned().collect())
+        };
+        let password =
+            open(keyring, &secret).and_then(|value| value.expose_text().map(str::to_owned));
+        let password = password.ok_or("this server cannot open the git token: try again")?;
+        let login =
+            credentials::Token { name: secret.name.clone(), user: secret.login.clone(), password };
+        Ok(Self { url, login, template, branches })
+    }
+}

@@ -1,0 +1,219 @@
+//! Requests to git hosts, and to their storage for Git LFS.
+//!
+//! Users name these hosts, so each address is checked. A space gets no header and no error page of a host,
+//! because both can repeat the token.
+
+use std::{net::SocketAddr, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Body as _, Frame, Incoming};
+use knot_core::{model::Template, with_causes};
+use knot_gate::is_reserved;
+use knot_input::{outbound, repository};
+use parking_lot::Mutex;
+use reqwest::{
+    Body, Client, Method, RequestBuilder, Response, StatusCode, Url,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+    redirect,
+};
+
+use super::access::{Access, specificity};
+use crate::http_client::{self, is_loopback, is_public, resolve, with_advice};
+
+/// Some hosts speak git's protocol only with clients whose name begins like this.
+const USER_AGENT: &str = concat!("git/2 (knot-server/", env!("CARGO_PKG_VERSION"), ")");
+/// How long a host may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of clients that one connection of git keeps.
+const MAX_CLIENTS: usize = 4;
+/// Maximum size of a body that is read into memory, in bytes.
+const MAX_BODY: usize = 1 << 20;
+
+/// Why a request fails: a status, and a message that git shows.
+pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+
+impl Refusal {
+    pub(super) fn denied(why: impl Into<String>) -> Self {
+        Self(StatusCode::FORBIDDEN, why.into())
+    }
+
+    pub(super) fn failed(why: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_GATEWAY, why.into())
+    }
+}
+
+/// The clients of one connection of git: by origin, and by whether that may have a private address.
+#[derive(Default)]
+pub(super) struct Hosts(Mutex<Vec<((String, bool), Client)>>);
+
+impl Hosts {
+    /// Begins a request with the owner's token.
+    pub(super) async fn signed(
+        &self,
+        access: &Access,
+        method: Method,
+        url: &str,
+    ) -> Result<RequestBuilder, Refusal> {
+        let is_own = is_own(access, &parse(url)?);
+        let request = self.unsigned(access, method, url).await?;
+        let user = access.login.user_for(access.url.host(), "");
+        // The token never goes to another host.
+        Ok(if is_own { request.basic_auth(user, Some(&access.login.password)) } else { request })
+    }
+
+    /// Begins a request without credentials.
+    pub(super) async fn unsigned(
+        &self,
+        access: &Access,
+        method: Method,
+        url: &str,
+    ) -> Result<RequestBuilder, Refusal> {
+        let url = parse(url)?;
+        let origin = url.origin().ascii_serialization();
+        let is_named = match is_own(access, &url) {
+            true => names(&access.template, &access.url),
+            false => repository::Url::parse(&format!("{origin}/lfs"))
+                .is_ok_and(|storage| names(&access.template, &storage)),
+        };
+        let key = (origin, is_named);
+        let known = self.0.lock().iter().find(|one| one.0 == key).map(|one| one.1.clone());
+        if let Some(client) = known {
+            return Ok(client.request(method, url));
+        }
+        let client = connect(&url, is_named).await?;
+        let mut clients = self.0.lock();
+        clients.truncate(MAX_CLIENTS - 1);
+        clients.push((key, client.clone()));
+        Ok(client.request(method, url))
+    }
+}
+
+fn parse(url: &str) -> Result<Url, Refusal> {
+    Url::parse(url).map_err(|_| Refusal::failed("an address of the git host is not valid"))
+}
+
+fn is_own(access: &Access, url: &Url) -> bool {
+    Url::parse(&access.url.to_string()).is_ok_and(|own| own.origin() == url.origin())
+}
+
+/// Returns whether a template allows an address by more than `*`.
+fn names(template: &Template, url: &repository::Url) -> bool {
+    specificity(template, url).is_some_and(|length| length > 0)
+}
+
+async fn connect(url: &Url, is_named: bool) -> Result<Client, Refusal> {
+    let addresses = resolve(url).await;
+    if let Some(why) = obstacle(url, &addresses, is_named) {
+        return Err(Refusal::denied(format!("{} {why}", url.origin().ascii_serialization())));
+    }
+    let builder = http_client::builder(outbound::current(), url.as_str())
+        .user_agent(USER_AGENT)
+        .redirect(redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http1_only()
+        // A second look-up could give another answer.
+        .resolve_to_addrs(url.host_str().unwrap_or_default(), &addresses);
+    // Reading the machine's certificates blocks.
+    let built = tokio::task::spawn_blocking(|| builder.build()).await;
+    built.map_err(|error| Refusal::failed(error.to_string()))?.map_err(unreachable_host)
+}
+
+/// Returns why the gate does not connect to a host. A name that only a proxy can resolve has no addresses.
+fn obstacle(url: &Url, addresses: &[SocketAddr], is_named: bool) -> Option<&'static str> {
+    let is_open = url.scheme() == "https"
+        && !addresses.is_empty()
+        && addresses.iter().all(|one| is_public(one.ip()));
+    if !is_loopback(url) && addresses.iter().any(|one| is_reserved(one.ip())) {
+        Some("has an address that no space may connect to")
+    } else if is_named || is_open {
+        None
+    } else {
+        Some(
+            "is not a public HTTPS host: check its name, or ask an admin to add it to `repositories` of the template",
+        )
+    }
+}
+
+/// Adds a body to a request, without holding it in memory. `first` is the part that was already read.
+pub(super) fn with_body(request: RequestBuilder, first: Bytes, rest: Incoming) -> RequestBuilder {
+    let request = match rest.size_hint().exact() {
+        Some(left) => request.header(CONTENT_LENGTH, left.saturating_add(first.len() as u64)),
+        None => request,
+    };
+    let chunks = stream::iter([Ok::<_, hyper::Error>(first)]).chain(rest.into_data_stream());
+    request.body(Body::wrap(StreamBody::new(chunks.map_ok(Frame::data))))
+}
+
+/// Sends a request. The response must be a success, with a content type that begins with `expected`.
+pub(super) async fn send(request: RequestBuilder, expected: &str) -> Result<Response, Refusal> {
+    let response = request.send().await.map_err(unreachable_host)?;
+    let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+    let is_expected = kind.unwrap_or_default().starts_with(expected);
+    let status = response.status().as_u16();
+    let remedy = match status {
+        200..300 if is_expected => return Ok(response),
+        200..300 => "that is not git's protocol, so check the address",
+        300..400 => {
+            "the git gate follows no redirect, so the owner must name the final address, which may end in .git"
+        }
+        401 | 403 | 404 => "the owner must check the address, and the rights of the git token",
+        _ => "try again later",
+    };
+    let url = response.url();
+    let why = format!(
+        "{} has answered with status {status}: {remedy}",
+        url.host_str().unwrap_or_default()
+    );
+    Err(Refusal::failed(with_advice(
+        why,
+        outbound::current().advice_on_status(url.as_str(), status),
+    )))
+}
+
+/// Reads a small body.
+pub(super) async fn read(mut body: Body) -> Result<Vec<u8>, Refusal> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame.map_err(unreachable_host)?.into_data().unwrap_or_default());
+        if bytes.len() > MAX_BODY {
+            return Err(Refusal::failed(
+                "a message is too large for the git gate: send fewer refs or files at once",
+            ));
+        }
+    }
+    Ok(bytes)
+}
+
+fn unreachable_host(error: reqwest::Error) -> Refusal {
+    let advice = http_client::advice(&outbound::current(), &error);
+    // The address can have a signature.
+    let why =
+        format!("the connection to the git host has failed: {}", with_causes(&error.without_url()));
+    Refusal::failed(with_advice(why, advice))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_template_can_allow_a_host_that_is_not_public() {
+        for (url, addresses, expected) in [
+            ("https://git.example", "203.0.113.1:0", [true, true]),
+            ("http://git.example", "203.0.113.1:0", [false, true]),
+            ("https://git.example", "203.0.113.1:0 10.0.0.1:0", [false, true]),
+            ("https://git.example", "", [false, true]),
+            ("https://localhost", "127.0.0.1:0", [false, true]),
+            ("https://git.example", "127.0.0.1:0", [false, false]),
+        ] {
+            let url = Url::parse(url).unwrap();
+            let addresses: Vec<SocketAddr> =
+                addresses.split_whitespace().map(|one| one.parse().unwrap()).collect();
+            let allowed =
+                [false, true].map(|is_named| obstacle(&url, &addresses, is_named).is_none());
+            assert_eq!(allowed, expected, "{url} {addresses:?}");
+        }
+    }
+}
