@@ -19,6 +19,11 @@ const INSPECT: &str = "cd; cat home-* data/volume-* 2>&-; test -d data/ && echo 
         echo url=https://git.example/$holder/app | GIT_TERMINAL_PROMPT=0 git credential fill 2>&-
     done; :";
 
+/// Asks the git gate for locks, if the space uses it. The gate checks all rights, and then answers 404 by itself.
+const ASK_GATE: &str = r#"for url in $(sed -n 's/^.url "\(http:..127.*\)".$/\1/p' "$GIT_CONFIG_SYSTEM"); do
+        wget -Y off -q -O - $url/info/lfs/locks 2>&1
+    done; :"#;
+
 /// Returns the values of the secrets in a text.
 fn secrets_in(text: &str) -> BTreeSet<String> {
     text.match_indices("hush").map(|(at, _)| text[at..].chars().take(8).collect()).collect()
@@ -275,6 +280,19 @@ impl Stage {
         ensure(shown.is_empty(), || format!("the log or the cause of #{n} shows {shown:?}"))
     }
 
+    /// Checks whether the git gate serves a space that runs.
+    async fn check_git_gate(&self, n: Space) -> Result<(), String> {
+        let output =
+            until(async || self.shell(&self.admin, self.spaces[n].home(), n, ASK_GATE).await)
+                .await?;
+        let may_fetch = self.rights.may_fetch(n);
+        let is_right = match output.contains("404 Not Found") {
+            true => may_fetch || self.away.iter().any(|away| away.rights.may_fetch(n)),
+            false => !may_fetch || self.away.is_some(),
+        };
+        ensure(is_right, || format!("the git gate gives #{n} the wrong answer: {output}"))
+    }
+
     /// Checks the files and the secrets in a space that runs.
     async fn check_inside(&mut self, n: Space) -> Result<(), String> {
         if self.spaces[n].seen["observed"] != "running" {
@@ -283,6 +301,9 @@ impl Stage {
         let output =
             until(async || self.shell(&self.admin, self.spaces[n].home(), n, INSPECT).await)
                 .await?;
+        if !self.bots.is_empty() {
+            self.check_git_gate(n).await?;
+        }
         let [files, previous, variables, tokens] =
             Vec::from_iter(output.split("---\n")).try_into().unwrap();
         // The agent may ask a server that is cut off.

@@ -174,6 +174,8 @@ impl Stage {
             Write | BackUp | LoseVolume => !self.is_away(self.spaces[deed.space].home()),
             // The other side would continue to change the deleted account.
             DeleteUser => self.away.is_none(),
+            // The server would stop a space that it cannot reach.
+            Action::DeleteToken => self.away.is_none() && self.rights.is_confined(deed.space),
             Action::LoseDisk => !self.has_store && self.away.is_none() && self.images.is_empty(),
             Action::Rebuild | Action::ChangeImage => !self.images.is_empty(),
             _ => true,
@@ -197,7 +199,7 @@ impl Stage {
         };
         let (rights, Some(user)) = (self.known_to(server), by) else { return Ok(()) };
         let may = match action {
-            AddSecret | ChangeSecret | DeleteSecret => true,
+            AddSecret | ChangeSecret | DeleteSecret | Action::DeleteToken => true,
             Create | Action::CreateConfined => rights.may_create(user),
             RestoreAsNew => rights.may_create(user) && rights.may_enter(user, space),
             Action::Copy => rights.may_create(user) && rights.owner(space) == Some(user),
@@ -253,6 +255,7 @@ impl Stage {
         let mut shown = route.replace("{user}", USERS[deed.user]);
         let secret = deed.secret();
         for (name, value) in [
+            ("{id}", self.rights.bot(deed.space).map_or("", |bot| self.bot_ids[bot].as_str())),
             ("{secret}", secret["name"].as_str().unwrap()),
             ("{template}", "box"),
             ("{backup}", "latest"),
@@ -271,12 +274,16 @@ impl Stage {
         let (mut token, method, mut body) =
             (self.token_of(deed), method.parse::<Method>().unwrap(), self.body(deed));
         if deed.action == Action::CreateConfined {
-            let new = json!({"name": body["name"], "confined": {"templates": ["box"]}});
+            let mut new = json!({"name": body["name"], "confined": {"templates": ["box"]}});
+            if self.rights.has_git_token(deed.user) {
+                new["confined"]["repositories"] = json!(["https://git.example/own/app"]);
+            }
             let created =
                 self.change(&token, deed.server, Method::POST, "/me/tokens", &new).await.json();
             let Some(bot) = created["secret"].as_str() else { return Ok(false) };
             bot.clone_into(&mut token);
             self.bots.push(token.clone());
+            self.bot_ids.push(created["token"]["id"].as_str().unwrap().to_owned());
         }
         let mut response = self.change(&token, deed.server, method.clone(), &path, &body).await;
         if deed.action == Action::Recover
@@ -326,6 +333,7 @@ impl Stage {
                 rights.confine(new, bots - 1, user);
             }
             Action::TakeOver => rights.take_over(space),
+            Action::DeleteToken => rights.delete_token(space),
             Action::Undelete => rights.undelete(space, new),
             Action::Share | Action::Unshare => {
                 rights.set_guest(space, user, action == Action::Share)

@@ -59,6 +59,9 @@ enum Fact {
     Secret(Slot, String),
     /// The confined token with this number has created the space, with these credentials of this owner.
     Confined(Space, usize, User, usize),
+    /// The git gate uses this secret for the confined token with this number.
+    Lent(usize, Slot),
+    DeletedToken(usize),
 }
 
 /// The rights as one side of a partition knows them.
@@ -133,7 +136,35 @@ impl Rights {
     pub(super) fn may_use(&self, bot: usize, space: Space) -> bool {
         self.owner(space).is_some_and(|user| {
             self.may_manage(user, space)
+                && !self.0.contains(&Fact::DeletedToken(bot))
                 && self.0.contains(&Fact::Confined(space, bot, user, self.credentials(user)))
+        })
+    }
+
+    /// Returns the number of the token that a space is confined to.
+    pub(super) fn bot(&self, space: Space) -> Option<usize> {
+        self.0.iter().find_map(|fact| match *fact {
+            Fact::Confined(of, bot, ..) if of == space => Some(bot),
+            _ => None,
+        })
+    }
+
+    pub(super) fn has_git_token(&self, user: User) -> bool {
+        let slot = Slot::OfUser { user, is_token: true };
+        self.count(|fact| matches!(fact, Fact::Secret(of, _) if *of == slot)) > 0
+    }
+
+    /// Returns whether the git gate may serve a space.
+    pub(super) fn may_fetch(&self, space: Space) -> bool {
+        self.owner(space).zip(self.bot(space)).is_some_and(|(user, bot)| {
+            let needed = [
+                Fact::Confined(space, bot, user, self.credentials(user)),
+                Fact::Lent(bot, Slot::OfUser { user, is_token: true }),
+                Fact::Member(user),
+            ];
+            needed.iter().all(|fact| self.0.contains(fact))
+                && !self.0.contains(&Fact::Disabled(user))
+                && !self.0.contains(&Fact::DeletedToken(bot))
         })
     }
 
@@ -185,6 +216,7 @@ impl Rights {
 
     pub(super) fn set_secret(&mut self, slot: Slot, value: Option<String>) {
         self.0.retain(|fact| !matches!(fact, Fact::Secret(of, _) if *of == slot));
+        self.0.retain(|fact| value.is_some() || !matches!(fact, Fact::Lent(_, of) if *of == slot));
         self.0.extend(value.map(|value| Fact::Secret(slot, value)));
     }
 
@@ -208,6 +240,12 @@ impl Rights {
 
     pub(super) fn confine(&mut self, space: Space, bot: usize, user: User) {
         self.0.insert(Fact::Confined(space, bot, user, self.credentials(user)));
+        self.set(Fact::Lent(bot, Slot::OfUser { user, is_token: true }), self.has_git_token(user));
+    }
+
+    pub(super) fn delete_token(&mut self, space: Space) {
+        let deleted = self.bot(space).map(Fact::DeletedToken);
+        self.0.extend(deleted);
     }
 
     /// Confines a space that begins with the files of a confined one.

@@ -37,7 +37,6 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
             "DELETE /me/sessions/{id}",
             "POST /me/sign-out-everywhere",
             "POST /me/tokens",
-            "DELETE /me/tokens/{id}",
             "DELETE /users/{user}/*",
             "POST /users/{user}/sign-out",
             "PUT /roles/{role}/second-factor",

@@ -53,6 +53,7 @@ impl Template {
         if let Some(image) = image {
             (file["platform"], file["image"]) = (json!("docker"), json!(image));
             (file["persist"], file["volumes"]) = (json!("all"), json!({"data": "/root/data"}));
+            file["repositories"] = json!(["git.example"]);
         }
         match self {
             Self::WithGate if image.is_some() => file["outgoing"] = json!("none"),
@@ -129,6 +130,8 @@ pub(super) struct Stage {
     pub(super) tokens: [Vec<String>; 3],
     /// The confined tokens. Each has created at most one space.
     pub(super) bots: Vec<String>,
+    /// Their ids.
+    pub(super) bot_ids: Vec<String>,
     /// For each server, the causality tokens of the steps that it may not know yet.
     pub(super) news: [Vec<String>; 3],
     http: reqwest::Client,
@@ -156,6 +159,7 @@ impl Stage {
             admin,
             tokens,
             bots: Vec::new(),
+            bot_ids: Vec::new(),
             news,
             http,
         };

@@ -73,6 +73,7 @@ actions! {
     SetClock 2 "",
     UseKeepers 0 "PUT /keepers",
     LoseDisk 0 "",
+    DeleteToken 1 "DELETE /me/tokens/{id}",
 }
 
 impl Action {
@@ -86,7 +87,7 @@ impl Action {
     }
 
     pub(super) fn is_about_a_space(self) -> bool {
-        matches!(self, Self::Write | Self::LoseVolume)
+        matches!(self, Self::Write | Self::LoseVolume | Self::DeleteToken)
             || ACTIONS[self as usize].2.contains("{space}")
     }
 
