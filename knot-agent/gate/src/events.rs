@@ -2,46 +2,32 @@
 
 use std::collections::HashSet;
 
-use knot_protocol::agent::gate_events::{Event, PREFIX, PushOutcome, Report};
+use knot_protocol::agent::gate_events::{Event, PREFIX, Report};
 
 /// Maximum number of reports in each group.
 const MAX_REPORTS: usize = 500;
 /// Maximum length of a string in a report, in bytes.
 const MAX_TEXT: usize = 300;
 
-/// The events so far. Each group has its own limit, so that refusals cannot hide a connection or a push.
+/// The events so far. Each group has its own limit, so that refusals cannot hide a connection.
 #[derive(Default)]
 pub(crate) struct Events {
     seen: HashSet<Event>,
     connections: usize,
     refusals: usize,
-    pushes: usize,
-    git_refusals: usize,
     lines: u64,
 }
 
 impl Events {
-    /// Returns the line for an event, unless it repeats an earlier one or exceeds the limit. Each push counts.
+    /// Returns the line for an event, unless it repeats an earlier one or exceeds the limit.
     pub(crate) fn line(&mut self, mut event: Event) -> Option<String> {
-        let (count, texts) = match &mut event {
-            Event::Connected(to) | Event::Fetched(to) => (&mut self.connections, vec![to]),
-            Event::Refused(to) => (&mut self.refusals, vec![to]),
-            Event::GitRefused { repository, why } => {
-                (&mut self.git_refusals, vec![repository, why])
-            }
-            Event::Push { repository, reference, old, new, outcome: PushOutcome::Refused(why) } => {
-                (&mut self.git_refusals, vec![repository, reference, old, new, why])
-            }
-            Event::Push { repository, reference, old, new, .. } => {
-                (&mut self.pushes, vec![repository, reference, old, new])
-            }
+        let (count, to) = match &mut event {
+            Event::Connected(to) => (&mut self.connections, to),
+            Event::Refused(to) => (&mut self.refusals, to),
             _ => return None,
         };
-        for text in texts {
-            text.truncate(text.floor_char_boundary(MAX_TEXT));
-        }
-        let is_push = matches!(event, Event::Push { .. });
-        if *count > MAX_REPORTS || !(is_push || self.seen.insert(event.clone())) {
+        to.truncate(to.floor_char_boundary(MAX_TEXT));
+        if *count > MAX_REPORTS || !self.seen.insert(event.clone()) {
             return None;
         }
         *count += 1;

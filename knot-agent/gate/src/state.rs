@@ -84,8 +84,7 @@ impl State {
         if at.elapsed() < RECHECK_INTERVAL { policy } else { self.read_policy() }
     }
 
-    /// Reports an event for the owner's review. This shortens long strings, leaves out repetitions other than
-    /// pushes, and bounds the number of reports. The home stores them; the caller has nothing else to do.
+    /// Reports a connection or its refusal for the owner's review, once for each destination.
     pub(crate) fn record(&self, event: Event) {
         let mut report = self.report.lock();
         if let Some(line) = report.events.line(event) {

@@ -1,4 +1,5 @@
 //! The events that a [gate](super::gate) reports to its home, for the review of a confined space.
+//! The events of git come from the git gate in each server, which stores them directly.
 //!
 //! A report is one line: [`PREFIX`], and a [`Report`] as JSON. A home ignores the lines that it does not understand.
 //! Programs in the space choose most strings, so they are only for display. No string may contain a credential.

@@ -11,10 +11,11 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 use knot_core::{
     agent::gate_events::Event,
     id::Id,
-    model::{SecretKind, Space},
+    model::{Secret, SecretKind, Space},
     replica::Doc,
     secrets::Keyring,
 };
+use knot_input::repository::Url;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,7 @@ use self::store::Store;
 use crate::{
     mask::Mask,
     resolved_template::secret_values,
-    secrets::{granted_values, values_in_scope},
+    secrets::{granted_values, in_scope},
 };
 
 /// An upper bound for one server's lines about a space as JSON, in bytes.
@@ -127,6 +128,15 @@ pub fn masked(keyring: &Keyring, space: &Doc<Space>, output: &[u8]) -> String {
     let kinds = [SecretKind::Token, SecretKind::Variable];
     let values = kinds.map(|kind| granted_values(keyring, space, kind)).concat();
     mask_of(keyring, space, values).text(&String::from_utf8_lossy(output))
+}
+
+/// Returns the values of all secrets whose scope covers a space, whether or not the space gets them.
+fn values_in_scope(keyring: &Keyring, space: &Space) -> Vec<String> {
+    let url = space.repository.as_ref().and_then(|repository| Url::parse(&repository.url).ok());
+    let secrets = in_scope(keyring.replica(), space.owner(), space.template, url.as_ref());
+    let opened =
+        secrets.iter().filter_map(|one| keyring.open(Secret::location(one.id()), &one.value).ok());
+    opened.filter_map(|value| value.expose_text().map(str::to_owned)).collect()
 }
 
 /// Returns the mask for these values and for those of the template.
