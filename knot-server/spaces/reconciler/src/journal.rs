@@ -25,7 +25,7 @@ use self::store::Store;
 use crate::{
     mask::Mask,
     resolved_template::secret_values,
-    secrets::{granted_values, in_scope},
+    secrets::{git::Recorder, granted_values, in_scope},
 };
 
 /// An upper bound for one server's lines about a space as JSON, in bytes.
@@ -75,6 +75,12 @@ impl Journals {
         if let Some(about) = found.and_then(|found| Line::about(replica, &found)) {
             self.add(space, about.with_event(event));
         }
+    }
+
+    /// Returns the recorder for a space's connections to the git gate.
+    pub fn for_git(&self, space: Id<Space>) -> Recorder {
+        let journals = self.clone();
+        Recorder::new(move |event| journals.add_event(space, event))
     }
 
     /// Returns this server's lines about a space, including those that were queued.

@@ -286,9 +286,12 @@ impl Stage {
             until(async || self.shell(&self.admin, self.spaces[n].home(), n, ASK_GATE).await)
                 .await?;
         let may_fetch = self.rights.may_fetch(n);
+        let creates = |step: &String| step.contains("CreateConfined") && !step.contains("refused");
+        let is_new = n + 1 == self.spaces.len() && self.told.last().is_some_and(creates);
         let is_right = match output.contains("404 Not Found") {
             true => may_fetch || self.away.iter().any(|away| away.rights.may_fetch(n)),
-            false => !may_fetch || self.away.is_some(),
+            // The model is only an upper bound, but a new space must get through.
+            false => !(may_fetch && is_new && self.away.is_none()),
         };
         ensure(is_right, || format!("the git gate gives #{n} the wrong answer: {output}"))
     }

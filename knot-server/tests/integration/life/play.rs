@@ -283,7 +283,7 @@ impl Stage {
             let Some(bot) = created["secret"].as_str() else { return Ok(false) };
             bot.clone_into(&mut token);
             self.bots.push(token.clone());
-            self.bot_ids.push(created["token"]["id"].as_str().unwrap().to_owned());
+            self.bot_ids.push(created["id"].as_str().unwrap().to_owned());
         }
         let mut response = self.change(&token, deed.server, method.clone(), &path, &body).await;
         if deed.action == Action::Recover

@@ -12,8 +12,7 @@ use tokio::{
 };
 
 use super::{Fetcher, Package, archive::digest, unpack};
-use crate::drivers::RegistryAuth;
-use crate::http_client::is_public;
+use crate::{drivers::RegistryAuth, http_client::is_public};
 
 const METADATA: &str = r#"{"id": "tool"}"#;
 /// The login `anna:secret`.
