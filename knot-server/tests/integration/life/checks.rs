@@ -287,7 +287,8 @@ impl Stage {
                 .await?;
         let may_fetch = self.rights.may_fetch(n);
         let creates = |step: &String| step.contains("CreateConfined") && !step.contains("refused");
-        let is_new = n + 1 == self.spaces.len() && self.told.last().is_some_and(creates);
+        let last = self.told.iter().rfind(|line| !line.starts_with(' '));
+        let is_new = n + 1 == self.spaces.len() && last.is_some_and(creates);
         let is_right = match output.contains("404 Not Found") {
             true => may_fetch || self.away.iter().any(|away| away.rights.may_fetch(n)),
             // The model is only an upper bound, but a new space must get through.
