@@ -13,7 +13,7 @@ use knot_protocol::{
 use tokio::sync::watch;
 
 use super::{Disconnected, Shared, answer, finish};
-use crate::{editor::Editor, listeners::Listeners};
+use crate::{editor::Editor, family::Family, listeners::Listeners};
 
 /// Knows the work in a checkout.
 pub(crate) trait WorkSource: std::fmt::Debug + Send + Sync {
@@ -46,6 +46,13 @@ impl Shared {
             (Query::Listeners, _) => return finish(send, &sources.listeners.list().await).await,
             (Query::FreshWork, Some(work)) => return finish(send, &work.fresh().await).await,
             (Query::Work, Some(work)) => return finish(send, &work.recent().await).await,
+            (Query::EndConfined, _) => {
+                let remaining = match Family::confined() {
+                    Some(mut family) => Some(family.kill(&self.shell()).await),
+                    None => None,
+                };
+                return finish(send, &remaining).await;
+            }
             (Query::Editor(releases), _) => releases,
             _ => return finish(send, &()).await,
         };

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs::File, io, path::Path};
 use bytes::Bytes;
 use knot_protocol::agent::files::Problem;
 use rustix::{
-    fs::{AtFlags, Mode, OFlags, mkdirat, readlinkat, statat, syncfs},
+    fs::{AtFlags, Mode, OFlags, mkdirat, readlinkat, renameat, statat, syncfs},
     io::Errno,
 };
 
@@ -134,17 +134,18 @@ pub(super) fn displace(
     lay(changes, path, &target, false, None)
 }
 
-/// Removes the link that stood for a bind on an older engine, if a mount point is one. It leads into the hidden
+/// Frees a mount point of the link that stood for a bind on an older engine. It leads into the hidden
 /// checkout of a service, or into one of the mounts `all`. Docker cannot copy files into a container with such a mount point.
 pub(super) fn end_link(root: &File, point: &str, all: &[String]) -> io::Result<()> {
     let (parent, name) = split(point.trim_start_matches('/').as_bytes());
     let Ok(parent) = descend(root, parent) else { return Ok(()) };
     let Ok(link) = readlinkat(&parent, name, Vec::new()) else { return Ok(()) };
     let link = link.to_string_lossy();
-    if link.starts_with("/.knot-checkout")
-        || all.iter().any(|top| Path::new(&*link).starts_with(top))
-    {
+    if link.starts_with("/.knot-checkout") {
         remove(&parent, name)?;
+    } else if all.iter().any(|top| Path::new(&*link).starts_with(top)) {
+        // The user may have made this one.
+        renameat(&parent, name, &parent, [name, b".before-mount"].concat())?;
     }
     Ok(())
 }

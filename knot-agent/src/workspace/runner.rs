@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    children::hang_up,
+    family::Family,
     interpreter::program,
     output::Tail,
     process::{self, Process},
@@ -89,7 +89,8 @@ impl Runner {
             }
         };
         if timeout(task.limit, ended).await.is_err() {
-            hang_up(|| running.iter().map(|(child, ..)| child.group()).collect()).await;
+            let mut family = Family::of(running.iter().map(|(child, ..)| child));
+            family.hang_up(&self.shell).await;
             failure = Some(Error::TimedOut(task.limit, String::new()));
         }
         for (mut child, copies, tail) in running {
@@ -132,12 +133,14 @@ impl Runner {
     }
 }
 
-/// Returns the last lines of an output, or the advice of knot's credential program if it has given any.
+/// Returns the last lines of an output, or the advice of knot's credential program or git gate.
 fn summary(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let lines =
         || text.lines().filter_map(|line| line.rsplit('\r').find(|part| !part.trim().is_empty()));
-    if let Some(advice) = lines().rev().find_map(|line| line.strip_prefix("knot: ")) {
+    if let Some(advice) =
+        lines().rev().find_map(|line| line.trim_start_matches("remote: ").strip_prefix("knot: "))
+    {
         return excerpt(advice.as_bytes());
     }
     let mut last: Vec<_> = lines().rev().take(MAX_SUMMARY_LINES).collect();

@@ -20,6 +20,7 @@ pub mod credentials;
 pub mod escape_sequences;
 pub mod files;
 pub mod gate;
+pub mod gate_events;
 mod health;
 #[doc(hidden)]
 pub mod outbound;
@@ -45,7 +46,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
-    command::{Command, CommandSpec, Exit, TerminalSize},
+    command::{Command, CommandSpec, Exit, Job, TerminalSize},
     health::{FAILURES_RANGE, HealthCheck, INTERVAL_RANGE, ParseProbeError, Probe, TIMEOUT_RANGE},
     report::{Health, Report, Startup, Usage, excerpt},
     session::{

@@ -4,11 +4,13 @@ mod arguments;
 mod change;
 mod command;
 mod continuation;
+mod fetch;
 mod lifetime;
 mod open;
 mod other_copy;
 mod relocate;
 mod repository;
+mod review;
 mod stops;
 
 use serde_json::json;

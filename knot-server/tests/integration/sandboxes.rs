@@ -1,7 +1,9 @@
 //! Spaces for coding agents: confined tokens, times to live, limits on outgoing traffic, and `knot mcp`.
 
+mod git;
 mod mcp;
 mod outgoing;
+mod review;
 mod time;
 mod tokens;
 mod world;

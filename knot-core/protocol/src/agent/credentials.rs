@@ -53,6 +53,8 @@ pub enum Wanted {
         /// By how much to postpone the next stop; `None` for the default. A smaller unit would allow more edits.
         minutes: Option<u32>,
     },
+    /// A [`Reply::GitGate`]. An older server ends the stream without a reply.
+    GitGate {},
 }
 
 /// The reply to a [`Request`].
@@ -91,6 +93,9 @@ pub enum Reply {
         /// Its new time.
         to: Timestamp,
     },
+    /// The rest of the stream is an HTTP/1.1 connection to the git gate, which adds the owner's token.
+    /// The repository `SCHEME://HOST/PATH` has the path `/SCHEME/HOST/PATH` there.
+    GitGate {},
 }
 
 /// A token for git. `Debug` does not show it.
@@ -102,6 +107,20 @@ pub struct Token {
     pub user: String,
     /// The token itself.
     pub password: String,
+}
+
+impl Token {
+    /// Returns the user name that goes with it: its secret's, the address's, or the host's usual one.
+    pub fn user_for<'a>(&'a self, host: &str, of_address: &'a str) -> &'a str {
+        let usual = match &*host.to_ascii_lowercase() {
+            // An access token belongs to no account, but Bitbucket's addresses always name one.
+            "bitbucket.org" if self.password.starts_with("ATCT") => return "x-token-auth",
+            "bitbucket.org" => "x-bitbucket-api-token-auth",
+            "gitlab.com" => "oauth2",
+            _ => "x-access-token",
+        };
+        [self.user.as_str(), of_address].into_iter().find(|user| !user.is_empty()).unwrap_or(usual)
+    }
 }
 
 impl fmt::Debug for Token {

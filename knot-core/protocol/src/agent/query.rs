@@ -35,6 +35,9 @@ pub enum Query {
     Editor(BTreeMap<String, String>),
     /// Like [`Query::Work`], but the agent reuses no earlier count. Older agents treat both alike.
     FreshWork,
+    /// Kill all processes of [confined jobs](super::Job::confined). The result is the number of those that still run,
+    /// or `None` if the agent cannot tell. Older agents refuse it.
+    EndConfined,
 }
 
 impl Query {
@@ -44,6 +47,7 @@ impl Query {
             Self::Listeners => "listeners".to_owned(),
             Self::Work => "work".to_owned(),
             Self::FreshWork => "work fresh".to_owned(),
+            Self::EndConfined => "end-confined".to_owned(),
             Self::Editor(releases) => {
                 releases.iter().fold("editor".to_owned(), |all, (architecture, sum)| {
                     format!("{all} {architecture}={sum}")
@@ -65,6 +69,7 @@ impl Query {
             "listeners" => Some(Self::Listeners),
             "work" if words.next() == Some("fresh") => Some(Self::FreshWork),
             "work" => Some(Self::Work),
+            "end-confined" => Some(Self::EndConfined),
             "editor" => words.map(release).collect::<Option<_>>().map(Self::Editor),
             _ => None,
         }
@@ -85,7 +90,8 @@ pub struct Listener {
     pub port: u16,
     /// The name of the program; empty if the agent cannot see it, as in a service.
     pub program: String,
-    /// Whether the program speaks HTTP; `None` if it has not shown that yet.
+    /// Whether the program speaks HTTP. The agent assumes so until a user's connection shows otherwise; older
+    /// agents report `None` until they know.
     pub speaks_http: Option<bool>,
 }
 
@@ -155,7 +161,13 @@ mod tests {
     #[test]
     fn a_query_is_never_taken_for_a_socket_or_a_path() {
         let editor = |sum: &str| Query::Editor([("x86_64".to_owned(), sum.to_owned())].into());
-        for query in [Query::Listeners, Query::Work, Query::FreshWork, editor(&"0f".repeat(32))] {
+        for query in [
+            Query::Listeners,
+            Query::Work,
+            Query::FreshWork,
+            Query::EndConfined,
+            editor(&"0f".repeat(32)),
+        ] {
             assert_eq!(Query::of(&query.open()), Some(query));
         }
         assert_eq!(Query::of(&editor("../../etc").open()), None);

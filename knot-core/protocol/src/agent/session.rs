@@ -8,8 +8,8 @@ use uuid::Uuid;
 use super::{Attach, CommandSpec, Exit, TerminalSize, files};
 use crate::wire;
 
-/// Maximum number of connections that wait at a listener in the space. The agent closes further
-/// ones.
+/// Maximum number of connections that wait at a listener in the space. Further ones wait in the
+/// socket's backlog.
 pub const ACCEPT_QUEUE_CAPACITY: usize = 64;
 
 /// First frame of an agent session, from the server: its purpose.

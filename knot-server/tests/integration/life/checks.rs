@@ -19,6 +19,11 @@ const INSPECT: &str = "cd; cat home-* data/volume-* 2>&-; test -d data/ && echo 
         echo url=https://git.example/$holder/app | GIT_TERMINAL_PROMPT=0 git credential fill 2>&-
     done; :";
 
+/// Asks the git gate for locks, if the space uses it. The gate checks all rights, and then answers 404 by itself.
+const ASK_GATE: &str = r#"for url in $(sed -n 's/^.url "\(http:..127.*\)".$/\1/p' "$GIT_CONFIG_SYSTEM"); do
+        wget -Y off -q -O - $url/info/lfs/locks 2>&1
+    done; :"#;
+
 /// Returns the values of the secrets in a text.
 fn secrets_in(text: &str) -> BTreeSet<String> {
     text.match_indices("hush").map(|(at, _)| text[at..].chars().take(8).collect()).collect()
@@ -144,10 +149,15 @@ impl Stage {
             .await?;
         for space in self.spaces_that_are(Life::Live) {
             let server = self.together()[self.count % self.together().len()];
+            let is_confined = !self.spaces[space].seen["confined_to"].is_null();
+            ensure(is_confined || !self.rights.is_confined(space), || {
+                format!("#{space} has the files of a confined token, but is not confined")
+            })?;
             self.check_backup(server, space).await?;
             if !self.is_away(self.spaces[space].home()) {
                 self.check_logs(server, space).await?;
                 self.check_inside(space).await?;
+                self.check_journal(server, space).await?;
             }
         }
         Ok(())
@@ -177,7 +187,9 @@ impl Stage {
                         continue;
                     }
                     let path = format!("/spaces/{}/backups/latest/directory", self.spaces[n].id);
+                    let review = format!("/spaces/{}/review", self.spaces[n].id);
                     let statuses = [
+                        self.client(token, server).get(&review).await.status.as_u16(),
                         self.enter(token, server, n).await.err().unwrap_or(101),
                         self.client(token, server).get(&path).await.status.as_u16(),
                     ];
@@ -194,6 +206,33 @@ impl Stage {
             }
         }
         Ok(())
+    }
+
+    /// Lets the token of a space run a command. Another server must show it to the admin, and none to the token.
+    async fn check_journal(&self, server: usize, n: Space) -> Result<(), String> {
+        let bot = (0..self.bots.len()).find(|bot| self.known_to(server).may_use(*bot, n));
+        let Some(bot) = bot.filter(|_| self.spaces[n].seen["observed"] == "running") else {
+            return Ok(());
+        };
+        let (token, script) = (&self.bots[bot], format!(": step {}", self.count));
+        if self.shell(token, server, n, &script).await.is_err() {
+            return Ok(());
+        }
+        let path = format!("/spaces/{}/review", self.spaces[n].id);
+        let status = self.client(token, server).get(&path).await.status;
+        ensure(!status.is_success(), || {
+            format!("the confined token {bot} reads the journal of #{n}")
+        })?;
+        let other = self.together().into_iter().find(|other| *other != server).unwrap_or(server);
+        let text = format!("sh -c '{script}'");
+        let is_shown = until(async || {
+            let review = self.look(other, &path).await?;
+            let mut commands = review["commands"].as_array().into_iter().flatten();
+            ensure(commands.any(|one| one["text"] == text && one["exit_code"] == 0), || {
+                format!("the journal of #{n} lacks {text}: {review}")
+            })
+        });
+        is_shown.await
     }
 
     /// Returns the marked files in a backup.
@@ -241,6 +280,23 @@ impl Stage {
         ensure(shown.is_empty(), || format!("the log or the cause of #{n} shows {shown:?}"))
     }
 
+    /// Checks whether the git gate serves a space that runs.
+    async fn check_git_gate(&self, n: Space) -> Result<(), String> {
+        let output =
+            until(async || self.shell(&self.admin, self.spaces[n].home(), n, ASK_GATE).await)
+                .await?;
+        let may_fetch = self.rights.may_fetch(n);
+        let creates = |step: &String| step.contains("CreateConfined") && !step.contains("refused");
+        let last = self.told.iter().rfind(|line| !line.starts_with(' '));
+        let is_new = n + 1 == self.spaces.len() && last.is_some_and(creates);
+        let is_right = match output.contains("404 Not Found") {
+            true => may_fetch || self.away.iter().any(|away| away.rights.may_fetch(n)),
+            // The model is only an upper bound, but a new space must get through.
+            false => !(may_fetch && is_new && self.away.is_none()),
+        };
+        ensure(is_right, || format!("the git gate gives #{n} the wrong answer: {output}"))
+    }
+
     /// Checks the files and the secrets in a space that runs.
     async fn check_inside(&mut self, n: Space) -> Result<(), String> {
         if self.spaces[n].seen["observed"] != "running" {
@@ -249,6 +305,9 @@ impl Stage {
         let output =
             until(async || self.shell(&self.admin, self.spaces[n].home(), n, INSPECT).await)
                 .await?;
+        if !self.bots.is_empty() {
+            self.check_git_gate(n).await?;
+        }
         let [files, previous, variables, tokens] =
             Vec::from_iter(output.split("---\n")).try_into().unwrap();
         // The agent may ask a server that is cut off.

@@ -1,7 +1,7 @@
 //! Forwards connections from one space to another. The first space's agent opens a stream, and this
 //! server connects it to the agent of the other space, if the owner may use both.
 //!
-//! An agent's requests for credentials arrive in the same way, and go to [`knot_reconciler::secrets`].
+//! An agent's requests for credentials and for the git gate arrive in the same way, and go to [`knot_reconciler::secrets`].
 //! Those about its own space go to [`inside`].
 
 use std::{iter::successors, sync::Arc, time::Duration};
@@ -55,12 +55,14 @@ async fn connect(app: &App, rate: &RequestRate, mut call: AgentStream) {
     let Ok(Ok(Some(Outgoing { port }))) = request else { return };
     if port == credentials::ANNOUNCEMENT.port {
         let (obstacle, streams) = (obstacle(app, &call), (call.send, call.receive));
-        let space = call.space;
+        let (keyring, space) = (app.keys.keyring(), call.space);
+        let record = app.journals.get().map(|journals| journals.for_git(space));
         let reply_to = move |request: credentials::Request| async move {
             let reply = inside::answer(app, space, &request.wanted).await;
-            reply.unwrap_or_else(|| secrets::answer(app.keys.keyring(), space, &request))
+            reply.unwrap_or_else(|| secrets::answer(keyring, space, &request))
         };
-        return secrets::serve_with(rate, space, obstacle, streams, reply_to).await;
+        return secrets::serve_with(keyring, rate, space, obstacle, streams, record, reply_to)
+            .await;
     }
     let (reader, writer, to) = match open(app, &call, port).await {
         Ok(opened) => opened,

@@ -11,8 +11,8 @@ use tokio::{
     net::TcpListener,
 };
 
-use super::{Fetcher, Package, archive::digest, http::is_public, unpack};
-use crate::drivers::RegistryAuth;
+use super::{Fetcher, Package, archive::digest, unpack};
+use crate::{drivers::RegistryAuth, http_client::is_public};
 
 const METADATA: &str = r#"{"id": "tool"}"#;
 /// The login `anna:secret`.

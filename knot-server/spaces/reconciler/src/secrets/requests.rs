@@ -5,6 +5,8 @@
 use std::{
     cmp::Reverse,
     collections::HashMap,
+    future::ready,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,9 +25,13 @@ use knot_core::{
 use knot_input::repository::Url;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
-use tokio::time::{sleep_until, timeout};
+use tokio::{
+    io::join,
+    time::{sleep_until, timeout},
+};
 
 use super::{
+    git::{self, Recorder},
     open,
     scope::{self, Reach},
 };
@@ -36,12 +42,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUESTS: u32 = 150;
 /// The period in which requests are counted. It is shorter than the 5 s that an agent waits for a reply.
 const RATE_PERIOD: Duration = Duration::from_secs(3);
+/// Maximum number of connections of one space to the git gate. Git LFS opens eight.
+const MAX_CONNECTIONS: usize = 32;
 /// Maximum number of requests of one builder that are served at once. Further ones wait.
-const MAX_CONCURRENT: usize = 8;
+const MAX_CONCURRENT: usize = MAX_CONNECTIONS + 8;
 
 /// Counts the requests of each space, to limit them.
 #[derive(Debug, Default)]
-pub struct RequestRate(Mutex<Option<Period>>);
+pub struct RequestRate {
+    period: Mutex<Option<Period>>,
+    /// Each connection to the git gate holds a clone of its space's value.
+    connections: Mutex<HashMap<Id<Space>, Arc<()>>>,
+}
 
 #[derive(Debug)]
 struct Period {
@@ -57,12 +69,12 @@ impl RequestRate {
         if self.admits(space, now) {
             return true;
         }
-        let next = self.0.lock().as_ref().map_or(now, |period| period.began + RATE_PERIOD);
+        let next = self.period.lock().as_ref().map_or(now, |period| period.began + RATE_PERIOD);
         sleep_until(next.into()).await;
         if self.admits(space, next) {
             return true;
         }
-        if let Some(period) = self.0.lock().as_mut().filter(|period| !period.has_warned) {
+        if let Some(period) = self.period.lock().as_mut().filter(|period| !period.has_warned) {
             period.has_warned = true;
             tracing::warn!(%space, "request for a credential rejected: the space asks too often");
         }
@@ -71,7 +83,7 @@ impl RequestRate {
 
     /// Counts a request, and returns whether it is within the limit.
     fn admits(&self, space: Id<Space>, now: Instant) -> bool {
-        let mut period = self.0.lock();
+        let mut period = self.period.lock();
         period.take_if(|period| now.duration_since(period.began) >= RATE_PERIOD);
         let period = period.get_or_insert_with(|| Period {
             began: now,
@@ -81,6 +93,14 @@ impl RequestRate {
         let count = period.requests.entry(space).or_default();
         *count = count.saturating_add(1);
         *count <= MAX_REQUESTS
+    }
+
+    /// Counts a connection to the git gate for as long as the result lives, if it is within the limit.
+    fn connect(&self, space: Id<Space>) -> Option<Arc<()>> {
+        let mut all = self.connections.lock();
+        all.retain(|_, count| Arc::strong_count(count) > 1);
+        let count = all.entry(space).or_default();
+        (Arc::strong_count(count) <= MAX_CONNECTIONS).then(|| Arc::clone(count))
     }
 }
 
@@ -93,38 +113,56 @@ pub async fn serve(
     obstacle: Option<String>,
     streams: (SendStream, RecvStream),
 ) {
-    let reply_to = |request: Request| std::future::ready(answer(keyring, space, &request));
-    serve_with(rate, space, obstacle, streams, reply_to).await;
+    let reply_to = |request: Request| ready(answer(keyring, space, &request));
+    serve_with(keyring, rate, space, obstacle, streams, None, reply_to).await;
 }
 
-/// Like [`serve`], with the reply of `reply_to`.
+/// Like [`serve`], with the reply of `reply_to`. With a recorder, the stream can become a connection to the git gate.
 #[doc(hidden)]
 pub async fn serve_with<F: Future<Output = Reply>>(
+    keyring: &Keyring,
     rate: &RequestRate,
     space: Id<Space>,
     obstacle: Option<String>,
     (mut send, mut receive): (SendStream, RecvStream),
+    record: Option<Recorder>,
     reply_to: impl FnOnce(Request) -> F,
 ) {
+    let denied = |why: &str| Reply::Denied { why: why.to_owned() };
+    let mut counted = None;
     let exchange = async {
         let request: Request = wire::read_frame(&mut receive, MAX_REQUEST).await.ok()??;
-        let reply = match obstacle {
+        let mut reply = match obstacle {
             Some(why) => Reply::Denied { why },
             None if rate.wait(space).await => reply_to(request).await,
-            None => Reply::Denied {
-                why: "this space asks for credentials too often: try again in ten seconds"
-                    .to_owned(),
-            },
+            None => denied("this space asks for credentials too often: try again in ten seconds"),
         };
+        if matches!(reply, Reply::GitGate {}) {
+            counted = record.zip(rate.connect(space));
+            if counted.is_none() {
+                reply = denied("the git gate accepts no further connection now: try again later");
+            }
+        }
         wire::write_frame(&mut send, &reply, MAX_AGENT_FRAME).await.ok()?;
-        send.finish().ok()?;
-        send.stopped().await.ok()
+        if counted.is_none() {
+            send.finish().ok()?;
+            send.stopped().await.ok()?;
+        }
+        Some(())
     };
-    timeout(REQUEST_TIMEOUT, exchange).await.ok();
+    let replied = timeout(REQUEST_TIMEOUT, exchange).await;
+    if let (Ok(Some(())), Some((record, _count))) = (replied, counted) {
+        git::serve(keyring.clone(), space, join(receive, send), record).await;
+    }
 }
 
 /// Answers the requests of a space's builder, until its connection ends.
-pub(crate) async fn serve_builder(keyring: &Keyring, space: Id<Space>, connection: &Connection) {
+pub(crate) async fn serve_builder(
+    keyring: &Keyring,
+    space: Id<Space>,
+    connection: &Connection,
+    record: &Recorder,
+) {
     let rate = &RequestRate::default();
     let streams =
         stream::unfold((), |()| async move { Some((connection.accept_bi().await.ok()?, ())) });
@@ -132,7 +170,9 @@ pub(crate) async fn serve_builder(keyring: &Keyring, space: Id<Space>, connectio
         let first = wire::read_frame::<_, Outgoing>(&mut receive, MAX_REQUEST);
         let first = timeout(REQUEST_TIMEOUT, first).await;
         if matches!(first, Ok(Ok(Some(ANNOUNCEMENT)))) {
-            serve(keyring, rate, space, None, (send, receive)).await;
+            let reply_to = |request: Request| ready(answer(keyring, space, &request));
+            let record = Some(record.clone());
+            serve_with(keyring, rate, space, None, (send, receive), record, reply_to).await;
         }
     });
     served.await;
@@ -154,6 +194,9 @@ pub fn answer(keyring: &Keyring, space: Id<Space>, request: &Request) -> Reply {
         Wanted::Token { url } => asker.token(url),
         Wanted::Keys {} => asker.keys(),
         Wanted::Signature { key, data } => asker.signature(key, data),
+        Wanted::GitGate {} => {
+            git::admit(replica, space.id()).map(|_| Reply::GitGate {}).map_err(str::to_owned)
+        }
         _ => Err("this server does not know the request: upgrade it".to_owned()),
     };
     reply.unwrap_or_else(|why| Reply::Denied { why })
@@ -233,9 +276,14 @@ impl Asker<'_> {
 
     /// Returns what the owner must do to get a credential. It does not show which secrets exist.
     fn remedy(&self, kind: SecretKind, url: Option<&Url>, is_cloning: bool) -> String {
+        if self.space.confined_to.is_some() && !allows(Reach::of_owner(self.space), is_cloning) {
+            return "a confined space that begins at a commit or a pull request gets secrets only for its clone; \
+                    create a space from a branch or a tag"
+                .to_owned();
+        }
         if self.space.confined_to.is_some() {
             return "a confined space gets only the secrets that its token lists; the owner can create a token \
-                    with `--secret NAME`"
+                    with `--repo URL`, which needs an upgraded home, or with `--secret NAME`"
                 .to_owned();
         } else if !allows(Reach::of_owner(self.space), is_cloning) {
             return format!(
@@ -287,5 +335,10 @@ mod tests {
         assert!(!rate.admits(greedy, now + RATE_PERIOD / 2));
         assert!(rate.admits(other, now + RATE_PERIOD / 2));
         assert!(rate.admits(greedy, now + RATE_PERIOD));
+
+        let open: Vec<_> = (0..MAX_CONNECTIONS).map(|_| rate.connect(greedy).unwrap()).collect();
+        assert!(rate.connect(greedy).is_none() && rate.connect(other).is_some());
+        drop(open);
+        assert!(rate.connect(greedy).is_some());
     }
 }
