@@ -2,16 +2,18 @@
 
 use std::{
     io::{BufRead as _, BufReader, Lines, Read as _, Write as _},
-    net::{SocketAddr, TcpListener},
+    net::{IpAddr, SocketAddr, TcpListener},
     process::{ChildStdout, Command, Stdio},
     thread,
     time::Instant,
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use knot_test_support::{
-    commands::Process,
+    commands::{Process, succeed},
     debian::try_docker,
     engine::{Bridge, have_docker, labelled},
+    forge::Forge,
     images::import_base,
     wait::eventually,
 };
@@ -31,6 +33,9 @@ const CROWD: usize = 50;
 const DOWNLOADS: usize = 5;
 /// The size of a download, in MiB.
 const DOWNLOAD_SIZE: usize = 2_048;
+const CLONES: usize = 9;
+/// The number of files in the repository. Each has 16 KiB of random data.
+const FILES: usize = 4_096;
 
 /// A running `knot mcp`.
 struct Mcp {
@@ -91,7 +96,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
     let address = listener.local_addr()?;
     thread::spawn(move || serve_zeros(&listener));
     let cluster = Cluster::start()?;
-    // The spaces use this machine's curl.
+    // The spaces use this machine's curl and git.
     let policy = format!("{}/api/v1/host-policy/mount:%2Fusr", cluster.field(0, "http"));
     cluster.http.put(policy).bearer_auth(&cluster.token).send().await?.error_for_status()?;
     let common = format!(
@@ -99,20 +104,22 @@ pub(crate) async fn measure() -> BenchResult<()> {
     );
     cluster.apply("open", &common)?;
     cluster.apply("limited", &format!("{common}outgoing: ['{address}']\n"))?;
-    let token = cluster
-        .knot(0)
-        .args("token create bot --confined -t open -t limited".split(' '))
-        .output()?
-        .stdout;
-    let token = String::from_utf8(token)?.trim().to_owned();
+    let token = confined_token(&cluster, "bot -t open -t limited")?;
     let mut mcp = Mcp::start(&cluster, 0, &token)?;
     starts(&mut mcp)?;
     crowd(&cluster, &token)?;
     commands(&mut mcp)?;
     downloads(&mut mcp, address)?;
+    clones(&cluster, bridge.address, &common)?;
     drop((mcp, cluster));
     try_docker(None, &["rmi", IMAGE])?;
     Ok(())
+}
+
+fn confined_token(cluster: &Cluster, arguments: &str) -> BenchResult<String> {
+    let mut knot = cluster.knot(0);
+    knot.args(["token", "create", "--confined"]).args(arguments.split(' '));
+    Ok(String::from_utf8(succeed(&mut knot, &[]))?.trim().to_owned())
 }
 
 /// Returns what the spaces have on the engine.
@@ -169,10 +176,10 @@ fn commands(mcp: &mut Mcp) -> BenchResult<()> {
     }
     try_docker(None, &["rm", "--force", &container])?;
     table::times(
-        "A command in a running space",
+        "A recorded command in a running space",
         ours.median(),
         ("`docker exec`", theirs.median()),
-        Aim::AtMost(0.5),
+        Aim::AtMost(0.2),
     );
     mcp.delete("running")
 }
@@ -198,6 +205,50 @@ fn downloads(mcp: &mut Mcp, address: SocketAddr) -> BenchResult<()> {
         Aim::AtLeast(0.8),
     );
     spaces.iter().try_for_each(|(name, _)| mcp.delete(name))
+}
+
+/// `common` has the fields of both templates.
+fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
+    let Some(forge) = Forge::start(host) else { return Ok(()) };
+    let noise = || STANDARD.encode(Vec::from_iter((0..16_384).map(|_| rand::random::<u8>())));
+    let files = Vec::from_iter((0..FILES).map(|n| (n.to_string(), noise())));
+    forge.commit(
+        "team/app",
+        &Vec::from_iter(files.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
+    );
+    let (url, secret) = (forge.url("team/app"), "hush-0123456789");
+    forge.protect("team", secret);
+    let add = ["secret", "add", "forge", "--kind", "token", "--scope", &url];
+    succeed(cluster.knot(0).args(add), secret.as_bytes());
+    cluster.apply("gated", &format!("{common}repositories: ['{url}']\noutgoing: none\n"))?;
+    cluster.apply("direct", common)?;
+
+    let side = |name: &'static str, limits: &str, url: String| -> BenchResult<_> {
+        let token = confined_token(cluster, &format!("{name} -t {name}{limits}"))?;
+        let mut mcp = Mcp::start(cluster, 0, &token)?;
+        mcp.create(name, name)?;
+        Ok((name, mcp, url, Times::default()))
+    };
+    let mut sides = [
+        side("direct", "", url.replace("://", &format!("://bot:{secret}@")))?,
+        side("gated", &format!(" --repo {url}"), url)?,
+    ];
+    for _ in 0..CLONES {
+        for (name, mcp, url, times) in &mut sides {
+            let began = Instant::now();
+            mcp.run(name, &format!("git clone --quiet {url} /tmp/clone"))?;
+            times.add(began);
+            mcp.run(name, "rm -rf /tmp/clone")?;
+        }
+    }
+    let [direct, gated] = sides.each_ref().map(|(.., times)| times.median());
+    table::times(
+        "A clone through the git gate",
+        gated,
+        ("A direct clone", direct),
+        Aim::AtMost(1.2),
+    );
+    sides.iter_mut().try_for_each(|(name, mcp, ..)| mcp.delete(name))
 }
 
 fn serve_zeros(listener: &TcpListener) -> std::io::Result<()> {
