@@ -1,6 +1,7 @@
 //! Spaces of a confined token with limited outgoing traffic, as a coding agent uses them through `knot mcp`.
 
 use std::{
+    fs::{self, File},
     io::{BufRead as _, BufReader, Lines, Read as _, Write as _},
     net::{IpAddr, SocketAddr, TcpListener},
     process::{ChildStdout, Command, Stdio},
@@ -10,7 +11,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use knot_test_support::{
-    commands::{Process, succeed},
+    commands::Process,
     debian::try_docker,
     engine::{Bridge, have_docker, labelled},
     forge::Forge,
@@ -119,7 +120,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
 fn confined_token(cluster: &Cluster, arguments: &str) -> BenchResult<String> {
     let mut knot = cluster.knot(0);
     knot.args(["token", "create", "--confined"]).args(arguments.split(' '));
-    Ok(String::from_utf8(succeed(&mut knot, &[]))?.trim().to_owned())
+    Ok(String::from_utf8(knot.output()?.stdout)?.trim().to_owned())
 }
 
 /// Returns what the spaces have on the engine.
@@ -219,7 +220,9 @@ fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
     let (url, secret) = (forge.url("team/app"), "hush-0123456789");
     forge.protect("team", secret);
     let add = ["secret", "add", "forge", "--kind", "token", "--scope", &url];
-    succeed(cluster.knot(0).args(add), secret.as_bytes());
+    let value = cluster.directory().join("git-token");
+    fs::write(&value, secret)?;
+    run(cluster.knot(0).args(add).stdin(File::open(value)?))?;
     cluster.apply("gated", &format!("{common}repositories: ['{url}']\noutgoing: none\n"))?;
     cluster.apply("direct", common)?;
 
