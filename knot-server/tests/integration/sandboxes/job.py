@@ -1,0 +1,202 @@
+#!/usr/bin/env python3
+"""Usage: job.py DIRECTORY. A coding agent mends a private repository on Gitea, and its owner reviews the work.
+
+DIRECTORY has `knot` and `knot-server`. Needs Docker, git-lfs, curl, openssl, and gitea and debian.tar in target/tools.
+"""
+
+import base64
+import html
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, chdir
+from pathlib import Path
+from typing import Any
+
+TESTS = Path(__file__).resolve().parents[1]
+TOOLS = TESTS.parents[2] / "target/tools"
+TIMEOUT = 600
+cleanup = ExitStack()
+
+
+def sh(script: str) -> str:
+    """Runs a script as the owner, outside the space."""
+    command = ["bash", "-euo", "pipefail", "-c", script]
+    return subprocess.check_output(command, stdin=subprocess.DEVNULL, text=True, timeout=TIMEOUT).strip()
+
+
+def start(command: str) -> Any:
+    process = subprocess.Popen(["bash", "-c", f"exec {command}"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    cleanup.callback(process.wait, TIMEOUT)
+    cleanup.callback(process.terminate)
+    return process
+
+
+def eventually(what: str, check: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not check():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(1)
+
+
+def start_gitea() -> None:
+    """Serves the private repositories `app` and `other` below $FORGE, with a private CA."""
+    address = sh("docker network inspect --format '{{(index .IPAM.Config 0).Gateway}}' bridge")
+    with socket.create_server((address, 0)) as first, socket.create_server((address, 0)) as second:
+        port, ssh_port = first.getsockname()[1], second.getsockname()[1]
+    url = f"https://{address}:{port}"
+    sh(f"""mkdir gitea
+        issue() {{ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "$@" 2>/dev/null; }}
+        issue -subj /CN=company -keyout ca.key -out ca.pem
+        issue -subj /CN=gitea -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key \
+            -addext subjectAltName=IP:{address} -addext basicConstraints=CA:FALSE""")
+    start(f"env -C gitea bash '{TESTS}/company/gitea.sh' '{TOOLS}/gitea/bin/gitea' {url} {address} {port} {ssh_port} "
+          f"{os.urandom(12).hex()} ~/cert.pem ~/key.pem >gitea.log")
+    eventually("Gitea", lambda: sh(f"curl -sf --cacert ca.pem {url}/api/healthz || true"))
+    os.environ["FORGE"] = f"{url}/anna"
+    sh(rf"""git config --global http.sslCAInfo ~/ca.pem; git config --global credential.helper store
+        git config --global lfs.locksverify false; git lfs install
+        echo "https://anna:$(cat gitea/token)@{address}:{port}" >.git-credentials
+        git init -q -b main app; cd app; git lfs track '*.bin'; seq 200000 >data.bin
+        seq 30000 | awk '{{print $1 " doubled is " ($1 == 26190 ? 7 : 2 * $1)}}' >table
+        printf '%s\n' 'seq 200000 | cmp - data.bin || exit 2' "awk '\$4 != 2 * \$1 {{print NR; exit 3}}' table" >test
+        echo '{{"postCreateCommand": "touch /tmp/created", "waitFor": "postCreateCommand"}}' >.devcontainer.json
+        git add .; git -c user.name=anna -c user.email=anna@example.org commit -qm 'Add the table'
+        for name in app other; do
+            curl -sSf --cacert ~/ca.pem -u "anna:$(cat ~/gitea/token)" {url}/api/v1/user/repos -d "name=$name&private=true"
+            git push -q "$FORGE/$name.git" main
+        done""")
+
+
+def start_knot() -> Any:
+    """Starts two servers with the template `sandbox`. Returns the output of `knot-server dev`."""
+    image = f"localhost/knot-test-job:{os.getpid()}"
+    sh(f"""docker import '{TOOLS}/debian.tar' {image}
+        container=$(docker create {image} git lfs install --system); trap 'docker rm "$container"' EXIT
+        docker cp -L "$(command -v git-lfs)" "$container:/usr/bin"; docker start -a "$container"
+        docker commit "$container" {image}""")
+    cleanup.callback(sh, f"docker rmi --force {image}")
+    dev = json.loads(start("env KNOT_OUTBOUND_CA_FILE=$HOME/ca.pem knot-server dev --json --servers 2").stdout.readline())
+    os.environ.update(KNOT_URL=dev["servers"][0]["http"], KNOT_TOKEN=dev["admin"]["token"], KNOT_COPIES="2", KNOT_NO_FAILOVER="1")
+    sh(rf"""knot template starter sandbox |
+            sed "s|^image:.*|image: {image}|; s|^repositories:.*|repositories: ['$FORGE']\ndevcontainer: true|" >sandbox.yaml
+        knot template apply sandbox.yaml
+        knot secret add forge --kind token --scope "$FORGE" <gitea/token""")
+    return dev
+
+
+class Agent:
+    """A coding agent that has only `knot mcp`."""
+
+    def __init__(self, token: str) -> None:
+        self.process = start(f"env KNOT_TOKEN={token} knot mcp")
+        client = {"name": "job", "version": "1"}
+        self.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=client)
+        self.send(method="notifications/initialized")
+
+    def send(self, **message: object) -> None:
+        print(json.dumps({"jsonrpc": "2.0", **message}), file=self.process.stdin, flush=True)
+
+    def request(self, method: str, **params: object) -> Any:
+        self.send(id=str(time.monotonic_ns()), method=method, params=params)
+        return json.loads(self.process.stdout.readline())["result"]
+
+    def call(self, tool: str, **arguments: object) -> Any:
+        result = self.request("tools/call", name=tool, arguments=arguments)
+        assert not result.get("isError"), result
+        return result["structuredContent"]
+
+    def run(self, command: str, exit_code: int = 0, output: str = "") -> str:
+        result = self.call("run_command", space="app", command=command, timeout=TIMEOUT)
+        text: str = result["stdout"] + result["stderr"]
+        assert result["exit_code"] == exit_code and output in text, (command, result)
+        return text
+
+
+def mend(agent: Agent) -> None:
+    agent.run("test -e /tmp/created && test $UID = 0")
+    line = int(agent.run("sh test", 3))
+    wrong = agent.call("read_file", space="app", path="table", line=line, lines=1)["content"]
+    agent.call("edit_file", space="app", path="table", old_text=wrong, new_text=f"{line} doubled is {2 * line}\n")
+    agent.run("sh test")
+    agent.run("git switch -c bot/fix && seq 9000 >new.bin && git add . && git commit -m '<b>Mend</b>' && git push origin bot/fix")
+
+
+def meet_limits(agent: Agent) -> None:
+    agent.run("git push --force origin HEAD:main", 1, "may push only to the branches bot/*")
+    agent.run("git tag v1 && git push origin v1", 1, "knot:")
+    agent.run(f"git ls-remote {os.environ['FORGE']}/other.git", 128)
+    agent.run('url=$(git ls-remote --get-url); git ls-remote "${url/app/other}"', 128, "knot")
+    agent.run(f"git credential fill <<<url={os.environ['FORGE']}/app.git", 128)
+    agent.run("GIT_TRACE_CURL=/tmp/trace GIT_TRACE_REDACT=0 sh -c 'git fetch && rm -r .git/lfs && git lfs fetch'")
+    # The search has only pieces of the token, also in each alignment of Base64. Brackets keep it from finding itself.
+    secret = sh("cat gitea/token")
+    pieces = [secret[:12], *(base64.b64encode(secret[n:n + 9].encode()).decode() for n in range(3))]
+    patterns = " ".join(f"-e '[{piece[0]}]{piece[1:]}'" for piece in pieces)
+    agent.call("write_file", space="app", path="/tmp/control", content=pieces[0])
+    found = agent.run(f"grep -rls -D skip --exclude-dir={{proc,sys}} {patterns} / /proc/[0-9]*/{{environ,cmdline}}; true")
+    assert found == "/tmp/control\n", found
+
+
+def review(password: str, space: str) -> None:
+    sh("""git clone -q "$FORGE/app.git" -b bot/fix pushed; cd pushed; sh test; seq 9000 | cmp - new.bin
+        test -z "$(git tag)"; test "$(git rev-parse origin/main)" = "$(git -C ~/app rev-parse main)"
+        cd ~/app; knot space fetch app; test "$(git rev-parse knot/app)" = "$(git -C ~/pushed rev-parse HEAD)" """)
+    page = sh(f"""curl -sSf -c cookies -H "Origin: $KNOT_URL" "$KNOT_URL/sign-in" -d 'name=admin&password={password}'
+        curl -sSf -b cookies "$KNOT_URL/spaces/{space}/review" """)
+    for text in [html.unescape(re.sub("<[^>]*>", "", page)), sh("knot space review app")]:
+        for part in ["+26190 doubled is 52380", "sh test", "<b>Mend</b>", "/tmp/control",
+                     "refs/heads/bot/fix", "refs/heads/main", "refs/tags/v1", "may push only", "anna/other"]:
+            assert part in text, f"the review lacks {part}:\n{text}"
+        assert sh("cat gitea/token") not in text
+
+
+def revoke(agent: Agent) -> None:
+    def sleepers() -> int:
+        return sh("knot space exec app -- ps -eo args").splitlines().count("sleep 7000")
+
+    agent.run("setsid nohup sleep 7000 >/dev/null 2>&1 &")
+    agent.call("start_command", space="app", command="trap '' HUP TERM; timeout 9000 sleep 7000; true", timeout=0)
+    arguments = {"space": "app", "command": "timeout 9000 sleep 7000 | tail", "timeout": TIMEOUT}
+    agent.send(id=0, method="tools/call", params={"name": "run_command", "arguments": arguments})
+    eventually("the commands to start", lambda: sleepers() == 3)
+    sh("knot token delete bot")
+    eventually("the commands to end", lambda: sleepers() == 0)
+    assert "knot" in sh("! knot space exec app -- git fetch 2>&1")
+
+
+def remove_space(space: str) -> None:
+    """Removes a space from the engine, which would keep its files for the retention time."""
+    for kind, option in [("container", "--all"), ("volume", ""), ("image", "")]:
+        sh(f"docker {kind} ls -q {option} --filter label=knot.space={space} | sort -u | xargs -r docker {kind} rm --force")
+
+
+def main(programs: Path) -> None:
+    home = cleanup.enter_context(tempfile.TemporaryDirectory())
+    cleanup.enter_context(chdir(home))
+    path = f"{programs}:{os.environ['PATH']}"
+    os.environ.clear()
+    os.environ.update(HOME=home, PATH=path)
+    start_gitea()
+    dev = start_knot()
+    token = sh("""knot token create bot --confined --template sandbox --ttl 2h --repo "$FORGE/app" --push 'bot/*'""")
+    space = Agent(token).call("create_space", repository=f"{os.environ['FORGE']}/app", timeout=TIMEOUT)["id"]
+    shown = json.loads(sh("knot --json space show app"))
+    [os.environ["KNOT_URL"]] = [server["http"] for server in dev["servers"] if server["name"] != shown["home"]["name"]]
+    agent = Agent(token)
+    mend(agent)
+    meet_limits(agent)
+    review(dev["admin"]["password"], space)
+    revoke(agent)
+    print("the job is done")
+
+
+if __name__ == "__main__":
+    with cleanup:
+        main(Path(sys.argv[1]).resolve())
