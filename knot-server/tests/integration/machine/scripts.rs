@@ -2,7 +2,7 @@
 
 use knot_test_support::terminal_user::TerminalUser;
 
-use super::fixture::{Kind, Site, output, stdout, until_exists};
+use super::fixture::{Kind, Site, output, until_exists};
 use crate::e2e::fixture::describe;
 
 #[test]
@@ -104,7 +104,9 @@ fn what_a_script_leaves_running_writes_to_the_log() {
 fn a_command_that_does_not_run_is_shown() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.create("missing", "command: no-such-program --serve");
-    let started = stdout(&mut site.knot(&["space", "start", "missing"]));
+    let started = output(&mut site.knot(&["space", "start", "missing"]));
+    assert_eq!(started.status.code(), Some(1), "{}", describe(&started));
+    let started = String::from_utf8_lossy(&started.stdout);
     assert!(
         started.contains("the command could not start: `no-such-program` was not found"),
         "{started}"

@@ -10,6 +10,9 @@ use knot_core::{
 use knot_reconciler::as_harmless;
 use knot_server_rules::secrets::consent;
 
+/// The beginning of every agent's report about a command that never ran.
+const NOT_STARTED: &str = "could not start:";
+
 /// Returns the repository of a space, if it has one.
 pub(super) fn repository(space: &Space, status: Option<&SpaceStatus>) -> Option<SpaceRepository> {
     let repository = space.repository.clone()?;
@@ -37,7 +40,11 @@ pub(super) fn repository(space: &Space, status: Option<&SpaceStatus>) -> Option<
 
 /// Returns the set-up of the newest generation, if it had one.
 pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
-    let workspace = status.workspace.as_deref()?;
+    // A command that has started can fail at any time, so its end is not a part of the set-up.
+    let command = status.command_failure.as_ref().filter(|why| why.starts_with(NOT_STARTED));
+    let nothing = WorkspaceStatus::default();
+    let workspace = status.workspace.as_deref().or(command.and(Some(&nothing)))?;
+    let command = command.map(|why| format!("the command {why}"));
     let is_alive = status.is_usable()
         || matches!(status.state, ObservedState::Provisioning | ObservedState::Starting);
     let shown = |step: &Step, log: &str| SetupStep {
@@ -63,7 +70,7 @@ pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
     Some(Setup {
         steps,
         omissions,
-        problems: workspace.all_problems().cloned().collect(),
+        problems: workspace.all_problems().cloned().chain(command).collect(),
         services: workspace.services.clone(),
     })
 }
@@ -102,4 +109,21 @@ pub(super) fn copying(space: &Space, status: Option<&SpaceStatus>) -> Option<Cop
         copying.failure = Some(cause.clone());
     }
     Some(copying)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_fails_the_set_up_only_if_it_cannot_start() {
+        let after = |why: &str| {
+            setup(&SpaceStatus { command_failure: Some(why.to_owned()), ..SpaceStatus::default() })
+        };
+        assert_eq!(
+            after("could not start: x").unwrap().problems,
+            ["the command could not start: x"]
+        );
+        assert!(after("failed: could not start: x").is_none());
+    }
 }
