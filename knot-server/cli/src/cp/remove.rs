@@ -7,6 +7,7 @@ use clap::Args;
 use knot_api::counted;
 use knot_protocol::sftp::{FileKind, MAX_PATH};
 use serde_json::json;
+use tokio::io::DuplexStream;
 
 use super::copy_path::{CopyPath, RemotePath};
 use super::error::Error;
@@ -45,11 +46,28 @@ pub(crate) async fn run(context: &Context, Rm { path, recursive }: Rm) -> Result
     if !path.rsplit(|byte| *byte == b'/').next().is_some_and(is_name) {
         return Err(Failure::usage("the path ends in no name: name the entry to delete"));
     }
-    let (stream, _) = stream::open(&context.client()?, &space, Reach::AlsoStopped).await?;
+    let client = context.client()?;
+    let (stream, connection) = stream::open(&client, &space, Reach::AlsoStopped).await?;
+    let result = delete(stream, RemotePath::new(path), recursive).await;
+    if matches!(result, Err(Error::Lost(_)))
+        && let Some(cause) = connection.cause(&client, &space).await
+    {
+        return Err(Failure::operation(format!(
+            "cannot finish the deletion: {cause}; once you can enter the space, repeat the command"
+        )));
+    }
+    let deleted = result?;
+    let text = format!("Deleted {}\n", counted(deleted, "file"));
+    context.output.show(&json!({ "deleted": deleted }), |_| text.clone())
+}
+
+/// Returns the number of deleted entries.
+async fn delete(stream: DuplexStream, path: RemotePath, recursive: bool) -> Result<u64, Error> {
     let mut files = Files::new(stream).await?;
-    let (mut pending, mut deleted) = (vec![RemotePath::new(path)], 0);
+    let (mut pending, mut deleted) = (vec![path], 0);
     while let Some(path) = pending.pop() {
-        let refuse = |why| Err(Failure::operation(format!("cannot delete {path}: {why}")));
+        let refuse =
+            |why| Err(Error::Entry(Failure::operation(format!("cannot delete {path}: {why}"))));
         if deleted >= MAX_ENTRIES || pending.len() > MAX_PENDING || path.bytes().len() > MAX_PATH {
             return refuse("the directory is too large or too deep");
         }
@@ -71,8 +89,7 @@ pub(crate) async fn run(context: &Context, Rm { path, recursive }: Rm) -> Result
         }
         deleted += 1;
     }
-    let text = format!("Deleted {}\n", counted(deleted, "file"));
-    context.output.show(&json!({ "deleted": deleted }), |_| text.clone())
+    Ok(deleted)
 }
 
 /// Returns the first entries of a directory; none if it is empty.

@@ -68,10 +68,11 @@ fn only_secrets_that_exist_are_shown_as_withheld() {
 }
 
 #[test]
-fn a_copy_names_the_cause_of_its_end() {
-    for (name, reason, expected) in [
-        ("dev", "it was given away", "it was given away"),
-        ("stopped", "", "the space was stopped"),
+fn a_copy_and_a_deletion_name_the_cause_of_their_end() {
+    for (line, reason, expected) in [
+        ("cp dev:file file", "it was given away", "it was given away"),
+        ("rm dev:file", "it was given away", "it was given away"),
+        ("cp stopped:file file", "", "the space was stopped"),
     ] {
         let files = get(move |upgrade: WebSocketUpgrade| async move {
             upgrade.on_upgrade(move |mut socket| async move {
@@ -82,7 +83,7 @@ fn a_copy_names_the_cause_of_its_end() {
         });
         let routes = Router::new().route("/api/v1/spaces/{name}/files", files);
         let server = TestServer::with_routes(Script::default(), routes);
-        let (status, _, errors) = run(knot(&server, &["cp", &format!("{name}:file"), "file"]));
+        let (status, _, errors) = run(knot(&server, &Vec::from_iter(line.split(' '))));
         assert!(status == 1 && errors.contains(expected), "{errors}");
     }
 }

@@ -217,12 +217,15 @@ impl Connection {
         outcome
     }
 
-    /// Waits until the user loses access.
-    pub(super) async fn access_lost(&self) {
+    /// Waits until the user loses access, and returns the cause.
+    pub(super) async fn access_lost(&self) -> &'static str {
         let Some(login) = self.login.get() else { return std::future::pending().await };
         match &login.space {
-            Ok(connector) => login.caller.access_revoked(&self.app, connector.space()).await,
-            Err(_) => login.caller.credential_revoked(&self.app).await,
+            Ok(connector) => login.caller.access_lost(&self.app, connector.space()).await,
+            Err(_) => {
+                login.caller.credential_revoked(&self.app).await;
+                login.caller.why_invalid(&self.app)
+            }
         }
     }
 }

@@ -27,8 +27,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 const STOPPING: &str = "this server is stopping: connect again to reach another one";
 const REMOVED: &str = "this server was removed from its cluster: connect to another one";
-const ACCESS_REVOKED: &str =
-    "your key was removed or has expired, or the space is no longer shared with you";
 
 /// Serves one connection until it ends. Returns a boxed future, because connections can be nested.
 pub(super) fn serve<S>(
@@ -99,9 +97,9 @@ async fn supervise(
             DrainReason::Stopping => (STOPPING.into(), DRAIN_TIMEOUT),
             DrainReason::Removed => (REMOVED.into(), GOODBYE_TIMEOUT),
         },
-        () = connection.access_lost() => {
+        why = connection.access_lost() => {
             connection.revoked.cancel();
-            (ACCESS_REVOKED.into(), GOODBYE_TIMEOUT)
+            (why.into(), GOODBYE_TIMEOUT)
         }
         why = connection.space_ended() => (why.into(), GOODBYE_TIMEOUT),
     };

@@ -219,6 +219,34 @@ async fn a_disabled_account_and_a_stop_are_named() {
 }
 
 #[tokio::test]
+async fn a_new_owner_and_a_deleted_token_are_named() {
+    let server = start_server().await;
+    server.root().await.create_template("rust").await;
+    let (anna, bert) = (server.create_user("anna").await, server.create_user("bert").await);
+    let id = anna.create_space("web", "rust").await;
+    let (mut socket, _agent, _) = session(&server, &anna, OPEN_SHELL()).await;
+    anna.post("/spaces/web/transfer", json!({"user": "bert"})).await.ok();
+    bert.post(&format!("/spaces/{id}/accept"), json!({})).await.ok();
+    let outcome = last_message(&mut socket).await;
+    assert!(outcome["failed"].as_str().unwrap().contains("given to another user"), "{outcome}");
+
+    let (mut socket, _agent, _) = session(&server, &bert, OPEN_SHELL()).await;
+    let tokens = bert.get("/me/credentials").await.ok()["tokens"].clone();
+    bert.delete(&format!("/me/tokens/{}", tokens[0]["id"].as_str().unwrap())).await.ok();
+    let outcome = last_message(&mut socket).await;
+    assert_eq!(outcome["failed"], "your API token was deleted: sign in again");
+}
+
+#[tokio::test]
+async fn a_deleted_space_is_named() {
+    let (server, root) = server_with_space().await;
+    let (mut socket, agent, _) = session(&server, &root, OPEN_SHELL()).await;
+    root.delete("/spaces/web").await.ok();
+    drop(agent);
+    assert_eq!(last_message(&mut socket).await["failed"], "the space was deleted");
+}
+
+#[tokio::test]
 async fn sessions_of_disabled_features_are_rejected() {
     let (server, root) = server_with_space().await;
     let file = |features: &str| {

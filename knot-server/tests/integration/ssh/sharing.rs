@@ -176,7 +176,7 @@ fn the_data_of_a_disabled_user_stops_before_the_goodbye() {
     for session in [&mut direct.session, &mut jumped] {
         let mut goodbye = String::new();
         BufReader::new(session.0.stderr.as_mut().unwrap()).read_line(&mut goodbye).unwrap();
-        assert!(goodbye.starts_with("knot: your key was removed"), "{goodbye}");
+        assert!(goodbye.starts_with("knot: your account was disabled"), "{goodbye}");
         session.0.stdin.as_mut().unwrap().write_all(b"late\n").ok();
         assert_eq!(session.line(), "");
     }

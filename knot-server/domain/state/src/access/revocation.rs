@@ -54,7 +54,7 @@ impl Caller {
     }
 
     /// Returns why the credential is no longer valid.
-    fn why_invalid(&self, app: &App) -> &'static str {
+    pub fn why_invalid(&self, app: &App) -> &'static str {
         match (app.replica.get(self.user), self.credential) {
             (None, _) => "your account was deleted: ask an admin",
             (Some(user), _) if !user.disabled.is_empty() => {
@@ -65,6 +65,12 @@ impl Caller {
             }
             (_, Credential::Token { .. }) => {
                 "your API token has expired or was revoked: sign in again"
+            }
+            (_, Credential::Key { .. }) => {
+                "your key was removed or has expired: add a key to your account"
+            }
+            (_, Credential::Certificate { .. }) => {
+                "your certificate is no longer accepted: ask an admin"
             }
             _ => "your session has ended: sign in again",
         }
