@@ -18,6 +18,9 @@ const WORK_INTERVAL = 5_000;
 const BROWSER_LIMIT = 20_000;
 /** Linux picks ports from here on for programs that ask for any, such as debuggers and tests. */
 const FIRST_EPHEMERAL_PORT = 32_768;
+/** A confined space may not postpone its own stop. Its owner can, on its page. */
+const IS_CONFINED = Boolean(process.env.KNOT_CONFINED);
+const POSTPONE = IS_CONFINED ? "Postpone on the space's page" : "Postpone";
 
 /** @type {State | undefined} */
 let state;
@@ -87,7 +90,7 @@ function announce({ name, ports, problems, warning }, before) {
   if (warning && warning.id !== before?.warning?.id) {
     const text = `${name} stops in ${warning.left}, because ${warning.cause}. Save your work.`;
     // Only an error with a button stays on the screen.
-    window.showErrorMessage(text, warning.may_postpone ? "Postpone" : "Close").then((choice) => choice === "Postpone" && postpone());
+    window.showErrorMessage(text, warning.may_postpone ? POSTPONE : "Close").then((choice) => choice === POSTPONE && postpone());
   }
   for (const problem of problems.filter((one) => !before?.problems.includes(one))) {
     window.showWarningMessage(plain(problem), "Open the space's page").then((choice) => choice && browse(null));
@@ -115,7 +118,8 @@ function showStatus({ name, warning }, home, stop) {
 }
 
 function postpone() {
-  ask({ postpone: { minutes: null } }, (text) => window.showInformationMessage(plain(text)));
+  if (IS_CONFINED) browse(null);
+  else ask({ postpone: { minutes: null } }, (text) => window.showInformationMessage(plain(text)));
 }
 
 /** @param {number | null} port `null` for the space's page. */

@@ -102,6 +102,10 @@ impl Worker {
             environment
                 .extend(port_variables::variables(&**urls, self.space, name, owner, template));
         }
+        if space.confined_to.is_some() {
+            // The editor's extension reads it. No right depends on it.
+            environment.insert("KNOT_CONFINED".to_owned(), "1".to_owned());
+        }
         environment
     }
 
