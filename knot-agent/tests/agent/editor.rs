@@ -11,10 +11,14 @@ use knot_protocol::{
     wire::{MAX_AGENT_FRAME, read_frame},
 };
 use quinn::RecvStream;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::fixture::{Agent, Link, Server, open, runs, until, within};
+use crate::{
+    fixture::{Agent, Link, Server, open, runs, until, within},
+    inside::Window,
+    pulse::pulse,
+};
 
 /// Forks twice, as code-server does for its extensions. The last process describes itself to each request.
 const PROGRAM: &str = r#"
@@ -131,4 +135,25 @@ async fn the_editor_starts_without_the_variables_that_load_code_and_gets_them_ba
             assert_eq!(reply["env"][name], value);
         }
     }
+}
+
+#[tokio::test]
+async fn an_open_window_counts_as_use_only_while_its_user_works() {
+    let Some(space) = Space::new("", &[]).await else { return };
+    space.visit().await.unwrap();
+    let mut window = Window::open(&space.link).await;
+    window.next("/state").await;
+    let idle = async {
+        space.visit().await.unwrap();
+        while pulse(&space.link).await.idle == 0 {
+            space.visit().await.unwrap();
+        }
+    };
+    within("idleness despite the editor's traffic", idle).await;
+    let used = async {
+        while pulse(&space.link).await.idle > 0 {
+            window.send(json!({"work": {"has_focus": false}})).await;
+        }
+    };
+    within("work to count as use", used).await;
 }

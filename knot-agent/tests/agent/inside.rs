@@ -16,22 +16,22 @@ use tokio::{
 use crate::fixture::{Agent, Link, Server, Session, connected_agent, run, shell, within};
 
 /// Stands in for the extension.
-struct Window(BufReader<UnixStream>);
+pub(crate) struct Window(BufReader<UnixStream>);
 
 impl Window {
-    async fn open(link: &Link) -> Self {
+    pub(crate) async fn open(link: &Link) -> Self {
         let path = output(link, "printf %s \"$KNOT_SOCKET\"").await;
         let mut window = Self(BufReader::new(UnixStream::connect(path).await.unwrap()));
         window.send(json!("window")).await;
         window
     }
 
-    async fn send(&mut self, message: Value) {
+    pub(crate) async fn send(&mut self, message: Value) {
         self.0.get_mut().write_all(format!("{message}\n").as_bytes()).await.unwrap();
     }
 
     /// Returns the next value that a message has at this JSON pointer.
-    async fn next(&mut self, pointer: &str) -> Value {
+    pub(crate) async fn next(&mut self, pointer: &str) -> Value {
         loop {
             let mut line = String::new();
             within(pointer, self.0.read_line(&mut line)).await.unwrap();

@@ -12,18 +12,17 @@ use uuid::Uuid;
 
 use crate::fixture::{Link, connected_agent, open, run, shell, until, within};
 
-async fn mark(link: &Link) -> Option<u64> {
+pub(crate) async fn pulse(link: &Link) -> Pulse {
     let (_send, mut reply) = open(&link.connection, &Open::Files { request: Request::Trees }).await;
     let _: Answer = read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap();
     let _: Vec<Uuid> = read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap();
-    let pulse: Pulse = read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap();
-    pulse.mark
+    read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap()
 }
 
 async fn steady_mark(link: &Link) -> u64 {
     let steady = async {
         loop {
-            let (first, second) = (mark(link).await, mark(link).await);
+            let (first, second) = (pulse(link).await.mark, pulse(link).await.mark);
             if let Some(found) = first.filter(|_| first == second) {
                 return found;
             }
