@@ -97,11 +97,10 @@ fn parse_knot(words: &[&str]) -> Option<Request> {
     }
 }
 
-/// Parses a time such as `30m`, `2h` or `1h30m`.
+/// Parses a duration, and rounds it up to minutes.
 fn minutes(time: &str) -> Option<u32> {
-    let (hours, rest) = time.split_once('h').unwrap_or(("0", time));
-    let rest: u32 = if rest.is_empty() { 0 } else { rest.strip_suffix('m')?.parse().ok()? };
-    hours.parse::<u32>().ok()?.checked_mul(60)?.checked_add(rest).filter(|sum| *sum > 0)
+    let seconds = knot_input::duration::parse_seconds(time).ok()?;
+    u32::try_from(seconds.div_ceil(60)).ok().filter(|minutes| *minutes > 0)
 }
 
 fn parse_code(words: &[&str], mut wait: bool) -> Option<Request> {
@@ -137,8 +136,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_has_hours_or_minutes() {
-        assert_eq!(["30m", "2h", "1h30m"].map(minutes), [30, 120, 90].map(Some));
-        assert_eq!(["", "30", "0m", "5s", "99999999h"].map(minutes), [None; 5]);
+    fn a_time_has_any_usual_spelling() {
+        assert_eq!(["30m", "1d", "1.5 hours", "5s"].map(minutes), [30, 1_440, 90, 1].map(Some));
+        assert_eq!(["", "30", "0m", "99999999h"].map(minutes), [None; 4]);
     }
 }
