@@ -115,9 +115,14 @@ pub(super) fn may_hide_changes(root: &File, baseline: &Baseline, path: &[u8]) ->
 
 /// Returns an unused name for the directory of displaced changes.
 pub(super) fn free_name(root: &File) -> io::Result<String> {
-    let taken = directory::names(root)?;
-    let numbered = (2..).map(|number: u64| format!("{COVERED}-{number}"));
-    let mut names = [COVERED.to_owned()].into_iter().chain(numbered);
+    unused(root, COVERED)
+}
+
+/// Returns `name`, with a number if the directory has such an entry.
+fn unused(parent: &File, name: &str) -> io::Result<String> {
+    let taken = directory::names(parent)?;
+    let numbered = (2..).map(|number: u64| format!("{name}-{number}"));
+    let mut names = [name.to_owned()].into_iter().chain(numbered);
     Ok(names.find(|name| !taken.contains(name.as_bytes())).unwrap_or_default())
 }
 
@@ -145,7 +150,8 @@ pub(super) fn end_link(root: &File, point: &str, all: &[String]) -> io::Result<(
         remove(&parent, name)?;
     } else if all.iter().any(|top| Path::new(&*link).starts_with(top)) {
         // The user may have made this one.
-        renameat(&parent, name, &parent, [name, b".before-mount"].concat())?;
+        let aside = unused(&parent, &format!("{}.before-mount", String::from_utf8_lossy(name)))?;
+        renameat(&parent, name, &parent, aside)?;
     }
     Ok(())
 }
@@ -158,5 +164,26 @@ pub(super) fn add_point(root: &File, path: &[u8]) -> io::Result<()> {
     match mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
         Err(Errno::EXIST) => Ok(()),
         made => parent.set_modified(made.map(|()| modified)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_mount_deletes_only_a_link_into_the_hidden_checkout() {
+        let top = tempfile::tempdir().unwrap();
+        let (root, srv) = (File::open(top.path()).unwrap(), top.path().join("srv"));
+        fs::create_dir(&srv).unwrap();
+        for target in ["/.knot-checkout/web", "/w/first", "/w/second", "/web"] {
+            symlink(target, srv.join("app")).unwrap();
+            end_link(&root, "/srv/app", &["/w".to_owned()]).unwrap();
+        }
+        let names = ["app.before-mount", "app.before-mount-2", "app"];
+        let links = names.map(|name| fs::read_link(srv.join(name)).unwrap());
+        assert_eq!(links, ["/w/first", "/w/second", "/web"].map(Path::new));
     }
 }
