@@ -55,6 +55,57 @@ fn an_earlier_recipe_keeps_its_volumes_and_a_rebuild_finds_them() {
 }
 
 #[test]
+fn a_recipe_of_31251c1_keeps_its_layout() {
+    // The fields of that release, without those that are empty.
+    let stored = r#"{"project": {
+      "path": ".devcontainer/devcontainer.json", "folder": "/w",
+      "main": {"name": "app", "restart": "No", "health": "OfImage", "layer": {"mounts": [
+        {"what": "a", "content": "checkout", "target": "/w", "read_only": false},
+        {"what": "b", "content": {"part": "web"}, "target": "/app", "read_only": false},
+        {"what": "c", "content": {"volume": "keys"}, "target": "/keys", "read_only": true}]}},
+      "services": [{"name": "db", "restart": "Always", "health": "OfImage",
+        "sources": {"fixtures": "directory", "sql": "directory", "uploads": "empty"},
+        "layer": {"ports": {"5432": ""}, "mounts": [
+          {"what": "d", "content": {"part": "fixtures"}, "target": "/data", "read_only": false},
+          {"what": "e", "content": {"volume": "keys"}, "target": "/keys", "read_only": true},
+          {"what": "f", "content": {"part": "sql"}, "target": "/sql", "read_only": false},
+          {"what": "g", "content": {"part": "uploads"}, "target": "/up", "read_only": false}]}}]}}"#;
+    let recipe: Recipe = serde_json::from_str(stored).unwrap();
+    let plan = plan(&recipe);
+    let db = &plan.services[0];
+    assert!(!recipe.has_mounted_binds());
+    assert_eq!(pairs(&plan.binds), ["/app=web"]);
+    assert_eq!(pairs(&db.binds), ["/sql=sql"]);
+    assert_eq!(
+        Vec::from_iter(db.volumes.iter().map(|one| one.path.as_str())),
+        ["/data", "/keys", "/up"]
+    );
+    for (service, volumes) in [(None, &plan.volumes), (Some("db"), &db.volumes)] {
+        assert_eq!(recipe.networking_of(service).group, None, "no address of its own");
+        assert!(volumes.iter().any(|one| one.path == "/keys"));
+        assert!(recipe.read_only_volumes(service, volumes).is_empty());
+        assert!(recipe.bind_options(service).created.is_empty());
+    }
+}
+
+#[test]
+fn a_volume_is_read_only_in_the_container_that_asks_for_it() {
+    let compose = "
+volumes: {a: {}, b: {}}
+services:
+  app: {image: i, volumes: ['..:/w:ro', 'a:/a:ro', 'b:/b', '../docs:/docs:ro']}
+  job: {image: i, volumes: ['..:/src:ro', 'a:/a', 'b:/b:ro']}
+";
+    let mut recipe = recipe(r#""workspaceFolder": "/w""#, compose);
+    assert!(recipe.read_only_volumes(None, &plan(&recipe).volumes).is_empty());
+    recipe.mount_binds();
+    let plan = plan(&recipe);
+    assert_eq!(Vec::from_iter(recipe.read_only_volumes(None, &plan.volumes)), ["/a"]);
+    let of_job = recipe.read_only_volumes(Some("job"), &plan.services[0].volumes);
+    assert_eq!(Vec::from_iter(of_job), ["/b"]);
+}
+
+#[test]
 fn an_engine_that_mounts_parts_gets_every_bind() {
     let compose = "
 services:

@@ -104,7 +104,7 @@ mod tests {
     use crate::drivers::VolumeSpec;
 
     #[test]
-    fn a_volume_with_a_bind_in_it_is_also_mounted_without_it() {
+    fn a_volume_that_has_a_bind_in_it_or_is_read_only_is_mounted_again() {
         let mount = |name: &str, path: &str| Mount {
             volume: VolumeSpec { name: name.into(), ..VolumeSpec::default() },
             path: path.into(),
@@ -117,5 +117,9 @@ mod tests {
         uncover_volumes(&mut spec);
         assert_eq!(spec.mounts[2..], [mount("checkout", "/.volumes/checkout")]);
         assert!(is_hidden(&spec, "/w", "/w/config/db") && !is_hidden(&spec, "/w", "/w/configs"));
+
+        spec.read_only.insert("/home".into());
+        uncover_volumes(&mut spec);
+        assert_eq!(spec.mounts[3..], [mount("home", "/.volumes/home")]);
     }
 }
