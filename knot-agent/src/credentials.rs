@@ -36,7 +36,7 @@ pub(crate) use self::asking::{Servers, ask_once};
 use self::{asking::Asker, directory::Directory};
 use crate::program::Environment;
 
-/// Maximum number of connections that are served at once. Further ones wait to be accepted.
+/// Maximum number of connections that are served at once, apart from those of the git gate. Further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 128;
 /// How long the credential program may take to send its address.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -122,9 +122,10 @@ impl Credentials {
     /// Serves the sockets for as long as the future is polled.
     pub(crate) async fn serve(&self) -> Infallible {
         let Some(sockets) = &self.sockets else { return pending().await };
-        let mut connections = JoinSet::new();
+        let (mut connections, seats) = (JoinSet::new(), git_gate::seats());
+        let limit = MAX_CONNECTIONS + if sockets.gate.is_some() { git_gate::CAPACITY } else { 0 };
         loop {
-            let has_room = connections.len() < MAX_CONNECTIONS;
+            let has_room = connections.len() < limit;
             let accepted = tokio::select! {
                 accepted = sockets.accept(), if has_room => accepted,
                 Some(_) = connections.join_next() => continue,
@@ -133,12 +134,12 @@ impl Credentials {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
-            let asker = Arc::clone(&self.asker);
+            let (asker, seats) = (Arc::clone(&self.asker), seats.clone());
             connections.spawn(async move {
                 let served = match client {
                     Client::Git(stream) => serve_git(stream, &asker).await,
                     Client::Ssh(stream) => ssh_agent::serve(stream, &asker).await,
-                    Client::Gate(stream) => git_gate::serve(stream, &asker).await,
+                    Client::Gate(stream) => git_gate::serve(stream, &asker, &seats).await,
                 };
                 if let Err(error) = served {
                     tracing::debug!(%error, "a request for a credential has failed");

@@ -101,9 +101,8 @@ impl Settings<'_> {
     fn rewrites(&self) -> String {
         let Some(address) = self.gate else { return String::new() };
         let mut text = setting(&format!("http \"http://{address}\""), "proxy", "");
-        for url in &self.git.gated {
-            let (real, gated) = git_gate::rewrite(url, address);
-            text += &setting(&format!("url {}", quoted(&gated)), "insteadOf", real);
+        for (from, to) in git_gate::rewrites(&self.git.gated, address) {
+            text += &setting(&format!("url {}", quoted(&to)), "insteadOf", &from);
         }
         text
     }

@@ -3,11 +3,13 @@
 //! The agent decides nothing here, so root gains nothing by replacing it.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
+use knot_admission::Admission;
 use knot_protocol::agent::credentials::Wanted;
 use tokio::{
     io::{AsyncWriteExt as _, BufReader, copy, copy_buf, sink},
@@ -23,6 +25,18 @@ pub(crate) const VARIABLE: &str = "KNOT_GIT_GATE";
 const BUFFER_SIZE: usize = 64 << 10;
 /// How long git may take to read a refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of connections that are passed on at once. A server accepts more, because it sees their ends later.
+const MAX_OPEN: usize = 24;
+/// Maximum number of connections that wait for their turn, and the time that each may wait.
+const MAX_WAITING: usize = 256;
+const MAX_WAIT: Duration = Duration::from_secs(600);
+/// Maximum number of connections that are open or wait.
+pub(super) const CAPACITY: usize = MAX_OPEN + MAX_WAITING;
+
+/// Returns the seats for the connections of a space.
+pub(super) fn seats() -> Admission<()> {
+    Admission::lasting(MAX_OPEN, MAX_WAITING, MAX_WAIT)
+}
 
 /// Listens on a free port. Only confined spaces use the gate, and each has a loopback interface of its own.
 pub(super) fn listen() -> io::Result<TcpListener> {
@@ -31,14 +45,45 @@ pub(super) fn listen() -> io::Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
-/// Returns how the addresses of a repository begin, with or without `.git`, and what replaces that part.
-pub(super) fn rewrite(url: &str, gate: SocketAddr) -> (&str, String) {
-    let stem = url.strip_suffix(".git").unwrap_or(url);
-    (stem, format!("http://{gate}/{}", stem.replacen("://", "/", 1)))
+/// Returns beginnings of addresses, each with its replacement.
+///
+/// git applies the longest one that matches, and cannot match the end of an address. So the beginnings of longer
+/// names, such as `app-` for `app`, replace themselves.
+pub(super) fn rewrites(urls: &[String], gate: SocketAddr) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for url in urls {
+        let stem = url.strip_suffix(".git").unwrap_or(url);
+        let letters = ('0'..='z').filter(char::is_ascii_alphanumeric).map(String::from);
+        for next in letters.chain(["-", "_", ".", ".github", ".gitlab"].map(String::from)) {
+            let other = format!("{stem}{next}");
+            all.entry(other.clone()).or_insert(other);
+        }
+        for own in [stem.to_owned(), format!("{stem}.git")] {
+            let gated = format!("http://{gate}/{}", own.replacen("://", "/", 1));
+            all.insert(own, gated);
+        }
+    }
+    all
 }
 
-/// Connects git to the first server that accepts the space.
-pub(super) async fn serve(mut git: TcpStream, asker: &Asker) -> io::Result<()> {
+/// Waits for a seat, and connects git to the first server that accepts the space.
+pub(super) async fn serve(
+    mut git: TcpStream,
+    asker: &Asker,
+    seats: &Admission<()>,
+) -> io::Result<()> {
+    let seat = match seats.wait(&[]).await {
+        Ok(seat) => seat,
+        Err(rejection) => {
+            if seats.should_warn() {
+                tracing::warn!(%rejection, "connection to the git gate rejected");
+            }
+            let why = format!(
+                "git got no connection to the git gate: {rejection}; run fewer transfers at once"
+            );
+            return timeout(REFUSAL_TIMEOUT, refuse(git, &why)).await?;
+        }
+    };
     let Granted { mut send, receive, session: _session, .. } =
         match asker.open(Wanted::GitGate {}).await {
             Ok(granted) => granted,
@@ -55,6 +100,8 @@ pub(super) async fn serve(mut git: TcpStream, asker: &Asker) -> io::Result<()> {
     };
     let back = async {
         copy_buf(&mut BufReader::with_capacity(BUFFER_SIZE, receive), &mut writer).await?;
+        // git can keep its end open long after the server has closed an idle connection.
+        drop(seat);
         writer.shutdown().await
     };
     tokio::try_join!(forth, back).map(drop)
@@ -71,13 +118,38 @@ async fn refuse(mut git: TcpStream, why: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt as _;
+
     use super::*;
+    use crate::{credentials::Servers, server_links::ServerLinks};
 
     #[test]
-    fn both_spellings_of_a_repository_lead_to_the_gate() {
-        let (stem, gate) = ("https://git.example/app", "http://127.0.0.1:7/https/git.example/app");
-        for url in [stem, "https://git.example/app.git"] {
-            assert_eq!(rewrite(url, ([127, 0, 0, 1], 7).into()), (stem, gate.to_owned()));
+    fn only_the_named_repositories_lead_to_the_gate() {
+        let url = |name: &str| format!("https://git.example/{name}");
+        let all = rewrites(&["app2", "app.git", "app-ui"].map(url), ([127, 0, 0, 1], 7).into());
+        let used = |name: &str| {
+            let url = url(name);
+            let (from, to) = all.iter().rfind(|(from, _)| url.starts_with(from.as_str())).unwrap();
+            url.replacen(from.as_str(), to, 1)
+        };
+        for name in ["app", "app/", "app.git", "app.git/info/lfs", "app2", "app-ui.git"] {
+            assert_eq!(used(name), format!("http://127.0.0.1:7/https/git.example/{name}"));
         }
+        for name in ["app-docs", "apps.git", "app.wiki.git", "app.github.io", "app23"] {
+            assert_eq!(used(name), url(name));
+        }
+    }
+
+    #[tokio::test]
+    async fn git_learns_that_the_queue_is_full() {
+        let listener = listen().unwrap();
+        let mut git = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        git.shutdown().await.unwrap();
+        let asker = Asker::new(Servers::Links(ServerLinks::default()));
+        let seats = Admission::<()>::lasting(0, 0, MAX_WAIT);
+        serve(listener.accept().await.unwrap().0, &asker, &seats).await.unwrap();
+        let mut response = String::new();
+        git.read_to_string(&mut response).await.unwrap();
+        assert!(response.contains("the queue is full"), "{response}");
     }
 }

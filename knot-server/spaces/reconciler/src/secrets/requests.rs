@@ -42,7 +42,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUESTS: u32 = 150;
 /// The period in which requests are counted. It is shorter than the 5 s that an agent waits for a reply.
 const RATE_PERIOD: Duration = Duration::from_secs(3);
-/// Maximum number of connections of one space to the git gate. Git LFS opens eight.
+/// Maximum number of connections of one space to the git gate. An agent opens fewer, and queues the rest.
 const MAX_CONNECTIONS: usize = 32;
 /// Maximum number of requests of one builder that are served at once. Further ones wait.
 const MAX_CONCURRENT: usize = MAX_CONNECTIONS + 8;
@@ -74,11 +74,18 @@ impl RequestRate {
         if self.admits(space, next) {
             return true;
         }
-        if let Some(period) = self.period.lock().as_mut().filter(|period| !period.has_warned) {
-            period.has_warned = true;
+        if self.should_warn() {
             tracing::warn!(%space, "request for a credential rejected: the space asks too often");
         }
         false
+    }
+
+    /// Returns whether to log a rejection, which is true once in each period.
+    fn should_warn(&self) -> bool {
+        self.period
+            .lock()
+            .as_mut()
+            .is_some_and(|period| !std::mem::replace(&mut period.has_warned, true))
     }
 
     /// Counts a request, and returns whether it is within the limit.
@@ -140,6 +147,9 @@ pub async fn serve_with<F: Future<Output = Reply>>(
         if matches!(reply, Reply::GitGate {}) {
             counted = record.zip(rate.connect(space));
             if counted.is_none() {
+                if rate.should_warn() {
+                    tracing::warn!(%space, "connection to the git gate rejected: the space has too many");
+                }
                 reply = denied("the git gate accepts no further connection now: try again later");
             }
         }
