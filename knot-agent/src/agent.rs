@@ -129,6 +129,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     log_receiver.export_addresses(&mut environment);
     crate::compat::add_old_variables(&mut environment);
     gate::add_java_options(&mut environment);
+    gate::configure_ssh(&environment);
     let profile = profile::install(&mut environment);
     let socket = Socket::install(&mut environment);
     let (activity, server_links) = (Activity::new(Instant::now()), ServerLinks::default());

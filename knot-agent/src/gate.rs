@@ -1,9 +1,12 @@
 //! The inside of a space that has a [gate](knot_protocol::agent::gate).
 
 use std::{
+    env,
     ffi::{OsStr, OsString},
+    fs,
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
     net::{Ipv4Addr, Shutdown, TcpStream},
+    path::Path,
     process::ExitCode,
     thread,
 };
@@ -16,7 +19,7 @@ use knot_protocol::{
     net::families::has_route,
 };
 
-use crate::{addresses, program::Environment};
+use crate::{addresses, processes::is_init, program::Environment};
 
 pub use knot_gate::container::run;
 pub use knot_protocol::agent::gate::ARGUMENT;
@@ -59,6 +62,32 @@ pub(crate) fn add_java_options(environment: &mut Environment) {
     let options =
         format!("{http} {https} -Dhttp.nonProxyHosts={direct} {}", value("JAVA_TOOL_OPTIONS"));
     environment.insert("JAVA_TOOL_OPTIONS".into(), options.trim_end().into());
+}
+
+/// Leads plain `ssh` in a container to the gate. `ssh` reads no variable, so this needs a file of the system.
+pub(crate) fn configure_ssh(environment: &Environment) {
+    // Outside a container, `/etc` belongs to the machine.
+    let agent = env::current_exe().ok().filter(|file| is_init() && file.starts_with("/.knot"));
+    if let Some(text) = agent.and_then(|agent| ssh_config(environment, &agent))
+        && let Err(error) = fs::write("/etc/ssh/ssh_config.d/knot-gate.conf", text)
+    {
+        tracing::debug!(%error, "plain `ssh` does not use the gate");
+    }
+}
+
+/// Returns the settings for `ssh`, if the space has a gate. They check that again, because the file may outlast the gate.
+fn ssh_config(environment: &Environment, agent: &Path) -> Option<String> {
+    let value = |name: &str| environment.get(OsStr::new(name)).and_then(|value| value.to_str());
+    let gate = value("https_proxy").filter(|value| *value == proxy())?;
+    let is_plain = |name: &&str| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte))
+    };
+    let names = value("no_proxy")?.split(',').filter(is_plain);
+    let hosts = names.fold("*,!127.*".to_owned(), |all, name| all + ",!" + name);
+    Some(format!(
+        "Match host {hosts} exec \"test x$https_proxy = x{gate}\"\nProxyCommand {} {TUNNEL} %h %p\n",
+        agent.display()
+    ))
 }
 
 /// Connects stdin and stdout to a host, through the gate.
@@ -112,11 +141,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn java_uses_the_gate_except_for_the_space_itself() {
+    fn java_and_ssh_use_the_gate_except_for_the_space_itself() {
         let mut all = BTreeMap::from([("JAVA_TOOL_OPTIONS".to_owned(), "-Xmx1g".to_owned())]);
         knot_protocol::agent::gate::add_variables(&mut all, [&"db".to_owned()]);
         let mut all: Environment =
             all.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let ssh = ssh_config(&all, Path::new("/agent")).unwrap();
+        assert!(ssh.contains(",!db exec") && ssh.ends_with("/agent --tunnel %h %p\n"), "{ssh}");
+        assert_eq!(ssh_config(&Environment::new(), Path::new("/agent")), None);
         add_java_options(&mut all);
         let options = all[OsStr::new("JAVA_TOOL_OPTIONS")].to_str().unwrap();
         for part in ["-Dhttps.proxyPort=61080 ", "|0.0.0.0|", "|db -Xmx1g"] {

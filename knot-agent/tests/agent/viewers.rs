@@ -1,5 +1,7 @@
 //! Terminals that outlive the streams of their viewers.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use knot_protocol::{
     agent::{
@@ -201,4 +203,22 @@ async fn a_job_that_ignores_the_hangup_is_killed_before_its_end_is_reported() {
     let end = viewer.until(|frame| matches!(frame, FromTerminal::Ended(_))).await;
     assert_eq!(end, FromTerminal::Ended(Exit::Signal(9)));
     assert!(!processes.split_whitespace().any(|process| runs(process.parse().unwrap())));
+}
+
+#[tokio::test]
+async fn a_quiet_job_without_a_viewer_counts_as_use() {
+    let (_server, _agent, link) = connected_agent().await;
+    let mut viewer = Viewer::attach(&link, 7, Some("echo; read line"), None).await.unwrap();
+    viewer.output_up_to("\n").await;
+    drop(viewer);
+    // While the job sleeps, only a use changes the mark.
+    let used = async {
+        let mut marks = HashSet::<u64>::new();
+        while marks.len() < 3 {
+            if list(&link).await[0].viewers == 0 {
+                marks.extend(crate::pulse::pulse(&link).await.mark);
+            }
+        }
+    };
+    within("further uses", used).await;
 }

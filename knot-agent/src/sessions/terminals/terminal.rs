@@ -32,6 +32,8 @@ const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How many bytes to read after the command has exited. The kernel buffers far less of its own
 /// output.
 const MAX_OUTPUT_AFTER_EXIT: usize = 1 << 20;
+/// How long a job counts as use without a viewer. A forgotten server must not keep its space running.
+const UNWATCHED_JOB_TIME: Duration = Duration::from_secs(3_600);
 
 /// One terminal.
 pub(super) struct Terminal {
@@ -185,7 +187,11 @@ impl Terminal {
             self.read_remaining(&mut output).await;
             ended
         };
-        let is_awaited = || self.state().viewers() > 0 && !self.control.is_at_prompt();
+        let (is_job, began) = (self.control.job().is_some(), Instant::now());
+        let is_awaited = || {
+            let is_recent_job = is_job && began.elapsed() < UNWATCHED_JOB_TIME;
+            (is_recent_job || self.state().viewers() > 0) && !self.control.is_at_prompt()
+        };
         let exit = tokio::select! {
             exit = work => exit,
             () = written => None,

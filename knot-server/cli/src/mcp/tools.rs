@@ -229,7 +229,7 @@ const TOOLS: &[Tool] = &[
         name: "start_command",
         title: "Start a command",
         description: "Starts a command in a terminal, where it keeps running and your user can watch it. \
-                      A space with an `idle_timeout` stops despite a light job, unless you keep calling read_command.",
+                      After its first hour, a light job holds off the `idle_timeout` only if you keep calling read_command.",
         effect: Effect::Changes,
         traits: &[OpenWorld, Finishes],
         output: outputs::TERMINAL,
