@@ -66,6 +66,7 @@ impl Services {
         if !replica.is_mirror() {
             tasks.spawn(kept::publish(node.clone(), app.backups.clone()));
             tasks.spawn(kept::prune(node.clone(), app.backups.clone()));
+            tasks.spawn(knot_server_rules::spaces::confined::lapsed::follow(app.clone()));
         }
 
         tasks.spawn(addresses::watch(node.clone()));

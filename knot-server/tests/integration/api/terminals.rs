@@ -8,9 +8,12 @@ use knot_core::{
         TerminalInfo, ToTerminal,
     },
     clock::Timestamp,
+    model::Token,
     wire::{self, MAX_AGENT_FRAME},
 };
+use knot_reconciler::journal::Journals;
 use knot_server::app::ReachError;
+use knot_server_rules::spaces::confined::lapsed;
 use serde_json::{Value, json};
 use tokio::{io::DuplexStream, net::TcpStream};
 use tokio_tungstenite::{
@@ -317,6 +320,9 @@ async fn server_with_confined_space() -> (Server, Client, Client, String) {
 #[tokio::test]
 async fn a_new_terminal_states_its_creator_also_for_older_versions() {
     let (server, root, bot, _) = server_with_confined_space().await;
+    let (directory, keyring) =
+        (server.directory.path().join("journals"), server.app.keys.keyring().clone());
+    server.app.journals.get_or_init(|| Journals::new(directory, keyring));
     let mut open = Vec::new();
     for (client, expected) in [
         (&root, (TerminalCreator::User, "job")),
@@ -329,6 +335,10 @@ async fn a_new_terminal_states_its_creator_also_for_older_versions() {
         // The server would open a dropped stream again.
         open.push((socket, agent));
     }
+    let review = root.get("/spaces/web/review").await.ok();
+    let [recorded] = review["commands"].as_array().unwrap().as_slice() else { panic!("{review}") };
+    assert_eq!(recorded["token"], "bot");
+    assert!(recorded["detail"].as_str().unwrap().contains(&TERMINAL.to_string()), "{review}");
 }
 
 #[tokio::test]
@@ -376,4 +386,39 @@ async fn a_deleted_token_ends_the_terminals_that_it_created_whatever_their_names
     let (deleted, ()) = tokio::join!(root.delete(&token), agent);
     deleted.ok();
     assert_eq!(root.get("/spaces/web").await.ok()["desired"], "stopped", "a process has survived");
+}
+
+/// Plays an agent without terminals, until it has confirmed the end of all confined jobs.
+async fn confirm_the_kill(server: &Server) {
+    for expected in [Open::Terminals, agent::query::Query::EndConfined.open()] {
+        let (_, mut agent) = server.agents.next_session().await;
+        let open: Open =
+            within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap().unwrap();
+        assert_eq!(open, expected);
+        send(&mut agent, &Answer::Ready).await;
+        if open == Open::Terminals {
+            send(&mut agent, &Vec::<TerminalInfo>::new()).await;
+        } else {
+            send(&mut agent, &Some(0_usize)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_expiry_of_a_token_and_a_take_over_kill_its_commands() {
+    let (server, root, ..) = server_with_confined_space().await;
+    root.post("/spaces/web/start", json!({})).await.ok();
+    let token = server.replica.list::<Token>().into_iter().find(|token| token.confined).unwrap();
+    let expired = server.replica.edit(token.id(), server.author(), |edit| {
+        edit.set(Token::expires, Some(Timestamp(1)));
+        Ok(())
+    });
+    expired.await.unwrap();
+    let home = tokio::spawn(lapsed::follow(server.app.clone()));
+    confirm_the_kill(&server).await;
+    home.abort();
+
+    let (taken, ()) =
+        tokio::join!(root.post("/spaces/web/take-over", json!({})), confirm_the_kill(&server));
+    taken.ok();
 }

@@ -1,6 +1,7 @@
 //! The spaces of confined tokens: what such a token may create, and how the owner takes a space over.
 
 mod compat;
+pub mod lapsed;
 
 use std::time::Duration;
 
