@@ -88,8 +88,13 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     let gated: Vec<String> = confinement::token_of(replica, space)
         .map(|token| token.repositories.keys().cloned().collect())
         .unwrap_or_default();
+    let mut name = owner.map(User::author_name).unwrap_or_default();
+    if let Some(token) = space.confined_to {
+        let token = replica.name_of(token.into()).unwrap_or_else(|| "a confined token".to_owned());
+        name = format!("{name} (via {token})");
+    }
     grants.git = GitSettings {
-        name: owner.map(User::author_name).unwrap_or_default(),
+        name,
         email: owner.map(User::author_email).unwrap_or_default(),
         known_hosts: template.known_hosts.clone(),
         has_credentials: grants.has_credentials

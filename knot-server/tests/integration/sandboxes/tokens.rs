@@ -3,8 +3,10 @@
 use knot_core::{
     agent::credentials::{Reply, Wanted},
     generation::Generation,
-    model::{ObservedState, Space, SpaceStatus},
+    id::Id,
+    model::{self, ObservedState, Space, SpaceStatus},
 };
+use knot_reconciler::secrets::grants;
 use knot_server_rules::spaces::inside;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -110,6 +112,11 @@ async fn an_owner_takes_a_space_over_before_others_get_at_it() {
     let anna = anna(&server).await;
     let bot = bot(&anna, "bot", json!({"ttl": 60})).await;
     let id = bot.create_space("box", "sandbox").await;
+    let author = || {
+        let space = server.replica.get::<Space>(id.parse().unwrap()).unwrap();
+        grants(server.app.keys.keyring(), &space, &model::Template::default()).git.name
+    };
+    assert!(author().ends_with(" (via bot)"), "{}", author());
     let guest = json!({"user": "root"});
     for route in ["shares", "transfer"] {
         let refused = anna
@@ -132,6 +139,7 @@ async fn an_owner_takes_a_space_over_before_others_get_at_it() {
         Vec::from_iter(log["entries"].as_array().unwrap().iter().map(|entry| &entry["credential"]));
     assert_eq!(credentials, ["token", "confined-token"]);
     assert!(anna.post("/spaces/box/take-over", json!({})).await.ok()["confined_to"].is_null());
+    assert!(!author().contains("via"));
     assert_eq!(server.space(&id).ttl, 86_400, "the limit of the template stays");
     bot.get("/spaces/box").await.problem("not_found");
     anna.post("/spaces/box/shares", guest).await.ok();
@@ -269,4 +277,25 @@ async fn a_change_of_hosts_names_the_spaces_without_a_gate_and_the_hosts_that_go
     let again = json!({"file": file("y\noutgoing: none"), "apply": true});
     let check = root.post("/template-checks", again).await;
     assert!(check.text.contains("removes a.example from"), "{}", check.text);
+}
+
+#[tokio::test]
+async fn a_lost_home_is_named_by_a_change_of_hosts_and_by_the_review() {
+    let mut cluster = Cluster::start().await;
+    let anna = anna(&cluster.a).await;
+    let id = bot(&anna, "bot", json!({})).await.create_space("box", "sandbox").await;
+    anna.post("/spaces/box/start", json!({})).await.ok();
+    let [root, _] = cluster.admins().await;
+    root.put("/templates/sandbox/outgoing/a.example", json!({})).await.ok();
+    cluster.partition().await;
+    let home = cluster.a.space(&id).placement.server;
+    let other = cluster.servers().into_iter().find(|one| one.replica.me() != home).unwrap();
+    other.peers.set_reachable(home, false);
+    let denied = root.through(other).delete("/templates/sandbox/outgoing/a.example").await;
+    assert!(denied.text.contains("home returns. That concerns 1 space (box)."), "{}", denied.text);
+
+    other.replica.delete(Id::<model::Server>::from_uuid(home.0), other.author()).await.unwrap();
+    let review = anna.through(other).get("/spaces/box/review").await.ok();
+    assert_eq!(review["commands"][0]["outcome"], "entries lost", "{review}");
+    assert_eq!(review["has_gaps"], true);
 }
