@@ -6,7 +6,11 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_api::Deleted;
-use knot_core::replica::CausalityToken;
+use knot_core::{
+    id::Id,
+    model::Space,
+    replica::{CausalityToken, Replica},
+};
 use knot_server_http::{html::html, http::extract::QueryParams};
 use knot_server_rules::undo::bin::Bin;
 use knot_server_state::{app::App, table::Table};
@@ -29,6 +33,29 @@ pub struct DeletedPage {
     pub listing: Listing,
 }
 
+impl DeletedPage {
+    fn has_review(&self, id: &str) -> bool {
+        self.deleted.iter().any(|row| row.id == id && row.kind == "space")
+    }
+}
+
+/// Like [`DeletedPage`], whose fields are part of a release, but it offers a review only of confined spaces.
+#[derive(Template)]
+#[template(path = "deleted.html")]
+struct Page {
+    chrome: Chrome,
+    deleted: Vec<Deleted>,
+    listing: Listing,
+    replica: Replica,
+}
+
+impl Page {
+    fn has_review(&self, id: &str) -> bool {
+        let space = id.parse::<Id<Space>>().ok().and_then(|id| self.replica.deleted(id));
+        space.is_some_and(|space| space.confined_to.is_some())
+    }
+}
+
 pub(super) async fn page(
     State(app): State<App>,
     Visitor { caller, chrome }: Visitor,
@@ -45,6 +72,6 @@ pub(super) async fn page(
         };
         (listing, rows.into_iter().map(|row| bin.show(row)).collect())
     });
-    let page = html(&DeletedPage { chrome, deleted, listing });
+    let page = html(&Page { chrome, deleted, listing, replica: app.replica.clone() });
     caller.answer(page, &CausalityToken::new()).into_response()
 }

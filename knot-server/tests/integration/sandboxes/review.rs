@@ -53,6 +53,13 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     let objects = log["entries"][0]["objects"].as_array().unwrap();
     assert!(objects.iter().any(|object| object["name"] == "bot"), "{log}");
 
+    let commands_of = async |space: &str| {
+        root.get(&format!("/spaces/{space}/review")).await.ok()["commands"].take()
+    };
+    root.post("/spaces/box/copy", json!({"name": "look", "start": false})).await.ok();
+    assert_eq!(commands_of("look").await[0]["exit_code"], 3);
+    root.delete("/spaces/look").await.ok();
+
     let (stranger, browser) =
         (server.create_user("anna").await, server.sign_in_browser("root").await);
     let path = format!("/spaces/{id}/review");
@@ -72,6 +79,14 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
         let page = fetch(request.header("cookie", &browser.cookies)).await.text;
         assert!(page.contains("exit code 3") && !page.contains("<marquee>"), "{page}");
     }
+
+    let plain = root.create_space("plain", "sandbox").await;
+    root.delete("/spaces/plain").await.ok();
+    let request = browser.http.get(format!("http://{}/deleted", server.address));
+    let page = fetch(request.header("cookie", &browser.cookies)).await.text;
+    assert!(page.contains(&path) && !page.contains(&format!("{plain}/review")), "{page}");
+    root.post("/spaces/box/undelete", json!({})).await.ok();
+    assert_eq!(commands_of("box").await[0]["exit_code"], 3);
 }
 
 #[test]
