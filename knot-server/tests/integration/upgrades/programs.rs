@@ -258,6 +258,33 @@ fn tokens_work_across_releases() {
 
 #[test]
 #[ignore = "needs the programs of releases"]
+fn tokens_can_be_listed_and_deleted_by_older_servers() {
+    let old = [program("3b5c137", "knot-server"), program("31251c1", "knot-server")];
+    let cluster = TestCluster::start_custom(3, |n, server| {
+        server.program = old.get(n).map_or(server.program.clone(), |old| vec![old.clone()]);
+    });
+    let url = "https://git.example/team/app";
+    cluster.apply(2, &format!("name: sandbox\nplatform: local\nrepositories: ['{url}']\n"));
+    let secret = json!({"name": "forge", "kind": "token", "value": "hush-0123", "scope": [url]});
+    eventually("the secret", || {
+        cluster.post(2, "/me/secrets", secret.clone()).status.is_success().then_some(())
+    });
+    let limits = json!({"templates": ["sandbox"], "repositories": [url], "push": ["bot/*"]});
+    for n in [0, 1] {
+        for wanted in [json!({"name": "plain"}), json!({"name": "bot", "confined": limits})] {
+            let token = cluster.post(2, "/me/tokens", wanted).ok();
+            let id = token["id"].as_str().unwrap();
+            let lists = |n| cluster.get(n, "/me/tokens").ok().to_string().contains(id);
+            eventually("the older server to list the token", || lists(n).then_some(()));
+            let deleted = cluster.block_on(cluster.admin(n).delete(&format!("/me/tokens/{id}")));
+            assert!(deleted.status.is_success(), "{}", deleted.text);
+            eventually("the deletion to arrive", || (!lists(2)).then_some(()));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of releases"]
 fn confined_on_old_server() {
     let old = [program("ff38aad", "knot-server"), program("3b5c137", "knot-server")];
     let cluster = TestCluster::start_custom(3, |n, server| {
