@@ -130,7 +130,7 @@ impl Family {
         loop {
             let before = found.len();
             others.retain(|one| {
-                let ties = [Some(one.id), one.parent, one.session];
+                let ties = [Some(one.id), one.parent, one.session()];
                 let belongs = ties.iter().flatten().any(|id| self.known.contains(id));
                 if belongs {
                     self.known.insert(one.id);

@@ -11,8 +11,6 @@ pub struct Entry {
     pub id: Pid,
     /// The id of its parent; `None` if that is outside the PID namespace.
     pub parent: Option<Pid>,
-    /// The id of its session's leader; `None` if that is outside the PID namespace.
-    pub session: Option<Pid>,
     /// Whether it has exited, and only waits for its parent to collect the status.
     pub has_exited: bool,
     /// Whether it has a controlling terminal.
@@ -26,6 +24,13 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Returns the id of its session's leader; `None` if that is outside the PID namespace.
+    pub(crate) fn session(&self) -> Option<Pid> {
+        let line = fs::read(format!("/proc/{}/stat", self.id)).ok()?;
+        let line = String::from_utf8_lossy(&line);
+        pid(line.rsplit_once(')')?.1.split_ascii_whitespace().nth(3)?)
+    }
+
     /// Returns whether the process provides a terminal for others, as `tmux` does.
     pub fn provides_terminal(&self) -> bool {
         let files = fs::read_dir(format!("/proc/{}/fd", self.id)).into_iter().flatten().flatten();
@@ -84,11 +89,9 @@ fn parse(line: &str) -> Option<Entry> {
     // The numbers are those of proc_pid_stat(5).
     let field = |number: usize| fields.get(number - 3).copied();
     let count = |number: usize| field(number)?.parse::<u64>().ok();
-    let pid = |text: &str| text.parse().ok().filter(|id| *id > 0).and_then(Pid::from_raw);
     Some(Entry {
         id: pid(line.split_once(' ')?.0)?,
         parent: pid(field(4)?),
-        session: pid(field(6)?),
         // If only the first thread has exited, the state is the same.
         has_exited: matches!(field(3)?, "Z" | "X") && count(20)? <= 1,
         has_terminal: field(7)? != "0",
@@ -96,6 +99,10 @@ fn parse(line: &str) -> Option<Entry> {
         ticks: (14..=17).map(count).sum::<Option<u64>>()?,
         pages: count(24)?,
     })
+}
+
+fn pid(text: &str) -> Option<Pid> {
+    text.parse().ok().filter(|id| *id > 0).and_then(Pid::from_raw)
 }
 
 #[cfg(test)]

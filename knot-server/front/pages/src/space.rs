@@ -94,24 +94,51 @@ impl AboutTemplate {
     }
 }
 
-impl SpacePage {
-    /// Returns the names of the tabs that the user can open, and whether each is the current one.
+/// `/spaces/{id}/review`. It is not a [`Tab`], because programs may rely on that enum being complete.
+#[derive(Template)]
+#[template(path = "review.html")]
+struct ReviewPage {
+    chrome: Chrome,
+    space: SpaceRow,
+    conflicts: Vec<Conflict>,
+    terminals: Vec<Terminal>,
+    review: Review,
+}
+
+impl ReviewPage {
     fn tabs(&self) -> Vec<(&'static str, bool)> {
-        let (tab, may) = (&self.tab, self.space.may);
-        let mut tabs = vec![
-            ("overview", matches!(tab, Tab::Overview(_))),
-            ("logs", matches!(tab, Tab::Logs(_))),
-            ("activity", matches!(tab, Tab::Activity(_))),
-            ("backups", matches!(tab, Tab::Backups(_))),
-        ];
-        let is_review = matches!(tab, Tab::Review(_));
-        if is_review || (may.enter && self.space.confined_to.is_some()) {
-            tabs.insert(1, ("review", is_review));
-        }
-        let has_settings = may.edit || may.relocate;
-        tabs.extend(may.share.then_some(("sharing", matches!(tab, Tab::Sharing(_)))));
-        tabs.extend(has_settings.then_some(("settings", matches!(tab, Tab::Settings(_)))));
-        tabs
+        tabs(&self.space, "review")
+    }
+}
+
+/// Returns the names of the tabs that the user can open, and whether each is the current one.
+fn tabs(space: &SpaceRow, current: &str) -> Vec<(&'static str, bool)> {
+    let may = space.may;
+    let all = [
+        ("overview", true),
+        ("review", current == "review" || (may.enter && space.confined_to.is_some())),
+        ("logs", true),
+        ("activity", true),
+        ("backups", true),
+        ("sharing", may.share),
+        ("settings", may.edit || may.relocate),
+    ];
+    all.into_iter()
+        .filter_map(|(name, is_open)| is_open.then_some((name, name == current)))
+        .collect()
+}
+
+impl SpacePage {
+    fn tabs(&self) -> Vec<(&'static str, bool)> {
+        let current = match self.tab {
+            Tab::Overview(_) => "overview",
+            Tab::Logs(_) => "logs",
+            Tab::Activity(_) => "activity",
+            Tab::Backups(_) => "backups",
+            Tab::Sharing(_) => "sharing",
+            Tab::Settings(_) => "settings",
+        };
+        tabs(&self.space, current)
     }
 
     fn audience(access: &Access) -> &'static str {
@@ -138,8 +165,6 @@ pub enum Tab {
     Sharing(SharingTab),
     /// Everything else that users can change.
     Settings(SettingsTab),
-    /// The work of its confined token.
-    Review(Box<Review>),
 }
 
 /// The first tab of a space.
@@ -304,6 +329,22 @@ impl SpaceVisit {
             Ok(tab) => tab,
             Err(problem) => return self.visitor.show_problem(problem),
         };
+        let page = |chrome, space, conflicts, terminals| SpacePage {
+            chrome,
+            space,
+            conflicts,
+            terminals,
+            tab,
+        };
+        self.render(app, page).await
+    }
+
+    /// Renders a page that has the header of the space.
+    async fn render<P: Template>(
+        self,
+        app: &App,
+        page: impl FnOnce(Chrome, SpaceRow, Vec<Conflict>, Vec<Terminal>) -> P,
+    ) -> Response {
         let Self { visitor: Visitor { caller, chrome }, space, row, setup } = self;
         // For other users, a look at the terminals would be an entry into the space, which is logged.
         let is_user = space.owner() == caller.user || space.is_shared_with(caller.user);
@@ -318,7 +359,7 @@ impl SpaceVisit {
             .then(|| Markdown(template.readme.clone())),
             has_parameters: !template.parameters.is_empty(),
         });
-        let page = SpacePage { chrome, space: row, conflicts, terminals, tab };
+        let page = page(chrome, row, conflicts, terminals);
         let editor =
             if may_enter(app, &caller, &space) { editor::url(app, &space).await } else { None };
         let page = html_with_values(

@@ -155,7 +155,7 @@ pub(super) async fn send(request: RequestBuilder, expected: &str) -> Result<Resp
     let remedy = match status {
         200..300 if is_expected => return Ok(response),
         200..300 => "that is not git's protocol, so check the address",
-        300..400 => {
+        300..=399 => {
             "the git gate follows no redirect, so the owner must name the final address, which may end in .git"
         }
         401 | 403 | 404 => "the owner must check the address, and the rights of the git token",
