@@ -98,8 +98,8 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
             (false, false) => String::new(),
         };
         if uses_tls {
- more += "Start your program first: an unused port may have no certificate yet\n";
-}
+            more += "Start your program first: an unused port may have no certificate yet\n";
+        }
         if lack_urls {
             more += "Ports get a URL once an admin sets `ports.domain`; until then, use `knot port-forward`\n";
         }

@@ -69,9 +69,9 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     lines.retain(|line| {
         reads_all || line.owner == caller.user || matches!(line.kind, Kind::Base | Kind::Gap)
     });
-    lines.extend(losses(app, &sources));
     let mut review = entries::arrange(lines);
     (review.name, review.unreachable) = (space.name.clone(), unreachable);
+    review.removed = removed_servers(app, &sources);
     review.has_gaps |= sources.len() > MAX_SOURCES;
     if with_diff {
         let found = diff::of(app, caller, space, review.base.as_deref()).await;
@@ -90,26 +90,22 @@ fn sources(app: &App, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
     all.take(MAX_SOURCES + 1).collect()
 }
 
-/// Returns a note among the commands, and a gap, for each server that was removed after the work began.
-fn losses(app: &App, sources: &[(Id<Space>, Timestamp)]) -> Vec<Line> {
+/// Returns the names of the servers that were removed after the work began.
+fn removed_servers(app: &App, sources: &[(Id<Space>, Timestamp)]) -> Vec<String> {
     let replica = &app.replica;
     let spaces =
         sources.iter().filter_map(|&(id, _)| replica.get(id).or_else(|| replica.deleted(id)));
     let began = spaces.map(|space| space.created).min();
-    let mut lines = Vec::new();
+    let mut names = Vec::new();
     for removal in replica.tombstones(Server::KIND) {
         let server = replica.deleted(Id::<Server>::from_uuid(removal.doc.uuid));
         let has_joined = server.is_none_or(|server| server.key.is_some());
         if has_joined && began.is_some_and(|began| began <= removal.deleted_at) {
             let name = replica.name_of(removal.doc).unwrap_or_else(|| removal.doc.uuid.to_string());
-            let text =
-                format!("The server {name} was removed, with any entries that it had stored.");
-            let mut note = Line::default().with(Kind::Input, text, String::new(), "entries lost");
-            note.at = removal.deleted_at;
-            lines.extend([note, Line::default()]);
+            names.push(name);
         }
     }
-    lines
+    names
 }
 
 /// Returns the lines of one server, if it sends them all.

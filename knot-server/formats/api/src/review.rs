@@ -22,6 +22,8 @@ pub struct Review {
     pub has_gaps: bool,
     /// The names of the servers that have not sent their entries.
     pub unreachable: Vec<String>,
+    /// The names of the servers that were removed, with any entries that they had stored.
+    pub removed: Vec<String>,
     /// The starting commit; null if it is unknown.
     pub base: Option<String>,
     /// The changes since that commit, including uncommitted ones. The space computes them, so they can be forged.
@@ -66,7 +68,11 @@ impl Review {
         let servers = self.unreachable.iter().map(|server| {
             format!("{server} has not sent its entries. Try again when it is online and upgraded.")
         });
-        servers.chain(self.has_gaps.then(|| gaps.to_owned())).collect()
+        let removed = self
+            .removed
+            .iter()
+            .map(|server| format!("{server} was removed, with any entries that it had stored."));
+        servers.chain(removed).chain(self.has_gaps.then(|| gaps.to_owned())).collect()
     }
 }
 

@@ -11,7 +11,7 @@ use knot_core::{
     model::Space,
     replica::{CausalityToken, Replica},
 };
-use knot_server_http::{html::html, http::extract::QueryParams};
+use knot_server_http::{html::html_with_value, http::extract::QueryParams};
 use knot_server_rules::undo::bin::Bin;
 use knot_server_state::{app::App, table::Table};
 
@@ -33,26 +33,24 @@ pub struct DeletedPage {
     pub listing: Listing,
 }
 
-impl DeletedPage {
-    fn has_review(&self, id: &str) -> bool {
-        self.deleted.iter().any(|row| row.id == id && row.kind == "space")
+/// The ids of the deleted spaces that have a review.
+#[derive(Clone, Default)]
+struct Reviews(Vec<String>);
+
+impl Reviews {
+    fn of(replica: &Replica, rows: &[Deleted]) -> Self {
+        let spaces =
+            rows.iter().filter_map(|row| replica.deleted(row.id.parse::<Id<Space>>().ok()?));
+        Self(
+            spaces
+                .filter(|one| one.confined_to.is_some())
+                .map(|one| one.id().to_string())
+                .collect(),
+        )
     }
-}
 
-/// Like [`DeletedPage`], whose fields are part of a release, but it offers a review only of confined spaces.
-#[derive(Template)]
-#[template(path = "deleted.html")]
-struct Page {
-    chrome: Chrome,
-    deleted: Vec<Deleted>,
-    listing: Listing,
-    replica: Replica,
-}
-
-impl Page {
-    fn has_review(&self, id: &str) -> bool {
-        let space = id.parse::<Id<Space>>().ok().and_then(|id| self.replica.deleted(id));
-        space.is_some_and(|space| space.confined_to.is_some())
+    fn has(&self, id: &str) -> bool {
+        self.0.iter().any(|one| one == id)
     }
 }
 
@@ -72,6 +70,7 @@ pub(super) async fn page(
         };
         (listing, rows.into_iter().map(|row| bin.show(row)).collect())
     });
-    let page = html(&Page { chrome, deleted, listing, replica: app.replica.clone() });
+    let page = DeletedPage { chrome, deleted, listing };
+    let page = html_with_value(&page, "reviews", &Reviews::of(&app.replica, &page.deleted));
     caller.answer(page, &CausalityToken::new()).into_response()
 }

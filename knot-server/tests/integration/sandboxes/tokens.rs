@@ -296,6 +296,5 @@ async fn a_lost_home_is_named_by_a_change_of_hosts_and_by_the_review() {
 
     other.replica.delete(Id::<model::Server>::from_uuid(home.0), other.author()).await.unwrap();
     let review = anna.through(other).get("/spaces/box/review").await.ok();
-    assert_eq!(review["commands"][0]["outcome"], "entries lost", "{review}");
-    assert_eq!(review["has_gaps"], true);
+    assert_eq!(review["removed"].as_array().unwrap().len(), 1, "{review}");
 }
