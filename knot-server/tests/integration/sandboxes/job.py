@@ -76,19 +76,31 @@ def start_gitea() -> None:
 
 def start_knot() -> Any:
     """Starts two servers with the template `sandbox`. Returns the output of `knot-server dev`."""
-    image = f"localhost/knot-test-job:{os.getpid()}"
-    sh(f"""docker import '{TOOLS}/debian.tar' {image}
-        container=$(docker create {image} git lfs install --system); trap 'docker rm "$container"' EXIT
+    # The image stays on the engine, because an import takes long.
+    image = f"localhost/knot-test-job:{int((TOOLS / 'debian.tar').stat().st_mtime)}"
+    sh(f"""test -z "$(docker images -q {image})" || exit 0
+        base=$(docker import '{TOOLS}/debian.tar')
+        container=$(docker create "$base" git lfs install --system); trap 'docker rm "$container"' EXIT
         docker cp -L "$(command -v git-lfs)" "$container:/usr/bin"; docker start -a "$container"
         docker commit "$container" {image}""")
-    cleanup.callback(sh, f"docker rmi --force {image}")
+    after_servers = cleanup.enter_context(ExitStack())
     dev = json.loads(start("env KNOT_OUTBOUND_CA_FILE=$HOME/ca.pem knot-server dev --json --servers 2").stdout.readline())
     os.environ.update(KNOT_URL=dev["servers"][0]["http"], KNOT_TOKEN=dev["admin"]["token"], KNOT_COPIES="2", KNOT_NO_FAILOVER="1")
+    for server in json.loads(sh("knot-server status --json --data .knot/knot-1 || true"))["servers"]:
+        after_servers.callback(clear_engine, server["id"])
     sh(rf"""knot template starter sandbox |
-            sed "s|^image:.*|image: {image}|; s|^repositories:.*|repositories: ['$FORGE']\ndevcontainer: true|" >sandbox.yaml
-        knot template apply sandbox.yaml
+            sed "s|^image:.*|image: {image}|; s|^repositories:.*|repositories: ['$FORGE']\ndevcontainer: true\nallow_sudo: true|" >sandbox.yaml
+        knot host-policy allow sudo; knot template apply sandbox.yaml
         knot secret add forge --kind token --scope "$FORGE" <gitea/token""")
     return dev
+
+
+def clear_engine(server: str) -> None:
+    """Removes everything of a cluster, if this server of it has a volume."""
+    clusters = sh(f"docker volume ls --filter label=knot.home={server} --format " + """'{{.Label "knot.cluster"}}'""")
+    for cluster in set(clusters.split()):
+        for kind, listing, removal in [("container", "-a", "-fv"), ("volume", "", ""), ("network", "", ""), ("image", "", "-f")]:
+            sh(f"docker {kind} ls -q {listing} --filter label=knot.cluster={cluster} | uniq | xargs -r docker {kind} rm {removal}")
 
 
 class Agent:
@@ -148,7 +160,8 @@ def review(password: str, space: str) -> None:
     sh("""git clone -q "$FORGE/app.git" -b bot/fix pushed; cd pushed; sh test; seq 9000 | cmp - new.bin
         test -z "$(git tag)"; test "$(git rev-parse origin/main)" = "$(git -C ~/app rev-parse main)"
         cd ~/app; knot space fetch app; test "$(git rev-parse knot/app)" = "$(git -C ~/pushed rev-parse HEAD)" """)
-    page = sh(f"""curl -sSf -c cookies -H "Origin: $KNOT_URL" "$KNOT_URL/sign-in" -d 'name=admin&password={password}'
+    login = json.dumps({"user": "admin", "password": password})
+    page = sh(f"""curl -sSf -c cookies -H "Origin: $KNOT_URL" "$KNOT_URL/api/v1/sign-in" --json '{login}'
         curl -sSf -b cookies "$KNOT_URL/spaces/{space}/review" """)
     for text in [html.unescape(re.sub("<[^>]*>", "", page)), sh("knot space review app")]:
         for part in ["+26190 doubled is 52380", "sh test", "<b>Mend</b>", "/tmp/control",
@@ -171,12 +184,6 @@ def revoke(agent: Agent) -> None:
     assert "knot" in sh("! knot space exec app -- git fetch 2>&1")
 
 
-def remove_space(space: str) -> None:
-    """Removes a space from the engine, which would keep its files for the retention time."""
-    for kind, option in [("container", "--all"), ("volume", ""), ("image", "")]:
-        sh(f"docker {kind} ls -q {option} --filter label=knot.space={space} | sort -u | xargs -r docker {kind} rm --force")
-
-
 def main(programs: Path) -> None:
     home = cleanup.enter_context(tempfile.TemporaryDirectory())
     cleanup.enter_context(chdir(home))
@@ -188,7 +195,7 @@ def main(programs: Path) -> None:
     token = sh("""knot token create bot --confined --template sandbox --ttl 2h --repo "$FORGE/app" --push 'bot/*'""")
     space = Agent(token).call("create_space", repository=f"{os.environ['FORGE']}/app", timeout=TIMEOUT)["id"]
     shown = json.loads(sh("knot --json space show app"))
-    [os.environ["KNOT_URL"]] = [server["http"] for server in dev["servers"] if server["name"] != shown["home"]["name"]]
+    [os.environ["KNOT_URL"]] = [server["http"] for server in dev["servers"] if server["name"] != shown["home"]]
     agent = Agent(token)
     mend(agent)
     meet_limits(agent)
