@@ -175,7 +175,7 @@ def revoke(agent: Agent) -> None:
         return sh("knot space exec app -- ps -eo args").splitlines().count("sleep 7000")
 
     agent.run("setsid nohup sleep 7000 >/dev/null 2>&1 &")
-    agent.call("start_command", space="app", command="trap '' HUP TERM; timeout 9000 sleep 7000; true", timeout=0)
+    agent.call("start_command", space="app", name="job", command="trap '' HUP TERM; timeout 9000 sleep 7000; true", timeout=0)
     arguments = {"space": "app", "command": "timeout 9000 sleep 7000 | tail", "timeout": TIMEOUT}
     agent.send(id=0, method="tools/call", params={"name": "run_command", "arguments": arguments})
     eventually("the commands to start", lambda: sleepers() == 3)
