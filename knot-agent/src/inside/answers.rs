@@ -1,5 +1,7 @@
 //! The agent's answers to the commands in its space.
 
+use std::time::Duration;
+
 use knot_protocol::{
     agent::{
         PlannedStop, Startup,
@@ -9,7 +11,7 @@ use knot_protocol::{
     },
     clock::Timestamp,
 };
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
 
 use super::{Inside, messages::Outcome};
 use crate::{
@@ -20,6 +22,8 @@ use crate::{
 const UNEXPECTED: &str = "unexpected reply from the server: use the space's page";
 /// Stands for the number in the address of a port.
 const PLACEHOLDER: &str = "{port}";
+/// How long a postponement may take to come back in the plan of the space's home.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Inside {
     pub(super) fn name(&self) -> &str {
@@ -71,6 +75,10 @@ impl Inside {
         // A second server could postpone the stop once more.
         match ask_once(&self.links, Wanted::Postponement { minutes }, 1).await? {
             Reply::Postponed { to } => {
+                // The next command must see the new time, although it may ask another server.
+                let mut plan = self.sources.stop.1.clone();
+                let known = plan.wait_for(|config| config.stop.is_none_or(|stop| stop.at >= to));
+                drop(timeout(PLAN_TIMEOUT, known).await);
                 Ok(format!("{} now stops in {}.", self.name(), time_left(to, Timestamp::now())))
             }
             _ => Err(UNEXPECTED.to_owned()),

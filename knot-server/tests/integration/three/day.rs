@@ -89,7 +89,11 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     assert!(inside("ports").unwrap().contains(&format!("//{}--dev--admin.", numbers[0])));
     assert!(inside("port share").unwrap_err().contains("/spaces/"));
     assert!(inside("postpone --by 31m").unwrap_err().contains("at most 30 min"));
-    assert!(inside("postpone --by 5m").unwrap().contains("dev now stops in"));
+    // Each command builds on the one before, whichever server it asks.
+    let five = "for n in 1 2 3 4 5; do knot-space postpone --by 1m; done".replace(' ', "\t");
+    let said = knot(&cluster, &format!("space exec dev -- sh -c {five}")).unwrap();
+    assert!(said.contains("dev now stops in"), "{said}");
+    assert!(inside("postpone --by 26m").unwrap_err().contains("at most 25 min"));
     knot(&cluster, "space postpone dev --by 20m").unwrap();
     eventually("the rest of the postponement", || knot(&cluster, "space postpone dev").ok());
     eventually("the limit", || {
