@@ -161,7 +161,7 @@ async fn only_the_named_repository_and_branches_are_served() {
     assert!(matches!(scene.events.lock().last(), Some(Event::GitRefused { .. })));
     let request = Request { wanted: Wanted::Token { url: forge.url(APP) }, for_clone: true };
     let reply = answer(scene.server.app.keys.keyring(), scene.space.parse().unwrap(), &request);
-    assert!(matches!(reply, Reply::Denied { .. }));
+    assert!(matches!(reply, Reply::Denied { why } if why.contains("the git gate adds it")));
 
     forge.answer(APP, 302, ("location", forge.url("moved")));
     scene.refuses("git fetch", "follows no redirect").await;

@@ -284,11 +284,25 @@ impl Asker<'_> {
         Ok(Reply::Signature { signature: signature.into() })
     }
 
+    /// Returns whether the space's confined token names a repository for the git gate.
+    fn is_gated(&self, url: &Url) -> bool {
+        let Ok((_, token)) = git::admit(self.keyring.replica(), self.space.id()) else {
+            return false;
+        };
+        let is_same = |named: &str| Url::parse(named).is_ok_and(|named| named.same_repository(url));
+        token.repositories.keys().any(|named| is_same(named))
+    }
+
     /// Returns what the owner must do to get a credential. It does not show which secrets exist.
     fn remedy(&self, kind: SecretKind, url: Option<&Url>, is_cloning: bool) -> String {
         if self.space.confined_to.is_some() && !allows(Reach::of_owner(self.space), is_cloning) {
             return "a confined space that begins at a commit or a pull request gets secrets only for its clone; \
                     create a space from a branch or a tag"
+                .to_owned();
+        }
+        if kind == SecretKind::Token && url.is_some_and(|url| self.is_gated(url)) {
+            return "the git gate adds it outside the space; use git with knot's settings and the address of \
+                    `--repo`, on an upgraded home"
                 .to_owned();
         }
         if self.space.confined_to.is_some() {
