@@ -111,7 +111,7 @@ impl Line {
                 self.with(Kind::RefusedHost, repository, why, "refused")
             }
             Event::Push { repository, reference, old, new, outcome } => {
-                let detail = format!("{repository} {old}..{new}");
+                let detail = format!("{repository}, {}", change(&old, &new));
                 match outcome {
                     PushOutcome::Refused(why) => self.with(
                         Kind::RefusedPush,
@@ -142,6 +142,15 @@ impl Line {
     }
 }
 
+/// Describes the change of a reference. The ids stay complete, so that the owner can fetch an overwritten commit.
+fn change(old: &str, new: &str) -> String {
+    match [old, new].map(|id| id.bytes().all(|digit| digit == b'0')) {
+        [_, true] => format!("delete at {old}"),
+        [true, false] => format!("create at {new}"),
+        [false, false] => format!("update {old}..{new}"),
+    }
+}
+
 /// Quotes a word for a shell, in a way that keeps its secrets recognisable for the mask.
 pub fn quote(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,+@".contains(&byte);
@@ -158,6 +167,13 @@ pub(super) fn escape(word: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_push_says_whether_it_creates_or_deletes() {
+        assert_eq!(change("00", "0b"), "create at 0b");
+        assert_eq!(change("0a", "00"), "delete at 0a");
+        assert_eq!(change("0a", "0b"), "update 0a..0b");
+    }
 
     #[test]
     fn a_report_that_is_read_again_is_the_same_line() {
