@@ -8,6 +8,8 @@ any_port: true
 # A stop keeps all files, and a copy has them too.
 persist: all
 memory: 4g
+# Files in /dev/shm count as memory, and must not use it up.
+shm_size: 1g
 cpus: 2
 # Or only some, such as https://git.example/team.
 repositories: ["*"]
