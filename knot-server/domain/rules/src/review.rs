@@ -8,10 +8,11 @@ mod terminal_end;
 
 use futures_util::future::join_all;
 use knot_api::review::Review;
+use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{Server, Space},
+    model::{Server, Source, Space},
     names::Purpose,
     replica::Doc,
     schema::Entity as _,
@@ -31,7 +32,7 @@ use knot_server_state::{
 pub use self::recorder::Recorder;
 use crate::undo::bin::Bin;
 
-/// Maximum number of spaces in one review: the space itself, and those that it was copied or undeleted from.
+/// Maximum number of spaces in one review: the space itself, and those that it was copied, restored or undeleted from.
 const MAX_SOURCES: usize = 4;
 
 /// Returns a space that the caller may review. It may be a deleted one.
@@ -84,10 +85,20 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
 fn sources(app: &App, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
     let all = std::iter::successors(Some((space.id(), Timestamp(i64::MAX))), |&(id, until)| {
         let space = app.replica.get(id).or_else(|| app.replica.deleted(id))?;
-        let original = space.original.map(|original| (original, space.created));
-        space.predecessor().map(|deleted| (deleted, until)).or(original)
+        let original = || Some((origin(app, &space)?, space.created));
+        space.predecessor().map(|deleted| (deleted, until)).or_else(original)
     });
     all.take(MAX_SOURCES + 1).collect()
+}
+
+/// Returns the other space whose files or backup a space began with.
+fn origin(app: &App, space: &Doc<Space>) -> Option<Id<Space>> {
+    space.original.or_else(|| {
+        let Source::Snapshot(restored) = &space.fill.source else { return None };
+        let backup =
+            catalogue::all(&app.replica).into_iter().find(|one| one.reference == *restored)?;
+        (backup.space != space.id()).then_some(backup.space)
+    })
 }
 
 /// Returns a note among the commands, and a gap, for each server that was removed after the work began.

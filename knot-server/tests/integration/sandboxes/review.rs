@@ -5,6 +5,8 @@ use std::process::Command;
 use futures_util::{SinkExt as _, StreamExt as _};
 use knot_core::{
     agent::{Exit, FromAgent, Open, ToAgent},
+    model::{Snapshot, Space, SpaceBackups},
+    replica::Batch,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use knot_reconciler::journal::Journals;
@@ -59,6 +61,20 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     root.post("/spaces/box/copy", json!({"name": "look", "start": false})).await.ok();
     assert_eq!(commands_of("look").await[0]["exit_code"], 3);
     root.delete("/spaces/look").await.ok();
+
+    let mut backup = Snapshot { space: id.parse().unwrap(), ..Snapshot::default() };
+    (backup.reference.repository, backup.reference.id) = ("volumes".to_owned(), "ab".repeat(32));
+    let mut record = SpaceBackups::default();
+    record.snapshots.push(backup.clone());
+    server.replica.publish_record(SpaceBackups::subject(backup.space), &record).await.unwrap();
+    let restored = bot.create_space("restored", "sandbox").await.parse().unwrap();
+    let (mut batch, home) = (Batch::new(server.author()), server.replica.me());
+    batch.put::<Space, _>(restored, move |edit| {
+        Space::restore(edit, home, backup.reference);
+        Ok(())
+    });
+    server.replica.commit(batch).await.unwrap();
+    assert_eq!(commands_of("restored").await[0]["exit_code"], 3);
 
     let (stranger, browser) =
         (server.create_user("anna").await, server.sign_in_browser("root").await);
