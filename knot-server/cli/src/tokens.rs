@@ -181,21 +181,22 @@ async fn delete(context: &Context, key: &str, owner: &Owner) -> Result<(), Failu
     let target = owner.one(routes::DELETE_MY_TOKEN, routes::DELETE_USER_TOKEN, id);
     client.delete(&target).await?;
     if known.value.tokens.iter().any(|token| token.id == id && token.confined.is_some()) {
-        name_running_spaces(&client, id).await;
+        name_running_spaces(&client, id, owner).await;
     }
     let result = json!({ "token": id, "state": "gone" });
     context.output.show(&result, |_| format!("Deleted API token {}\n", clean(key)))
 }
 
 /// Says which spaces of a deleted token still run. They now name the token by its id.
-async fn name_running_spaces(client: &Client, token: &str) {
+async fn name_running_spaces(client: &Client, token: &str, owner: &Owner) {
     let Ok(all) = client.get::<knot_api::Spaces>(&routes::LIST_SPACES.at([])).await else { return };
     for space in all.value.spaces.iter().filter(|space| space.confined_to.as_deref() == Some(token))
     {
-        let name = clean(&format!("{}/{}", space.owner, space.name));
+        let name = clean(&space.name);
+        let key = clean(if owner.other().is_some() { &space.id } else { &space.name });
         if space.desired == knot_api::Desired::Running {
             eprintln!(
-                "knot: {name} keeps running; `knot space stop {name}` also ends programs that hide from knot"
+                "knot: {name} keeps running; `knot space stop {key}` also ends programs that hide from knot"
             );
         } else if space.enterable || !space.home_reachable {
             eprintln!("knot: the token's commands may run in {name} until its home has stopped it");

@@ -179,7 +179,7 @@ def revoke(agent: Agent) -> None:
     arguments = {"space": "app", "command": "timeout 9000 sleep 7000 | tail", "timeout": TIMEOUT}
     agent.send(id=0, method="tools/call", params={"name": "run_command", "arguments": arguments})
     eventually("the commands to start", lambda: sleepers() == 3)
-    sh("knot token delete bot")
+    assert "`knot space stop app`" in sh("knot token delete bot 2>&1")
     eventually("the commands to end", lambda: sleepers() == 0)
     assert "knot" in sh("! knot space exec app -- git fetch 2>&1")
 
