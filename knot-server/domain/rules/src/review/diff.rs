@@ -59,8 +59,11 @@ async fn run(
     output: &mut Vec<u8>,
 ) -> Result<(), String> {
     let base = base.filter(|base| base.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    let base =
-        base.ok_or("no starting commit is known: only a confined space with a repository has one")?;
+    let base = base.ok_or(if space.confined_to.is_some() && space.repository.is_some() {
+        "no starting commit is known: the home stores it after the clone, and must be online; use `knot space fetch`"
+    } else {
+        "no starting commit is known: only a confined space with a repository has one"
+    })?;
     if app.replica.get(space.id()).is_none() {
         return Err("the space was deleted: undelete it and start it to see the diff".to_owned());
     }
