@@ -1,0 +1,2 @@
+const side = 20;
+console.log(`${side * side} tiles`);

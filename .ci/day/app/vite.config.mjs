@@ -1,0 +1,1 @@
+export default { clearScreen: false, cacheDir: "/tmp/vite", server: { allowedHosts: [`.${process.env.KNOT_PORT_DOMAIN}`] } };
