@@ -66,7 +66,7 @@ pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Fai
 /// links: `knot` may be a link to `knot-server`, which is the `knot` command only under that name.
 ///
 /// `name` is the program's `argv[0]`, and `search_path` the value of `PATH`.
-fn started_path(name: &OsStr, search_path: &OsStr) -> PathBuf {
+pub(crate) fn started_path(name: &OsStr, search_path: &OsStr) -> PathBuf {
     let path = if name.as_encoded_bytes().contains(&b'/') {
         Some(PathBuf::from(name))
     } else {

@@ -13,6 +13,7 @@ use crate::client::ApiResponse;
 use crate::context::Context;
 use crate::exec;
 use crate::failure::Failure;
+use crate::ssh_config::started_path;
 
 /// Maximum size of git's messages, in bytes. The space can add to them.
 const MAX_MESSAGES: u64 = 64 << 10;
@@ -50,7 +51,11 @@ pub(super) async fn run(
     }
     let messages = visible(&String::from_utf8_lossy(&messages));
     if !git.wait().await.map_err(failed)?.success() {
-        return Err(Failure::operation(format!("cannot fetch from {name}: {}", messages.trim())));
+        // Further lines only report the lost connection.
+        let is_cause =
+            |line: &&str| ["knot:", "fatal:", "error:"].iter().any(|mark| line.starts_with(mark));
+        let cause = messages.lines().find(is_cause).unwrap_or(messages.trim());
+        return Err(Failure::operation(format!("cannot fetch from {name}: {cause}")));
     }
     eprint!("{messages}");
     context.output.show(&json!({"ref": format!("refs/{target}")}), |_| {
@@ -76,7 +81,8 @@ pub(super) async fn upload_pack(context: &Context, name: &str) -> Result<(), Fai
 
 /// Returns the shell command that repeats this one, with the same options. git appends a path.
 fn transport() -> Option<String> {
-    let (directory, program) = (env::current_dir().ok()?, env::current_exe().ok()?);
+    let directory = env::current_dir().ok()?;
+    let program = started_path(&env::args_os().next()?, &env::var_os("PATH").unwrap_or_default());
     let mut line = format!("cd {} && exec", shlex::try_quote(directory.to_str()?).ok()?);
     for word in std::iter::once(program.into_os_string()).chain(env::args_os().skip(1)) {
         line = format!("{line} {}", shlex::try_quote(word.to_str()?).ok()?);
