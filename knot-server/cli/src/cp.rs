@@ -55,8 +55,7 @@ pub(crate) struct Cp {
 pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
     let Cp { source, target, recursive, no_start } = options;
     let reach = if no_start { Reach::AlsoStopped } else { Reach::Running };
-    let progress =
-        Progress::new(&error::shown(source.as_encoded_bytes()), context.shows_progress());
+    let progress = Progress::new("copying", context.shows_progress());
     let mut copied = Copied::new(progress);
     match (CopyPath::parse(&source), CopyPath::parse(&target)) {
         (CopyPath::Local(from), CopyPath::Remote { space, path }) => {

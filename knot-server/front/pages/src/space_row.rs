@@ -34,6 +34,11 @@ impl Deref for SpaceRow {
     }
 }
 
+/// Returns whether a message starts with a key such as `postCreateCommand`, which must keep its case.
+pub(crate) fn starts_with_key(message: &str) -> bool {
+    message.chars().take_while(char::is_ascii_alphabetic).any(|one| one.is_ascii_uppercase())
+}
+
 impl SpaceRow {
     pub(super) fn status(&self) -> Status {
         Status::of_space(effective_state(self))
@@ -46,7 +51,11 @@ impl SpaceRow {
         }
         let failure = || self.cause.clone();
         let copy = || Some(format!("has another copy on {}", self.other_copies.first()?.server));
-        self.notice().or_else(failure).or_else(copy).unwrap_or_else(|| self.pending().to_owned())
+        let why = self.notice().or_else(failure).or_else(copy);
+        let why = why.as_deref().unwrap_or_else(|| self.pending());
+        // The name of the state precedes this text.
+        let is_stopped = effective_state(self) == Observed::Stopped;
+        why.strip_prefix("stopped ").filter(|_| is_stopped).unwrap_or(why).to_owned()
     }
 
     /// Returns what users should know about the space, other than a failure.

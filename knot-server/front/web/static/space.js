@@ -54,6 +54,11 @@ document.addEventListener("change", ({ target }) => {
   update();
 });
 
+// The button's verb starts the space. This listener runs first, before a spinner replaces a clicked icon.
+document.addEventListener("click", ({ target }) => {
+  if (target.closest("button#editor")) wanted = "editor";
+}, { capture: true });
+
 document.addEventListener("click", async ({ target }) => {
   if (!target.closest("#show-day")) return;
   try {

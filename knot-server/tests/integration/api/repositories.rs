@@ -381,6 +381,11 @@ async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one()
         assert!(page(&browser, path).await.contains(way), "{path}");
     }
     assert!(page(&browser, "/spaces/new").await.contains("Create and open terminal"));
+
+    root.post("/spaces", json!({"name": "off", "template": "plain", "start": false})).await.ok();
+    let starts = "id=\"editor\" data-verb=\"start\"";
+    assert!(page(&browser, "/spaces/off").await.contains(starts));
+    assert!(!page(&browser, "/spaces/app").await.contains(starts));
 }
 
 #[tokio::test]

@@ -192,6 +192,8 @@ fn new_image() {
         scene.terminal(&space, "echo $IMAGE"),
         &["/.previous has the previous changes", "next"],
     );
+    let status = scene.shell(&space, "knot-space status");
+    assert!(!status.contains("/.previous"), "{status}");
 
     scene.knot(&format!("volume delete {space}:.previous-1"));
     let printed = scene.knot(&format!("space restart {space}"));

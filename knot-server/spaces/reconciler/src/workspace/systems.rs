@@ -324,6 +324,7 @@ impl Setup<'_> {
                 service.is_empty() && !additions.volumes.values().any(|path| path == PREVIOUS_PATH);
             let path = if is_newest { PREVIOUS_PATH.to_owned() } else { format!("/{name}") };
             if is_newest || record.previous.is_empty() {
+                // The path must come first: by it, the agent tells this notice from a problem.
                 additions.notices.push(format!(
                     "{path} has {} for 30 days after its reset; `knot volume delete {}:{name}` removes them at the next stop",
                     previous.describe(),
