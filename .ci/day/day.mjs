@@ -166,6 +166,8 @@ try {
   }
 } catch (error) {
   console.error(`${home} has the logs and failure.png`);
+  await sh("knot space stop try || true"); // A local space would outlive its server.
+  await page?.bringToFront().catch(console.error);
   await page?.screenshot({ path: `${home}/failure.png` }).catch(console.error);
   throw error;
 } finally {
