@@ -348,6 +348,11 @@ fn failed(path: &RemotePath, response: Response) -> Error {
         Code::NO_SUCH_FILE => "no such file or directory".to_owned(),
         Code::PERMISSION_DENIED => "permission denied".to_owned(),
         Code::BAD_MESSAGE => "the name is too long or invalid".to_owned(),
+        // OpenSSH has only this word for all other errors.
+        Code::FAILURE if shown(&message) == "Failure" => {
+            "the SFTP server gives no reason; check whether the disk is full or read-only"
+                .to_owned()
+        }
         _ => shown(&message),
     };
     Error::Entry(Failure::operation(format!("cannot access {path} in the space: {reason}")))

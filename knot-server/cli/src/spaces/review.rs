@@ -20,8 +20,9 @@ fn text(review: &Review) -> String {
         Vec::from_iter(text.split_terminator('\n').map(|line| format!("{mark}{line}")))
     };
     let mut lines = review.warnings();
+    let none = if review.has_withheld { " none shown" } else { " none recorded" };
     for (heading, entries) in review.sections() {
-        lines.push(format!("{heading}:{}", if entries.is_empty() { " none recorded" } else { "" }));
+        lines.push(format!("{heading}:{}", if entries.is_empty() { none } else { "" }));
         for entry in entries {
             lines.push(format!("  {}  token {}  {}", entry.time, entry.token, entry.outcome));
             lines.extend(marked(&entry.text, "    | "));
@@ -44,6 +45,13 @@ fn text(review: &Review) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn withheld_entries_are_not_called_missing() {
+        let review = serde_json::json!({"has_withheld": true});
+        let shown = text(&serde_json::from_value(review).unwrap());
+        assert!(shown.contains("withheld") && !shown.contains("none recorded"), "{shown}");
+    }
 
     #[test]
     fn a_command_cannot_write_a_heading_or_clear_the_screen() {

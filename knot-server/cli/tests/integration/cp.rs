@@ -207,7 +207,7 @@ fn a_lost_connection_leaves_a_private_part_from_which_the_copy_resumes() {
 #[test]
 fn a_failed_write_leaves_the_old_file_and_no_part() {
     let Some(space) = Space::start(|request, response| match request {
-        Request::Write { offset: 1.., .. } => Some(status(Code::FAILURE, "the disk is full")),
+        Request::Write { offset: 1.., .. } => Some(status(Code::FAILURE, "Failure")),
         _ => Some(response),
     }) else {
         return;

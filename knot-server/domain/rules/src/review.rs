@@ -34,6 +34,8 @@ use crate::undo::bin::Bin;
 
 /// Maximum number of spaces in one review: the space itself, and those that it was copied, restored or undeleted from.
 const MAX_SOURCES: usize = 4;
+/// The outcome of a starting commit that another server has copied from the home's status.
+const COPIED: &str = "copied";
 
 /// Returns a space that the caller may review. It may be a deleted one.
 pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
@@ -67,10 +69,13 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     }
     // Guests and later owners get the files, but not what another user's token has sent.
     let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
+    let count = lines.len();
     lines.retain(|line| {
         reads_all || line.owner == caller.user || matches!(line.kind, Kind::Base | Kind::Gap)
     });
+    let has_withheld = lines.len() < count;
     let mut review = entries::arrange(lines);
+    review.has_withheld = has_withheld;
     (review.name, review.unreachable) = (space.name.clone(), unreachable);
     review.removed = removed_servers(app, &sources);
     review.has_gaps |= sources.len() > MAX_SOURCES;

@@ -20,12 +20,16 @@ pub struct Review {
     pub pushes: Vec<ReviewEntry>,
     /// Whether entries were dropped, because of a limit or a failed write.
     pub has_gaps: bool,
+    /// Whether the lists leave out entries that the caller may not read.
+    pub has_withheld: bool,
     /// The names of the servers that have not sent their entries.
     pub unreachable: Vec<String>,
     /// The names of the servers that were removed, with any entries that they had stored.
     pub removed: Vec<String>,
     /// The starting commit; null if it is unknown.
     pub base: Option<String>,
+    /// Whether no home has confirmed that commit, so that the true one may be earlier.
+    pub is_base_unconfirmed: bool,
     /// The changes since that commit, including uncommitted ones. The space computes them, so they can be forged.
     pub diff: Option<String>,
     /// The reason why the diff is missing or incomplete.
@@ -62,9 +66,18 @@ impl Review {
         ]
     }
 
-    /// Returns a sentence for each reason why the lists are incomplete.
+    /// Returns a sentence for each reason why the review may be incomplete.
     pub fn warnings(&self) -> Vec<String> {
         let gaps = "Some entries were dropped, because there were too many or a write failed.";
+        let withheld =
+            "Entries of another user's token are withheld. Ask that user or an administrator.";
+        let base = "The home has not confirmed the starting commit, so the diff may lack earlier commits. Check with `knot space fetch`.";
+        let notes = [
+            (self.has_gaps, gaps),
+            (self.has_withheld, withheld),
+            (self.is_base_unconfirmed, base),
+        ];
+        let notes = notes.into_iter().filter(|note| note.0).map(|note| note.1.to_owned());
         let servers = self.unreachable.iter().map(|server| {
             format!("{server} has not sent its entries. Try again when it is online and upgraded.")
         });
@@ -72,7 +85,7 @@ impl Review {
             .removed
             .iter()
             .map(|server| format!("{server} was removed, with any entries that it had stored."));
-        servers.chain(removed).chain(self.has_gaps.then(|| gaps.to_owned())).collect()
+        servers.chain(removed).chain(notes).collect()
     }
 }
 

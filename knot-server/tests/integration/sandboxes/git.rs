@@ -174,6 +174,7 @@ async fn the_access_ends_with_the_secret_the_token_or_the_confinement() {
     let scene = Scene::start(&forge.url(""), &[]).await;
     scene.sh("git clone ${GATE}team/app .").await.unwrap();
     scene.refuses("git push origin HEAD:bot/fix", "may not push").await;
+    assert!(matches!(scene.outcome(""), Some(PushOutcome::Refused(_))));
 
     let (_hold, before) = (forge.hold(APP), forge.requests(APP).len());
     let delete = async {

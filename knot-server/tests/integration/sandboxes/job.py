@@ -168,6 +168,10 @@ def review(password: str, space: str) -> None:
                      "refs/heads/bot/fix", "refs/heads/main", "refs/tags/v1", "may push only", "anna/other"]:
             assert part in text, f"the review lacks {part}:\n{text}"
         assert sh("cat gitea/token") not in text
+    found = json.loads(sh("knot --json space review app --no-diff"))
+    fetched = [entry["text"] for entry in found["hosts"] if entry["outcome"] == "fetched"]
+    assert fetched and len(fetched) == len(set(fetched)), found
+    assert not found["has_withheld"] and not found["is_base_unconfirmed"], found
 
 
 def revoke(agent: Agent) -> None:

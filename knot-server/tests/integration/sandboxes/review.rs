@@ -145,6 +145,8 @@ fn the_owner_reviews_and_fetches_the_work() {
     assert!(fetched.status.success(), "{}", describe(&fetched));
     assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"42\n");
 
-    world.cluster.kill(ENTRANCE);
-    assert_eq!(review(&world, HOME)["unreachable"].as_array().unwrap().len(), 1);
+    world.cluster.kill(HOME);
+    let found = review(&world, ENTRANCE);
+    assert_eq!(found["unreachable"].as_array().unwrap().len(), 1);
+    assert!(found["base"].is_string() && found["is_base_unconfirmed"] == true, "{found}");
 }

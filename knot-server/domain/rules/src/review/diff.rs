@@ -60,7 +60,7 @@ async fn run(
 ) -> Result<(), String> {
     let base = base.filter(|base| base.bytes().all(|byte| byte.is_ascii_hexdigit()));
     let base = base.ok_or(if space.confined_to.is_some() && space.repository.is_some() {
-        "no starting commit is known: the home stores it after the clone, and must be online; use `knot space fetch`"
+        "no starting commit is known: the clone is incomplete, or no server that stores the commit has answered; use `knot space fetch`"
     } else {
         "no starting commit is known: only a confined space with a repository has one"
     })?;

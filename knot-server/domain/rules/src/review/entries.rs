@@ -1,9 +1,11 @@
 //! Arranges the lines of all servers as the lists of a review. This is a pure function.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::review::{Review, ReviewEntry};
 use knot_reconciler::journal::{Kind, Line};
+
+use super::COPIED;
 
 pub(super) fn arrange(mut lines: Vec<Line>) -> Review {
     lines.sort_by_key(|line| line.at);
@@ -12,7 +14,11 @@ pub(super) fn arrange(mut lines: Vec<Line>) -> Review {
         ends.entry(end.id).or_default().push(end);
     }
     let mut review = Review::default();
+    let mut fetched = BTreeSet::new();
     for line in &lines {
+        if line.outcome == "fetched" && !fetched.insert((&line.token, &line.text)) {
+            continue;
+        }
         let mut entry = ReviewEntry::default();
         (entry.time, entry.token) = (line.at.to_string(), line.token.clone());
         (entry.text, entry.detail) = (line.text.clone(), line.detail.clone());
@@ -36,12 +42,38 @@ pub(super) fn arrange(mut lines: Vec<Line>) -> Review {
             _ => review.has_gaps = true,
         }
     }
+    let mut of_homes =
+        lines.iter().filter(|line| line.kind == Kind::Base && line.outcome != COPIED);
+    review.is_base_unconfirmed =
+        review.base.as_ref().is_some_and(|base| !of_homes.any(|line| line.text == *base));
     review
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn arranged(kind: Kind, lines: &[(&str, &str)]) -> Review {
+        let lines = lines.iter().map(|&(text, outcome)| {
+            let mut line = Line::default();
+            (line.kind, line.text, line.outcome) = (kind, text.to_owned(), outcome.to_owned());
+            line
+        });
+        arrange(lines.collect())
+    }
+
+    #[test]
+    fn only_a_home_confirms_the_starting_commit() {
+        assert!(arranged(Kind::Base, &[("a", COPIED), ("b", "")]).is_base_unconfirmed);
+        assert!(!arranged(Kind::Base, &[("a", COPIED), ("a", "")]).is_base_unconfirmed);
+        assert!(!arranged(Kind::Base, &[("a", ""), ("b", COPIED)]).is_base_unconfirmed);
+    }
+
+    #[test]
+    fn a_fetched_repository_is_listed_once() {
+        let lines = ["a", "b", "a"].map(|url| (url, "fetched"));
+        assert_eq!(arranged(Kind::Host, &lines).hosts.len(), 2);
+    }
 
     #[test]
     fn an_id_that_is_used_again_replaces_no_command() {

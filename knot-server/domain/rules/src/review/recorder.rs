@@ -6,7 +6,7 @@ use knot_api::exec::Ended;
 use knot_core::{
     agent::{Attach, Command, CommandSpec, Exit},
     id::Id,
-    model::Space,
+    model::{Space, SpaceStatus},
     replica::Doc,
 };
 use knot_reconciler::journal::{Journals, Kind, Line, MAX_RAW_TEXT, quote};
@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::{
+    COPIED,
     file_changes::{Change, FileChanges},
     terminal_end,
 };
@@ -113,14 +114,23 @@ impl Recorder {
 
 impl Session {
     fn new(app: &App, caller: &Caller, space: &Doc<Space>) -> Option<Self> {
-        Some(Self {
+        let session = Self {
             journals: app.journals.get().filter(|_| caller.is_confined())?.clone(),
             space: space.id(),
             about: Line::about(&app.replica, space)?,
             place: String::new(),
             input: Mutex::default(),
             files: Mutex::default(),
-        })
+        };
+        // The diff needs a starting commit while the home is down. The journal keeps only the first one.
+        let home = space.placement.server;
+        if home != app.replica.me()
+            && let Some(status) = app.replica.record::<SpaceStatus>(space.id(), home)
+            && let Some(commit) = status.workspace.and_then(|workspace| workspace.head?.commit)
+        {
+            session.add(Kind::Base, commit, String::new(), COPIED);
+        }
+        Some(session)
     }
 
     fn add(&self, kind: Kind, text: String, detail: String, outcome: &str) {

@@ -20,7 +20,7 @@ pub const MAX_RAW_TEXT: usize = 2 * MAX_TEXT;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Kind {
-    /// The first commit that a home has seen in the checkout.
+    /// The first commit that a server has seen in the checkout.
     Base,
     /// A command line.
     Command,
@@ -36,7 +36,7 @@ pub enum Kind {
     RefusedHost,
     /// A pushed reference.
     Push,
-    /// A reference whose push was refused.
+    /// A reference whose push was refused, or the repository if the gate knows no reference.
     RefusedPush,
     /// Lines are missing. The kinds of newer releases count as that too.
     #[default]
@@ -109,6 +109,11 @@ impl Line {
             Event::Refused(to) => self.with(Kind::RefusedHost, to, String::new(), "refused"),
             Event::GitRefused { repository, why } => {
                 self.with(Kind::RefusedHost, repository, why, "refused")
+            }
+            Event::Push { repository, reference, outcome: PushOutcome::Refused(why), .. }
+                if reference.is_empty() =>
+            {
+                self.with(Kind::RefusedPush, repository, why, "refused")
             }
             Event::Push { repository, reference, old, new, outcome } => {
                 let detail = format!("{repository}, {}", change(&old, &new));

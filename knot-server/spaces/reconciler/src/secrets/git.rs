@@ -22,7 +22,12 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
+use knot_core::{
+    agent::gate_events::{Event, PushOutcome},
+    id::Id,
+    model::Space,
+    secrets::Keyring,
+};
 use knot_input::repository::Url;
 use parking_lot::Mutex;
 use reqwest::{Body, RequestBuilder};
@@ -109,14 +114,17 @@ impl Gate {
         Box::pin(async move {
             let path = request.uri().path().to_owned();
             let is_lfs = path.contains("/info/lfs/");
-            let (repository, result) = match route::parse(request.method(), request.uri()) {
+            let parsed = route::parse(request.method(), request.uri());
+            let begins_push = matches!(parsed, Some((_, Route::Refs(RECEIVE_PACK))));
+            let (repository, result) = match parsed {
                 Some((url, route)) => (url.to_string(), self.pass_on(url, route, request).await),
                 None => (
                     path,
                     Err(Refusal::denied("the git gate serves only fetches, pushes and Git LFS")),
                 ),
             };
-            Ok(result.unwrap_or_else(|refusal| self.refuse(repository, refusal, is_lfs)))
+            Ok(result
+                .unwrap_or_else(|refusal| self.refuse(repository, refusal, is_lfs, begins_push)))
         })
     }
 
@@ -188,9 +196,19 @@ impl Gate {
         repository: String,
         Refusal(status, why): Refusal,
         is_lfs: bool,
+        begins_push: bool,
     ) -> Response<Body> {
         let message = format!("knot: {why}");
-        if status != StatusCode::NOT_FOUND {
+        if begins_push {
+            // git has named no reference yet.
+            self.record.note(Event::Push {
+                repository,
+                reference: String::new(),
+                old: String::new(),
+                new: String::new(),
+                outcome: PushOutcome::Refused(why),
+            });
+        } else if status != StatusCode::NOT_FOUND {
             self.record.note(Event::GitRefused { repository, why });
         }
         let mut refusal = match is_lfs {
