@@ -161,7 +161,7 @@ async fn only_the_named_repository_and_branches_are_served() {
     assert!(matches!(scene.events.lock().last(), Some(Event::GitRefused { .. })));
     let request = Request { wanted: Wanted::Token { url: forge.url(APP) }, for_clone: true };
     let reply = answer(scene.server.app.keys.keyring(), scene.space.parse().unwrap(), &request);
-    assert!(matches!(reply, Reply::Denied { .. }));
+    assert!(matches!(reply, Reply::Denied { why } if why.contains("the git gate adds it")));
 
     forge.answer(APP, 302, ("location", forge.url("moved")));
     scene.refuses("git fetch", "follows no redirect").await;
@@ -174,6 +174,7 @@ async fn the_access_ends_with_the_secret_the_token_or_the_confinement() {
     let scene = Scene::start(&forge.url(""), &[]).await;
     scene.sh("git clone ${GATE}team/app .").await.unwrap();
     scene.refuses("git push origin HEAD:bot/fix", "may not push").await;
+    assert!(matches!(scene.outcome(""), Some(PushOutcome::Refused(_))));
 
     let (_hold, before) = (forge.hold(APP), forge.requests(APP).len());
     let delete = async {
