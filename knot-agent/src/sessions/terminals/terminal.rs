@@ -8,7 +8,7 @@ use knot_protocol::{
     clock::Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::{mpsc, watch},
@@ -32,6 +32,9 @@ const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How many bytes to read after the command has exited. The kernel buffers far less of its own
 /// output.
 const MAX_OUTPUT_AFTER_EXIT: usize = 1 << 20;
+/// How long to wait for the exit status after a hangup. As with `sshd`, a process that ignores SIGHUP lives on, unless it
+/// belongs to a job.
+const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a job counts as use without a viewer. A forgotten server must not keep its space running.
 const UNWATCHED_JOB_TIME: Duration = Duration::from_secs(3_600);
 
@@ -211,7 +214,10 @@ impl Terminal {
             }
             match exit {
                 Some(exit) => exit,
-                None => end_first_process(&mut child).await,
+                None if job.is_some() => child.ended().await,
+                None => timeout(HANGUP_TIMEOUT, child.ended())
+                    .await
+                    .unwrap_or(Exit::Signal(Signal::HUP.as_raw())),
             }
         };
         // A stop has its own grace period.
@@ -269,16 +275,6 @@ impl Terminal {
             self.change(|state| state.output(&bytes, Instant::now()));
         }
     }
-}
-
-/// Waits for the first process of a terminal that was hung up, and kills it if it continues.
-async fn end_first_process(child: &mut Child) -> Exit {
-    if timeout(GRACE, child.ended()).await.is_err()
-        && let Some(id) = Pid::from_raw(child.id())
-    {
-        let _ = kill_process(id, Signal::KILL);
-    }
-    child.ended().await
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
