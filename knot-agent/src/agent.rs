@@ -31,6 +31,7 @@ use crate::{
     activity::Activity,
     authorities, builder,
     children::Children,
+    credentials::Contact,
     disk::DiskScan,
     editor::{self, Editor},
     engine, enrol,
@@ -189,7 +190,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         reports: reports.clone(),
         reception: workspace.as_ref().map(Workspace::reception),
         activity: activity.clone(),
-        links: server_links.clone(),
+        contact: Contact::new(server_links.clone()),
     };
     let stop_warnings = stop_warning::run(&launch.name, config.clone());
     let version = env!("CARGO_PKG_VERSION").to_owned();

@@ -32,7 +32,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(crate) use self::asking::{Servers, ask_once};
+pub(crate) use self::asking::{Contact, Servers};
 use self::{asking::Asker, directory::Directory};
 use crate::program::Environment;
 

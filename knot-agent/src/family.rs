@@ -17,8 +17,6 @@ use uuid::Uuid;
 use crate::{
     children::{Child, GRACE},
     processes,
-    script::Shell,
-    stop::signal_with_sudo,
 };
 
 /// The variable that passes a mark to the [session leader](crate::session_leader).
@@ -44,6 +42,12 @@ pub(crate) fn assume_mark() {
         // Without the mark, the job still has its session.
         let _ = setrlimit(Resource::Locks, Rlimit { current, ..getrlimit(Resource::Locks) });
     }
+}
+
+/// Reaches the processes of other users, which `sudo` has most likely started.
+pub(crate) trait Sudo: Sync {
+    /// Sends the signal with this name, and returns whether that worked.
+    fn signal_as_root(&self, signal: &str, processes: &[Pid]) -> impl Future<Output = bool> + Send;
 }
 
 /// Some processes, their descendants, and the members of the sessions that any of them leads.
@@ -73,7 +77,7 @@ impl Family {
     }
 
     /// Sends SIGHUP, and kills what remains after [`GRACE`]. Returns the number of processes that still run.
-    pub(crate) async fn hang_up(&mut self, shell: &Shell) -> usize {
+    pub(crate) async fn hang_up(&mut self, sudo: &impl Sudo) -> usize {
         for id in self.running() {
             let _ = kill_process(id, Signal::HUP);
             // A stopped process handles SIGHUP only after SIGCONT.
@@ -83,11 +87,11 @@ impl Family {
         while Instant::now() < deadline && !self.running().is_empty() {
             sleep(POLL_INTERVAL).await;
         }
-        self.kill(shell).await
+        self.kill(sudo).await
     }
 
     /// Kills all processes, and waits for their end. Returns the number of those that still run.
-    pub(crate) async fn kill(&mut self, shell: &Shell) -> usize {
+    pub(crate) async fn kill(&mut self, sudo: &impl Sudo) -> usize {
         let mut may_use_sudo = true;
         for _ in 0..MAX_KILL_ROUNDS {
             let mut running = self.running();
@@ -97,7 +101,7 @@ impl Family {
             }
             running.retain(|id| kill_process(*id, Signal::KILL) == Err(Errno::PERM));
             if may_use_sudo && !running.is_empty() {
-                may_use_sudo = signal_with_sudo(shell, "KILL", &running).await;
+                may_use_sudo = sudo.signal_as_root("KILL", &running).await;
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -32,11 +32,13 @@ pub use self::command::run;
 use self::messages::{Peer, Request};
 use crate::{
     activity::Activity,
-    credentials::directory::{Directory, own_process},
+    credentials::{
+        Contact,
+        directory::{Directory, own_process},
+    },
     processes,
     program::{CommandContext, Environment, is_executable, own_commands::SOCKET_VARIABLE},
     reception::Reception,
-    server_links::ServerLinks,
     sessions::queries::Sources,
 };
 
@@ -92,7 +94,7 @@ pub(crate) struct Inside {
     pub(crate) reports: watch::Receiver<Report>,
     pub(crate) reception: Option<Reception>,
     pub(crate) activity: Activity,
-    pub(crate) links: ServerLinks,
+    pub(crate) contact: Contact,
 }
 
 impl Inside {

@@ -14,6 +14,7 @@ use rustix::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    family::Sudo,
     process,
     processes::{self, Entry},
     script::Shell,
@@ -56,16 +57,18 @@ pub async fn end_processes(grace: Duration, shell: &Shell, close_terminals: impl
     signals.kill(grace).await;
 }
 
-/// Signals processes of other users, which `sudo` has most likely started. Returns whether that worked.
-pub(crate) async fn signal_with_sudo(shell: &Shell, signal: &str, processes: &[Pid]) -> bool {
-    let script = format!(r#"kill -s {signal} "$@"; true"#);
-    let words = ["sudo", "-n", "/bin/sh", "-c", script.as_str(), "sh"];
-    let words = words.map(str::to_owned).into_iter().chain(processes.iter().map(Pid::to_string));
-    let spec = CommandSpec { command: Command::Program(words.collect()), ..Default::default() };
-    let Ok(mut sudo) = process::start(&spec, &shell.context, &shell.children) else {
-        return false;
-    };
-    timeout(SUDO_TIMEOUT, sudo.child.ended()).await == Ok(Exit::Code(0))
+impl Sudo for Shell {
+    async fn signal_as_root(&self, signal: &str, processes: &[Pid]) -> bool {
+        let script = format!(r#"kill -s {signal} "$@"; true"#);
+        let words = ["sudo", "-n", "/bin/sh", "-c", script.as_str(), "sh"];
+        let words =
+            words.map(str::to_owned).into_iter().chain(processes.iter().map(Pid::to_string));
+        let spec = CommandSpec { command: Command::Program(words.collect()), ..Default::default() };
+        let Ok(mut sudo) = process::start(&spec, &self.context, &self.children) else {
+            return false;
+        };
+        timeout(SUDO_TIMEOUT, sudo.child.ended()).await == Ok(Exit::Code(0))
+    }
 }
 
 /// Sends the signals of one stop.
@@ -96,7 +99,7 @@ impl Signals<'_> {
                 _ => drop(kill_process(process.id, Signal::CONT)),
             }
         }
-        if !foreign.is_empty() && !signal_with_sudo(self.shell, "TERM", &foreign).await {
+        if !foreign.is_empty() && !self.shell.signal_as_root("TERM", &foreign).await {
             tracing::warn!(
                 processes = foreign.len(),
                 "cannot send SIGTERM to processes of other users: stop them in the shutdown script"

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         OnceLock,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -13,7 +13,6 @@ use knot_protocol::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use quinn::{Connection, RecvStream, SendStream};
-use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -128,23 +127,32 @@ impl Asker {
     }
 }
 
-/// Asks up to `servers` servers about the space itself, each only once, until one replies.
-pub(crate) async fn ask_once(
-    links: &ServerLinks,
-    wanted: Wanted,
-    servers: usize,
-) -> Result<Reply, String> {
-    let (request, mut links) = (Request { wanted, for_clone: false }, links.all());
-    // The user's next attempt must have a chance to reach another server.
-    links.shuffle(&mut rand::rng());
-    for link in links.into_iter().take(servers) {
-        match ask_one(&link.connection, &request).await {
-            Ok(granted) => return Ok(granted.reply),
-            Err(Failure::Denied(why)) => return Err(why),
-            Err(Failure::Silent | Failure::Outdated) => {}
-        }
+/// Asks about the space itself. It stays with one server until that fails, so each request sees the result of the last.
+pub(crate) struct Contact {
+    links: ServerLinks,
+    failures: AtomicUsize,
+}
+
+impl Contact {
+    pub(crate) fn new(links: ServerLinks) -> Self {
+        Self { links, failures: AtomicUsize::new(0) }
     }
-    Err("the server is unreachable or too old: try again, or use knot's web interface".to_owned())
+
+    /// Asks up to `servers` servers, each only once, until one replies.
+    pub(crate) async fn ask(&self, wanted: Wanted, servers: usize) -> Result<Reply, String> {
+        let (request, mut links) = (Request { wanted, for_clone: false }, self.links.all());
+        let first = self.failures.load(Relaxed) % links.len().max(1);
+        links.rotate_left(first);
+        for link in links.into_iter().take(servers) {
+            match ask_one(&link.connection, &request).await {
+                Ok(granted) => return Ok(granted.reply),
+                Err(Failure::Denied(why)) => return Err(why),
+                Err(Failure::Silent | Failure::Outdated) => self.failures.fetch_add(1, Relaxed),
+            };
+        }
+        Err("the server is unreachable or too old: try again, or use knot's web interface"
+            .to_owned())
+    }
 }
 
 async fn ask_one(connection: &Connection, request: &Request) -> Result<Granted, Failure> {

@@ -14,10 +14,7 @@ use knot_protocol::{
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{Inside, messages::Outcome};
-use crate::{
-    advice, credentials::ask_once, editor::windows::Opening, reception::Reception,
-    stop_warning::time_left,
-};
+use crate::{advice, editor::windows::Opening, reception::Reception, stop_warning::time_left};
 
 const UNEXPECTED: &str = "unexpected reply from the server: use the space's page";
 /// Stands for the number in the address of a port.
@@ -75,9 +72,9 @@ impl Inside {
 
     pub(super) async fn postpone(&self, minutes: Option<u32>) -> Outcome {
         // A second server could postpone the stop once more.
-        match ask_once(&self.links, Wanted::Postponement { minutes }, 1).await? {
+        match self.contact.ask(Wanted::Postponement { minutes }, 1).await? {
             Reply::Postponed { to } => {
-                // The next command must see the new time, although it may ask another server.
+                // `knot status` shows the home's plan.
                 let mut plan = self.sources.stop.1.clone();
                 let known = plan.wait_for(|config| config.stop.is_none_or(|stop| stop.at >= to));
                 drop(timeout(PLAN_TIMEOUT, known).await);
@@ -123,7 +120,7 @@ impl Inside {
     }
 
     async fn addresses(&self) -> Result<(String, Option<String>), String> {
-        match ask_once(&self.links, Wanted::Addresses {}, usize::MAX).await? {
+        match self.contact.ask(Wanted::Addresses {}, usize::MAX).await? {
             Reply::Addresses { page, ports } => Ok((page, ports)),
             _ => Err(UNEXPECTED.to_owned()),
         }

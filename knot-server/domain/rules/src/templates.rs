@@ -3,6 +3,7 @@
 pub mod check;
 pub mod edit;
 pub(crate) mod effects;
+mod names;
 pub mod outgoing;
 pub mod policy;
 pub mod revisions;

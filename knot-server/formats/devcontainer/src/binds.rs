@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    VolumeMount,
     checkout::below,
     layer::{BindSource, Container},
     mount::{Binding, volume_name},
@@ -48,20 +47,6 @@ impl Recipe {
             options.created.extend(is_created.then(|| mount.target.clone()));
         }
         options
-    }
-
-    /// Returns the mount points of those planned `volumes` of a container that it may only read.
-    pub fn read_only_volumes(
-        &self,
-        service: Option<&str>,
-        volumes: &[VolumeMount],
-    ) -> BTreeSet<String> {
-        let mut paths = self.bind_options(service).read_only;
-        paths.retain(|path| {
-            self.has_mounted_binds()
-                && volumes.iter().any(|one| one.path == *path && one.is_declared())
-        });
-        paths
     }
 
     /// Gives the services all binds back that volumes have replaced.

@@ -89,7 +89,7 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     assert!(inside("ports").unwrap().contains(&format!("//{}--dev--admin.", numbers[0])));
     assert!(inside("port share").unwrap_err().contains("/spaces/"));
     assert!(inside("postpone --by 31m").unwrap_err().contains("at most 30 min"));
-    // Each command builds on the one before, whichever server it asks.
+    // Each command builds on the one before.
     let five = "for n in 1 2 3 4 5; do knot-space postpone --by 1m; done".replace(' ', "\t");
     let said = knot(&cluster, &format!("space exec dev -- sh -c {five}")).unwrap();
     assert!(said.contains("dev now stops in"), "{said}");

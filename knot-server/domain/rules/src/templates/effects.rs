@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knot_api::counted;
 use knot_core::{
     model::{Space, Template},
     replica::Doc,
@@ -17,10 +16,10 @@ use knot_rights::may_use_template;
 use knot_server_state::app::App;
 use knot_templates::render;
 
+use super::names::some_of;
+
 /// Maximum number of spaces that are examined.
 const MAX_EXAMINED: usize = 2_000;
-/// Maximum number of spaces that a sentence names.
-const MAX_NAMED: usize = 5;
 
 /// Returns a sentence for each reason why spaces could no longer start, for each volume that they lose, and
 /// for each system that is reset. New limits have one too, and so do powers that reach other owners than its users.
@@ -166,10 +165,4 @@ pub(crate) fn volume_names(template: &Template) -> BTreeSet<String> {
         volumes.map(move |volume| knot_core::model::Service::volume_name(&name, &volume))
     });
     template.volumes.keys().cloned().chain(of_services).collect()
-}
-
-pub(super) fn some_of(spaces: &[String]) -> String {
-    let more = if spaces.len() > MAX_NAMED { ", …" } else { "" };
-    let named = spaces.get(..MAX_NAMED).unwrap_or(spaces).join(", ");
-    format!("{} ({named}{more})", counted(spaces.len(), "space"))
 }

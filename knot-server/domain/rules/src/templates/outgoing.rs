@@ -19,7 +19,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{Written, effects::some_of, outcome, texts};
+use super::{Written, names::some_of, outcome, texts};
 
 /// Lets the spaces of a template connect to a host, or no longer.
 pub async fn set(

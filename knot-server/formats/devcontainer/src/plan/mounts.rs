@@ -10,6 +10,7 @@ use crate::{
     layer::{Container, Layer},
     mount::{self, Binding, Content, Mount, volume_name},
     project::Stored,
+    recipe::Recipe,
     report::Omissions,
 };
 
@@ -36,8 +37,24 @@ pub struct VolumeMount {
 
 impl VolumeMount {
     /// Returns `false` if the volume stands for a bind of the checkout or of its parent.
-    pub(crate) fn is_declared(&self) -> bool {
+    fn is_declared(&self) -> bool {
         self.name != CHECKOUT && self.name != volume_name(ABOVE_CHECKOUT)
+    }
+}
+
+impl Recipe {
+    /// Returns the mount points of those planned `volumes` of a container that it may only read.
+    pub fn read_only_volumes(
+        &self,
+        service: Option<&str>,
+        volumes: &[VolumeMount],
+    ) -> BTreeSet<String> {
+        let mut paths = self.bind_options(service).read_only;
+        paths.retain(|path| {
+            self.has_mounted_binds()
+                && volumes.iter().any(|one| one.path == *path && one.is_declared())
+        });
+        paths
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     addresses::may_be_apart,
     agent::AGENT_PATH,
     engine::{Client, EngineResult},
-    services::running,
+    service_lists::running,
 };
 
 /// The argument with which the agent's program starts the attendant of a service, and prints its port. The address

@@ -17,7 +17,7 @@ use super::{
     Docker,
     engine::{Client, EngineResult, failure::refusal},
     find::find,
-    services,
+    service_lists,
 };
 
 /// How long a pause waits for programs. One that is still running by then has long started.
@@ -129,7 +129,7 @@ impl Docker {
         let instances =
             instances.into_iter().filter(|one| one.state == State::Running).map(|one| one.id.0);
         let services =
-            services::of_space(client, space).await?.into_iter().filter_map(|one| one.id);
+            service_lists::of_space(client, space).await?.into_iter().filter_map(|one| one.id);
         // Services first, because their pause may have to wait for a program.
         for id in services.chain(instances) {
             self.paused.hold(client, id.clone(), thaw).await;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, ExecConfig};
+use bollard::models::{ContainerSummaryStateEnum, ExecConfig};
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
     ADDRESSES_VARIABLE,
@@ -27,9 +27,10 @@ use super::{
     engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
     hosts::{HOSTS_TIMEOUT, hosts_command},
     image, images,
-    labels::{SERVICE, SERVICE_CONTAINER, SERVICE_SPACE, SUPERVISED, label},
-    names::{Named, SystemName, listed_name, service_name},
+    labels::{SERVICE, SERVICE_CONTAINER, SUPERVISED, label},
+    names::{SystemName, service_name},
     ownership::Ownership,
+    service_lists::{of_instance, of_space, running},
     stop, supervision, volume,
 };
 
@@ -423,24 +424,6 @@ async fn dismiss_all(client: &Client, ids: &[String]) -> EngineResult<()> {
     Ok(())
 }
 
-pub(super) async fn of_space(client: &Client, space: Uuid) -> EngineResult<Vec<ContainerSummary>> {
-    list(client, format!("{SERVICE_SPACE}={space}")).await
-}
-
-async fn of_instance(client: &Client, instance: &Instance) -> EngineResult<Vec<ContainerSummary>> {
-    list(client, format!("{SERVICE_CONTAINER}={}", instance.id)).await
-}
-
-pub(super) async fn running(
-    client: &Client,
-    instance: &Instance,
-) -> EngineResult<Vec<ContainerSummary>> {
-    let mut all = of_instance(client, instance).await?;
-    let states = [ContainerSummaryStateEnum::RUNNING, ContainerSummaryStateEnum::PAUSED];
-    all.retain(|service| service.state.is_some_and(|state| states.contains(&state)));
-    Ok(all)
-}
-
 /// Writes a file for the agent of an instance.
 pub(super) async fn tell(
     client: &Client,
@@ -463,12 +446,6 @@ pub(super) async fn tell(
         }
         written => written,
     }
-}
-
-async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {
-    let mut found = client.list(&[filter]).await?;
-    found.retain(|one| Named::parse(listed_name(one)) == Named::Service);
-    Ok(found)
 }
 
 /// Returns whether a shell or the engine has not found a program. Older versions of Docker report that with 126, as

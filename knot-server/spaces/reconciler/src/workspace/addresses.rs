@@ -6,13 +6,16 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
 };
 
 use knot_core::model::Omission;
 use knot_devcontainer::Networking;
 
-use super::directory::PENDING;
+/// The address of a service that does not run. A connection to it fails at once.
+pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+/// Stands for a container's own address until that is known. A program can both listen on it and connect to it.
+pub(super) const PENDING: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// A service, as far as its address is concerned.
 #[derive(Clone, Default)]

@@ -1,13 +1,10 @@
 //! Starts each service at its address, and keeps the host names of a space up to date during that.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use knot_core::agent::workspace::ServicePorts;
 
-use super::addresses::{Addresses, Place};
+use super::addresses::{Addresses, NOWHERE, PENDING, Place};
 use crate::{
     drivers::{
         Error, Instance, Neighbour, Neighbourhood, Progress, Readiness, Service, ServiceSpec,
@@ -15,11 +12,6 @@ use crate::{
     },
     failure::Failure,
 };
-
-/// The address of a service that does not run. A connection to it fails at once.
-pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
-/// Stands for a container's own address until that is known. A program can both listen on it and connect to it.
-pub(super) const PENDING: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// The addresses that the services of an instance have got so far.
 pub(super) struct Directory<'a> {

@@ -15,7 +15,7 @@ use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 
 use super::{
     Origin, Setup, Watched,
-    directory::{NOWHERE, PENDING},
+    addresses::{NOWHERE, PENDING},
     image_volumes, limits,
     saved::Saved,
     services::{self, Wanted},

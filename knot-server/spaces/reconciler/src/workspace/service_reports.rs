@@ -9,11 +9,14 @@ use knot_core::{
     model::SetupProblemKind,
 };
 
-use super::{directory::NOWHERE, journal::Journal, limits::memory_advice, starter::STEP};
+use super::{addresses::NOWHERE, journal::Journal, limits::memory_advice};
 use crate::{
     context::Context,
     drivers::{FailedService, Instance, Progress, Services},
 };
+
+/// The name of the step that starts services.
+pub(super) const STEP: &str = "services";
 
 /// A change of a service after its start.
 #[derive(Debug, PartialEq, Eq)]

@@ -13,7 +13,8 @@ use super::{
     addresses::{Addresses, Member},
     image_volumes, limits,
     saved::Saved,
-    starter::{Dependencies, STEP},
+    service_reports::STEP,
+    starter::Dependencies,
 };
 use crate::{
     drivers::{Check, InstanceSpec, Mount, ServiceSpec},

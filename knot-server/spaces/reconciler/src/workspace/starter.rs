@@ -18,11 +18,13 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Setup,
-    addresses::Addresses,
-    directory::{Directory, NOWHERE},
+    addresses::{Addresses, NOWHERE},
+    directory::Directory,
     journal::Journal,
     limits::memory_advice,
-    service_reports::{log_output, names_of, record_failure, record_restarts, withdraw_names},
+    service_reports::{
+        STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,
+    },
 };
 use crate::{
     drivers::{
@@ -32,8 +34,6 @@ use crate::{
     failure::Failure,
 };
 
-/// The name of the step.
-pub(super) const STEP: &str = "services";
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);
 /// How long a service may run if another one waits for its end.
