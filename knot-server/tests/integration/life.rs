@@ -55,8 +55,8 @@ const TOUR_WITH_SYSTEMS: &str = "
     Create Write Restart Rebuild Write BackUp Copy:other=1 ChangeImage Start:space=1 Delete:space=1
     Offer:user=1 Accept:user=1 Move:other=1 Write BackUp Stop LoseVolume:other=1 Start
     StopServer:other=1 Recover:other=2 Rebuild Heal
-    ChangeTemplate:other=5 CreateConfined Write:space=1 AllowHost DenyHost Delete:space=1 Undelete:space=1
-    Copy:space=1:other=1 TakeOver:space=1 Start:space=2 DeleteToken:space=2
+    ChangeTemplate:other=5 CreateConfined Write:space=1 AllowHost DenyHost Copy:space=1:other=1 Start:space=2
+    Delete:space=1 Undelete:space=1 TakeOver:space=2 DeleteToken:space=1
 ";
 
 /// Each server loses its disk: as the home or the keeper of a running space, and of a stopped one.
