@@ -100,6 +100,8 @@ pub(crate) fn start_with(
         }
         let server = machines.server(n, &["run"]).args(flags).stderr(Stdio::null()).spawn()?;
         machines.running.push(server);
+        // An earlier command could take the lock of the data directory.
+        eventually("the server to listen", || std::net::TcpStream::connect((host, 3000)).ok());
     }
     let password = machines.printed(&["admin", "admin"]);
     let credentials = json!({"user": "admin", "password": password, "token_name": "bench"});
