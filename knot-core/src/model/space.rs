@@ -262,7 +262,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 15) {
+    pub struct Space("space", 16) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -353,6 +353,8 @@ crate::entity! {
         settled_copies: Set<String>,
         /// The users who have given the space away, by the time of that. Releases up to 0.2 record none.
         former_owners: Map<Timestamp, Id<User>> [LargestWins],
+        /// The names that the space had before it was renamed or given away, each as `<owner's id>/<name>`.
+        former_names: Set<String>,
     }
 }
 

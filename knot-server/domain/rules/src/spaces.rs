@@ -7,6 +7,7 @@ pub mod copies;
 pub mod duplicate;
 pub mod edit;
 mod former_archives;
+pub mod former_names;
 pub(crate) mod former_owners;
 pub mod inside;
 pub(crate) mod kept;

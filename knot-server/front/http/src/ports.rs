@@ -11,6 +11,7 @@ pub mod enter;
 mod handler;
 mod headers;
 mod limits;
+mod moved;
 mod origins;
 mod pages;
 mod pool;

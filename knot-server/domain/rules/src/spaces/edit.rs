@@ -26,7 +26,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{base_of, change, change_since, confined, to_change};
+use super::{base_of, change, change_since, confined, former_names, to_change};
 use crate::{merge::Base, secrets::consent};
 
 /// Maximum length of a description or note, in bytes.
@@ -59,6 +59,10 @@ pub async fn edit(
     // Boxed, because each future on the way to the replica would hold a copy of it.
     let apply = Box::new(move |edit: &mut Edit<'_, Space>| {
         if let Some(name) = wanted.name {
+            let former = edit.name.clone();
+            if former != name {
+                former_names::record(edit, &former);
+            }
             edit.set(Space::name, name);
         }
         if let Some(description) = wanted.description {

@@ -33,7 +33,7 @@ use knot_server_state::{
 use knot_templates::template_file::notation::is_sealed;
 
 use super::{
-    confined,
+    confined, former_names,
     quota::{self, Change},
     volumes::is_declared,
 };
@@ -237,6 +237,9 @@ fn begin_ownership(edit: &mut Edit<'_, Space>, user: Id<User>, takeovers: u64, t
     if !edit.former_owners.contains_key(&time) {
         let former = edit.owner();
         edit.put(Space::former_owners, &time, former);
+    }
+    for name in Vec::from_iter(edit.alt_names.keys().chain([&edit.name]).cloned()) {
+        former_names::record(edit, &name);
     }
     parameters::clear(edit);
     let term = edit.ownership.term.saturating_add(1);

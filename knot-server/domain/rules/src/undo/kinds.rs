@@ -26,6 +26,7 @@ const SPACE_FIELDS: &[&str] = &[
     "created",
     "depends_on",
     "description",
+    "former_names",
     "former_owners",
     "forwards",
     "name",

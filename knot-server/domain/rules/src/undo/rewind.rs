@@ -317,6 +317,7 @@ fn is_internal(key: &str) -> bool {
             | "desired_after"
             | "empty_after"
             | "ended_sessions"
+            | "former_names"
             | "former_owners"
             | "rebuild"
             | "rebuilt"

@@ -7,16 +7,12 @@ use axum::{
     http::request::Parts,
 };
 use knot_core::{model::Space, replica::Doc};
-use knot_reconciler::indexes::Among;
-use knot_server_state::app::{
-    App,
-    ports::address::{Address, below},
-};
+use knot_server_state::app::{App, ports::address::below};
 use serde::Deserialize;
 
 use super::{
+    moved,
     request::{PortRequest, resolve_port},
-    resolve::{find, find_given_away},
 };
 
 #[derive(Deserialize)]
@@ -33,13 +29,11 @@ pub async fn named_port(app: &App, parts: &Parts) -> Option<(Doc<Space>, u16)> {
         && !["x-forwarded-for", "forwarded"].iter().any(|name| parts.headers.contains_key(*name));
     let query = Query::<CheckQuery>::try_from_uri(&parts.uri).ok().filter(|_| is_direct)?;
     let label = below(&query.domain, app.ports()?.domain.as_ref()?)?;
-    let mut address = Address::parse(label)?;
-    if find(app, &address).is_none() {
+    let target = PortRequest::by_host(label);
+    let resolved = match resolve_port(app, &target).await {
+        Ok(resolved) => resolved,
         // The redirect to the new address needs a certificate too.
-        let (space, port) = find_given_away(app, &address, Among::All)?;
-        address = Address::ById { port, space: space.id() };
-    }
-    let resolved =
-        resolve_port(app, &PortRequest { address: Some(address), prefix: None }).await.ok()?;
+        Err(_) => moved::ports(app, &target).await.into_iter().next()?.port,
+    };
     Some((resolved.space, resolved.port.number))
 }

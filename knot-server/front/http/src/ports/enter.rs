@@ -11,10 +11,9 @@ use axum::{
     response::Response,
 };
 use knot_core::{clock::Timestamp, id::Id, model::Space};
-use knot_reconciler::indexes::Among;
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
-    access::{Caller, Lookup, lookup::user_name, may_enter},
+    access::{Caller, Lookup, may_enter},
     app::{App, PortSettings, ports::address},
     auth::{self, cookies::cookie},
     problem::Code,
@@ -22,12 +21,12 @@ use knot_server_state::{
 use serde::Deserialize;
 
 use super::{
-    origins,
+    moved, origins,
     pages::ErrorReply,
     request::{
         self, PASS_COOKIE, PortError, PortRequest, RequestUrl, ResolvedPort, redirect, set_cookie,
     },
-    resolve::{find_given_away, may_open},
+    resolve::may_open,
 };
 use crate::html::{LocalPath, in_query};
 
@@ -127,15 +126,6 @@ pub async fn enter(State(app): State<App>, parts: Parts) -> Response {
     response.unwrap_or_else(|reply| reply.respond(&parts.method, &parts.headers, None))
 }
 
-/// Redirects the owner of a space from an address that names a former owner.
-fn to_new_address(app: &App, caller: &Caller, target: &PortRequest, to: &Uri) -> Option<Response> {
-    let (space, port) = find_given_away(app, target.address.as_ref()?, Among::Owner(caller.user))?;
-    let (name, owner) = (Lookup::new(app).space_name(&space), user_name(app, space.owner()));
-    let base = app.ports()?.port_url(port, space.id(), &name, &owner)?;
-    let path = target.inner(to.path_and_query()?.as_str());
-    Some(redirect(&format!("{base}{}", path.strip_prefix('/').unwrap_or(path))))
-}
-
 async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> {
     let settings = app.ports().ok_or_else(ErrorReply::not_found)?;
     let Query(EnterQuery { to, ties }) =
@@ -148,12 +138,16 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
         let here = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         return Ok(redirect(&format!("/sign-in?next={}", in_query(here))));
     };
+    let path = to.path_and_query().map_or("/", |path| path.as_str());
     let resolved = match request::resolve_port(app, &target).await {
         Ok(resolved) if may_open(app, Some(&caller), &resolved.space, resolved.access) => resolved,
         Err(PortError::Closed(space, reply)) if may_enter(app, &caller, &space) => {
             return Err(reply);
         }
-        _ => return to_new_address(app, &caller, &target, &to).ok_or_else(ErrorReply::not_found),
+        _ => {
+            let response = moved::redirection(app, Some(&caller), &target, path).await;
+            return response.ok_or_else(ErrorReply::not_found);
+        }
     };
     let ticket = auth::ports::ticket(
         &app.keys,
@@ -170,7 +164,7 @@ async fn issue_ticket(app: &App, parts: &Parts) -> Result<Response, ErrorReply> 
     }
     tracing::info!(user = %caller.user, space = %resolved.space.id(), port = resolved.port.number, "port opened");
     let prefix = target.prefix.as_deref().unwrap_or_default();
-    let path = in_query(to.path_and_query().map_or("/", |path| path.as_str()));
+    let path = in_query(path);
     Ok(redirect(&format!("{origin}{prefix}{PATH}?ticket={ticket}&to={path}")))
 }
 

@@ -23,7 +23,7 @@ use super::{
     editor, enter,
     headers::{ForwardedInfo, KNOT_AUTHORIZATION, MAX_HOPS, hops},
     limits::Requests,
-    origins,
+    moved, origins,
     pages::{ErrorReply, wants_page},
     pool::Pool,
     proxy::{self, ProxyRequest},
@@ -117,14 +117,18 @@ impl Ports {
         let caller = auth.caller();
         let allowed =
             resolved.as_ref().is_ok_and(|one| may_open(app, caller, &one.space, one.access));
+        let is_own = matches!(&resolved, Err(PortError::Closed(space, _))
+            if caller.is_some_and(|one| may_enter(app, one, space)));
+        if !allowed
+            && !is_own
+            && let Some(response) = moved::redirection(app, caller, &target, &url.path).await
+        {
+            return Ok(response);
+        }
         let resolved = match resolved {
             Ok(resolved) if allowed => resolved,
             // Users of the space may know why its port is closed.
-            Err(PortError::Closed(space, reply))
-                if caller.is_some_and(|one| may_enter(app, one, &space)) =>
-            {
-                return Err(reply);
-            }
+            Err(PortError::Closed(_, reply)) if is_own => return Err(reply),
             _ if caller.is_some() => return Err(ErrorReply::not_found()),
             _ if has_unchecked_token(app, &parts.headers) => {
                 let detail = "this server cannot check your API token: the latest changes to your \

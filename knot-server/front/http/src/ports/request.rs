@@ -148,6 +148,16 @@ pub(super) async fn resolve_port(
 ) -> Result<ResolvedPort, PortError> {
     let address = target.address.as_ref().ok_or(PortError::NotFound)?;
     let (space, name) = find(app, address).ok_or(PortError::NotFound)?;
+    resolve_in(app, target, space, name).await
+}
+
+/// Like [`resolve_port`], once the space is known.
+pub(super) async fn resolve_in(
+    app: &App,
+    target: &PortRequest,
+    space: Doc<Space>,
+    name: PortName,
+) -> Result<ResolvedPort, PortError> {
     let reply = |why: String| ErrorReply::new(Code::PortClosed, "This port is closed", why);
     if name == PortName::Number(editor::PORT) && target.prefix.is_none() {
         if let Err(why) = editor::check(app, &space).await {

@@ -7,7 +7,6 @@ use knot_core::{
     names::Purpose,
     replica::{Doc, Replica},
 };
-use knot_reconciler::indexes::Among;
 use knot_rights::grants_hold;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
@@ -50,24 +49,6 @@ pub(crate) fn find(app: &App, address: &Address) -> Option<(Doc<Space>, PortName
             Some((space, PortName::Number(port)))
         }
     }
-}
-
-/// Like [`find`], for an address with a port number that names a former owner. A running space has such addresses in its
-/// environment. Never serve a port there: by renaming the space, its owner could take any address of the former one.
-pub(crate) fn find_given_away(
-    app: &App,
-    address: &Address,
-    among: Among,
-) -> Option<(Doc<Space>, u16)> {
-    let Address::Named { port: PortName::Number(port), space, owner } = address else {
-        return None;
-    };
-    let former = users::find(&app.replica, owner)?.id();
-    let mut namesakes = among.named(&app.replica, space).take(usize::MAX).docs.into_iter();
-    let space = namesakes.find(|one| {
-        one.owner() != former && one.former_owners.values().any(|user| *user == former)
-    })?;
-    Some((space, *port))
 }
 
 /// Returns who may open a port of a space over HTTP.

@@ -169,6 +169,7 @@ fn is_known(kind: &str, field: &str) -> bool {
             "empty_after",
             "fill",
             "filled",
+            "former_names",
             "former_owners",
             "move_ended",
             "original",

@@ -40,18 +40,88 @@ async fn without_a_domain_ports_are_served_below_a_path() {
     fetch(get(&format!("{prefix}/echo")).header(header::COOKIE, port_cookie)).await.ok();
 }
 
+impl Fixture {
+    async fn edit_space(&self, by: &Client, change: Value) {
+        fetch(by.request(Method::PATCH, &format!("/spaces/{}", self.space)).json(&change))
+            .await
+            .ok();
+    }
+
+    async fn give_to_bert(&self) {
+        let path = format!("/spaces/{}", self.space);
+        self.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+        self.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    }
+
+    /// Returns the space and the owner in the address that a POST is redirected to.
+    async fn moved(&self, label: &str, by: Option<&Client>) -> Option<String> {
+        let rest = format!(".{DOMAIN}:{}", self.address.port());
+        let request = self.request_to(&format!("{label}{rest}"), Method::POST, "/echo?a=1");
+        let response = fetch(by.into_iter().fold(request, token)).await;
+        if response.status != StatusCode::TEMPORARY_REDIRECT {
+            response.problem(if by.is_some() { "not_found" } else { "unauthenticated" });
+            return None;
+        }
+        let to = location(&response).replace(&format!("http://{}--", self.program), "");
+        Some(to.replace(&format!("{rest}/echo?a=1"), ""))
+    }
+}
+
 #[tokio::test]
-async fn the_address_of_a_former_owner_redirects_only_the_new_one() {
+async fn the_addresses_of_a_former_owner_redirect_all_who_may_open_the_port() {
     let fixture = Fixture::start().await;
-    let path = format!("/spaces/{}", fixture.space);
-    fixture.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
-    fixture.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    let Fixture { root, anna, bert, space, program, .. } = &fixture;
+    fixture.edit_space(anna, json!({"alt_names": {"shop": program}})).await;
+    fixture.give_to_bert().await;
     let (moved, _) = fixture.visit_knot(&fixture.session_cookie("bert").await, "/echo?a=1").await;
     assert_eq!(location(&moved), fixture.origin().replace("anna", "bert") + "/echo?a=1");
     let (refused, _) = fixture.visit_knot(&fixture.session_cookie("anna").await, "/echo").await;
     assert_eq!(refused.status, StatusCode::NOT_FOUND);
     let check = format!("http://{}/ports/check?domain={}", fixture.address, fixture.host());
     assert_eq!(http().get(check).send().await.unwrap().status(), StatusCode::OK);
+    let by_path =
+        http().get(format!("http://{}/spaces/anna/web/app/echo?a=1", fixture.path_address));
+    assert_eq!(location(&fetch(token(by_path, bert)).await), location(&moved));
+
+    let expect = async |by, is_redirected: bool| {
+        for label in [&*format!("{program}--web--anna"), "app--web--anna", "shop--anna"] {
+            let to = fixture.moved(label, by).await;
+            assert_eq!(to.as_deref(), is_redirected.then_some("web--bert"), "{label}");
+        }
+    };
+    expect(Some(bert), true).await;
+    expect(Some(anna), false).await;
+    bert.post(&format!("/spaces/{space}/shares"), json!({"user": "anna"})).await.ok();
+    expect(Some(anna), true).await;
+    expect(None, false).await;
+    bert.put(&format!("/spaces/{space}/ports/{program}"), json!({"access": "public"})).await.ok();
+    expect(None, true).await;
+    assert!(root.delete("/users/anna").await.status.is_success());
+    expect(Some(bert), true).await;
+}
+
+#[tokio::test]
+async fn a_new_owner_takes_no_address_from_the_former_one() {
+    let fixture = Fixture::start().await;
+    let Fixture { anna, bert, space, program, .. } = &fixture;
+    fixture.give_to_bert().await;
+    bert.put(&format!("/spaces/{space}/ports/{program}"), json!({"access": "public"})).await.ok();
+    anna.create_space("web", "app").await;
+    assert_eq!(fixture.moved("app--web--anna", None).await, None);
+    fetch(token(fixture.get("/echo"), anna)).await.ok();
+    fixture.edit_space(bert, json!({"name": "bank", "alt_names": {"shop": program}})).await;
+    for label in ["app--bank--anna", "shop--anna"] {
+        assert_eq!(fixture.moved(label, Some(anna)).await, None);
+    }
+}
+
+#[tokio::test]
+async fn only_signed_in_users_learn_a_new_name() {
+    let fixture = Fixture::start().await;
+    fixture.set_access("public").await;
+    fixture.edit_space(&fixture.anna, json!({"name": "site"})).await;
+    assert_eq!(fixture.moved("app--web--anna", Some(&fixture.bert)).await.unwrap(), "site--anna");
+    assert_eq!(fixture.moved("app--web--anna", None).await, None);
 }
 
 #[tokio::test]

@@ -1,0 +1,36 @@
+//! The names that a space has had. Links still have them, and so does the environment of a running space.
+
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Space, User},
+    replica::{Doc, Replica},
+    schema::Edit,
+};
+use knot_server_state::names::{deletions::Deletions, users};
+
+/// Maximum number of former names of a space.
+const MAX_NAMES: usize = 128;
+
+fn entry(owner: Id<User>, name: &str) -> String {
+    format!("{owner}/{name}")
+}
+
+/// Records a name that the space has under its present owner.
+pub(super) fn record(edit: &mut Edit<'_, Space>, name: &str) {
+    let excess = Vec::from_iter(edit.former_names.iter().skip(MAX_NAMES - 1).cloned());
+    for one in &excess {
+        edit.remove(Space::former_names, one);
+    }
+    let entry = entry(edit.owner(), name);
+    edit.insert(Space::former_names, &entry);
+}
+
+/// Returns the spaces that had this name under the user called `owner`, who may have been deleted. The newest is first.
+pub fn find(replica: &Replica, owner: &str, name: &str) -> Vec<Doc<Space>> {
+    let deleted = |all: &Deletions<User>| all.named_since(replica, owner, Timestamp(0)).pop();
+    let owner = users::find(replica, owner).or_else(|| Deletions::read(replica, deleted));
+    let Some(owner) = owner else { return Vec::new() };
+    let index = replica.shared_index(|space: &Doc<Space>| space.former_names.clone());
+    index.key(entry(owner.id(), name)).take(usize::MAX).docs.into_iter().rev().collect()
+}
