@@ -431,8 +431,7 @@ async fn start_up(
     };
     match main.map(|main| shell.start(&main, Sink::Stdout, Sink::Stderr, &Tail::default())) {
         None => publish(None),
-        // Servers recognise a failed set-up by this prefix.
-        Some(Err(error)) => publish(Some(format!("could not start: {error}"))),
+        Some(Err(error)) => publish(Some(format!("{}{error}", Report::NOT_STARTED))),
         Some(Ok(job)) => {
             tracing::info!("main command started");
             publish(None);

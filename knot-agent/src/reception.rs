@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use knot_protocol::agent::workspace::{Step, WorkspaceReport};
+use knot_protocol::agent::workspace::{Step, Workspace, WorkspaceReport};
 use parking_lot::Mutex;
 use tokio::sync::{
     Notify,
@@ -11,7 +11,7 @@ use tokio::sync::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of problems to show. A new terminal must buffer them without a reader.
+/// Maximum number of problems and remarks to show. A new terminal must buffer them without a reader.
 const MAX_SHOWN: usize = 4;
 /// Maximum number of pieces of output that wait for an attachment.
 const OUTPUT_CAPACITY: usize = 64;
@@ -27,6 +27,7 @@ struct Shared {
     space: String,
     /// The problems of the home.
     notices: Vec<String>,
+    remarks: Vec<String>,
     report: watch::Receiver<Option<Box<WorkspaceReport>>>,
     ready: CancellationToken,
     visitors: Mutex<usize>,
@@ -64,13 +65,23 @@ pub(crate) struct Visit<'a>(&'a Shared);
 impl Reception {
     pub(crate) fn new(
         space: &str,
-        notices: &[String],
+        settings: &Workspace,
         report: watch::Receiver<Option<Box<WorkspaceReport>>>,
     ) -> Self {
         let (ready, visitors, attached) = Default::default();
         let output = Audience::new(OUTPUT_CAPACITY);
-        let (space, notices) = (space.to_owned(), notices.to_vec());
-        Self(Arc::new(Shared { space, notices, report, ready, visitors, attached, output }))
+        let (space, notices, remarks) =
+            (space.to_owned(), settings.notices.clone(), settings.remarks.clone());
+        Self(Arc::new(Shared {
+            space,
+            notices,
+            remarks,
+            report,
+            ready,
+            visitors,
+            attached,
+            output,
+        }))
     }
 
     /// Returns the lines for a user who enters now. `script` returns those about the startup script.
@@ -81,11 +92,11 @@ impl Reception {
         has_terminal: bool,
         script: impl FnOnce() -> Option<String>,
     ) -> Option<String> {
-        let Shared { space, report, ready, .. } = &*self.0;
+        let Shared { space, remarks, report, ready, .. } = &*self.0;
         let report = report.borrow().clone().unwrap_or_default();
         let problems = self.problems();
-        let problems = problems.iter().take(if has_terminal { MAX_SHOWN } else { 0 });
-        let mut text: String = problems.flat_map(|problem| ["knot: ", problem, "\n"]).collect();
+        let lines = problems.iter().chain(remarks).take(if has_terminal { MAX_SHOWN } else { 0 });
+        let mut text: String = lines.flat_map(|line| ["knot: ", line, "\n"]).collect();
         let is_awaited = |step: &&Step| {
             step.millis.is_none() && !ENDLESS.iter().any(|name| step.name.starts_with(name))
         };

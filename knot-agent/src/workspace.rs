@@ -120,7 +120,7 @@ impl Workspace {
             checkout,
             credentials: credentials.ok(),
             activity: activity.clone(),
-            reception: Reception::new(space, &settings.notices, journal.subscribe()),
+            reception: Reception::new(space, &settings, journal.subscribe()),
             journal,
             settings,
             keeps_system: false,

@@ -34,8 +34,6 @@ impl Inside {
     /// Returns the problems of the set-up.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut all = self.reception.as_ref().map(Reception::problems).unwrap_or_default();
-        // The home sends its notices about previous changes in one list with its problems.
-        all.retain(|one| !one.starts_with("/.previous"));
         let report = self.reports.borrow();
         if let Startup::Failed(why) = &report.startup {
             all.push(format!("the startup script failed: {why}"));

@@ -1,6 +1,6 @@
 //! Runs entrypoints, lifecycle commands and the installation of dotfiles, in their order.
 
-use std::{convert::Infallible, fs, future::pending, path::Path, time::Duration};
+use std::{convert::Infallible, fs, future::pending, path::Path, pin::pin, time::Duration};
 
 use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage, Step};
 use tokio::time::{Instant, sleep, timeout};
@@ -16,6 +16,8 @@ use crate::{script::Error, supervisor::Restarts, system::CREATED_PATH};
 const CREATION_LIMIT: Duration = Duration::from_secs(3_600);
 /// How long the commands wait for an entrypoint. It keeps running after that.
 const ENTRYPOINT_PATIENCE: Duration = Duration::from_secs(60);
+/// How long `postStartCommand` counts as a part of the set-up. It may be a server, which never ends.
+const START_PATIENCE: Duration = Duration::from_secs(1);
 /// The limit of commands that need never end.
 const UNLIMITED: Duration = Duration::MAX;
 
@@ -27,6 +29,7 @@ impl Workspace {
             self.reception.set_ready();
             return pending().await;
         };
+        self.journal.update(|report| report.unfinished = true);
         self.run_entrypoints(container).await;
         self.reach(container, Stage::Initialize);
         if container.has_dependencies {
@@ -34,6 +37,7 @@ impl Workspace {
         }
         let hooks = async {
             self.run_hooks(container).await;
+            self.finish();
             self.reception.set_ready();
         };
         tokio::join!(self.run_command(container), hooks);
@@ -110,13 +114,23 @@ impl Workspace {
         }
         self.journal.update(|report| report.created = container.is_new);
         services::listening(&ports_before(Stage::PostStart).unwrap_or_default()).await;
-        self.run_stage(container, Stage::PostStart, UNLIMITED).await?;
+        let mut start = pin!(self.run_stage(container, Stage::PostStart, UNLIMITED));
+        let early = timeout(START_PATIENCE, &mut start).await;
+        self.finish();
+        match early {
+            Ok(ended) => ended?,
+            Err(_) => start.await?,
+        }
         self.reception.set_ready();
         loop {
             self.reception.next_attachment().await;
             self.run_stage(container, Stage::PostAttach, UNLIMITED).await;
             self.reception.audience().send(None).ok();
         }
+    }
+
+    fn finish(&self) {
+        self.journal.update(|report| report.unfinished = false);
     }
 
     fn reach(&self, container: &DevContainer, stage: Stage) {

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::continuation;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use crate::wait::{Expectation, Goal, check_setup, outcome};
+use crate::wait::{Expectation, Goal, check_setup, linger, outcome};
 use knot_api::{Desired, Observed, Space, routes};
 
 /// Time limit for a start, without the set-up of a repository. The home has its own, shorter deadline.
@@ -90,7 +90,9 @@ pub(crate) async fn ensure_running(
     };
     match ended {
         Err(_) if !needs_script && is_enterable().await => Ok(()),
-        Ok(Some(end)) if needs_script && entry == Entry::Command => check_setup(&end.value),
+        Ok(Some(end)) if needs_script && entry == Entry::Command => {
+            check_setup(&linger(client, end, &progress).await.value)
+        }
         ended => ended.map(drop),
     }
 }

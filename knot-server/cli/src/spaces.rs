@@ -27,7 +27,7 @@ use super::ports;
 use super::progress::Progress;
 use super::text::{Cell, Colour, clean, conflicts, details, shorten, table};
 use super::time::{age, format_duration};
-use super::wait::{Expectation, Goal, outcome};
+use super::wait::{Expectation, Goal, linger, outcome};
 use knot_api::ports::Ports;
 use knot_api::routes::{self, Entry};
 use knot_api::{CopySpace, CreateSpace, Desired, Observed, SetParameters, Space, Spaces};
@@ -140,10 +140,11 @@ pub(crate) async fn wait_and_print(
         });
     };
     let expectation = if wait.is_patient() { expectation.patient() } else { expectation };
+    let expectation = if wait.needs_setup() { expectation.with_setup() } else { expectation };
     let end = outcome(client, &expectation, &accepted.value, limit, &progress).await?;
+    let end = linger(client, end.unwrap_or(accepted), &progress).await;
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
-    let end = end.unwrap_or(accepted);
     let runs = end.value.observed == Observed::Running;
     let withheld = if runs { repository::withheld(client, &end.value).await } else { None };
     context.output.show(&end.raw, |_| {

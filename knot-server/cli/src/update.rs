@@ -12,7 +12,7 @@ use super::failure::Failure;
 use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::{age, format_duration};
-use super::wait::{Expectation, Goal, check_setup, outcome};
+use super::wait::{Expectation, Goal, check_setup, linger, outcome};
 use knot_api::{Space, Spaces, Template, counted, routes};
 
 /// `knot template outdated`: lists the running spaces that have an update available.
@@ -100,5 +100,6 @@ async fn restart(client: &Client, space: &Space, limit: Duration) -> Result<(), 
         client.send(&routes::RESTART_SPACE.at([&space.id]), EMPTY).await?;
     let end = outcome(client, &expectation, &response.value, limit, &silent).await?;
     // A set-up that had failed before says nothing about the template.
-    end.filter(|_| check_setup(space).is_ok()).map_or(Ok(()), |end| check_setup(&end.value))
+    let Some(end) = end.filter(|_| check_setup(space).is_ok()) else { return Ok(()) };
+    check_setup(&linger(client, end, &silent).await.value)
 }

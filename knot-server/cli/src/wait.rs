@@ -9,7 +9,7 @@ use knot_protocol::backoff::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub(crate) use self::setup::check_setup;
+pub(crate) use self::setup::{check_setup, is_unfinished, linger};
 use super::client::{ApiResponse, Client};
 use super::continuation;
 use super::events::Decoder;
@@ -70,6 +70,8 @@ pub(crate) struct Expectation {
     before: Option<Before>,
     /// Whether the time limit begins again while the space is being set up.
     is_patient: bool,
+    /// Whether a running space must also have ended its set-up.
+    needs_setup: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -103,12 +105,17 @@ impl Expectation {
             failure: (space.observed == Observed::Failed)
                 .then(|| (space.generation.clone(), space.since.clone())),
         });
-        Self { goal, before, is_patient: false }
+        Self { goal, before, is_patient: false, needs_setup: false }
     }
 
     /// Lets the wait exceed its time limit while a repository is cloned, built or set up.
     pub(crate) fn patient(self) -> Self {
         Self { is_patient: true, ..self }
+    }
+
+    /// Also waits for the commands that come after a repository's `waitFor`.
+    pub(crate) fn with_setup(self) -> Self {
+        Self { needs_setup: true, ..self }
     }
 
     /// Like [`check_setup`]. If the space has run all along, only a failed step counts: later problems, such as a
@@ -123,6 +130,13 @@ impl Expectation {
     }
 
     fn evaluate(&self, space: &Space) -> WaitStatus {
+        match self.evaluate_goal(space) {
+            WaitStatus::Reached if self.needs_setup && is_unfinished(space) => WaitStatus::Waiting,
+            status => status,
+        }
+    }
+
+    fn evaluate_goal(&self, space: &Space) -> WaitStatus {
         let overruled = match self.goal {
             Goal::Running | Goal::Restarted => space.desired == Desired::Stopped,
             Goal::Stopped => space.desired == Desired::Running,
@@ -193,8 +207,8 @@ impl Expectation {
 }
 
 fn is_being_set_up(space: &Space) -> bool {
-    matches!(space.observed, Observed::Provisioning | Observed::Starting)
-        && (space.repository.is_some() || space.setup.is_some())
+    let is_starting = matches!(space.observed, Observed::Provisioning | Observed::Starting);
+    is_unfinished(space) || (is_starting && (space.repository.is_some() || space.setup.is_some()))
 }
 
 /// Evaluates a space that must get a new home.
@@ -386,7 +400,9 @@ impl Waiting<'_> {
             WaitStatus::Reached if self.expectation.goal == Goal::Gone => Ok(Some(None)),
             WaitStatus::Reached => Ok(Some(Some(space))),
             WaitStatus::Waiting => {
-                if is_being_set_up(&space.value) {
+                let is_awaited =
+                    self.expectation.needs_setup || space.value.observed != Observed::Running;
+                if is_awaited && is_being_set_up(&space.value) {
                     self.set_up_at.set(Some(Instant::now()));
                 }
                 self.progress.note_setback(&space.value);
@@ -497,6 +513,20 @@ mod tests {
         ] {
             let now = space(Desired::Running, Observed::Running, Some(generation));
             assert_eq!(expectation.evaluate(&now), status, "{generation}");
+        }
+    }
+
+    #[test]
+    fn later_commands_are_awaited_on_request() {
+        let done = space(Desired::Running, Observed::Running, Some("1.1"));
+        let mut early = done.clone();
+        early.setup.get_or_insert_default().unfinished = true;
+        for goal in [Goal::Running, Goal::Restarted, Goal::Recovered, Goal::Moved { min_term: 1 }] {
+            let plain = Expectation::new(goal, None);
+            assert_eq!(plain.evaluate(&early), WaitStatus::Reached);
+            let whole = plain.with_setup();
+            assert_eq!(whole.evaluate(&early), WaitStatus::Waiting);
+            assert_eq!(whole.evaluate(&done), WaitStatus::Reached);
         }
     }
 

@@ -113,6 +113,9 @@ pub(super) fn split_off(mut output: Vec<u8>, beginning: &[u8]) -> (Vec<u8>, Opti
 }
 
 impl Report {
+    /// The beginning of `command_failure` if the command never ran. Agents of all releases write it.
+    pub const NOT_STARTED: &str = "could not start: ";
+
     /// Truncates the messages in the report. The agent that sent it may be hostile.
     #[must_use]
     pub fn bounded(mut self) -> Self {

@@ -53,6 +53,9 @@ pub struct Workspace {
     pub has_services: bool,
     /// Problems that the home has met, for users who open a terminal.
     pub notices: Vec<String>,
+    /// Other sentences for these users.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<String>,
 }
 
 /// A repository, and the directory to clone it into.
@@ -193,6 +196,9 @@ pub struct WorkspaceReport {
     pub created: bool,
     /// Whether a watched file has changed.
     pub changed: bool,
+    /// Whether steps remain whose end can be awaited. Agents up to 0.2 never say so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfinished: bool,
 }
 
 /// What a checkout is at.

@@ -40,6 +40,15 @@ pub(super) struct Call<'a> {
     pub(super) cancel: &'a CancellationToken,
 }
 
+/// Why a space is started.
+#[derive(Clone, Copy)]
+pub(super) enum Start {
+    /// The caller has asked for it, and waits for the whole set-up.
+    Asked,
+    /// Another tool needs the space.
+    ToConnect,
+}
+
 impl Call<'_> {
     /// Returns the name or id of the space.
     pub(super) fn space(&self) -> &str {
@@ -81,10 +90,8 @@ impl Call<'_> {
     ) -> Result<T, Failure> {
         match repeat(&step).await {
             Err(failure) if failure.has_code("not_running") => {
-                let space = self
-                    .start(&[("connecting", "true")], Duration::from_secs(DEFAULT_WAIT))
-                    .await?
-                    .value;
+                let space =
+                    self.start(Start::ToConnect, Duration::from_secs(DEFAULT_WAIT)).await?.value;
                 if space.enterable { repeat(&step).await } else { Err(failure) }
             }
             result => result,
@@ -94,7 +101,7 @@ impl Call<'_> {
     /// Starts the space unless it should run already, and waits for it.
     pub(super) async fn start(
         &self,
-        query: &[(&str, &str)],
+        why: Start,
         limit: Duration,
     ) -> Result<ApiResponse<Space>, Failure> {
         let before = self.read_space().await?;
@@ -109,6 +116,10 @@ impl Call<'_> {
             self.arguments.switch("restart") && before.value.observed == Observed::Running;
         let goal = if restarts { Goal::Restarted } else { Goal::Running };
         let expectation = Expectation::new(goal, Some(&before.value));
+        let (expectation, query): (_, &[_]) = match why {
+            Start::Asked => (expectation.with_setup(), &[]),
+            Start::ToConnect => (expectation, &[("connecting", "true")]),
+        };
         let now = match (before.value.desired, before.value.observed) {
             _ if restarts => {
                 self.client.query(&routes::RESTART_SPACE.at([&before.value.id]), &[]).await?

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
-    call::{Answer, Call, DEFAULT_WAIT, repeat},
+    call::{Answer, Call, DEFAULT_WAIT, Start, repeat},
     excerpt::Excerpt,
 };
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     create,
     failure::{Exit, Failure},
     input::parse_ttl,
-    wait::{Expectation, Goal},
+    wait::{Expectation, Goal, is_unfinished},
 };
 
 pub(super) async fn list_templates(call: &Call<'_>) -> Answer {
@@ -89,13 +89,17 @@ async fn create_and_wait(call: &Call<'_>, target: &Target, request: &impl Serial
     let space =
         repeat(async || create::space(call.client, target, request, Some(&key)).await).await?;
     let space = call
-        .wait(&Expectation::new(Goal::Running, None), space, call.timeout(DEFAULT_WAIT))
+        .wait(
+            &Expectation::new(Goal::Running, None).with_setup(),
+            space,
+            call.timeout(DEFAULT_WAIT),
+        )
         .await?;
     Ok(show(&space.value))
 }
 
 pub(super) async fn start(call: &Call<'_>) -> Answer {
-    Ok(show(&call.start(&[], call.timeout(DEFAULT_WAIT)).await?.value))
+    Ok(show(&call.start(Start::Asked, call.timeout(DEFAULT_WAIT)).await?.value))
 }
 
 pub(super) async fn stop(call: &Call<'_>) -> Answer {
@@ -154,6 +158,9 @@ fn show(space: &Space) -> Value {
         _ if is_starting => Some("It is not ready yet. Call start_space to wait for it."),
         Some(setup) if !setup.problems.is_empty() => Some(
             "Its set-up has failed: see `cause`. Once that is resolved, call start_space with `restart`.",
+        ),
+        _ if is_unfinished(space) => Some(
+            "It accepts commands, but its set-up still runs. Call start_space to wait for that.",
         ),
         _ => None,
     };

@@ -149,19 +149,19 @@ pub(crate) struct Change {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Wait {
     /// Wait for the outcome; --wait=false or --no-wait returns once the server has accepted the
-    /// request
+    /// request, and --wait=setup also waits for a repository's postCreateCommand
     #[arg(
         long,
-        value_name = "BOOL",
+        value_name = "WHAT",
         num_args = 0..=1,
         require_equals = true,
         default_value = "true",
         default_missing_value = "true",
-        value_parser = knot_input::keyword::boolean,
+        value_parser = Until::parse,
         action = clap::ArgAction::Set,
         overrides_with = "no_wait"
     )]
-    wait: bool,
+    wait: Until,
     #[arg(long, hide = true, overrides_with = "wait")]
     no_wait: bool,
     /// Time to wait, such as 30s, 5m or 1h30m [default: 5m, and longer while a repository is set up]
@@ -169,10 +169,35 @@ pub(crate) struct Wait {
     timeout: Option<Duration>,
 }
 
+/// The value of `--wait`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Until {
+    Accepted,
+    Outcome,
+    SetUp,
+}
+
+impl Until {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        match knot_input::keyword::boolean(text) {
+            Ok(false) => Ok(Self::Accepted),
+            Ok(true) => Ok(Self::Outcome),
+            Err(_) if matches!(&*text.trim().to_lowercase(), "setup" | "set-up") => Ok(Self::SetUp),
+            Err(_) => Err("expected true, false or setup"),
+        }
+    }
+}
+
 impl Wait {
+    /// Returns whether to wait for the whole set-up.
+    pub(crate) fn needs_setup(&self) -> bool {
+        self.wait == Until::SetUp
+    }
+
     /// Returns the time to wait; `None` to return at once.
     pub(crate) fn limit(&self) -> Option<Duration> {
-        (self.wait && !self.no_wait).then_some(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
+        (self.wait != Until::Accepted && !self.no_wait)
+            .then_some(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
     }
 
     /// Returns whether the limit is only the default, which a long set-up may exceed.

@@ -24,7 +24,7 @@ use crate::{
     progress::Progress,
     text::{clean, table},
     time::age,
-    wait::{Expectation, Goal, check_setup, state_in_term},
+    wait::{Expectation, Goal, check_setup, is_unfinished, state_in_term},
 };
 
 /// How long the same cause may keep a space from restarting before it counts as the outcome.
@@ -188,7 +188,10 @@ async fn report(
         left.iter().map(|one| format!("{}/{}: {}", one.owner, one.space, one.message)).collect();
     if let Some(limit) = options.wait.limit() {
         let ids = placed.iter().map(|one| &*one.space_id).collect();
-        failed.extend(wait_for_starts(client, &ids, before, limit, &progress).await?);
+        failed.extend(
+            wait_for_starts(client, &ids, before, limit, options.wait.needs_setup(), &progress)
+                .await?,
+        );
     }
     drop(progress);
     let total = done.value.spaces.len();
@@ -210,6 +213,7 @@ async fn wait_for_starts(
     ids: &BTreeSet<&str>,
     before: &[Space],
     limit: Duration,
+    needs_setup: bool,
     progress: &Progress,
 ) -> Result<Vec<String>, Failure> {
     let old: BTreeSet<_> = before.iter().map(|space| (&space.id, &space.generation)).collect();
@@ -223,7 +227,8 @@ async fn wait_for_starts(
         let delay = POLL_INTERVAL.mul_f64(spaces.len().div_ceil(1_000) as f64);
         spaces.retain(|space| ids.contains(&*space.id) && space.desired == Desired::Running);
         let with = |wanted| spaces.iter().filter(move |space| state(space) == Some(wanted));
-        let running = with(Observed::Running).count();
+        let running =
+            with(Observed::Running).filter(|space| !(needs_setup && is_unfinished(space))).count();
         let line = |space: &Space| {
             format!(
                 "{}/{}: {}",

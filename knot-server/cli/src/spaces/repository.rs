@@ -53,9 +53,15 @@ pub(super) fn check_created(
 /// left out. The outcome has the space's `cause` already.
 pub(super) fn remarks(space: &Space, withheld: Option<String>) -> String {
     let Some(setup) = &space.setup else { return String::new() };
-    let running = setup
-        .current_step()
-        .map(|step| format!("Still running: {}; see `knot space show {}`", step.name, space.name));
+    let (name, step) = (&space.name, setup.current_step().map(|step| step.name.as_str()));
+    let running = if setup.unfinished {
+        let step = step.unwrap_or("the set-up");
+        Some(format!(
+            "Still running: {step}; wait for it with `knot space start {name} --wait=setup`"
+        ))
+    } else {
+        step.map(|step| format!("Still running: {step}; see `knot space show {name}`"))
+    };
     let lines =
         findings(space, withheld).into_iter().map(|(label, text, _)| format!("{label}: {text}"));
     lines.chain(running).map(|line| clean(&line) + "\n").collect()

@@ -22,6 +22,24 @@ fn a_failed_set_up_exits_with_1_and_still_prints_the_space() {
 }
 
 #[test]
+fn a_command_that_fails_just_after_the_start_exits_with_1() {
+    let [early, broken] =
+        [json!({"unfinished": true}), json!({"problems": ["postCreateCommand failed"]})].map(
+            |setup| {
+                let mut state = space("running", "running", "1.3");
+                state["setup"] = setup;
+                state
+            },
+        );
+    let states = [space("stopped", "stopped", "1.2"), early.clone(), early, broken];
+    for wait in ["--wait", "--wait=setup"] {
+        let server = TestServer::start(Script::states(&states));
+        let (status, _, errors) = run(knot(&server, &["space", "start", "dev", wait]));
+        assert!(status == 1 && errors.contains("postCreateCommand failed"), "{wait}: {errors}");
+    }
+}
+
+#[test]
 fn a_long_cause_is_printed_once_in_a_wait_and_shortened_in_a_list() {
     let cause = "word".repeat(50);
     let states = ["stopped", "provisioning", "starting", "running"].map(|observed| {

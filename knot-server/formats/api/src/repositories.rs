@@ -104,6 +104,8 @@ pub struct Setup {
     pub problems: Vec<String>,
     /// The names of the services that run next to the space.
     pub services: Vec<String>,
+    /// Whether commands such as `postCreateCommand` have yet to end. The space may run already.
+    pub unfinished: bool,
 }
 
 impl Setup {

@@ -144,6 +144,25 @@ fn a_failed_creation_command_skips_the_later_ones_and_is_repeated_at_the_next_st
 
 #[test]
 #[ignore = "slow"]
+fn a_script_can_wait_for_a_late_command_and_learns_of_its_failure() {
+    let Some(scene) = Scene::shared() else { return };
+    let config = json!({
+        "image": scene.image,
+        "postCreateCommand": "until [ -s code ]; do sleep 0.1; done; exit $(cat code)",
+        "postStartCommand": "exec sleep infinity",
+    });
+    scene.commit(&config, &[]);
+    let space = scene.create();
+    assert_has(scene.knot(&format!("space start {space}")), &["Still running", "--wait=setup"]);
+    scene.shell(&space, "echo 7 >code");
+    let failed = scene.try_knot(&format!("space restart {space} --wait=setup")).unwrap_err();
+    assert_has(failed, &["its set-up has failed: postCreateCommand"]);
+    scene.shell(&space, "echo 0 >code");
+    scene.knot(&format!("space restart {space} --wait=setup"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn no_secret_is_in_a_volume_a_saved_image_or_a_backup() {
     const VARIABLE: &str = "variable-7be1a90c53d8";
     /// A value that is written on purpose. It shows that each search works.

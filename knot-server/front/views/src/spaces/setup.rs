@@ -2,16 +2,13 @@
 
 use knot_api::{Copying, Omission, RestartRefusal, Setup, SetupStep, SpaceRepository, SpaceSystem};
 use knot_core::{
-    agent::workspace::Step,
+    agent::{Report, workspace::Step},
     model::{
         NoticeTopic, ObservedState, Persist, Space, SpaceStatus, Stage, Template, WorkspaceStatus,
     },
 };
 use knot_reconciler::as_harmless;
 use knot_server_rules::secrets::consent;
-
-/// The beginning of every agent's report about a command that never ran.
-const NOT_STARTED: &str = "could not start:";
 
 /// Returns the repository of a space, if it has one.
 pub(super) fn repository(space: &Space, status: Option<&SpaceStatus>) -> Option<SpaceRepository> {
@@ -41,7 +38,8 @@ pub(super) fn repository(space: &Space, status: Option<&SpaceStatus>) -> Option<
 /// Returns the set-up of the newest generation, if it had one.
 pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
     // A command that has started can fail at any time, so its end is not a part of the set-up.
-    let command = status.command_failure.as_ref().filter(|why| why.starts_with(NOT_STARTED));
+    let command =
+        status.command_failure.as_ref().filter(|why| why.starts_with(Report::NOT_STARTED));
     let nothing = WorkspaceStatus::default();
     let workspace = status.workspace.as_deref().or(command.and(Some(&nothing)))?;
     let command = command.map(|why| format!("the command {why}"));
@@ -72,6 +70,7 @@ pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
         omissions,
         problems: workspace.all_problems().cloned().chain(command).collect(),
         services: workspace.services.clone(),
+        unfinished: is_alive && workspace.reported.unfinished,
     })
 }
 

@@ -130,6 +130,7 @@ impl Setup<'_> {
         workspace.has_services = !services.is_empty();
         workspace.notices = self.journal.problems().into_iter().map(|one| one.message).collect();
         workspace.notices.extend(systems.notices);
+        workspace.remarks = systems.remarks;
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts
             .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));

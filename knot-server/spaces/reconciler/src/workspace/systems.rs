@@ -34,8 +34,10 @@ pub(super) const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
 pub(super) struct Additions {
     /// Mount points by volume name. Those of systems only give them a volume, and are not used.
     pub(super) volumes: BTreeMap<String, String>,
-    /// The sentences for users who open a terminal.
+    /// The problems for users who open a terminal.
     pub(super) notices: Vec<String>,
+    /// Other sentences for them.
+    pub(super) remarks: Vec<String>,
 }
 
 impl Setup<'_> {
@@ -324,8 +326,7 @@ impl Setup<'_> {
                 service.is_empty() && !additions.volumes.values().any(|path| path == PREVIOUS_PATH);
             let path = if is_newest { PREVIOUS_PATH.to_owned() } else { format!("/{name}") };
             if is_newest || record.previous.is_empty() {
-                // The path must come first: by it, the agent tells this notice from a problem.
-                additions.notices.push(format!(
+                additions.remarks.push(format!(
                     "{path} has {} for 30 days after its reset; `knot volume delete {}:{name}` removes them at the next stop",
                     previous.describe(),
                     self.space.name
