@@ -89,7 +89,7 @@ impl SpacesPage {
 struct Shortcuts {
     /// Whether one of the user's templates allows repositories.
     has_repositories: bool,
-    /// The URL of each editor that the user can open now, by the id of its space.
+    /// The URL of each editor, or the path of the page that waits for it, by the id of its space.
     editors: BTreeMap<String, String>,
 }
 
@@ -165,12 +165,14 @@ pub(super) async fn page(
     let (rows, counts) =
         feed.spaces(&app, |table| select::select(table, &caller, &mut query, shown)).await;
     let mut editors = BTreeMap::new();
-    for space in &rows {
-        if space.view.enterable
+    let spaces: Vec<_> = rows.iter().map(|space| space.row(&app, &caller)).collect();
+    for (space, row) in rows.iter().zip(&spaces) {
+        if (row.enterable || row.offers_start() || row.desired == knot_api::Desired::Running)
             && may_enter(&app, &caller, &space.doc)
             && let Some(url) = editor::url(&app, &space.doc).await
         {
-            editors.insert(space.view.id.clone(), url);
+            let url = if row.enterable { url } else { format!("/spaces/{}?then=editor", row.id) };
+            editors.insert(row.id.clone(), url);
         }
     }
     let templates = choices(&app, &caller);
@@ -182,7 +184,7 @@ pub(super) async fn page(
     let page = SpacesPage {
         chrome,
         query,
-        spaces: rows.iter().map(|space| space.row(&app, &caller)).collect(),
+        spaces,
         counts,
         templates: templates.into_iter().map(|(_, choice)| choice).collect(),
         offers: offers::all(&app, &lookup, &caller),

@@ -45,6 +45,15 @@ document.addEventListener("click", ({ target }) => {
   if (button) press(button, [current]);
 });
 
+// Until a space can be entered, this link leads to its page, which waits for the editor. An address alone starts no space.
+document.querySelector('[data-href="{editor}"]').addEventListener("click", async (event) => {
+  const space = { ...current.dataset };
+  if (!space.editor.startsWith("/")) return;
+  event.preventDefault();
+  event.target.closest(".menu").hidePopover();
+  if (!offers(current, "start") || (await run("start", [space]))) location.assign(space.editor);
+});
+
 const item = (verb) => document.querySelector(`#space-menu [data-verb=${verb}]:not([hidden])`);
 const controls = {
   s: () => item("start") ?? item("stop"),

@@ -25,7 +25,7 @@ async function unsavedWork({ space, name }) {
   return counts.length > 0 && `${name} has ${new Intl.ListFormat("en-GB").format(counts)}.`;
 }
 
-// Sends a request for each `{ space, name }`. A failure does not stop the others.
+// Sends a request for each `{ space, name }`. A failure does not stop the others. Returns whether all succeeded.
 export async function run(verb, spaces) {
   const [waiting, done, failed] = [[...spaces], [], []];
   const work = async () => {
@@ -46,4 +46,5 @@ export async function run(verb, spaces) {
   const undo = verb === "stop" ? ["Start again", () => run("start", done)] : [];
   if (done.length > 0) announce(`${IN_PROGRESS[verb]} ${describe(done)}.`, ...undo);
   if (failed.length > 0) showProblem(`Cannot ${verb} ${describe(failed)}: ${failed[0].error.message}`);
+  return failed.length === 0;
 }

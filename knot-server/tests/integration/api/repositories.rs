@@ -367,6 +367,7 @@ async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one()
     let ways = [
         (form.as_str(), "Create and open editor"),
         ("/", "data-editor=\"http://0--app--root.spaces.test/\""),
+        ("/spaces/app", "class=\"button primary\" id=\"editor\""),
         ("/spaces/app/terminal", "href=\"http://0--app--root.spaces.test/\""),
     ];
     for (path, way) in ways {
@@ -382,7 +383,10 @@ async fn the_pages_lead_from_an_address_to_the_editor_once_the_cluster_has_one()
     }
     assert!(page(&browser, "/spaces/new").await.contains("Create and open terminal"));
 
-    root.post("/spaces", json!({"name": "off", "template": "plain", "start": false})).await.ok();
+    let off = json!({"name": "off", "template": "plain", "start": false});
+    let off = root.post("/spaces", off).await.ok();
+    let waits = format!("data-editor=\"/spaces/{}?then=editor\"", text(&off["id"]));
+    assert!(page(&browser, "/").await.contains(&waits));
     let starts = "id=\"editor\" data-verb=\"start\"";
     assert!(page(&browser, "/spaces/off").await.contains(starts));
     assert!(!page(&browser, "/spaces/app").await.contains(starts));
