@@ -20,6 +20,8 @@ async function openRepository(page) {
   await signIn(page, KNOT);
   await (await see(page, "input[name=repo]")).type(REPOSITORY);
   await click(page, "Open…");
+  const create = await see(page, "button", "Create and open editor");
+  await until("the button in view", () => create.isIntersectingViewport({ threshold: 0.9 }));
   await click(page, "For a private repository", "summary");
   await picture(page, "repository");
   await click(page, "Create and open editor");
@@ -96,11 +98,30 @@ async function leaveIdle(editor) {
   await until("the stop", async () => /State: +stopped.*stopped after 60 s without use/s.test(await sh("knot space show mosaic")));
 }
 
+/** @param {Page} page */
+async function comeBack(page) {
+  await setLimit("idle_timeout: 2h");
+  await sh("knot space create try --template shell --start");
+  page.on("dialog", (dialog) => dialog.accept()); // The editor may ask before it closes.
+  await page.goto(KNOT);
+  await picture(page, "spaces");
+  await page.goto(`${KNOT}/spaces/mosaic`);
+  await click(page, "Editor", "button#editor");
+  await see(page, ".statusbar-item", "knot: mosaic");
+}
+
+/** @param {Page} page */
+async function breakSetup(page) {
+  await page.goto(KNOT);
+  await sh(`knot space exec mosaic -- sed -i '1a "postCreateCommand": "exit 7", "waitFor": "postCreateCommand",' .devcontainer/devcontainer.json`);
+  await assert.rejects(sh("knot space rebuild mosaic"), { code: 1 });
+  await page.goto(`${KNOT}/spaces/mosaic?then=editor`);
+  await see(page, ".notification-toast", "postCreateCommand");
+}
+
 /** As in the tour. @param {Page} page */
 async function loseServer(page) {
-  await sh("knot space create try --template shell --start");
   const list = await open(page.browser(), KNOT);
-  await picture(list, "spaces");
   await sh("knot space delete mosaic; knot editor remove");
   const second = await addServer();
   await sh("knot space exec try -- sh -c 'echo unpushed >notes'; knot space stop try");
@@ -143,7 +164,7 @@ async function pictureOfBoth(editor, app) {
     const size = page.viewport();
     await page.bringToFront();
     await page.setViewport({ width: page === editor ? 800 : 470, height: 576 });
-    await sh("sleep 3"); // The editor lays itself out again.
+    if (page === editor) await until("the editor's new layout", () => editor.evaluate(fillsWindow));
     html += `<img src="data:image/png;base64,${await page.screenshot({ encoding: "base64" })}">`;
     await page.setViewport(size);
   }
@@ -154,13 +175,19 @@ async function pictureOfBoth(editor, app) {
   await both.close();
 }
 
+/** Runs in the editor's page. Returns whether its parts have followed the window's size. */
+function fillsWindow() {
+  const [text, bar] = [".part.editor", ".part.statusbar"].map((part) => document.querySelector(part)?.getBoundingClientRect());
+  return text && bar && Math.abs(text.right - innerWidth) < 2 && Math.abs(bar.bottom - innerHeight) < 2;
+}
+
 let browser, page;
 try {
   await prepare();
   password = await install();
   browser = await launch(program);
   page = await open(browser, "about:blank");
-  for (const step of [openRepository, reloadTwoTabs, stopAtBreakpoint, commit, postpone, leaveIdle, loseServer]) {
+  for (const step of [openRepository, reloadTwoTabs, stopAtBreakpoint, commit, postpone, leaveIdle, comeBack, breakSetup, loseServer]) {
     await step(page);
     console.log(`${program}: ${step.name} passed after ${Math.round(process.uptime())} s`);
   }
