@@ -45,6 +45,15 @@ fn scripts_and_styles_are_only_in_files() {
     }
 }
 
+/// `loading.js` says why.
+#[test]
+fn a_page_has_at_most_one_module_apart_from_times() {
+    for page in every_page() {
+        let modules = page.lines().filter(|line| line.contains("<script type=\"module\""));
+        assert!(modules.filter(|line| !line.contains("/times.js")).count() <= 1, "{page}");
+    }
+}
+
 #[test]
 fn a_secret_variable_shows_no_value() {
     let page = variables();

@@ -6,6 +6,7 @@ mod erasure;
 mod every_page;
 mod failover;
 mod hosts;
+mod loading;
 mod repositories;
 mod spaces;
 mod tables;

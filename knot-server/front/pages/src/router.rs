@@ -91,6 +91,8 @@ pub(crate) async fn asset_of_other_release(
 ) -> Response {
     let uri = request.uri().clone();
     if let Some((set, name)) = uri.path().trim_start_matches("/static/").split_once('/')
+        // `loading.js` appends the number of its attempt.
+        && let Some(set) = set.split('-').next()
         && set != asset_set()
         && let Some(content) = app.cluster.asset(set, name).await
     {

@@ -1,5 +1,6 @@
 // The page of the user's own account.
 
+import "./page.js";
 import { call } from "./api.js";
 import { actions } from "./forms.js";
 import { addPasskey } from "./passkeys.js";

@@ -17,8 +17,8 @@
 // that data-field, otherwise at the end of the form. If the page has a dialog with the code of an error (data-code), it
 // opens. When the user confirms it, the request is sent again, with the contents of data-adds in its body.
 //
-// All forms have method="dialog", which does nothing by itself. So nothing is lost if a user submits a form before this
-// module has loaded. Afterwards the affected part of the page is fetched again (renew.js).
+// All forms have method="dialog", which does nothing by itself. If a user submits a form before this module has loaded,
+// loading.js submits it again. Afterwards the affected part of the page is fetched again (renew.js).
 
 import { call } from "./api.js";
 import { whileBusy } from "./busy.js";

@@ -1,5 +1,6 @@
 // A log of a space: follows its end until the user scrolls up, and hides lines that do not match the search.
 
+import "./space.js";
 import { AVAILABLE } from "./api.js";
 import { showTime } from "./times.js";
 

@@ -1,5 +1,6 @@
 // Creates a space. Its description and note are set in a second request.
 
+import "./page.js";
 import { Problem, call } from "./api.js";
 import { actions } from "./forms.js";
 import { refresh } from "./renew.js";

@@ -1,5 +1,6 @@
 // The pages of a space.
 
+import "./page.js";
 import { call, send } from "./api.js";
 import { acceptOnClick } from "./continuation.js";
 import { actions } from "./forms.js";

@@ -1,5 +1,6 @@
 // The list of spaces: selection, bulk actions and keys. Tab visits only the current row; arrows move between rows.
 
+import "./page.js";
 import { call } from "./api.js";
 import { actions } from "./forms.js";
 import { shortcuts } from "./keys.js";

@@ -1,5 +1,6 @@
 // The page with the file of a template: checks the file while the user types, says what saving will cause, and saves it.
 
+import "./page.js";
 import { call, send } from "./api.js";
 import { whileBusy } from "./busy.js";
 import { saveMerged } from "./clash.js";

@@ -1,5 +1,6 @@
 // Buttons that undo deletions.
 
+import "./page.js";
 import { call, delay } from "./api.js";
 import { actions } from "./forms.js";
 

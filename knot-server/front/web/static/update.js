@@ -1,5 +1,6 @@
 // The rolling update: restarts the spaces that run an older revision of a template, one after another.
 
+import "./page.js";
 import { call } from "./api.js";
 import { refresh } from "./renew.js";
 import { cloneTemplate } from "./toasts.js";

@@ -1,5 +1,7 @@
 // The list of users: the menu that all rows share.
 
+import "./page.js";
+
 const users = document.querySelector("#users");
 const menu = document.querySelector("#user-menu");
 

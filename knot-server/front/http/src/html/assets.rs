@@ -54,6 +54,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "keys.js",
     "knot.svg",
     "live.js",
+    "loading.js",
     "logs.js",
     "manual.css",
     "messages.js",
