@@ -14,4 +14,5 @@ mod serve;
 pub mod session;
 pub mod trace;
 
+pub(crate) use serve::Upload;
 pub use serve::{serve, serve_with};

@@ -5,6 +5,7 @@
 
 mod connection;
 mod open_files;
+mod uploads;
 mod windows;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
@@ -19,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::connection::Listener;
+pub(crate) use self::uploads::Upload;
 
 /// Maximum number of open connections and concurrent requests of a listener. Requests to ports of
 /// spaces have a lower limit of their own, so they leave room for knot's pages and API.

@@ -24,12 +24,16 @@ const MAX_PER_SPACE: usize = MAX_UPGRADES_PER_SPACE + MAX_PER_VISITOR;
 const MAX_UPGRADES_PER_SPACE: usize = 512;
 /// Maximum number of each [`Kind`] for one visitor.
 const MAX_PER_VISITOR: usize = 128;
+/// Maximum number of uploads for a visitor who is signed in. A browser sends 100 on each connection.
+const MAX_UPLOADS_PER_USER: usize = 3 * MAX_PER_VISITOR;
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     /// A request that ends with its response.
     Plain,
+    /// An HTTP/2 request with a body. Few of them can wait, so other kinds must not take their seats.
+    Upload,
     /// A request for another protocol, such as WebSocket.
     Upgrade,
 }
@@ -52,6 +56,7 @@ impl Holder for Party {
         match self {
             Self::Space(_) => MAX_PER_SPACE,
             Self::Upgrades(_) => MAX_UPGRADES_PER_SPACE,
+            Self::User(_, Kind::Upload) => MAX_UPLOADS_PER_USER,
             Self::User(..) | Self::Anonymous(..) => MAX_PER_VISITOR,
         }
     }
@@ -131,6 +136,16 @@ mod tests {
         drop(seats);
         assert!(!join_all(waiting).await.contains(&false));
         assert!(sockets.iter().all(|seat| seat.activity().displaced().now_or_never().is_none()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn three_connections_upload_while_long_requests_hold_all_other_seats() {
+        let (requests, space, user) = (Requests::default(), Id::default(), Some(Id::default()));
+        let mut seats = Vec::new();
+        for kind in [Kind::Plain; MAX_PER_VISITOR].into_iter().chain([Kind::Upload; 300]) {
+            let seat = unconstrained(requests.admit(space, user, None, kind)).now_or_never();
+            seats.push(seat.unwrap().unwrap());
+        }
     }
 
     #[tokio::test(start_paused = true)]

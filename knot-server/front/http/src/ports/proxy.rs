@@ -41,6 +41,7 @@ use super::{
     revocable::{Counted, Revocable},
     start::{self, sentence, with_space_link},
 };
+use crate::http::Upload;
 
 /// How many minutes a request may be idle before its response begins.
 const RESPONSE_TIMEOUT_MINUTES: u64 = 5;
@@ -89,13 +90,19 @@ pub(super) async fn proxy(
         parts.headers.remove(UPGRADE);
     }
     let (space, visitor) = (resolved.space.id(), caller.as_ref().map(|caller| caller.user));
-    let kind = if on_client.is_some() { Kind::Upgrade } else { Kind::Plain };
+    let upload = parts.extensions.remove::<Upload>();
+    let kind = match (&on_client, &upload) {
+        (Some(_), _) => Kind::Upgrade,
+        (None, Some(_)) => Kind::Upload,
+        (None, None) => Kind::Plain,
+    };
     let mut revoked = revoked(app.clone(), caller.clone(), resolved.space_port());
     let seat = tokio::select! {
         // A request whose visitor loses access during the wait must not reach the space.
         biased;
         () = &mut revoked => return Err(ErrorReply::not_found()),
         seat = requests.admit(space, visitor, from.client, kind) => seat?,
+        reason = Upload::overflow(upload.as_ref()) => return Err(requests.reject(space, reason)),
     };
     let activity = Arc::clone(seat.activity());
     let mut request = Request::new(Counted::new(body, Arc::clone(&activity)));

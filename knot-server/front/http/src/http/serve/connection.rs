@@ -46,6 +46,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CAPACITY, MAX_PER_CLIENT,
+    uploads::{RESERVE, Room, Upload},
     windows::{Budget, NARROW, Windows},
 };
 
@@ -152,7 +153,7 @@ impl Listener {
         let is_proxy = self.proxies.iter().any(|network| network.contains(address.ip()));
         let client = (!is_proxy).then(|| address.ip());
         let activity = Activity::start();
-        let seat = self.seat(client, &activity).await?;
+        let seat = self.seat(client, &activity, None).await?;
         let upgraded = UpgradedSeat::default();
         let held = (seat, Arc::clone(&upgraded));
         Some(Connection {
@@ -170,11 +171,19 @@ impl Listener {
     }
 
     /// Waits for a seat. Returns `None` if the queue rejects the client, or the server stops first.
-    async fn seat(&self, client: Option<IpAddr>, activity: &Arc<Activity>) -> Option<Seat<Source>> {
+    async fn seat(
+        &self,
+        client: Option<IpAddr>,
+        activity: &Arc<Activity>,
+        upload: Option<&Upload>,
+    ) -> Option<Seat<Source>> {
         let source = client.map(|client| Source(client.into()));
         let seat = tokio::select! {
             biased;
-            seat = self.admission.admit_or_wait(source.as_slice(), activity) => seat,
+            seat = self.admission.admit_or_wait(source.as_slice(), activity) => {
+                seat.map_err(|reason| reason.to_string())
+            }
+            reason = Upload::overflow(upload) => Err(reason.to_owned()),
             () = self.stop.cancelled() => return None,
         };
         if let Err(reason) = &seat
@@ -225,11 +234,10 @@ where
 {
     let address = peer.address;
     let idle_timeout = if peer.is_proxy { PROXY_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-    let mut builder = builder(idle_timeout, &windows);
-    if peer.is_proxy {
-        // Uploads that wait for a seat fill their windows. They must leave room for those that have one.
-        builder.http2().initial_connection_window_size(MAX_STREAMS * NARROW);
-    }
+    // A proxy's connection carries the uploads of many clients.
+    let window = if peer.is_proxy { MAX_STREAMS * NARROW + RESERVE } else { windows.connection() };
+    let builder = builder(idle_timeout, window, windows.stream);
+    let room = Room::new(window, windows.stream);
     let (requests, mut first_request) = watch::channel(Requests::default());
     let _counted = METRICS.http_connections.enter();
     let service = {
@@ -244,6 +252,7 @@ where
             let claim =
                 client.map(|client| (Arc::clone(&listener), client, Arc::clone(&peer.activity)));
             request.extensions_mut().insert(ConnectInfo(peer.address));
+            let upload = room.mark(&mut request);
             // It does nothing until it is polled.
             let response = router.call(request);
             async move {
@@ -251,7 +260,7 @@ where
                 let (mut response, mut seat) = match claim {
                     None => (response.await?, None),
                     Some((listener, client, activity)) => {
-                        match listener.seat(Some(client), &activity).await {
+                        match listener.seat(Some(client), &activity, upload.as_ref()).await {
                             None => (busy().into_response(), None),
                             seat => (response.await?, seat),
                         }
@@ -317,7 +326,11 @@ async fn gather(has_company: bool) {
     }
 }
 
-fn builder(header_timeout: Duration, windows: &Windows) -> Builder<TokioExecutor> {
+fn builder(
+    header_timeout: Duration,
+    connection_window: u32,
+    stream_window: u32,
+) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -330,8 +343,8 @@ fn builder(header_timeout: Duration, windows: &Windows) -> Builder<TokioExecutor
         .keep_alive_interval(KEEP_ALIVE.0)
         .keep_alive_timeout(KEEP_ALIVE.1)
         .max_concurrent_streams(MAX_STREAMS)
-        .initial_connection_window_size(windows.connection())
-        .initial_stream_window_size(windows.stream)
+        .initial_connection_window_size(connection_window)
+        .initial_stream_window_size(stream_window)
         .max_send_buf_size(SEND_BUFFER)
         .max_header_list_size(MAX_HEADER_LIST);
     builder

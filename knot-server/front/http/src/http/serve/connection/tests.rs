@@ -96,6 +96,42 @@ async fn unread_uploads_of_a_proxy_leave_room_for_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_uploads_do_not_stall_one_that_has_a_seat() {
+    const WAITING: usize = 8;
+    let (count, mut seated) = watch::channel(0_usize);
+    let read = move |body: Body| {
+        count.send_modify(|count| *count += 1);
+        body.into_data_stream().for_each(|_| async {})
+    };
+    let (router, stop) = (Router::new().route("/", post(read)), CancellationToken::new());
+    let mut listener = Listener::new(None, Vec::new(), Health::default(), router, stop);
+    listener.admission = Admission::lasting(1, 2 * WAITING, 2 * TIMEOUT);
+    let (address, activity) = ("192.0.2.1:1".parse().unwrap(), Activity::start());
+    let peer = Peer { address, is_proxy: false, activity, upgraded: UpgradedSeat::default() };
+    let (client, server) = tokio::io::duplex(64 << 10);
+    tokio::spawn(async move { serve(server, peer, &Arc::new(listener), Windows::default()).await });
+    let (mut sender, connection) =
+        http2::handshake::<_, _, Body>(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
+    tokio::spawn(connection);
+    let mut upload = |pause: Duration| {
+        let body = Body::from_stream(stream::once(async move {
+            sleep(pause).await;
+            Ok::<_, Infallible>(vec![0_u8; 1 << 20])
+        }));
+        let response = sender.send_request(Request::post("http://knot/").body(body).unwrap());
+        async move { response.await.is_ok_and(|response| response.status().is_success()) }
+    };
+
+    // Its pause ends once the others have filled the window.
+    let first = upload(Duration::from_secs(1));
+    seated.changed().await.unwrap();
+    let others: JoinSet<_> = (0..WAITING).map(|_| upload(Duration::ZERO)).collect();
+    assert!(timeout(TIMEOUT, first).await.unwrap());
+    let others = timeout(TIMEOUT, others.join_all()).await.unwrap();
+    assert!(others.iter().filter(|is_served| **is_served).count() >= 3, "{others:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_connection_is_idle_only_without_a_request_in_progress() {
     let (requests, began) = (watch::Sender::default(), Instant::now());
     let client = async {
