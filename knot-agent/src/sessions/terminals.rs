@@ -131,6 +131,7 @@ impl Shared {
         }
         let running = || all.values().filter(|terminal| terminal.ended().is_none());
         if running().count() >= MAX_TERMINALS {
+            tracing::warn!(limit = MAX_TERMINALS, "terminal refused");
             let why = format!("{MAX_TERMINALS} terminals are open in this space: end some");
             return Err(Refused { refusal: Refusal::TooMany, why });
         }

@@ -46,6 +46,7 @@ impl Shared {
         let (stream, attached) = match attached {
             Ok(attached) => attached,
             Err(TooMany) => {
+                tracing::warn!(limit = MAX_VIEWERS, "viewer of a terminal refused");
                 let why =
                     format!("{MAX_VIEWERS} viewers are attached to this terminal: close some");
                 return refuse(send, Refused { refusal: Refusal::TooMany, why }).await;

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod copies;
 mod drain;
 pub mod locks;
+pub mod open_backups;
 pub mod ports;
 mod restored;
 pub mod seal;
@@ -31,6 +32,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use self::{
     cluster::server_id,
     locks::{Keyed, NameLocks},
+    open_backups::OpenBackups,
     validation_cache::ValidationCache,
 };
 use crate::auth::{Keys, Limiter, Network, Passwords, openid::OpenId};
@@ -109,9 +111,9 @@ pub struct Inner {
     /// Contains the one-time values whose use could not be recorded.
     #[doc(hidden)]
     pub sign_ins: Mutex<Vec<(Id<User>, UsedOnce)>>,
-    /// The users who are reading backups. An element counts while a handler has a clone of it.
+    /// The backups that users are reading.
     #[doc(hidden)]
-    pub open_backups: parking_lot::Mutex<Vec<Arc<Id<User>>>>,
+    pub open_backups: OpenBackups,
     /// The archives of the editor, if this server has a data directory.
     #[doc(hidden)]
     pub editors: OnceLock<knot_reconciler::editor::Archives>,
@@ -160,7 +162,7 @@ impl App {
             names: NameLocks::default(),
             quotas: Keyed::default(),
             sign_ins: Mutex::default(),
-            open_backups: parking_lot::Mutex::default(),
+            open_backups: OpenBackups::default(),
             editors: OnceLock::new(),
             journals: OnceLock::new(),
             ports: OnceLock::new(),

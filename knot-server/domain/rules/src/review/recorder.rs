@@ -61,7 +61,9 @@ impl Recorder {
             session.begin(&new.run);
             let app = app.clone();
             tokio::spawn(async move {
-                let Ok(_permit) = WATCHES.try_acquire() else { return };
+                let Ok(_permit) = WATCHES.try_acquire() else {
+                    return tracing::warn!(space = %session.space, "too many terminals to record their ends");
+                };
                 let ended = terminal_end::wait(&app, session.space, terminal);
                 if let Some(Some(exit)) = app.drain.run_until_cancelled(ended).await {
                     session.end(exit);

@@ -1,20 +1,17 @@
 //! The rules for the backups of a space: who may request, read and restore them.
 
-use std::sync::Arc;
-
 use knot_backups::{
     keepers::keeper_of,
     volumes::{self, Reader, catalogue},
 };
 use knot_core::{
-    id::Id,
-    model::{DesiredState, Snapshot, SnapshotRef, Space, User},
+    model::{DesiredState, Snapshot, SnapshotRef, Space},
     replica::{Committed, Doc},
 };
 use knot_reconciler::backups::Coverage;
 use knot_server_state::{
     access::{Caller, Feature, Lookup, lookup::find_with_feature, permissions::SpaceAction},
-    app::{App, Reachability, cluster::server_name},
+    app::{App, Reachability, cluster::server_name, open_backups::Slot},
     problem::{Code, Problem},
 };
 
@@ -28,10 +25,6 @@ use super::{
 
 /// The name for the newest backup.
 const LATEST: &str = "latest";
-/// Maximum number of backups that are open at once. Each has its repository's index in memory.
-const MAX_OPEN: usize = 12;
-/// Maximum number of those for one user.
-const MAX_OPEN_PER_USER: usize = 3;
 
 /// Asks the home to back up a space now. The caller may start the space.
 pub async fn request(
@@ -135,18 +128,8 @@ pub async fn open(
     app: &App,
     caller: &Caller,
     snapshot: &SnapshotRef,
-) -> Result<(Reader, Arc<Id<User>>), Problem> {
-    let slot = Arc::new(caller.user);
-    {
-        let mut open = app.open_backups.lock();
-        open.retain(|slot| Arc::strong_count(slot) > 1);
-        let own = open.iter().filter(|other| **other == slot).count();
-        if open.len() >= MAX_OPEN || own >= MAX_OPEN_PER_USER {
-            let detail = "too many backups are being read: try again when a download has ended";
-            return Err(Problem { retry_after: Some(1), ..Problem::new(Code::Busy, detail) });
-        }
-        open.push(Arc::clone(&slot));
-    }
+) -> Result<(Reader, Slot), Problem> {
+    let slot = app.open_backups.wait(caller.user).await?;
     Ok((app.backups.open(snapshot).await.map_err(problem)?, slot))
 }
 

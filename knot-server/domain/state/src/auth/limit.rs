@@ -43,6 +43,8 @@ const NETWORK_FAILURES: u32 = 100;
 const NAME_FAILURES: u32 = 100;
 /// Maximum number of buckets. Beyond it, the emptier half is dropped.
 const MAX_BUCKETS: usize = 100_000;
+/// Minimum time between two warnings about rejected attempts.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An attempt to sign in with something that can be guessed.
 #[derive(Clone, Copy)]
@@ -72,6 +74,8 @@ pub struct Limiter {
     hasher: RandomState,
     /// When each bucket will be empty.
     empty_at: Mutex<HashMap<u64, Instant>>,
+    /// When a rejection was last logged.
+    warned: Mutex<Option<Instant>>,
 }
 
 impl Limiter {
@@ -88,6 +92,11 @@ impl Limiter {
             (level + *share).checked_sub(WINDOW).filter(|wait| !wait.is_zero())
         };
         if let Some(wait) = buckets.iter().filter_map(wait).max() {
+            let mut warned = self.warned.lock();
+            if warned.is_none_or(|last| now >= last + WARNING_INTERVAL) {
+                *warned = Some(now);
+                tracing::warn!(address = ?attempt.address, "sign-in rejected: too many have failed");
+            }
             return Err(wait);
         }
         for (key, share) in buckets {

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use knot_admission::{Admission, Seat};
 use knot_core::{clock::Timestamp, id::Id, model::Provider};
 use knot_server_monitoring::outbound;
 use openidconnect::{
@@ -22,10 +23,7 @@ use openidconnect::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::{Instant, timeout},
-};
+use tokio::time::Instant;
 
 use self::{identity::identity, token::IdToken};
 
@@ -44,6 +42,8 @@ const MAX_AGE: Duration = Duration::from_secs(60 * 60);
 const MIN_AGE: Duration = Duration::from_secs(60);
 /// How many sign-ins may wait for providers at a time.
 const MAX_CONCURRENT: usize = 32;
+/// Maximum number of further requests that wait.
+const MAX_WAITING: usize = 1_024;
 
 /// A provider could not sign a user in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -120,7 +120,7 @@ pub struct Begun {
 #[derive(Debug)]
 pub struct OpenId {
     known: Mutex<BTreeMap<Id<Provider>, Known>>,
-    running: Semaphore,
+    running: Admission<()>,
 }
 
 /// A provider's description and keys.
@@ -134,7 +134,10 @@ struct Known {
 
 impl Default for OpenId {
     fn default() -> Self {
-        Self { known: Mutex::default(), running: Semaphore::new(MAX_CONCURRENT) }
+        Self {
+            known: Mutex::default(),
+            running: Admission::lasting(MAX_CONCURRENT, MAX_WAITING, REQUEST_TIMEOUT),
+        }
     }
 }
 
@@ -219,9 +222,13 @@ impl OpenId {
     }
 
     /// Waits until this server may send another request to a provider.
-    async fn turn(&self) -> Result<SemaphorePermit<'_>, OpenIdError> {
-        let turn = timeout(REQUEST_TIMEOUT, self.running.acquire()).await;
-        turn.ok().and_then(Result::ok).ok_or(OpenIdError::Busy)
+    async fn turn(&self) -> Result<Seat<()>, OpenIdError> {
+        self.running.wait(&[]).await.map_err(|reason| {
+            if self.running.should_warn() {
+                tracing::warn!(%reason, "sign-in rejected: too many wait for identity providers");
+            }
+            OpenIdError::Busy
+        })
     }
 
     /// Returns a provider's description and keys, which this server has read at most `max_age` ago.

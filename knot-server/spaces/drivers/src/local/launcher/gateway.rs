@@ -27,8 +27,7 @@ const MAX_CONNECTIONS: usize = 400;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait after an error, for example if there are no file descriptors left.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Maximum number of DNS queries at the same time. Further ones are dropped, and programs repeat
-/// them.
+/// Maximum number of DNS queries at the same time. Further ones wait in the socket's buffer.
 const MAX_QUERIES: usize = 64;
 /// How long a name server may take to respond before the next one is asked. C libraries give up
 /// after 5 s by default.
@@ -136,7 +135,7 @@ async fn answer_queries(inner: Arc<UdpSocket>) {
             sleep(RETRY_DELAY).await;
             continue;
         };
-        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let (inner, query) = (Arc::clone(&inner), query.get(..length).unwrap_or_default().to_vec());
         answers.spawn(async move {
             let _permit = permit;
