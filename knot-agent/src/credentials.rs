@@ -28,20 +28,17 @@ use knot_protocol::{
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
-    task::JoinSet,
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 pub(crate) use self::asking::{Contact, Servers};
 use self::{asking::Asker, directory::Directory};
-use crate::program::Environment;
+use crate::{accepting, program::Environment};
 
 /// Maximum number of connections that are served at once, apart from those of the git gate. Further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 128;
 /// How long the credential program may take to send its address.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait before accepting again, after a failure.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// git's configuration and the sockets for credentials. Dropping it removes their files.
 #[derive(Debug)]
@@ -122,20 +119,11 @@ impl Credentials {
     /// Serves the sockets for as long as the future is polled.
     pub(crate) async fn serve(&self) -> Infallible {
         let Some(sockets) = &self.sockets else { return pending().await };
-        let (mut connections, seats) = (JoinSet::new(), git_gate::seats());
+        let seats = git_gate::seats();
         let limit = MAX_CONNECTIONS + if sockets.gate.is_some() { git_gate::CAPACITY } else { 0 };
-        loop {
-            let has_room = connections.len() < limit;
-            let accepted = tokio::select! {
-                accepted = sockets.accept(), if has_room => accepted,
-                Some(_) = connections.join_next() => continue,
-            };
-            let Ok(client) = accepted else {
-                sleep(RETRY_DELAY).await;
-                continue;
-            };
+        let serve_one = |client: Client| {
             let (asker, seats) = (Arc::clone(&self.asker), seats.clone());
-            connections.spawn(async move {
+            async move {
                 let served = match client {
                     Client::Git(stream) => serve_git(stream, &asker).await,
                     Client::Ssh(stream) => ssh_agent::serve(stream, &asker).await,
@@ -144,8 +132,9 @@ impl Credentials {
                 if let Err(error) = served {
                     tracing::debug!(%error, "a request for a credential has failed");
                 }
-            });
-        }
+            }
+        };
+        accepting::serve(limit, || sockets.accept(), serve_one).await
     }
 
     /// Marks all requests as those of the clone, for as long as the result lives.

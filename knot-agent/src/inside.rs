@@ -21,16 +21,12 @@ use std::{
 };
 
 use knot_protocol::agent::Report;
-use tokio::{
-    net::UnixListener,
-    sync::watch,
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::{net::UnixListener, sync::watch, time::timeout};
 
 pub use self::command::run;
 use self::messages::{Peer, Request};
 use crate::{
+    accepting,
     activity::Activity,
     credentials::{
         Contact,
@@ -48,8 +44,6 @@ const SOCKET: &str = "knot.socket";
 const MAX_CONNECTIONS: usize = 128;
 /// How long a program may take to send its request.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait before accepting again, after a failure.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The socket and the commands. Dropping it removes their files.
 pub(crate) struct Socket {
@@ -107,20 +101,14 @@ impl Inside {
                 return pending().await;
             }
         };
-        let (inside, mut connections) = (Arc::new(self), JoinSet::new());
-        loop {
-            let has_room = connections.len() < MAX_CONNECTIONS;
-            let accepted = tokio::select! {
-                accepted = socket.listener.accept(), if has_room => accepted,
-                Some(_) = connections.join_next() => continue,
-            };
-            let Ok((stream, _)) = accepted else {
-                sleep(RETRY_DELAY).await;
-                continue;
-            };
-            let inside = Arc::clone(&inside);
-            connections.spawn(async move { inside.serve_one(Peer::new(stream)).await });
-        }
+        let inside = Arc::new(self);
+        let serve_one = |(stream, _)| {
+            let (inside, peer) = (Arc::clone(&inside), Peer::new(stream));
+            async move {
+                inside.serve_one(peer).await.ok();
+            }
+        };
+        accepting::serve(MAX_CONNECTIONS, || socket.listener.accept(), serve_one).await
     }
 
     async fn serve_one(&self, mut peer: Peer) -> io::Result<()> {

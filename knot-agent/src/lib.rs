@@ -38,6 +38,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accepting;
 pub mod account;
 pub mod activity;
 pub mod addresses;
