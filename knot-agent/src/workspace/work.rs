@@ -9,7 +9,7 @@ use std::{
 use knot_protocol::agent::query::Work;
 use tokio::{sync::Mutex, time::Instant};
 
-use super::{git::Git, journal::Journal};
+use super::{checkout, git::Git, journal::Journal};
 use crate::{script::Shell, sessions::queries::WorkSource};
 
 /// A count costs this many times as long as it took. So a page that keeps asking does not make a space busy.
@@ -20,6 +20,8 @@ const QUICK: Duration = Duration::from_millis(200);
 const CREDIT: Duration = Duration::from_secs(120);
 /// Maximum number of linked worktrees. With more, the work is unknown.
 const MAX_WORKTREES: usize = 256;
+/// Maximum number of submodules in all worktrees. With more, the work is unknown.
+const MAX_SUBMODULES: usize = 1024;
 const STATUS: &str =
     "--no-optional-locks -c core.fsmonitor=false status --porcelain --untracked-files=normal";
 
@@ -81,46 +83,97 @@ impl WorkCounter {
         last.work
     }
 
-    /// Counts now, in all worktrees.
+    /// Counts now, in all worktrees and submodules.
     pub(crate) async fn count(&self) -> Option<Work> {
         let git = Git::new(&Journal::runner("", &self.shell), "", Duration::ZERO)
             .in_checkout(&self.checkout);
-        let (linked, heads) = self.worktrees(&git).await?;
-        // A repository without commits has no `HEAD`.
-        let commits = format!(
-            "rev-list --max-count=65535 --ignore-missing HEAD {heads} --branches --not --remotes FETCH_HEAD"
-        );
-        let (uncommitted, unpushed, stashed) = tokio::join!(
-            count_lines(&git, &self.checkout, STATUS),
-            count_lines(&git, &self.checkout, &commits),
-            count_lines(&git, &self.checkout, "stash list --format=%H"),
-        );
-        let mut work = Work::default();
-        (work.uncommitted, work.unpushed, work.stashed) = (uncommitted?, unpushed?, stashed?);
-        for directory in linked {
-            // git still lists a worktree whose directory was deleted.
-            if directory.try_exists().ok()? {
-                let files = count_lines(&git, &directory, STATUS).await?;
-                work.uncommitted = work.uncommitted.saturating_add(files);
+        let (mut work, mut left) = (Work::default(), vec![self.checkout.clone()]);
+        for _ in 0..=MAX_SUBMODULES {
+            let Some(repository) = left.pop() else { break };
+            left.extend(add_repository(&git, &repository, &mut work).await?);
+            if left.len() > MAX_SUBMODULES {
+                return None;
             }
         }
-        Some(work)
+        left.is_empty().then_some(work)
     }
+}
 
-    /// Returns the result of [`parse_worktrees`] for the checkout.
-    async fn worktrees(&self, git: &Git) -> Option<(Vec<PathBuf>, String)> {
-        if matches!(self.checkout.join(".git/worktrees").try_exists(), Ok(false)) {
-            return Some((Vec::new(), String::new()));
+/// Adds the work of one repository, and returns the submodules of its worktrees.
+async fn add_repository(git: &Git, repository: &Path, work: &mut Work) -> Option<Vec<PathBuf>> {
+    let (mut directories, heads) = worktrees(git, repository).await?;
+    // No remote branch has the commits of a pull request.
+    let fetched = if has_fetched_locally(repository) { "" } else { "FETCH_HEAD" };
+    // A repository without commits has no `HEAD`.
+    let commits = format!(
+        "rev-list --max-count=65535 --ignore-missing HEAD {heads} --branches --not --remotes {fetched}"
+    );
+    directories.push(repository.to_owned());
+    let (inner, unpushed, stashed) = tokio::join!(
+        add_files(git, &directories, &mut work.uncommitted),
+        count_lines(git, repository, &commits),
+        count_lines(git, repository, "stash list --format=%H"),
+    );
+    work.unpushed = work.unpushed.saturating_add(unpushed?);
+    work.stashed = work.stashed.saturating_add(stashed?);
+    inner
+}
+
+/// Adds the uncommitted files of worktrees to `sum`, and returns their submodules.
+async fn add_files(git: &Git, directories: &[PathBuf], sum: &mut u16) -> Option<Vec<PathBuf>> {
+    let mut all = Vec::new();
+    for directory in directories {
+        // git still lists a worktree whose directory was deleted.
+        if directory.try_exists().ok()? {
+            let inner = submodules(git, directory).await?;
+            // These count their own files. Either value overrides a setting that hides changes.
+            let ignored = if inner.is_empty() { "none" } else { "dirty" };
+            let status = format!("{STATUS} --ignore-submodules={ignored}");
+            *sum = sum.saturating_add(count_lines(git, directory, &status).await?);
+            all.extend(inner);
         }
-        if let Some(list) =
-            git.query(&self.checkout, &["worktree", "list", "--porcelain", "-z"]).await
-        {
-            return parse_worktrees(&list, '\0');
-        }
-        // Older versions of git lack `-z`.
-        let list = git.query(&self.checkout, &["worktree", "list", "--porcelain"]).await?;
-        parse_worktrees(&list, '\n')
     }
+    Some(all)
+}
+
+/// Returns whether the last fetch came from a directory, as with `git pull . BRANCH`.
+fn has_fetched_locally(repository: &Path) -> bool {
+    // The address of a host has a colon, and no ref can have one.
+    matches!(checkout::read(repository, ".git/FETCH_HEAD"), Ok(Some(list)) if !list.contains(&b':'))
+}
+
+/// Returns the submodules that are checked out in a worktree; `None` if a path is not valid UTF-8.
+async fn submodules(git: &Git, directory: &Path) -> Option<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    if !directory.join(".gitmodules").try_exists().ok()? {
+        return Some(found);
+    }
+    let index =
+        git.query(directory, &["-c", "core.fsmonitor=false", "ls-files", "--stage", "-z"]).await?;
+    for entry in index.split('\0').filter(|entry| entry.starts_with("160000 ")) {
+        if entry.contains(char::REPLACEMENT_CHARACTER) {
+            return None;
+        }
+        let path = directory.join(entry.split_once('\t')?.1);
+        // A conflict has several entries.
+        if found.last() != Some(&path) && path.join(".git").try_exists().ok()? {
+            found.push(path);
+        }
+    }
+    Some(found)
+}
+
+/// Returns the result of [`parse_worktrees`] for a repository.
+async fn worktrees(git: &Git, repository: &Path) -> Option<(Vec<PathBuf>, String)> {
+    if matches!(repository.join(".git/worktrees").try_exists(), Ok(false)) {
+        return Some((Vec::new(), String::new()));
+    }
+    if let Some(list) = git.query(repository, &["worktree", "list", "--porcelain", "-z"]).await {
+        return parse_worktrees(&list, '\0');
+    }
+    // Older versions of git lack `-z`.
+    let list = git.query(repository, &["worktree", "list", "--porcelain"]).await?;
+    parse_worktrees(&list, '\n')
 }
 
 /// Returns the directories of the linked worktrees, and their commits with spaces between them. Returns `None` if

@@ -18,7 +18,7 @@ use knot_protocol::wire::{MAX_AGENT_FRAME, read_frame};
 use tempfile::TempDir;
 
 use self::host::{Host, sh};
-use crate::fixture::{Agent, Server, open, within};
+use crate::fixture::{Agent, Link, Server, open, within};
 
 const POINTER: &str = "version https://git-lfs";
 
@@ -248,24 +248,39 @@ async fn the_script_of_dotfiles_runs_until_it_has_succeeded_in_a_home() {
 }
 
 #[tokio::test]
-async fn the_work_in_all_worktrees_is_counted() {
+async fn the_work_in_all_worktrees_and_submodules_is_counted() {
     let Some(space) = Space::new().await else { return };
-    space.host.create("app", "echo ignored >.gitignore");
+    space.host.create("inner", "echo text >file");
+    space.host.create("library", "submodule inner");
+    space.host.create("app", "echo ignored >.gitignore; submodule library");
     let mut server = Server::start(1, "a");
     let workspace = Some(Box::new(space.settings.clone()));
     let launch = Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
     let _agent = space.agent(launch, Image::WithLfs);
     let link = server.link().await;
     link.report("the start", |report| report.startup != Startup::Running).await;
+    assert_eq!(work(&link).await, (0, 0, 0));
     space.sh("for at in '../t wo' ignored/three ../gone; do
             git worktree add -q --detach \"$at\"; echo work >\"$at/new\"
         done
         rm -r ../gone; git -C ignored/three commit -q --allow-empty -m detached");
+    assert_eq!(work(&link).await, (2, 1, 0));
 
-    let (_send, mut receive) = open(&link.connection, &Query::Work.open()).await;
+    space.sh("git commit -q --allow-empty -m local; git fetch -q . HEAD");
+    assert_eq!(work(&link).await, (2, 2, 0));
+
+    space.sh("git config submodule.library.ignore all; cd library/inner
+        git checkout -q -b side; git commit -q --allow-empty -m side; git checkout -q HEAD~
+        echo more >>file; git stash -q; touch new");
+    assert_eq!(work(&link).await, (3, 3, 1));
+}
+
+/// Returns the numbers of uncommitted files, unpushed commits and stashes.
+async fn work(link: &Link) -> (u16, u16, u16) {
+    let (_send, mut receive) = open(&link.connection, &Query::FreshWork.open()).await;
     let _: Option<Answer> =
         within("the answer", read_frame(&mut receive, MAX_AGENT_FRAME)).await.unwrap();
     let work: Option<Option<Work>> =
         within("the count", read_frame(&mut receive, MAX_AGENT_FRAME)).await.unwrap();
-    assert_eq!(work.flatten().map(|work| (work.uncommitted, work.unpushed)), Some((2, 1)));
+    work.flatten().map(|work| (work.uncommitted, work.unpushed, work.stashed)).unwrap()
 }
