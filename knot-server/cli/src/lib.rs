@@ -21,6 +21,7 @@ use self::failure::Failure;
 #[macro_use]
 pub mod printing;
 
+mod access;
 mod activity;
 mod address;
 mod arguments;

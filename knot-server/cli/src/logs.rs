@@ -6,6 +6,7 @@ use knot_api::routes::{self, Target};
 use reqwest::Response;
 use serde_json::json;
 
+use super::access;
 use super::client::Client;
 use super::colours_only::ColoursOnly;
 use super::context::Context;
@@ -33,7 +34,8 @@ pub(crate) async fn run(
     // The space may start again before a later request.
     let mut query: Vec<_> = query.iter().copied().filter(|pair| pair.0 != "generation").collect();
     query.push(("generation", &generation));
-    let as_json = context.output == OutputFormat::Json && !query.contains(&("follow", "true"));
+    let follows = query.contains(&("follow", "true"));
+    let as_json = context.output == OutputFormat::Json && !follows;
     let mut log = Vec::new();
     let mut filter = io::stdout().is_terminal().then(ColoursOnly::default);
     let ended = read(&client, &target, &query, stream, |chunk| match &mut filter {
@@ -47,6 +49,10 @@ pub(crate) async fn run(
     .await;
     print(&filter.map(ColoursOnly::finish).unwrap_or_default())?;
     ended?;
+    if follows {
+        // If access ends, the server ends the log as if it were complete.
+        access::check(&client, name, None).await?;
+    }
     if as_json {
         let log = String::from_utf8_lossy(&log);
         context.output.show(&json!({ "generation": generation, "log": log }), |_| String::new())?;

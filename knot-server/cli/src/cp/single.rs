@@ -9,7 +9,7 @@ use super::{
     part::Stamp,
     stream,
 };
-use crate::{client::Client, failure::Failure};
+use crate::{access, client::Client, failure::Failure};
 
 /// Access to the files of a space.
 pub(crate) struct Remote(Files);
@@ -48,9 +48,24 @@ fn not_a_file(path: &str) -> Failure {
 }
 
 impl Remote {
-    pub(crate) async fn open(client: &Client, space: &str) -> Result<Self, Failure> {
-        let (stream, _) = stream::open(client, space, stream::Reach::Running).await?;
-        Files::new(stream).await.map(Self).map_err(failure)
+    /// Connects to a space for one operation. If the server closes the connection, the failure names its reason.
+    pub(crate) async fn with<T>(
+        client: &Client,
+        space: &str,
+        operation: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (stream, connection) = stream::open(client, space, stream::Reach::Running).await?;
+        let result = match Files::new(stream).await {
+            Ok(files) => operation(&mut Self(files)).await,
+            Err(error) => Err(failure(error)),
+        };
+        match (result, connection.reason.get()) {
+            (Err(lost), Some(reason)) if lost.is_transient() => {
+                access::check(client, space, Some(reason.as_str())).await?;
+                Err(lost.with_hint("unreachable", reason))
+            }
+            (result, _) => result,
+        }
     }
 
     /// Whether a path leads to a file that can be executed.

@@ -28,7 +28,7 @@ pub(super) struct Connection {
     pub(super) watchdog: Watchdog,
     reach: Reach,
     /// The reason with which the server has closed the connection.
-    reason: Arc<OnceLock<String>>,
+    pub(super) reason: Arc<OnceLock<String>>,
 }
 
 impl Connection {

@@ -49,13 +49,15 @@ pub(super) async fn shell(call: &Call<'_>) -> Result<Vec<String>, Failure> {
 
 /// Looks for bash among the files, so that the space's owner sees only the commands of the model.
 async fn find_bash(call: &Call<'_>) -> Result<Option<&'static str>, Failure> {
-    let mut files = Remote::open(call.client, call.space()).await?;
-    for path in BASH {
-        if files.is_program(path).await? {
-            return Ok(Some(path));
+    let find = async |files: &mut Remote| -> Result<Option<&'static str>, Failure> {
+        for path in BASH {
+            if files.is_program(path).await? {
+                return Ok(Some(path));
+            }
         }
-    }
-    Ok(None)
+        Ok(None)
+    };
+    Remote::with(call.client, call.space(), find).await
 }
 
 pub(super) async fn run(call: &Call<'_>) -> Answer {

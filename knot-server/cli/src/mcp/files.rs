@@ -32,7 +32,11 @@ async fn path(call: &Call<'_>) -> Result<String, Failure> {
 /// Returns at most `limit` bytes of the file from an offset on, and its size.
 async fn load(call: &Call<'_>, offset: u64, limit: usize) -> Result<(Vec<u8>, u64), Failure> {
     let read = async || {
-        Remote::open(call.client, call.space()).await?.read(&path(call).await?, offset, limit).await
+        let path = path(call).await?;
+        Remote::with(call.client, call.space(), async |files: &mut Remote| {
+            files.read(&path, offset, limit).await
+        })
+        .await
     };
     call.enter(read).await
 }
@@ -51,9 +55,11 @@ async fn load_all(call: &Call<'_>, limit: usize, advice: &str) -> Result<Vec<u8>
 
 async fn store(call: &Call<'_>, text: &str) -> Result<(), Failure> {
     let write = async || {
-        let (mut remote, path) =
-            (Remote::open(call.client, call.space()).await?, path(call).await?);
-        remote.write(&path, text.as_bytes()).await
+        let path = path(call).await?;
+        Remote::with(call.client, call.space(), async |files: &mut Remote| {
+            files.write(&path, text.as_bytes()).await
+        })
+        .await
     };
     call.enter(write).await
 }
@@ -133,7 +139,11 @@ pub(super) async fn edit(call: &Call<'_>) -> Answer {
 
 pub(super) async fn list(call: &Call<'_>) -> Answer {
     let list = async || {
-        Remote::open(call.client, call.space()).await?.list(&path(call).await?, MAX_ENTRIES).await
+        let path = path(call).await?;
+        Remote::with(call.client, call.space(), async |files: &mut Remote| {
+            files.list(&path, MAX_ENTRIES).await
+        })
+        .await
     };
     let mut names = call.enter(list).await?;
     names.sort_by(|a, b| a.name.cmp(&b.name));

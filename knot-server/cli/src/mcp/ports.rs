@@ -7,14 +7,14 @@ use knot_api::ports::Ports;
 use knot_api::routes;
 use serde_json::json;
 use tokio::time::timeout;
-use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::{Message, protocol::frame::coding::CloseCode};
 
 use super::{
     call::{Answer, Call, IMAGE, repeat, with},
     content::{self, MAX_IMAGE},
     excerpt::Excerpt,
 };
-use crate::{client::Liveness, failure::Failure, websocket};
+use crate::{access, client::Liveness, failure::Failure, websocket};
 
 /// How long a program may take to send its page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -39,6 +39,7 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         .await
     };
     let (mut socket, mut response) = (call.enter(open).await?, Vec::new());
+    let mut reason = None::<String>;
     let exchange = async {
         // With this version, the response ends with the connection, and has no chunks.
         let request =
@@ -47,6 +48,10 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         while response.len() < MAX_PAGE {
             match socket.next().await?.ok()? {
                 Message::Binary(data) => response.extend(data),
+                Message::Close(Some(frame)) if frame.code != CloseCode::Normal => {
+                    reason = Some(frame.reason.to_string());
+                    return None;
+                }
                 Message::Text(_) | Message::Close(_) => return Some(()),
                 _ => {}
             }
@@ -54,6 +59,9 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         None
     };
     let is_whole = timeout(PAGE_TIMEOUT, exchange).await == Ok(Some(()));
+    if reason.is_some() {
+        access::check(call.client, call.space(), reason.as_deref()).await?;
+    }
     let (head, page) = response
         .split_at(response.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |at| at + 4));
     let (mut headers, mut body) = (Excerpt::default(), Excerpt::default());
@@ -73,8 +81,9 @@ pub(super) async fn read(call: &Call<'_>) -> Answer {
         .strip_prefix("HTTP/")
         .and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u16>().ok());
     let status = status.ok_or_else(|| {
+        let cause = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
         Failure::operation(format!(
-            "port {port} has sent no HTTP response: talk to it with run_command instead"
+            "port {port} has sent no HTTP response{cause}: talk to it with run_command instead"
         ))
     })?;
     let ports: Ports =

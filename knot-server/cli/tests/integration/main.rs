@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::server::{Script, TestServer, space};
 
+mod access;
 mod accounts;
 mod cp;
 mod cut_off;
