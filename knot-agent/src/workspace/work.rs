@@ -102,21 +102,44 @@ impl WorkCounter {
 /// Adds the work of one repository, and returns the submodules of its worktrees.
 async fn add_repository(git: &Git, repository: &Path, work: &mut Work) -> Option<Vec<PathBuf>> {
     let (mut directories, heads) = worktrees(git, repository).await?;
+    directories.push(repository.to_owned());
+    let (inner, unpushed, stashed) = tokio::join!(
+        add_files(git, &directories, &mut work.uncommitted),
+        count_unpushed(git, repository, &heads),
+        count_lines(git, repository, "stash list --format=%H"),
+    );
+    work.unpushed = work.unpushed.saturating_add(unpushed?);
+    work.stashed = work.stashed.saturating_add(stashed?);
+    inner
+}
+
+/// Counts the commits of branches and of these heads that no remote is known to have.
+async fn count_unpushed(git: &Git, repository: &Path, heads: &str) -> Option<u16> {
     // No remote branch has the commits of a pull request.
     let fetched = if has_fetched_locally(repository) { "" } else { "FETCH_HEAD" };
     // A repository without commits has no `HEAD`.
     let commits = format!(
         "rev-list --max-count=65535 --ignore-missing HEAD {heads} --branches --not --remotes {fetched}"
     );
-    directories.push(repository.to_owned());
-    let (inner, unpushed, stashed) = tokio::join!(
-        add_files(git, &directories, &mut work.uncommitted),
-        count_lines(git, repository, &commits),
-        count_lines(git, repository, "stash list --format=%H"),
-    );
-    work.unpushed = work.unpushed.saturating_add(unpushed?);
-    work.stashed = work.stashed.saturating_add(stashed?);
-    inner
+    let count = count_lines(git, repository, &commits).await?;
+    let is_submodule = repository.join(".git").is_file();
+    // Their commits are in other reflogs.
+    let has_worktrees = heads.contains(' ');
+    if count == 0 || !is_submodule || has_worktrees {
+        return Some(count);
+    }
+    // A submodule is often pinned to a commit outside the remote's branches.
+    let reflog = git.query(repository, &["log", "--walk-reflogs", "--format=%H %gs"]).await;
+    let received = last_received(reflog.as_deref().unwrap_or_default()).unwrap_or_default();
+    count_lines(git, repository, &format!("{commits} {received}")).await
+}
+
+/// Returns the last commit that was checked out before anything else happened to a clone. It was not made here.
+fn last_received(reflog: &str) -> Option<&str> {
+    let mut entries = reflog.lines().rev().filter_map(|line| line.split_once(' '));
+    // Without this entry, git has dropped the oldest ones.
+    entries.next().filter(|(_, action)| action.starts_with("clone:"))?;
+    Some(entries.take_while(|(_, action)| action.starts_with("checkout:")).last()?.0)
 }
 
 /// Adds the uncommitted files of worktrees to `sum`, and returns their submodules.
@@ -198,6 +221,13 @@ async fn count_lines(git: &Git, directory: &Path, arguments: &str) -> Option<u16
 mod tests {
     use super::*;
     use crate::{children::Children, program::CommandContext};
+
+    #[test]
+    fn a_commit_counts_as_received_only_before_the_first_own_one() {
+        let later = "c checkout: x\nc commit: x\nb checkout: x\n";
+        assert_eq!(last_received(&format!("{later}a clone: x\n")), Some("b"));
+        assert_eq!(last_received(later), None);
+    }
 
     #[tokio::test]
     async fn only_a_fresh_count_ignores_the_pause() {

@@ -260,6 +260,9 @@ async fn the_work_in_all_worktrees_and_submodules_is_counted() {
     let link = server.link().await;
     link.report("the start", |report| report.startup != Startup::Running).await;
     assert_eq!(work(&link).await, (0, 0, 0));
+    // As if it were pinned to a tag, or had a shallow history.
+    space.sh("cd library/inner; git remote remove origin; rm -f \"$(git rev-parse --git-path FETCH_HEAD)\"");
+    assert_eq!(work(&link).await, (0, 0, 0));
     space.sh("for at in '../t wo' ignored/three ../gone; do
             git worktree add -q --detach \"$at\"; echo work >\"$at/new\"
         done
