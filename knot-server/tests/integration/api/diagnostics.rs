@@ -41,7 +41,7 @@ async fn the_home_returns_its_log_as_text() {
 }
 
 #[tokio::test]
-async fn losing_access_ends_a_followed_log() {
+async fn losing_access_ends_a_followed_log_and_a_stopping_server_breaks_it() {
     let (server, root) = server_with_space().await;
     let anna = server.create_user("anna").await;
     root.post("/spaces/web/shares", json!({"user": "anna"})).await.ok();
@@ -52,6 +52,12 @@ async fn losing_access_ends_a_followed_log() {
     assert_eq!(within(log.chunk()).await.unwrap().unwrap(), "started\n");
     root.post("/spaces/web/unshare", json!({"user": "anna"})).await.ok();
     assert_eq!(within(log.chunk()).await.unwrap(), None);
+
+    server.agents.set_reply(HomeReply::Text(SECOND), "started\n");
+    let mut log = within(root.request(Method::GET, path).send()).await.unwrap();
+    assert_eq!(within(log.chunk()).await.unwrap().unwrap(), "started\n");
+    server.app.drain.cancel();
+    within(log.chunk()).await.unwrap_err();
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 
 #![allow(unused_qualifications, reason = "utoipa's macro produces them for handlers with a query")]
 
+use std::io;
+
 use axum::{
     Json,
     body::Body,
@@ -9,7 +11,7 @@ use axum::{
     http::{HeaderName, header},
     response::{IntoResponse as _, Response},
 };
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use knot_api::{Generations, SpaceUsage};
 use knot_core::names::Purpose;
 use knot_reconciler::home_queries::{HomeQuery, HomeReply};
@@ -65,13 +67,18 @@ async fn logs(
     let query = wanted.for_home(&space, wanted.follow)?;
     let (reply, reader) = query_home(&app, &space, query).await?;
     let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
+    let drain = app.drain.clone();
     let revoked = async move {
         tokio::select! {
             () = app.drain.cancelled() => {}
             () = caller.sight_revoked(&app, space.id()) => {}
         }
     };
-    let text = ReaderStream::new(reader).take_until(revoked);
+    // Without an error, clients would take the log for complete, and not ask another server.
+    let cut = async move {
+        stream::iter(drain.is_cancelled().then(|| Err(io::Error::other("the server stops"))))
+    };
+    let text = ReaderStream::new(reader).take_until(revoked).chain(stream::once(cut).flatten());
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
         (GENERATION, generation.to_string()),
