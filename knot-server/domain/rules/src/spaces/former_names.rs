@@ -26,11 +26,15 @@ pub(super) fn record(edit: &mut Edit<'_, Space>, name: &str) {
     edit.insert(Space::former_names, &entry);
 }
 
-/// Returns the spaces that had this name under the user called `owner`, who may have been deleted. The newest is first.
+/// Returns the spaces that had this name under a user called `owner`, who may have been deleted or undeleted since.
 pub fn find(replica: &Replica, owner: &str, name: &str) -> Vec<Doc<Space>> {
-    let deleted = |all: &Deletions<User>| all.named_since(replica, owner, Timestamp(0)).pop();
-    let owner = users::find(replica, owner).or_else(|| Deletions::read(replica, deleted));
-    let Some(owner) = owner else { return Vec::new() };
+    let deleted =
+        Deletions::<User>::read(replica, |all| all.named_since(replica, owner, Timestamp(0)));
+    let owners = users::find(replica, owner).into_iter().chain(deleted);
     let index = replica.shared_index(|space: &Doc<Space>| space.former_names.clone());
-    index.key(entry(owner.id(), name)).take(usize::MAX).docs.into_iter().rev().collect()
+    // The newest space is the likeliest.
+    let spaces = |owner: Doc<User>| {
+        index.key(entry(owner.id(), name)).take(usize::MAX).docs.into_iter().rev()
+    };
+    owners.flat_map(spaces).collect()
 }

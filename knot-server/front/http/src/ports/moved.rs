@@ -64,7 +64,13 @@ pub(super) async fn redirection(
     let ResolvedPort { space, port, .. } =
         ports(app, target).await.into_iter().find(is_meant)?.port;
     let (name, owner) = (Lookup::new(app).space_name(&space), user_name(app, space.owner()));
-    let base = app.ports()?.port_url(port.number, space.id(), &name, &owner)?;
+    let mut base = app.ports()?.port_url(port.number, space.id(), &name, &owner)?;
+    if let Some(Address::Alternative { name: alternative, .. }) = &target.address {
+        let label = format!("{alternative}--{owner}");
+        if Address::parse(&label).is_some() {
+            base = base.replacen(&format!("{}--{name}--{owner}", port.number), &label, 1);
+        }
+    }
     let path = target.inner(path);
     let mut response = redirect(&format!("{base}{}", path.strip_prefix('/').unwrap_or(path)));
     // With this status, clients keep the method and the body.

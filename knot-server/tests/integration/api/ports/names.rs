@@ -53,7 +53,7 @@ impl Fixture {
         self.bert.post(&format!("{path}/accept"), json!({})).await.ok();
     }
 
-    /// Returns the space and the owner in the address that a POST is redirected to.
+    /// Returns the label that a POST is redirected to, without the number of the port.
     async fn moved(&self, label: &str, by: Option<&Client>) -> Option<String> {
         let rest = format!(".{DOMAIN}:{}", self.address.port());
         let request = self.request_to(&format!("{label}{rest}"), Method::POST, "/echo?a=1");
@@ -62,7 +62,8 @@ impl Fixture {
             response.problem(if by.is_some() { "not_found" } else { "unauthenticated" });
             return None;
         }
-        let to = location(&response).replace(&format!("http://{}--", self.program), "");
+        let to =
+            location(&response).replace("http://", "").replace(&format!("{}--", self.program), "");
         Some(to.replace(&format!("{rest}/echo?a=1"), ""))
     }
 }
@@ -86,7 +87,8 @@ async fn the_addresses_of_a_former_owner_redirect_all_who_may_open_the_port() {
     let expect = async |by, is_redirected: bool| {
         for label in [&*format!("{program}--web--anna"), "app--web--anna", "shop--anna"] {
             let to = fixture.moved(label, by).await;
-            assert_eq!(to.as_deref(), is_redirected.then_some("web--bert"), "{label}");
+            let new = if label == "shop--anna" { "shop--bert" } else { "web--bert" };
+            assert_eq!(to.as_deref(), is_redirected.then_some(new), "{label}");
         }
     };
     expect(Some(bert), true).await;
@@ -97,6 +99,8 @@ async fn the_addresses_of_a_former_owner_redirect_all_who_may_open_the_port() {
     bert.put(&format!("/spaces/{space}/ports/{program}"), json!({"access": "public"})).await.ok();
     expect(None, true).await;
     assert!(root.delete("/users/anna").await.status.is_success());
+    expect(Some(bert), true).await;
+    assert!(root.post("/users/anna/undelete", json!({})).await.status.is_success());
     expect(Some(bert), true).await;
 }
 
