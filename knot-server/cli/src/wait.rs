@@ -271,7 +271,7 @@ pub(crate) async fn outcome(
         Err(Failure::timed_out(format!(
             "{name} was not {} within {limit} ({state}{why}); the server continues: check with `knot space show {name}`, or \
              wait longer with --timeout",
-            expectation.goal.past_participle()
+            if expectation.needs_setup && waiting.set_up_at.get().is_some() { "set up" } else { expectation.goal.past_participle() }
         )))
     })
 }
