@@ -199,7 +199,7 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
     browser.loaded("#ssh").await;
     // The page of a new space changes its own address, maybe during its only refresh.
     let moves = "dispatchEvent(new Event('pagehide'));
-        import(new URL('renew.js', document.querySelector('[src$=\"/page.js\"]').src)).then(async ({ refresh }) => {
+        import(new URL('renew.js', document.querySelector('[src$=\"/space.js\"]').src)).then(async ({ refresh }) => {
             await refresh();
             document.addEventListener('renewed', () => (globalThis.renewed = true));
             refresh();
