@@ -49,6 +49,11 @@ export async function click(page, text, selector = "a, button") {
   await (await see(page, selector, text)).evaluate((it) => /** @type {HTMLElement} */ (it).click());
 }
 
+/** Clicks with the mouse. The editor may replace the element just before. @param {Page} page @param {string} selector */
+export async function point(page, selector, text = "") {
+  await until(`a click on ${selector}`, async () => (await see(page, selector, text)).click().then(() => true));
+}
+
 /** Presses the keys together. @param {Page} page @param {Puppeteer.KeyInput[]} keys */
 export async function press(page, ...keys) {
   for (const key of keys) await page.keyboard.down(key);
@@ -57,6 +62,6 @@ export async function press(page, ...keys) {
 
 /** Types a line into the editor's terminal. @param {Page} page @param {string} line */
 export async function run(page, line) {
-  await (await see(page, ".terminal-wrapper.active .xterm-screen", "mosaic#")).click();
+  await point(page, ".terminal-wrapper.active .xterm-screen", "mosaic#");
   await page.keyboard.type(`${line}\n`);
 }

@@ -7,7 +7,7 @@
 import assert from "node:assert/strict";
 import fs from "node:fs";
 
-import { click, launch, open, press, run, see } from "./browser.mjs";
+import { click, launch, open, point, press, run, see } from "./browser.mjs";
 import { addServer, home, install, kill, KNOT, MODULES, prepare, REPOSITORY, setLimit, sh, until } from "./machine.mjs";
 
 /** @import { Page } from "./browser.mjs" */
@@ -41,12 +41,13 @@ async function reloadTwoTabs(editor) {
   for (const tab of tabs) await see(tab, `main > :nth-child(${MODULES})`);
 
   await sh("knot space exec mosaic -- code main.js");
-  await (await see(editor, ".view-line", "const title")).click();
+  await point(editor, ".view-line", "const title");
   for (const key of /** @type {const} */ (["End", "ArrowLeft", "ArrowLeft"])) await press(editor, key);
   await editor.keyboard.type(" in a space");
   await press(editor, "Control", "s");
   for (const tab of tabs) await see(tab, "h1", "Mosaic in a space");
   await pictureOfBoth(editor, tabs[0]);
+  await see(space, "main", "1 uncommitted file");
   await picture(space, "space");
   await space.close();
 }
@@ -54,29 +55,29 @@ async function reloadTwoTabs(editor) {
 /** @param {Page} editor */
 async function stopAtBreakpoint(editor) {
   const space = await open(editor.browser(), `${KNOT}/spaces/mosaic`);
-  await (await see(editor, ".panel .codicon-plus")).click();
+  await point(editor, ".panel .codicon-plus");
   await see(editor, ".terminal-tabs-entry");
   await run(editor, "code count.js && node --inspect-brk count.js");
   await see(space, "main", "9229");
-  await (await see(editor, ".view-line", "console.log")).click();
+  await point(editor, ".view-line", "console.log");
   await press(editor, "F9");
   await see(editor, ".codicon-debug-breakpoint");
   await press(editor, "F5");
   await see(editor, ".debug-variables .value.number", "20");
   await press(editor, "F5");
-  await (await see(editor, ".panel .action-label", "Terminal")).click();
+  await point(editor, ".panel .action-label", "Terminal");
   await see(editor, ".xterm-rows", "400 tiles");
 }
 
 /** @param {Page} editor */
 async function commit(editor) {
   await run(editor, "git commit --all");
-  await (await see(editor, ".view-line", "Please enter the commit message")).click();
+  await point(editor, ".view-line", "Please enter the commit message");
   await press(editor, "Control", "Home");
   await editor.keyboard.type("Change the title");
   await press(editor, "Control", "s");
   await see(editor, ".tab.active:not(.dirty)", "COMMIT_EDITMSG");
-  await (await see(editor, ".tab.active .codicon-close")).click();
+  await point(editor, ".tab.active .codicon-close");
   await see(editor, ".xterm-rows", "1 file changed");
   assert.equal(await sh("knot space exec mosaic -- git log -1 --format=%s"), "Change the title");
 }
@@ -148,6 +149,7 @@ async function nextStop() {
 async function picture(page, name) {
   if (!pictures) return;
   await page.bringToFront();
+  await until("the end of all transitions", () => page.evaluate(() => !document.getAnimations().some((one) => one instanceof CSSTransition)));
   await page.screenshot({ path: `${home}/${name}.png` });
   await sh(`pngquant --force --nofs --strip --output '${pictures}/${name}.png' ~/${name}.png`);
 }
@@ -155,8 +157,9 @@ async function picture(page, name) {
 /** Shows two windows side by side. @param {Page} editor @param {Page} app */
 async function pictureOfBoth(editor, app) {
   if (!pictures) return;
-  // Hide the messages and the side bar.
+  // Hide the terminal's size, the messages and the side bar.
   await editor.bringToFront();
+  await editor.addStyleTag({ content: ".terminal-resize-overlay { display: none }" });
   await press(editor, "Escape");
   await press(editor, "Control", "b");
   let html = "<body style='margin: 0; padding: 2px; display: flex; gap: 6px; background: #889'>";
