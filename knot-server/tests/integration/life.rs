@@ -80,8 +80,12 @@ struct Failure {
     violation: String,
 }
 
-/// Plays a story on a new cluster, with or without its end. Returns the steps that had an effect.
-fn play(story: &Story, (ports, engine): Ground<'_>, has_end: bool) -> Result<Story, Failure> {
+/// Plays a story on a new cluster, with or without its end. Returns the steps that had an effect, and all in sentences.
+fn play(
+    story: &Story,
+    (ports, engine): Ground<'_>,
+    has_end: bool,
+) -> Result<(Story, Vec<String>), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut stage = Box::pin(Stage::new(ports, engine, story.has_store())).await;
@@ -99,7 +103,7 @@ fn play(story: &Story, (ports, engine): Ground<'_>, has_end: bool) -> Result<Sto
             if has_end { Box::pin(stage.finish()).await } else { Ok(()) }
         };
         match result.await {
-            Ok(()) => Ok(effective),
+            Ok(()) => Ok((effective, stage.told)),
             Err(violation) => Err(Failure {
                 story: played,
                 effective,
@@ -139,9 +143,9 @@ fn number(variable: &str) -> Option<u64> {
 fn take_tour(tour: &str, engine: Option<&Engine>) {
     let tour: Story = tour.parse().unwrap();
     budget::take_servers(3);
-    let effective = play(&tour, (Ports::new(), engine), true);
-    let effective = effective.unwrap_or_else(|failure| panic!("{}", describe(&failure)));
-    assert_eq!(effective.to_string(), tour.to_string());
+    let played = play(&tour, (Ports::new(), engine), true);
+    let (effective, told) = played.unwrap_or_else(|failure| panic!("{}", describe(&failure)));
+    assert_eq!(effective.to_string(), tour.to_string(), "{}", told.join("\n"));
 }
 
 fn play_stories(engine: Option<&Engine>) {
@@ -159,7 +163,9 @@ fn play_stories(engine: Option<&Engine>) {
         let loses_disks = engine.is_none() && seed % 4 == 3;
         let story = if loses_disks { Story::with_keepers(seed) } else { Story::random(seed) };
         match play(&story, ground, true) {
-            Ok(effective) => println!("seed {seed}: {} steps had an effect", effective.0.len()),
+            Ok((effective, _)) => {
+                println!("seed {seed}: {} steps had an effect", effective.0.len())
+            }
             Err(failure) => {
                 println!("seed {seed} fails: {}", describe(&failure));
                 panic!("seed {seed}, shortened: {}", describe(&shrink(failure, ground)));
@@ -193,7 +199,11 @@ fn a_tour_with_lost_disks() {
 #[test]
 #[ignore = "slow"]
 fn a_space_that_is_deleted_at_once_gets_a_keeper_first() {
-    take_tour("UseKeepers Create Write Copy Delete:space=1 Undelete BackUp:space=1", None);
+    // The start waits for the keeper's files. Until they arrive, a backup is refused.
+    take_tour(
+        "UseKeepers Create Write Copy Delete:space=1 Undelete Start:space=1 BackUp:space=1",
+        None,
+    );
 }
 
 #[test]
