@@ -271,10 +271,13 @@ fn tokens_can_be_listed_and_deleted_by_older_servers() {
     });
     let limits = json!({"templates": ["sandbox"], "repositories": [url], "push": ["bot/*"]});
     for n in [0, 1] {
-        for wanted in [json!({"name": "plain"}), json!({"name": "bot", "confined": limits})] {
+        for wanted in [
+            json!({"name": "plain", "scopes": ["all"]}),
+            json!({"name": "bot", "confined": limits}),
+        ] {
             let token = cluster.post(2, "/me/tokens", wanted).ok();
             let id = token["id"].as_str().unwrap();
-            let lists = |n| cluster.get(n, "/me/tokens").ok().to_string().contains(id);
+            let lists = |n| cluster.get(n, "/me/credentials").ok().to_string().contains(id);
             eventually("the older server to list the token", || lists(n).then_some(()));
             let deleted = cluster.block_on(cluster.admin(n).delete(&format!("/me/tokens/{id}")));
             assert!(deleted.status.is_success(), "{}", deleted.text);
