@@ -90,9 +90,15 @@ pub(super) async fn run(
     });
     let mut incoming = Frames::new(receive);
     loop {
+        let turn = shared.linking.lock().await;
+        // A replaced connection is closed. It would take its successor's place, and then leave the peer unlinked.
+        if connection.close_reason().is_some() {
+            return Ok(());
+        }
         let Ok(link) = shared.replica.link(peer, Box::new(outbox.clone())).await else {
             return Ok(());
         };
+        drop(turn);
         let end = tokio::select! {
             biased;
             result = &mut streams => End::Closed(result),

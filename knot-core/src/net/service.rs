@@ -171,6 +171,7 @@ impl Service {
             removed: Arc::new(removed),
             cluster_status: Arc::default(),
             refused_by: Arc::default(),
+            linking: Arc::default(),
             terms: Arc::default(),
             stop,
             release,

@@ -64,6 +64,8 @@ pub(super) struct Shared {
     pub(super) key_registry: Arc<KeyRegistry>,
     pub(super) strangers: Arc<Strangers>,
     pub(super) links: PeerLinks,
+    /// Held while a connection is linked to the replica, so that a replaced one never comes last.
+    pub(super) linking: Arc<tokio::sync::Mutex<()>>,
     pub(super) agents: Agents,
     pub(super) observers: Observers,
     pub(super) enrolling: Enrolling,
