@@ -115,14 +115,14 @@ async fn add_repository(git: &Git, repository: &Path, work: &mut Work) -> Option
 
 /// Counts the commits of branches and of these heads that no remote is known to have.
 async fn count_unpushed(git: &Git, repository: &Path, heads: &str) -> Option<u16> {
-    // No remote branch has the commits of a pull request.
-    let fetched = if has_fetched_locally(repository) { "" } else { "FETCH_HEAD" };
+    let is_submodule = repository.join(".git").is_file();
+    // No remote branch has the commits of a pull request. In a submodule, the reflog shows them instead.
+    let fetched = if is_submodule || has_fetched_locally(repository) { "" } else { "FETCH_HEAD" };
     // A repository without commits has no `HEAD`.
     let commits = format!(
         "rev-list --max-count=65535 --ignore-missing HEAD {heads} --branches --not --remotes {fetched}"
     );
     let count = count_lines(git, repository, &commits).await?;
-    let is_submodule = repository.join(".git").is_file();
     // Their commits are in other reflogs.
     let has_worktrees = heads.contains(' ');
     if count == 0 || !is_submodule || has_worktrees {

@@ -276,6 +276,8 @@ async fn the_work_in_all_worktrees_and_submodules_is_counted() {
         git checkout -q -b side; git commit -q --allow-empty -m side; git checkout -q HEAD~
         echo more >>file; git stash -q; touch new");
     assert_eq!(work(&link).await, (3, 3, 1));
+    space.sh("git -C library/inner fetch -q . side");
+    assert_eq!(work(&link).await, (3, 3, 1));
 }
 
 /// Returns the numbers of uncommitted files, unpushed commits and stashes.
