@@ -1,5 +1,6 @@
 //! What a user's roles and groups grant now. Requests check it, and so does each use of a secret.
 
+pub mod principal;
 pub mod roles;
 
 use std::collections::BTreeSet;

@@ -213,14 +213,22 @@ async fn delete(
     spaces_to: Option<&str>,
 ) -> Result<(), Failure> {
     let target = routes::DELETE_USER.at([name]);
+    let mut confined = Vec::new();
     let deleted = match spaces_to {
         Some(user) => {
+            confined = confined_spaces(client, name).await;
             let query = [("spaces_to", user)];
             client.query::<Value>(&target, &query).await.map(drop)
         }
         None => client.delete(&target).await,
     };
     deleted.map_err(|failure| failure.with_hint("user_in_use", "add --spaces-to USER"))?;
+    for space in confined.iter().map(|space| clean(space)) {
+        eprintln!(
+            "knot: the token's commands in {space} end, and its journal is withheld from the new owner; \
+             the space stays confined until `knot space take-over {space}`"
+        );
+    }
     let result = json!({ "name": name, "state": "gone", "spaces_to": spaces_to });
     context.output.show(&result, |_| {
         let name = clean(name);
@@ -229,6 +237,16 @@ async fn delete(
             None => format!("Deleted {name}\n"),
         }
     })
+}
+
+/// Returns the names of a user's confined spaces, as far as the caller may see them.
+async fn confined_spaces(client: &Client, user: &str) -> Vec<String> {
+    let all = client.get::<knot_api::Spaces>(&routes::LIST_SPACES.at([])).await;
+    let all = all.into_iter().flat_map(|all| all.value.spaces);
+    all.filter(|space| space.confined_to.is_some())
+        .filter(|space| space.owner.eq_ignore_ascii_case(user) || space.owner_id == user)
+        .map(|space| space.name)
+        .collect()
 }
 
 async fn list(context: &Context, client: &Client) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ pub mod inside;
 pub(crate) mod kept;
 pub mod lifecycle;
 pub mod lifetime;
+pub mod new_names;
 mod newer_work;
 pub mod nodes;
 pub mod order;

@@ -16,6 +16,7 @@ use knot_server_http::{
 };
 use knot_server_monitoring::health::span;
 use knot_server_rules::spaces::{
+    new_names,
     quota::Quota,
     repository::{self, Source},
 };
@@ -186,7 +187,7 @@ fn restrict(
     all: &mut Vec<(Doc<model::Template>, TemplateChoice)>,
     source: Source,
 ) -> Result<Source, Problem> {
-    let name = repository::free_name(&Lookup::new(app), caller.user, &source.url);
+    let name = new_names::for_repository(app, caller, &source.url);
     let allowed =
         repository::templates(app, caller, &source.url).into_iter().filter_map(|template| {
             let (_, choice) = all.iter().find(|(other, _)| other.id() == template.id())?;

@@ -1,24 +1,12 @@
-//! Finds the token of a confined space, and checks whether a template can confine it.
+//! Checks whether a template can confine a space.
 
-use knot_core::{
-    clock::Timestamp,
-    model::{Space, Template, Token},
-    replica::{Doc, Replica},
-};
+use knot_core::model::Template;
 use knot_templates::{
     powers::{self, Power, Request},
     rules::Violation,
 };
 
 use crate::drivers::Platform;
-
-/// Returns the token of a confined space, unless it has ended or the space has another owner.
-pub(crate) fn token_of(replica: &Replica, space: &Space) -> Option<Doc<Token>> {
-    let (token, owner) = (replica.get(space.confined_to?)?, replica.get(space.owner())?);
-    let is_valid =
-        token.basis == owner.basis() && token.expires.is_none_or(|at| Timestamp::now() < at);
-    (is_valid && token.user == owner.id()).then_some(token)
-}
 
 /// Returns the field with which the spaces of a template could reach other spaces of their owner.
 pub(crate) fn violation(template: &Template) -> Option<Violation> {

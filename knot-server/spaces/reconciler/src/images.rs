@@ -2,11 +2,8 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use knot_core::{
-    clock::Timestamp,
-    id::Id,
-    model::{Space, User},
-};
+use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_rights::principal::Principal;
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
@@ -18,7 +15,7 @@ use crate::{
 
 /// The beginning of the short names of a space's images.
 const SPACE: &str = "space-";
-/// The beginning of the short names of results that several spaces of a user can share.
+/// The beginning of the short names of results that several spaces of a principal can share.
 const CACHE: &str = "cache:";
 /// Maximum number of those on an engine.
 const MAX_CACHED: usize = 64;
@@ -41,9 +38,10 @@ pub(crate) fn is_built_for(image: &OwnImage, space: Id<Space>) -> bool {
     space_of(image) == Some(space)
 }
 
-/// Returns the short name of the result of a build. Users share none: each controls its own network.
-pub(crate) fn of_inputs(owner: Id<User>, inputs: &[u8]) -> String {
-    let hash = Sha256::new().chain_update(owner.uuid().as_bytes()).chain_update(inputs).finalize();
+/// Returns the short name of the result of a build. Principals share none: each controls its own network.
+pub(crate) fn of_inputs(space: &Space, inputs: &[u8]) -> String {
+    let key = Principal::of(space).key();
+    let hash = Sha256::new().chain_update(key.as_bytes()).chain_update(inputs).finalize();
     let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
 }
@@ -166,8 +164,14 @@ mod tests {
     }
 
     #[test]
-    fn users_share_no_result() {
-        let [ada, bo] = [1, 2].map(|n| Id::from_uuid(Uuid::from_u128(n)));
-        assert_ne!(of_inputs(ada, b"same"), of_inputs(bo, b"same"));
+    fn principals_share_no_result() {
+        let name = |user, token: Option<u128>| {
+            let confined_to = token.map(|n| Id::from_uuid(Uuid::from_u128(n)));
+            let mut space = Space { confined_to, ..Space::default() };
+            space.ownership.user = Id::from_uuid(Uuid::from_u128(user));
+            of_inputs(&space, b"same")
+        };
+        let names = [name(1, None), name(2, None), name(1, Some(3)), name(1, Some(4))];
+        assert_eq!(std::collections::BTreeSet::from(names).len(), 4);
     }
 }

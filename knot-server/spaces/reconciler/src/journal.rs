@@ -4,29 +4,22 @@
 //! the disk: a line is queued, and another thread masks and appends it.
 
 mod line;
+mod mask;
 mod store;
 
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
-use knot_core::{
-    agent::gate_events::Event,
-    id::Id,
-    model::{Secret, SecretKind, Space},
-    replica::Doc,
-    secrets::Keyring,
-};
-use knot_input::repository::Url;
+use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-pub use self::line::{Kind, Line, MAX_RAW_TEXT, quote};
 use self::store::Store;
-use crate::{
-    mask::Mask,
-    resolved_template::secret_values,
-    secrets::{git::Recorder, granted_values, in_scope},
+pub use self::{
+    line::{Kind, Line, MAX_RAW_TEXT, quote},
+    mask::masked,
 };
+use crate::secrets::git::Recorder;
 
 /// An upper bound for one server's lines about a space as JSON, in bytes.
 pub const MAX_SIZE: u64 = 8 << 20;
@@ -118,8 +111,7 @@ impl Inner {
         let queue = std::mem::take(&mut *self.queue.lock());
         for (id, lines) in queue {
             let Some(space) = replica.get(id).or_else(|| replica.deleted(id)) else { continue };
-            // A deleted token grants nothing, but its last lines may have a secret. No token can read the result.
-            let mask = mask_of(&self.keyring, &space, values_in_scope(&self.keyring, &space));
+            let mask = mask::of(&self.keyring, &space);
             for mut line in lines {
                 (line.text, line.detail) = (mask.text(&line.text), mask.text(&line.detail));
                 line.shorten(line::MAX_TEXT);
@@ -127,33 +119,4 @@ impl Inner {
             }
         }
     }
-}
-
-/// Replaces the secrets that a space gets now in the output of one of its programs.
-pub fn masked(keyring: &Keyring, space: &Doc<Space>, output: &[u8]) -> String {
-    let kinds = [SecretKind::Token, SecretKind::Variable];
-    let values = kinds.map(|kind| granted_values(keyring, space, kind)).concat();
-    mask_of(keyring, space, values).text(&String::from_utf8_lossy(output))
-}
-
-/// Returns the values of all secrets whose scope covers a space, whether or not the space gets them.
-fn values_in_scope(keyring: &Keyring, space: &Space) -> Vec<String> {
-    let url = space.repository.as_ref().and_then(|repository| Url::parse(&repository.url).ok());
-    let secrets = in_scope(keyring.replica(), space.owner(), space.template, url.as_ref());
-    let opened =
-        secrets.iter().filter_map(|one| keyring.open(Secret::location(one.id()), &one.value).ok());
-    opened.filter_map(|value| value.expose_text().map(str::to_owned)).collect()
-}
-
-/// Returns the mask for these values and for those of the template.
-fn mask_of(keyring: &Keyring, space: &Doc<Space>, mut values: Vec<String>) -> Mask {
-    if let Some(template) = keyring.replica().get(space.template) {
-        values.extend(secret_values(keyring, space, &template));
-    }
-    let mut mask = Mask::default();
-    for value in values.iter().flat_map(|value| value.lines()) {
-        mask.add_whole(value);
-        mask.add_whole(&line::escape(value));
-    }
-    mask
 }

@@ -18,14 +18,15 @@ use knot_core::{
     replica::Doc,
     secrets::{Keyring, Plaintext},
 };
+use knot_rights::principal::token_of;
 
-pub(crate) use self::requests::serve_builder;
 pub use self::{
     repairs::remove_ended_consents,
     requests::{RequestRate, answer, serve, serve_with},
     scope::{Holder, Reach, in_scope, is_void},
 };
-use crate::{confinement, drivers::RegistryAuth};
+pub(crate) use self::{requests::serve_builder, scope::ever_given};
+use crate::drivers::RegistryAuth;
 
 /// Maximum size of all variables of a space together, in bytes. With more, it might not start.
 pub const MAX_VARIABLES_SIZE: usize = 48 << 10;
@@ -81,11 +82,11 @@ pub fn grants(keyring: &Keyring, space: &Doc<Space>, template: &Template) -> Gra
     }
     let owner = replica.get(space.owner());
     let owner: Option<&User> = owner.as_deref();
-    let gets_dotfiles = space.confined_to.is_none()
-        || confinement::token_of(replica, space).is_some_and(|token| token.dotfiles);
+    let gets_dotfiles =
+        space.confined_to.is_none() || token_of(replica, space).is_some_and(|token| token.dotfiles);
     grants.dotfiles =
         owner.and_then(User::valid_dotfiles).filter(|_| gets_dotfiles).map(str::to_owned);
-    let gated: Vec<String> = confinement::token_of(replica, space)
+    let gated: Vec<String> = token_of(replica, space)
         .map(|token| token.repositories.keys().cloned().collect())
         .unwrap_or_default();
     let mut name = owner.map(User::author_name).unwrap_or_default();

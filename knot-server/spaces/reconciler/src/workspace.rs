@@ -249,7 +249,7 @@ impl<'a> Setup<'a> {
     }
 
     async fn wait_for_turn(&self) -> Turn {
-        let mut turn = Box::pin(self.context.builds.turn(self.space.owner()));
+        let mut turn = Box::pin(self.context.builds.turn(self.space));
         if let Some(turn) = (&mut turn).now_or_never() {
             return turn;
         }

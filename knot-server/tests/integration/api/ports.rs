@@ -45,6 +45,7 @@ mod enter;
 mod http_rules;
 mod limits;
 mod names;
+mod principals;
 mod proxy;
 mod start;
 
@@ -72,6 +73,11 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
+        Self::start_at("127.0.0.1", DOMAIN).await
+    }
+
+    /// Starts it with a host for knot's pages, and a domain for the ports.
+    async fn start_at(host: &str, domain: &str) -> Self {
         let server = std::sync::Arc::new(start_server().await);
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (main, by_path, program) = (listen().await, listen().await, listen().await);
@@ -79,9 +85,9 @@ impl Fixture {
         let (address, path_address) = (address_of(&main), address_of(&by_path));
         let program_port = address_of(&program).port();
         server.app.open_ports(PortSettings {
-            domain: Some(DOMAIN.to_owned()),
+            domain: Some(domain.to_owned()),
             url: Some(format!("http://{path_address}")),
-            main: format!("http://{address}"),
+            main: format!("http://{host}:{}", address.port()),
         });
         let routes_with_ports = ports::router(&server.app, router(server.app.clone()));
         tokio::spawn(serve(main, routes_with_ports, server.stop.clone()));

@@ -422,3 +422,25 @@ async fn the_expiry_of_a_token_and_a_take_over_kill_its_commands() {
         tokio::join!(root.post("/spaces/web/take-over", json!({})), confirm_the_kill(&server));
     taken.ok();
 }
+
+#[tokio::test]
+async fn every_end_of_an_account_kills_the_commands_of_its_tokens() {
+    for end in ["disable", "reset", "delete"] {
+        let (server, root, ..) = server_with_confined_space().await;
+        let cleo = server.create_user("cleo").await;
+        let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
+        let token = cleo.post("/me/tokens", wanted).await.ok();
+        let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..cleo };
+        let id = bot.create_space("job", "box").await;
+        bot.post("/spaces/job/start", json!({})).await.ok();
+        let home = tokio::spawn(lapsed::follow(server.app.clone()));
+        let ended = match end {
+            "delete" => root.delete("/users/cleo?spaces_to=root").await,
+            _ => root.post(&format!("/users/cleo/{end}"), json!({})).await,
+        };
+        assert!(ended.status.is_success(), "{end}: {}", ended.text);
+        confirm_the_kill(&server).await;
+        home.abort();
+        assert!(server.space(&id).confined_to.is_some(), "{end}: the distrust stays");
+    }
+}

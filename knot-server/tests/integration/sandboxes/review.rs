@@ -9,14 +9,14 @@ use knot_core::{
     replica::Batch,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use knot_reconciler::journal::Journals;
+use knot_reconciler::journal::{Journals, masked};
 use knot_test_support::{commands::describe, wait::eventually};
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::world::{ENTRANCE, HOME, World};
 use crate::{
-    api::fixture::{fetch, start_server, within},
+    api::fixture::{HttpResponse, fetch, start_server, within},
     machine::fixture::output,
 };
 
@@ -103,6 +103,32 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     assert!(page.contains(&path) && !page.contains(&format!("{plain}/review")), "{page}");
     root.post("/spaces/box/undelete", json!({})).await.ok();
     assert_eq!(commands_of("box").await[0]["exit_code"], 3);
+}
+
+#[tokio::test]
+async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    root.apply("name: sandbox\nplatform: docker\nimage: x\n").await.ok();
+    let secret = json!({"name": "KEY", "kind": "variable", "value": "first-value", "scope": ["*"]});
+    anna.post("/me/secrets", secret).await.ok();
+    let token = json!({"name": "bot", "confined": {"templates": ["sandbox"], "secrets": ["KEY"]}});
+    let token = anna.post("/me/tokens", token).await.ok();
+    let mut bot = anna.clone();
+    bot.token = token["secret"].as_str().map(str::to_owned);
+    let id = bot.create_space("box", "sandbox").await.parse().unwrap();
+    let check = async |response: HttpResponse, after: &str| {
+        assert!(response.status.is_success(), "{after}: {}", response.text);
+        let space = server.replica.get::<Space>(id).unwrap();
+        let diff = masked(server.app.keys.keyring(), &space, b"+KEY=first-value").await;
+        assert_eq!(diff, "+KEY=***", "after {after}");
+    };
+    let token = format!("/me/tokens/{}", token["id"].as_str().unwrap());
+    check(anna.delete(&token).await, "the deletion of the token").await;
+    check(anna.patch("/me/secrets/KEY", json!({"value": "second-value"})).await, "a change").await;
+    check(anna.patch("/me/secrets/KEY", json!({"scope": []})).await, "a smaller scope").await;
+    check(anna.delete("/me/secrets/KEY").await, "the deletion of the secret").await;
+    check(root.post("/users/anna/disable", json!({})).await, "the end of the account").await;
 }
 
 #[test]

@@ -68,6 +68,33 @@ async fn confined_neighbour() {
 }
 
 #[tokio::test]
+async fn a_token_gets_no_name_that_its_owner_has_used_but_keeps_its_own() {
+    let server = start_server().await;
+    let (anna, root) = (anna(&server).await, server.root().await);
+    let file = format!("{SANDBOX}repositories: ['*']\n");
+    root.apply(&file).await.ok();
+    let bot = bot(&anna, "bot", json!({})).await;
+    anna.create_space("web", "sandbox").await;
+    anna.patch("/spaces/web", json!({"name": "intranet"})).await.ok();
+    root.create_space("shared", "sandbox").await;
+    root.post("/spaces/shared/shares", json!({"user": "anna"})).await.ok();
+    for name in ["web", "intranet", "shared"] {
+        let refused = bot.post("/spaces", json!({"name": name, "template": "sandbox"})).await;
+        let expected =
+            format!("the name {name} is not available to your token: choose another name");
+        assert_eq!(refused.problem("name_taken")["detail"], expected);
+    }
+    let of_repository = json!({"repository": {"url": "https://git.example/team/web"}});
+    assert_eq!(bot.post("/spaces", of_repository).await.ok()["name"], "web-2");
+
+    // A job can use one name again, also with a new token.
+    let id = bot.create_space("job", "sandbox").await;
+    assert!(bot.delete(&format!("/spaces/{id}")).await.status.is_success());
+    self::bot(&anna, "next", json!({})).await.create_space("job", "sandbox").await;
+    anna.create_space("web", "sandbox").await;
+}
+
+#[tokio::test]
 async fn the_token_of_an_admin_is_as_confined_as_any_other() {
     let server = start_server().await;
     let anna = anna(&server).await;

@@ -46,9 +46,15 @@ pub(super) async fn of(
         // The mask would miss a secret in an incomplete line.
         output.truncate(output.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
     }
-    let mask = |bytes: &[u8]| masked(app.keys.keyring(), space, bytes);
-    let diff = (problem.is_none() || !output.is_empty()).then(|| mask(&output));
-    (diff, problem.map(|why| mask(why.as_bytes())))
+    let keyring = app.keys.keyring();
+    let diff = masked(keyring, space, &output).await;
+    match problem {
+        None => (Some(diff), None),
+        Some(why) => {
+            let why = masked(keyring, space, why.as_bytes()).await;
+            (Some(diff).filter(|diff| !diff.is_empty()), Some(why))
+        }
+    }
 }
 
 async fn run(

@@ -78,7 +78,12 @@ pub async fn edit(
         for (name, port) in wanted.alt_names.unwrap_or_default() {
             match port {
                 Some(port) => edit.put(Space::alt_names, &name, u64::from(port)),
-                None => edit.remove_entry(Space::alt_names, &name),
+                None => {
+                    if edit.alt_names.contains_key(&name) {
+                        former_names::record(edit, &name);
+                    }
+                    edit.remove_entry(Space::alt_names, &name);
+                }
             }
         }
         if let Some(depends_on) = depends_on {

@@ -1,5 +1,7 @@
 //! The names that a space has had. Links still have them, and so does the environment of a running space.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     clock::Timestamp,
     id::Id,
@@ -24,6 +26,22 @@ pub(super) fn record(edit: &mut Edit<'_, Space>, name: &str) {
     }
     let entry = entry(edit.owner(), name);
     edit.insert(Space::former_names, &entry);
+}
+
+/// Returns the former names that a space had under an owner.
+pub(super) fn under(space: &Space, owner: Id<User>) -> impl Iterator<Item = &str> {
+    let prefix = entry(owner, "");
+    space.former_names.iter().filter_map(move |one| one.strip_prefix(&prefix))
+}
+
+/// Returns the spaces that had any former name under an owner.
+pub(super) fn once_of(replica: &Replica, owner: Id<User>) -> Vec<Doc<Space>> {
+    let index = replica.shared_index(|space: &Doc<Space>| {
+        let owners =
+            space.former_names.iter().filter_map(|one| one.split_once('/')?.0.parse().ok());
+        BTreeSet::<Id<User>>::from_iter(owners)
+    });
+    index.key(owner).take(usize::MAX).docs
 }
 
 /// Returns the spaces that had this name under a user called `owner`, who may have been deleted or undeleted since.

@@ -32,7 +32,7 @@ use knot_templates::template_file::notation::is_sealed;
 use uuid::Uuid;
 
 use super::{
-    confined, copies, lifetime, parameters, place,
+    confined, copies, lifetime, new_names, parameters, place,
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
@@ -149,13 +149,7 @@ pub(super) async fn create_with(
     let variables = resolved_template::variables_token(&app.replica, &template);
     let placement = {
         let lookup = Lookup::new(app);
-        if lookup.is_taken(caller.user, &wanted.name, None) {
-            return Err(Problem::new(
-                Code::NameTaken,
-                format!("you already have a space named {}: choose another name", wanted.name),
-            )
-            .of_field("name"));
-        }
+        new_names::check(app, caller, &wanted.name)?;
         let new = place::NewSpace { app, caller, id, template: &template, needed: &needed };
         match (&wanted.server, key) {
             (Some(server), _) => place::check_home(app, server, &needed)
@@ -248,7 +242,7 @@ async fn claim_name(
     let mut attempts = 1..MAX_NAME_ATTEMPTS;
     loop {
         if let Some(url) = namesake {
-            *name = repository::free_name(&Lookup::new(app), caller.user, url);
+            *name = new_names::for_repository(app, caller, url);
         }
         let claim = Claim::SpaceName(caller.user, name.clone());
         let count =

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use knot_core::{
     id::Id,
-    model::{Repository, Service, Space, SpaceStatus, Template, User},
+    model::{Repository, Service, Space, SpaceStatus, Template},
     names::MAX_NAME_LEN,
     replica::Doc,
 };
@@ -15,15 +15,12 @@ use knot_input::{
 };
 use knot_reconciler::{drivers::Platform, secrets::git::specificity};
 use knot_server_state::{
-    access::{Caller, Lookup, permissions},
+    access::{Caller, permissions},
     app::App,
     problem::{Code, Problem},
 };
 
 use super::place;
-
-/// The highest number that is tried to make a name unique.
-const MAX_NUMBER: usize = 9_999;
 
 /// A repository as a user has named it, in its canonical form.
 #[derive(Clone, Debug)]
@@ -140,15 +137,6 @@ pub(super) fn base_name(url: &Url) -> String {
     let name = if is_plain { joined } else { format!("repo-{joined}") };
     let name: String = name.chars().take(MAX_NAME_LEN - "-9999".len()).collect();
     name.trim_end_matches('-').to_owned()
-}
-
-/// Returns a name for a space of a repository that the user has not taken yet.
-pub fn free_name(lookup: &Lookup<'_>, user: Id<User>, url: &Url) -> String {
-    let base = base_name(url);
-    let numbered = (2..=MAX_NUMBER).map(|n| format!("{base}-{n}"));
-    let mut names = std::iter::once(base.clone()).chain(numbered);
-    let free = names.find(|name| !lookup.is_taken(user, name, None));
-    free.unwrap_or_else(|| base.clone())
 }
 
 /// Returns the mount points of the volumes that a space gets although its template does not list them,

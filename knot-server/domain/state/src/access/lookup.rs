@@ -89,12 +89,15 @@ impl<'a> Lookup<'a> {
             Ok(id) => id,
             Err(_) => {
                 let replica = &self.app.replica;
-                let found = match spaces::find(replica, caller.user, key, purpose) {
-                    Err(LookupError::NotFound(_)) => {
+                // The other spaces of its owner do not exist for a confined token, not even in an error.
+                let own = (!caller.is_confined())
+                    .then(|| spaces::find(replica, caller.user, key, purpose));
+                let found = match own {
+                    None | Some(Err(LookupError::NotFound(_))) => {
                         let may_see = |space: &model::Space| permissions::may_see(caller, space);
                         spaces::find_among(replica, key, purpose, may_see)
                     }
-                    found => found,
+                    Some(found) => found,
                 };
                 let id = found.map_err(|error| match error {
                     LookupError::NotFound(_) => self.not_found(caller, key),

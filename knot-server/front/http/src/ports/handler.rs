@@ -11,6 +11,7 @@ use axum::{
     },
     response::Response,
 };
+use knot_rights::principal::Principal;
 use knot_server_rules::spaces::continuation;
 use knot_server_state::{
     access::{Caller, may_enter},
@@ -157,7 +158,7 @@ impl Ports {
         // With the editor, a page of another port would get a terminal.
         let is_trusted = |page: &str| {
             resolved.port.number != editor::PORT
-                && origins::is_of_owner(app, settings, page, &resolved.space)
+                && origins::is_trusted(app, settings, page, &resolved.space)
         };
         let auth = match auth {
             RequestAuth::Pass(_) if !origins::is_allowed(&parts, &url.origin(), is_trusted) => {
@@ -193,10 +194,11 @@ impl Ports {
         let client = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| {
             client_address(peer.ip(), &parts.headers, &app.trusted_proxies)
         });
-        // Spaces that are served by path share a host. Only the owner's own space gets an ordinary
+        // Spaces that are served by path share a host. Only the caller's own code gets an ordinary
         // page there.
         let sandboxed = target.prefix.is_some()
-            && caller.is_none_or(|caller| caller.user != resolved.space.owner());
+            && caller.map(|caller| Principal::User(caller.user))
+                != Some(Principal::of(&resolved.space));
         let from = ForwardedInfo {
             host: &url.authority,
             https: url.https,

@@ -5,6 +5,7 @@ use axum::http::{
     request::Parts,
 };
 use knot_core::model::Space;
+use knot_rights::principal::reaches;
 use knot_server_state::app::{
     App, PortSettings,
     ports::address::{Address, below},
@@ -16,13 +17,13 @@ fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
     parts.headers.get(name)?.to_str().ok()
 }
 
-/// Returns whether an origin or a URL is that of a port of a space with the same owner.
-pub(super) fn is_of_owner(app: &App, settings: &PortSettings, page: &str, space: &Space) -> bool {
+/// Returns whether an origin or a URL is that of a port whose space [`reaches`] this one.
+pub(super) fn is_trusted(app: &App, settings: &PortSettings, page: &str, space: &Space) -> bool {
     let Some(domain) = &settings.domain else { return false };
     let authority = page.split_once("://").and_then(|(_, rest)| rest.split('/').next());
     let address = authority.and_then(|authority| below(authority, domain)).and_then(Address::parse);
     let other = address.and_then(|address| find(app, &address));
-    other.is_some_and(|(other, _)| other.owner() == space.owner())
+    other.is_some_and(|(other, _)| reaches(&other, space))
 }
 
 /// Returns whether a page of another port loads a script, a style or an image. Such a request follows redirects.

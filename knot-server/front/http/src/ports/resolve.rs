@@ -7,7 +7,10 @@ use knot_core::{
     names::Purpose,
     replica::{Doc, Replica},
 };
-use knot_rights::grants_hold;
+use knot_rights::{
+    grants_hold,
+    principal::{Principal, reaches},
+};
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup, TurnedOff, may_enter},
     app::{
@@ -75,11 +78,11 @@ pub(crate) fn may_open(
     }
 }
 
-/// Whether ports of one space may be forwarded to another: only if the owner of `from` may also use
-/// `to`, and `from` is not confined.
+/// Whether ports of one space may be forwarded to another: if it reaches that one, or if that one is
+/// shared with its principal.
 pub(crate) fn may_forward(app: &App, from: &Space, to: &Space) -> bool {
-    let is_shared = to.is_shared_with(from.owner()) && grants_hold(&app.replica, to);
-    from.confined_to.is_none() && (from.owner() == to.owner() || is_shared)
+    let is_shared = matches!(Principal::of(from), Principal::User(user) if to.is_shared_with(user));
+    reaches(from, to) || (is_shared && grants_hold(&app.replica, to))
 }
 
 impl Rules {

@@ -11,6 +11,7 @@ use knot_core::{
     },
     replica::Doc,
 };
+use knot_rights::principal::Principal;
 use uuid::Uuid;
 
 use super::last_run;
@@ -344,9 +345,9 @@ impl<'a> Storage<'a> {
         })
     }
 
-    /// Adds the space's owner and these trees to a specification.
+    /// Adds the space's principal and these trees to a specification.
     fn spec(&self, base: InstanceSpec, trees: &[&Location]) -> InstanceSpec {
-        let mut spec = InstanceSpec { user: Some(self.space.owner().uuid()), ..base };
+        let mut spec = InstanceSpec { user: Some(Principal::of(&self.space).key()), ..base };
         for tree in trees {
             match tree {
                 Location::Home(home) => spec.home = Some(home.clone()),

@@ -8,9 +8,7 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_input::repository::{self, Prefix, Url};
-use knot_rights::{grants_hold, may_use_template};
-
-use crate::confinement;
+use knot_rights::{grants_hold, may_use_template, principal::token_of};
 
 /// The user or the template that a secret belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,12 +95,7 @@ pub fn in_scope(
     if replica.get(template).is_some_and(|template| may_use_template(replica, user, &template)) {
         secrets.extend(Holder::Template(template).secrets(replica));
     }
-    secrets.retain(|secret| {
-        let covers = secret.repositories.contains("*")
-            || secret.templates.contains(&template)
-            || fit(secret).is_some();
-        covers && !is_void(replica, secret)
-    });
+    secrets.retain(|secret| covers(secret, template, url) && !is_void(replica, secret));
     secrets
         .sort_by_cached_key(|secret| (secret.owner.is_none(), Reverse((fit(secret), secret.id()))));
     secrets
@@ -116,14 +109,35 @@ pub(super) fn of_space(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
         secrets.retain(|secret| secret.owner.is_none());
     }
     if space.confined_to.is_some() {
-        let token =
-            confinement::token_of(replica, space).filter(|_| space.shared_with().next().is_none());
+        let token = token_of(replica, space).filter(|_| space.shared_with().next().is_none());
         let is_listed = |secret: &Doc<Secret>| {
             token.as_ref().is_some_and(|token| token.secrets.contains(&secret.id()))
         };
         secrets.retain(|secret| secret.owner.is_none() || is_listed(secret));
     }
     secrets
+}
+
+/// Returns the secrets whose values may be in the files of a space, whatever its rights are now. They include void and
+/// deleted secrets, and those that its token has listed.
+pub(crate) fn ever_given(replica: &Replica, space: &Space) -> Vec<Doc<Secret>> {
+    let holders = [Holder::User(space.owner()), Holder::Template(space.template)];
+    let mut secrets = replica.all_deleted::<Secret>();
+    secrets.retain(|secret| Holder::of(secret).is_some_and(|holder| holders.contains(&holder)));
+    secrets.extend(holders.iter().flat_map(|holder| holder.secrets(replica)));
+    let token = space.confined_to.and_then(|id| replica.get(id).or_else(|| replica.deleted(id)));
+    let url = url_of(space);
+    secrets.retain(|secret| {
+        covers(secret, space.template, url.as_ref())
+            || token.as_ref().is_some_and(|token| token.secrets.contains(&secret.id()))
+    });
+    secrets
+}
+
+fn covers(secret: &Secret, template: Id<Template>, url: Option<&Url>) -> bool {
+    secret.repositories.contains("*")
+        || secret.templates.contains(&template)
+        || url.is_some_and(|url| specificity(secret, url).is_some())
 }
 
 /// Returns the address of a space's repository.

@@ -10,6 +10,7 @@ use knot_core::{
     model::{Space, SpaceStatus, Stage, Tree},
     replica::{Doc, EditError},
 };
+use knot_rights::principal::reaches;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -77,12 +78,15 @@ async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Fa
     }
 }
 
-/// Returns the original, if the owner of the copy may have its files now.
+/// Returns the original, if the copy may have its files now.
 fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure> {
     let refuse = |why: &str| Err(Failure(format!("the original {why}")));
     match space.original.and_then(|id| context.replica.get(id)) {
         None => refuse("no longer exists"),
-        Some(original) if original.owner() != space.owner() => refuse("has another owner"),
+        Some(original) if !reaches(space, &original) => refuse(match space.confined_to {
+            Some(_) => "no longer belongs to the same confined token",
+            None => "has another owner",
+        }),
         Some(original) if original.placement.server != context.me => refuse("is on another server"),
         Some(original) => Ok(original.id()),
     }

@@ -113,7 +113,7 @@ impl Construction<'_> {
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
         let inputs = (&build.dockerfile, arguments, &build.target, ids, &context);
         let inputs = [serde_json::to_vec(&inputs)?, self.setup.outbound_inputs()].concat();
-        let short = images::of_inputs(self.setup.space.owner(), &inputs);
+        let short = images::of_inputs(self.setup.space, &inputs);
         if let Some(cached) = self.images.inspect(&self.images.own_name(&short)).await? {
             progress.line("an earlier build had the same inputs");
             return Ok(cached);

@@ -134,7 +134,7 @@ impl Construction<'_> {
         let inputs: Vec<_> = steps.iter().map(|step| (&step.digest, &step.environment)).collect();
         let mut inputs = serde_json::to_vec(&(&base, inputs))?;
         inputs.extend(setup.outbound_inputs());
-        let short = images::of_inputs(setup.space.owner(), &inputs);
+        let short = images::of_inputs(setup.space, &inputs);
         let name = images.own_name(&short);
         if let Some(cached) = images.inspect(&name).await? {
             progress.line("an earlier build had the same image and Features");

@@ -3,14 +3,19 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use knot_core::{id::Id, model::Space, replica::Replica};
+use knot_core::{
+    id::Id,
+    model::{Space, Token, User},
+    schema::Entity as _,
+};
 use knot_reconciler::indexes::Among;
+use knot_rights::principal::Standing;
 use knot_server_state::app::App;
-use tokio::time::sleep;
+use tokio::time::{Instant, timeout_at};
 
 use super::end_in;
 
-/// How often to check the tokens.
+/// How often to look for expired tokens, and to ask again. Any other end is noticed at once.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// How often to ask the agent of one space. An older agent never confirms.
 const MAX_ATTEMPTS: u32 = 20;
@@ -18,15 +23,23 @@ const MAX_ATTEMPTS: u32 = 20;
 /// Checks the spaces of this server for as long as the future is polled.
 pub async fn follow(app: App) {
     let mut attempts = BTreeMap::<Id<Space>, u32>::new();
+    let mut changes = app.replica.watch(&[User::KIND, Token::KIND]);
+    let mut next_round = Instant::now();
     loop {
+        timeout_at(next_round, changes.next()).await.ok();
+        let is_round = next_round <= Instant::now();
+        // One pass covers all changes so far.
+        while changes.try_next().is_some() {}
         let mut spaces = Among::Home(app.replica.me()).list(&app.replica);
-        spaces.retain(|space| has_lapsed(&app.replica, space));
+        spaces.retain(|space| matches!(Standing::of(&app.replica, space), Some(Standing::Ended)));
         let before = std::mem::take(&mut attempts);
         let (mut asked, mut answers) = (Vec::new(), Vec::new());
         for space in &spaces {
-            let attempt = before.get(&space.id()).map_or(1, |last| last.saturating_add(1));
+            let last = before.get(&space.id()).copied().unwrap_or(0);
+            let is_due = last < MAX_ATTEMPTS && (last == 0 || is_round);
+            let attempt = last + u32::from(is_due);
             attempts.insert(space.id(), attempt);
-            if attempt <= MAX_ATTEMPTS {
+            if is_due {
                 asked.push((space.id(), attempt));
                 answers.push(end_in(&app, space));
             }
@@ -39,15 +52,8 @@ pub async fn follow(app: App) {
                 tracing::warn!(%space, "the commands of an invalid token may still run: stop the space");
             }
         }
-        sleep(INTERVAL).await;
+        if is_round {
+            next_round = Instant::now() + INTERVAL;
+        }
     }
-}
-
-/// Returns whether the token of a space is known to be invalid. A missing document may still be on its way.
-fn has_lapsed(replica: &Replica, space: &Space) -> bool {
-    let Some(id) = space.confined_to else { return false };
-    let Some(token) = replica.get(id) else { return replica.tombstone(id).is_some() };
-    let user = replica.get(token.user);
-    user.is_some_and(|user| !user.disabled.is_empty() || user.basis() != token.basis)
-        || token.expires.is_some_and(|at| replica.has_passed(at, Duration::ZERO))
 }

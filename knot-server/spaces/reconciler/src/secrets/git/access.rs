@@ -10,14 +10,11 @@ use knot_core::{
     secrets::Keyring,
 };
 use knot_input::repository::{Prefix, Url};
-use knot_rights::{grants_hold, may_use_template};
+use knot_rights::{grants_hold, may_use_template, principal::token_of};
 
-use crate::{
-    confinement,
-    secrets::{
-        open,
-        scope::{self, Holder, Reach, is_void},
-    },
+use crate::secrets::{
+    open,
+    scope::{self, Holder, Reach, is_void},
 };
 
 /// The right to use one repository.
@@ -59,10 +56,8 @@ pub(crate) fn admit(
             "this space is no longer confined: restart it, so that git leaves the git gate",
         );
     }
-    let may_lend = replica.get(space.owner()).is_some_and(|owner| owner.disabled.is_empty())
-        && grants_hold(replica, &space)
-        && space.shared_with().next().is_none();
-    let token = confinement::token_of(replica, &space).filter(|_| may_lend).ok_or(
+    let may_lend = grants_hold(replica, &space) && space.shared_with().next().is_none();
+    let token = token_of(replica, &space).filter(|_| may_lend).ok_or(
         "the confined token of this space is no longer valid: its owner can continue with `knot space take-over`",
     )?;
     Ok((space, token))

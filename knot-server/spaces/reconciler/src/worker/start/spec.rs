@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use knot_core::{
     agent::{Launch, ServerAddress},
     generation::Generation,
-    id::Id,
     model::{Space, Template},
     net::{KeyPair, server_addresses},
     replica::Doc,
 };
+use knot_rights::principal::Principal;
 
 use crate::{
     desired_changes,
@@ -81,7 +81,7 @@ impl Worker {
             registry: template.registry.clone(),
             job: Some(template.job.clone()).filter(|job| !job.is_empty()),
             desired_change: desired_changes::newest(&self.context.replica, self.space).await,
-            user: Some(space.confined_to.map_or(space.owner().uuid(), Id::uuid)),
+            user: Some(Principal::of(space).key()),
             home: None,
             hosts: BTreeMap::new(),
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
