@@ -143,7 +143,7 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
         /templates/service/spaces /templates/service/history /templates/service/secrets
         /deleted /volumes /variables /servers /servers/knot-2 /write-policy /host-policy /activity
         /users /users/anna /groups /groups/team /roles /providers
-        /account /account/secrets /account/second-factor /manual /manual/pages /nowhere";
+        /account /account/secrets /account/second-factor /manual /manual/spaces /nowhere";
     inspector.visit(&cluster, pages).await;
     let consent = format!("/sign-in/command?name=knot&challenge={}", "0".repeat(64));
     inspector.visit(&cluster, &consent).await;

@@ -1,7 +1,7 @@
 //! Compares the files of a space at two moments. `cp` copies them, and rsync judges. It ignores holes, so Linux is
 //! asked for those.
 //!
-//! Each exception here has its row in "What a copy keeps" of `docs/src/volumes.md`.
+//! Each exception here has its row in "What a copy keeps" of `docs/src/guarantees.md`.
 
 use std::{
     fs::{self, File, FileType, Permissions},
@@ -157,7 +157,7 @@ fn holes(file: &Path) -> Vec<Range<u64>> {
 
 #[test]
 fn the_book_names_each_path_that_the_judge_skips() {
-    let book = include_str!("../../../../../docs/src/volumes.md");
+    let book = include_str!("../../../../../docs/src/guarantees.md");
     for path in FOREIGN {
         assert!(book.contains(&format!("`{path}`")), "{path}");
     }
