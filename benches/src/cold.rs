@@ -1,4 +1,8 @@
 //! An edit of a document that has left the cache, beside an edit of the same document in memory.
+//!
+//! 100 documents get 50 or 1,500 changes each. Each of three rounds creates 9,000 others, pauses
+//! for 4 s, and then edits each of the 100 twice. Neither time includes the later write of the
+//! suspended document.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,13 @@
-//! The gains and costs of keepers, on three servers with local spaces. `README.md` has the method.
+//! The gains and costs of keepers, on three servers with local spaces.
+//! `docs/src/benchmarks.md` has the method.
+//!
+//! The spaces run on the first server, and the client uses the second. Name a row to run it alone,
+//! and add numbers to replace its defaults:
+//!
+//! - `loss SPACES FILES SECONDS` needs ten minutes to include the merging of indexes.
+//! - `continue MEGABYTES FILES`
+//! - `build UNITS FILES ROUNDS` must span several checks for changes.
+//! - `idle SPACES FILES SECONDS` needs 3600 seconds to include the full check of every space.
 
 mod build;
 mod continuing;

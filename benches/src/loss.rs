@@ -2,6 +2,8 @@
 //!
 //! The home of the spaces and `sshd` are on one side of a wire. The gateway and the client are on the other. Needs
 //! Debian's vde2 and openssh-server.
+//!
+//! `wirefilter` damages packets if both directions are busy, so measure one direction at a time.
 
 use std::{
     io::{Read as _, Write as _},

@@ -1,4 +1,7 @@
 //! Spaces of a confined token with limited outgoing traffic, as a coding agent uses them through `knot mcp`.
+//!
+//! A space with `outgoing: none` and a space without a gate clone nine times, in turns, from
+//! `git http-backend` over plain HTTP.
 
 use std::{
     fs::{self, File},

@@ -1,4 +1,7 @@
 //! The disk space, the memory and the time of a start that erased documents still cost.
+//!
+//! Each leaves a tombstone, and records of its deletion and its erasure. Each further member that
+//! had the document adds a record. Nothing removes them.
 
 use std::{fs, time::Instant};
 

@@ -1,4 +1,9 @@
-//! The first load of a Vite app through a port, compared with `ssh -L` to OpenSSH's server. `README.md` has the method.
+//! The first load of a Vite app through a port, compared with `ssh -L` to OpenSSH's server.
+//! `docs/src/benchmarks.md` has the method.
+//!
+//! `knot-server/tests/integration/project/packages.sh` installs Vite. Each module imports up to ten
+//! others. One Vite serves both routes, which take turns. OpenSSH's client is already connected,
+//! and Chromium sends six requests at a time through it.
 
 use std::{
     path::Path,

@@ -1,6 +1,8 @@
 //! Starts a service again when it ends, as the first process of its container.
 //!
 //! An engine cannot do that: each start of a system needs new secrets, and Podman restarts without a pause.
+//!
+//! The home cannot do it either while it is down.
 
 use std::{
     ffi::OsString,

@@ -2,6 +2,10 @@
 //!
 //! The first start notes every entry of the image in a baseline. An entry that differs from that is a change.
 //! Without a baseline, all entries are.
+//!
+//! The baseline is `/.knot/baseline`, and `/.knot/origin` has the image's digest. In the tree of a
+//! system, a file `.knot-deleted` lists the deleted names of its directory, each followed by a zero
+//! byte. A user's file of that name gets the suffix `.escaped`.
 
 mod baseline;
 mod changes;

@@ -127,6 +127,16 @@ impl<E: Editable> Collection<E> {
     ///
     /// The history shows a seed without an author and a time.
     ///
+    /// Only in a `[LargestWins]` field does a larger seed beat an edit. Different seeds merge, so
+    /// keep a seed the same in all versions, and set new members with an edit:
+    ///
+    /// - A seed stores no defaults. If one leaves `admin` at `false` and another sets it, it is
+    ///   `true`, without a conflict. Two different values conflict only if neither is the default.
+    /// - Items of a list that differ in any member are different items. If you seed `[a, b]` and
+    ///   remove `a`, a late seed that sets a new member in both adds both again.
+    ///
+    /// Different seeds of a list keep the items of each, and equal items once.
+    ///
     /// # Errors
     /// The change cannot be stored.
     pub async fn seed(
@@ -141,6 +151,11 @@ impl<E: Editable> Collection<E> {
     /// do that at once.
     ///
     /// [`Edit::reset`]: crate::schema::Edit::reset
+    ///
+    /// Of several concurrent resets, one counts. It keeps the additions and items that its node has
+    /// not seen. Concurrent resets of a list to different values keep the items of each, except
+    /// those that one of them has replaced. Equal resets count once if their nodes have seen
+    /// equally many earlier resets. Otherwise the items can appear twice until the next reset.
     ///
     /// # Errors
     /// There is no such document, or the change cannot be stored.
@@ -199,6 +214,21 @@ impl<E: Editable> Collection<E> {
     /// Deletes a document, and removes its content and history from every node and observer that learns of this;
     /// see [`Replica::erase`]. The document can have been deleted already. This also erases all earlier
     /// documents of its natural key that this node knows of, however you name the document.
+    ///
+    /// `erase` returns once this node has overwritten the rows. Each member and observer does the
+    /// same when it learns of the erasure, and drops concurrent edits. Like an edit, an erasure is
+    /// lost with its only disk, unless you wait with `durable_on`. A type's retention period
+    /// ends up to a minute late, and counts only on nodes that declare the type.
+    ///
+    /// SQLite can keep stray copies of rows that it has moved, so an erasure also rewrites the
+    /// whole file. Edits wait meanwhile, and it needs memory and disk space of the file's size. A
+    /// node pauses twenty times as long as a rewrite took, and then serves all erasures of that
+    /// time with one; an idle node skips the pause after a rewrite of under 250 ms. An observer
+    /// rewrites its file after each deletion or withdrawn record; after a pause, with its next
+    /// update or its stop.
+    ///
+    /// Erasure does not reach undeleted copies that lack the key, or that this node has not
+    /// received yet. A restored member erases the document again once it reaches the others.
     ///
     /// # Errors
     /// This node has never known such a document, or the erasure cannot be stored.

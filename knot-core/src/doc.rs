@@ -17,6 +17,11 @@
 //! Layers are *cold* once every change that starts a layer above them names all their heads. Only a
 //! summary of them stays in memory (`base.rs`). A layer needs automerge only for its stored
 //! form, and for unusual changes (`plain_change.rs`).
+//!
+//! A layer is full with 2,000 changes, or with a dozen if the author had to replay the document for
+//! the edit. With more than two layers in memory, the next one opens early. An edit also opens a
+//! layer if it cannot build on the highest one: this version cannot apply a change there, or there
+//! are too many heads. So a document always stays editable.
 
 mod base;
 mod commit_message;

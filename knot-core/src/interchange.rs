@@ -28,6 +28,10 @@
 //! Every version of a type imports the export of any other, and gets what it would read in the document itself. For that, the
 //! message of the file's first change repeats the values in their stored form. A field that another program has changed since
 //! must fit the importing type.
+//!
+//! So removing a value from the file does not erase it. An export includes the fields of other
+//! versions in their stored form, so an unknown `f64` appears as text. A copy has only the fields
+//! of the importing version.
 
 mod export;
 mod ignored;

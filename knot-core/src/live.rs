@@ -5,6 +5,11 @@
 //! returns. So an entry is not a lock: several members can use one key, and readers see an entry of each.
 //!
 //! The [tutorial](crate::tutorial#live-entries) has an example.
+//!
+//! Readers may skip values, but always get the last one, and keys arrive in any order. A member
+//! that has just started may lack some entries. Give members that you add to the type
+//! `#[serde(default)]`. A version leaves out the entries that it cannot read, and counts them in
+//! `unreadable`. A guard's `update` after `remove` sets the entry again.
 
 mod entries;
 mod updates;

@@ -12,6 +12,19 @@
 //! server that is wrongly declared down learns of it and returns with a higher identity.
 //!
 //! `now` is the time since any fixed moment, the same for all calls.
+//!
+//! knot also adds what else foca lacks:
+//!
+//! - foca attaches no data to packets, so the root fingerprint precedes each one. In a cluster of n
+//!   servers, two of them exchange roots this way only every n/2 seconds. New updates do not wait
+//!   for that.
+//! - foca repeats no lost announcement. So each second, a server announces itself to linked peers
+//!   that foca does not list.
+//! - foca readmits no identity that was declared down. So a server takes a higher one then, and
+//!   also if it learns that it had a higher one before a restore.
+//! - foca neither rejects a truncated packet as a whole, nor checks its sender. So knot parses the
+//!   packet first, and checks its connection.
+//! - foca does not bound its timers, so `timers.rs` does.
 
 mod datagram;
 mod identity;

@@ -1,6 +1,34 @@
 //! knot's own document types, and the records that servers publish about them.
 //!
 //! Other programs can use these types, or declare their own with [`entity!`](crate::entity).
+//!
+//! # Adding a document type to knot
+//!
+//! 1. Declaration: declare the type with `entity!` in `knot-core/src/model`, with version 1. A kind
+//!    has at most 16 lower-case letters, digits and dashes.
+//! 2. Merge rules: mark every `Set` or `Map` that grants access `[RemovalWins]`. Otherwise a
+//!    concurrent edit can undo a revocation.
+//! 3. Schema: export the type from `knot-core/src/model.rs`, and add it to `schema()` there.
+//!    Without that, its merge rules do not apply.
+//! 4. Id: if two servers must create the same document, derive its id with `Id::from_natural_key`.
+//!    Include the number of deleted predecessors, as `Group::id_of` does, because a deleted id
+//!    cannot be used again.
+//! 5. Secrets: store them as `Sealed`, never as text. Every server keeps the complete history of a
+//!    document.
+//! 6. Observations: what one server measures or observes does not belong in a document. Publish it
+//!    with `Replica::publish_record`. Fields that you add to such a record later need
+//!    `#[serde(default)]`, because older servers do not send them.
+//! 7. Tests: test concurrent edits in `knot-core/tests`. If several fields must stay consistent,
+//!    write a simulation; the example `convergence_test` shows how.
+//! 8. Access: add API routes. If access to a space depends on the type, add it to `KINDS` in
+//!    `knot-server/domain/state/src/access/revocation.rs`, so that open connections end when it
+//!    changes. If pages must update by themselves, also add the type to the event stream, in
+//!    `knot-server/front/views/src/feed.rs`.
+//! 9. Undo: if a field ends access, or grants it without `[RemovalWins]`, give it a rule in
+//!    `knot-server/domain/rules/src/undo/fields.rs`. If the type should go back in time with the
+//!    cluster, add it to `undo/rewind.rs`.
+//!
+//! To change an existing type, add fields, never rename them, and increase the version.
 
 mod backups;
 mod cluster;

@@ -70,6 +70,9 @@ fn own_schema() -> Schema {
 /// # Ok(())
 /// # }
 /// ```
+///
+/// An index or a collection's `watch` does not keep the node running. A node starts on a full disk,
+/// while its reserve of 512 KiB lasts.
 #[derive(Clone, Debug)]
 pub struct Node {
     identity: Arc<Identity>,

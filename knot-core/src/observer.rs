@@ -37,6 +37,9 @@
 //!   larger than 64 MiB.
 //! - A member must declare each type with at least the merge rules that the observer declares. So
 //!   upgrade the members first.
+//! - An observer dials from any free UDP port, unless you pass it a socket.
+//! - An observer needs a new ticket if all members that it knows have left, moved or changed their
+//!   keys while it was away.
 //! - Documents arrive in any order, and states that were replaced quickly may be skipped.
 //! - An observer cannot tell that its member is cut off from the other members. That member also
 //!   serves a revoked ticket until it learns of the revocation.

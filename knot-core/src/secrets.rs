@@ -10,6 +10,10 @@
 //!
 //! The newest key is the one with the highest number, then the highest id. Each creator chooses a
 //! number above all that it knows.
+//!
+//! If a server lacks a key, another one wraps it for that server, after a random delay so that
+//! usually only one does. Each data key has an entry of about 110 bytes for each server, including
+//! removed ones.
 
 mod removal;
 mod sessions;

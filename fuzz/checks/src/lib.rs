@@ -10,6 +10,21 @@
 //! ```
 //!
 //! The first command writes the initial inputs to `fuzz/corpus`, then exits.
+//!
+//! The targets run without a sanitizer: knot has no unsafe code, so what is left to find are
+//! panics, hangs and excessive memory use. Corpora are not committed. All targets share one crate,
+//! because a second one would compile knot-core twice. `fuzz/all` fails if a target contains
+//! SQLite, which none of them calls. Keep the lock file of `fuzz` in step with the main one:
+//! `.ci/run` fails if a build changes either.
+//!
+//! The parsers of SCIM filters, syslog, GELF and the messages of observers are private modules of
+//! large crates. Their targets include these source files with `#[path]`, because depending on the
+//! server would compile its hundreds of crates again. So these files must import little from their
+//! own crates.
+//!
+//! To add a target, write its check in `checks/src/targets`, its seeds in `checks/src/seeds.rs`,
+//! and its line in `fuzz_targets`. List it in `checks/tests/checks/seeds.rs`, `Cargo.toml` and
+//! `all`.
 
 // The unit tests of included source files belong to their own crates.
 #![cfg(not(test))]

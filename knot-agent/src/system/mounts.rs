@@ -1,4 +1,6 @@
 //! Keeps a system's changes out from under its mounts, where their owner could neither see nor delete them.
+//!
+//! An empty volume takes the files at its path. Others move to `/.covered`.
 
 use std::{collections::BTreeSet, fs::File, io, path::Path};
 

@@ -1,4 +1,13 @@
 //! Named permissions, and the built-in roles that grant them.
+//!
+//! # Adding a permission
+//!
+//! 1. Declaration: add it to `permissions!`, and to the built-in roles that grant it. Roles and API
+//!    tokens store its name, so never rename it.
+//! 2. Use: return it in `Action::permission` or `SpaceAction::permission`.
+//! 3. Description: add it to `labels.html` and `roles.html` in `knot-server/front/web/templates`,
+//!    to the help text `PERMISSIONS` in `knot-server/cli/src`, and to the table in
+//!    `docs/src/accounts.md`.
 
 use std::{collections::BTreeSet, fmt, sync::LazyLock};
 

@@ -8,6 +8,10 @@
 //! it as `layer/registers.rs` does. A plain change is one that automerge itself could have written:
 //! it has the form that [`is_plain`] checks, continues the sequence numbers of its actor and the
 //! counters of its dependencies, and overwrites only values that its author had seen.
+//!
+//! Each chunk is still saved and read back by automerge. Reading a document as a struct still takes
+//! time for each key, once after each change. So does an edit of a plain struct; the setters of
+//! `Edit` do not. The MySQL and Redis stores write the whole view in each commit.
 
 use std::{
     num::NonZeroU64,

@@ -1,4 +1,9 @@
 //! Seeds: first changes that are the same on every server that writes equal values.
+//!
+//! A seed's actor follows from its bytes, so equal seeds have one hash. A seed counts as earlier
+//! than every edit: readers know it by its author and time, and ignore its value next to a
+//! concurrent edit. The first edit after a seed also opens a layer, so it wins on servers that only
+//! compare layers.
 
 use super::{
     Document, EditError, Held,

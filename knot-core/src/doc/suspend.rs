@@ -3,6 +3,17 @@
 //! A *suspended* document is its base with one further field: the shortened layer above. So every store
 //! keeps, checks and purges it with the base, and earlier releases skip it. Later changes leave it in
 //! place, so it counts only while its head is the document's.
+//!
+//! The next edit or received change resumes from that row, if the heads are the same and the store
+//! has no later row. The server replays the layer instead if:
+//!
+//! - the document had several heads, needed more than 32 of its changes, or exceeded 128 KiB;
+//! - the document was still in memory when the server stopped;
+//! - the change is concurrent, or opens a layer.
+//!
+//! Resuming reads no history, so it finds no damage there; the regular check does. Until then,
+//! edits build on the damaged change, as they do in memory. Without a peer to repair that change,
+//! they are lost with it.
 
 use bytes::Bytes;
 

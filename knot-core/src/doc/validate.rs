@@ -3,6 +3,39 @@
 //! automerge 0.12 panics, loops or allocates without limit on some malformed input, and does not
 //! verify the checksum of a change. So only single, uncompressed changes of limited size are
 //! accepted. Their hash is computed here, and panics while parsing are caught.
+//!
+//! These are the known bugs of automerge 0.12.0, each with its workaround and its test:
+//!
+//! - Marks in a change make automerge panic while it unwinds from a panic. That aborts the process;
+//!   `catch_unwind` does not help. Reject changes that do more than write scalars to root keys.
+//!   (`changes_with_more_than_root_scalars_are_rejected`)
+//! - If a change overwrites an operation on another key, the result depends on how changes are
+//!   batched. Hold such a change, but never apply it.
+//!   (`a_change_that_overwrites_another_key_is_held_but_not_applied`)
+//! - The same happens if it overwrites an operation that its author cannot have seen. Hold it too,
+//!   and never apply it. (`applied_changes_follow_from_held_changes_alone`)
+//! - The same happens if it uses the id of an earlier operation. Apply only changes that descend
+//!   from their actor's previous one, with higher counters.
+//!   (`a_change_that_repeats_an_operation_id_is_held_but_not_applied`)
+//! - `Change::from_bytes` accepts a change with a wrong checksum. Compare our own hash of the
+//!   bytes. (`invalid_changes_are_rejected`)
+//! - If an actor's sequence numbers have a gap, or two changes share one, `apply_changes` panics or
+//!   queues the change forever. Resolve forks first. Catch panics in each call, then check which
+//!   changes were applied. (`unappliable_is_held_and_passed_on`,
+//!   `the_change_with_the_lower_hash_wins_a_fork`)
+//! - Resolving a conflict with the value that already wins only deletes the other values. A
+//!   concurrent write can then replace it unnoticed. Delete and write the key in one change.
+//!   (`a_write_that_resolves_a_conflict_survives_a_concurrent_write`)
+//! - A read at unknown heads returns an empty document. Look up heads from outside first.
+//!   (`history_shows_authors_and_restores_any_state`)
+//! - Some changes that automerge applies come out of a saved document with different bytes. Read
+//!   each chunk back before it replaces its changes; if they differ, keep the changes as received.
+//!   (`changes_that_automerge_encodes_differently_are_stored_unchanged`)
+//! - `load` can allocate 6 GB for a saved document of 600 bytes. Accept only single changes from
+//!   peers. Chunks come from our own disk, with a checksum.
+//!
+//! After a panic, the server rebuilds the automerge document from the changes that were applied
+//! before. It retries the change at its next start.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

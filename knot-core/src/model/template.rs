@@ -1,4 +1,32 @@
 //! Templates, from which spaces are created.
+//!
+//! # Adding a field
+//!
+//! A plain field needs four source files, in addition to the code that acts on it. It is then read
+//! from files, stored, merged and exported. The function that writes a template is generated from
+//! the declaration.
+//!
+//! 1. `knot-core/src/model/template.rs`: declare the field, and raise the version. The compiler
+//!    then asks for it in `config_hash` and `needed_features`. Hash it if a start uses it, and only
+//!    if it is set, so that existing hashes stay.
+//! 2. `knot-server/spaces/templates/src/powers.rs`: the compiler asks whether the field is a power.
+//!    A plain one is not.
+//! 3. `knot-server/spaces/templates/src/template_file/form.rs`: add it to `Form`. Its comment goes
+//!    into the schema.
+//! 4. `knot-server/spaces/templates/src/template_file/convert.rs`: convert it in both directions.
+//!    The compiler asks only for the export, so set and check the field in `tests.rs` next to it.
+//!
+//! Add the line that a failing test prints to `knot-core/tests/corpus/declarations.txt`. Update the
+//! schema: `KNOT_UPDATE_OPENAPI=1 cargo test -p knot-server --test integration description`.
+//!
+//! Other fields need more. If the field:
+//!
+//! - has invalid values, or expressions, extend `rules.rs` or `render.rs` of `knot-templates`.
+//! - belongs in the API's summary of a template, extend `templates.rs` of `knot-api` and of
+//!   `knot-server-views`.
+//! - asks something of the host, add a variant to `Power`. The compiler leads you to each rule;
+//!   never answer it with a wildcard. Return the variant in the reconciler's `drivers/powers.rs`
+//!   too, and add a row to `knot-server/tests/integration/api/powers.rs`.
 
 mod overwrite;
 mod parameters;

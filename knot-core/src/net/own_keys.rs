@@ -1,5 +1,13 @@
 //! The keys that this server presents to its peers: the current one and, during a rotation, the
 //! next one. A peer gets the next key only after it has confirmed that it accepts it.
+//!
+//! Incoming connections get the next key once all peers have confirmed it. Confirmations are not
+//! stored, so peers confirm again after a restart. If an agent connects to only one server, and is
+//! offline during its whole rotation, the space must be restarted.
+//!
+//! In a server's document, a join writes the register `key`, in which one key wins. Later keys are
+//! in a map, each with the `key` of the server that added it, so those of a losing server do not
+//! count. Keys that are no longer presented are in `retired`, which only grows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -32,6 +32,10 @@ impl Node {
     /// had during the call, and the node's keys. To restore the node, put the copy in place of its directory.
     /// Never run both.
     ///
+    /// The copy never has half of a batch that this node wrote. A copy from before a second member
+    /// joined opens as `OnlyMember`, not as `Restored`. The copy of a member that was removed or
+    /// replaced can only be read.
+    ///
     /// # Errors
     /// The directory is not empty or cannot be written, or the node stops or is [catching up](Status::CatchingUp). An
     /// incomplete copy does not open, and the next call replaces it.

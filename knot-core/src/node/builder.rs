@@ -121,6 +121,10 @@ impl NodeBuilder {
     /// With a [reusable ticket](Node::invite_reusable), a node can call this at each start. A member that
     /// reaches none of the members that it knows also trusts those that the ticket names.
     ///
+    /// It asks the members at the addresses of the ticket and of `peer`, and those that still dial
+    /// this node's address. It fails after 20 seconds without progress, and the next `join`
+    /// continues the catch-up. `open` continues it in the background.
+    ///
     /// # Errors
     /// The ticket is invalid, used or for another cluster than the directory, no member with all data
     /// responds, or the directory or the address cannot be used.

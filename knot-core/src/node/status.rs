@@ -14,6 +14,9 @@ use crate::{
 impl Node {
     /// Returns whether this node works, has its cluster's data, and is in touch with the cluster. Of several
     /// problems, it returns the worst. Callers count after a few seconds.
+    ///
+    /// `CatchingUp` and `Restored` survive restarts. Such a node serves no observer, and observers
+    /// also leave a member whose store fails.
     pub fn status(&self) -> Status {
         let data = self.completeness.now();
         let is_linked = !self.net.links().linked().is_empty();

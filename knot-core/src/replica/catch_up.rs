@@ -1,4 +1,9 @@
 //! Catches up with what a client has seen, and waits only for changes that can arrive.
+//!
+//! If the holder of a change is unreachable, the replica remembers that its linked peers lack the
+//! change until a link comes up. An unknown holder counts as unreachable if any member is.
+//! Otherwise the replica waits, and the change is lost if no peer has it by then. A holder that is
+//! wrongly declared down causes one response with older data.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! The text is also that of a [`CausalityToken`]. The holders are in an additional field, which
 //! [`CausalityToken::from_text`] skips. So servers that know no holders accept it.
+//!
+//! Such a server returns the entries without holders, and they then count as the client's own
+//! writes. A server keeps the entries that it lacks next to its own heads of the same document.
 
 use std::collections::BTreeSet;
 

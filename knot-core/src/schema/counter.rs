@@ -1,4 +1,7 @@
 //! Counters: each writer keeps its own total under `name+/<writer>`, and readers add them up.
+//!
+//! A revert skips these keys by their form, even without a declaration. All resets and seeds write
+//! one shared key. If seeds added up, a program that seeds one more field would double each count.
 
 use std::{collections::BTreeMap, marker::PhantomData};
 

@@ -45,6 +45,29 @@ use super::{Field, FieldValue, MergeRule, Shape};
 ///
 /// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
 /// key, a type that cannot be stored, or a rule that does not fit its field.
+///
+/// # Values that this version cannot read
+///
+/// Such a value reads as the default, and `Doc::is_unknown` reports it. An edit that changes it
+/// fails, and names the key. Assigning the default changes nothing; use `reset`, or `Edit::put` for
+/// an entry of a map. These edits fail too:
+///
+/// - Removing, copying or sorting an unreadable item of a list. Use the later version, or `reset`.
+/// - Removing an unreadable entry of a map, which reads leave out and a closure sees as the
+///   default. Use `revoke`.
+/// - Removing the last readable key of a `[RemovalWins]` set or map that has unreadable keys. Use
+///   the later version, or `revoke`.
+///
+/// A closure never sees an unreadable key, so `clear` changes nothing in a set or a map that has
+/// only such keys. Use `reset` for a set, and `Edit::retain_keys` for a map.
+///
+/// Merge rules are in the program, not in the data. So `revert` leaves alone the fields that its
+/// version neither declares nor retires. `undelete` and exports copy them, but fail with
+/// `UnknownRule` if one has concurrent values: a removal may have won. Use a version that knows the
+/// field then, also to resolve the conflict.
+///
+/// If you drop a field without retiring it, members refuse the observers that still have its rule.
+/// You can retire an enum's field as `Field<String>`.
 #[macro_export]
 macro_rules! entity {
     (

@@ -202,6 +202,42 @@ pub trait Members: Sized {
 /// In a declaration, `Nested<S>` can also be the item of a [`List`] or the value of a [`Map`]. For that, import the
 /// name, or the prelude. Such items merge by member, and keep the members that a version does not know. A removal beats
 /// concurrent edits of the members, and an entry that is created again starts with defaults.
+///
+/// # Concurrent edits of items
+///
+/// In these examples, `hosts` is a list of structs, and `users` a map of structs.
+///
+/// - An item that you change in place, assign to, or move with `move_item` or `sort_by_key` stays
+///   the same item.
+/// - If two nodes change one member, the key `hosts@.weight/ID` or `users@.MEMBER/anna:1` has a
+///   conflict. Without a rule, a value wins over `None` or a removal.
+/// - If two nodes create one key, they get one entry, merged by member.
+/// - If one node removes a key and another creates it, the key `users/anna` and the cleared members
+///   have conflicts. If the entry wins, it has its creator's members, except cleared ones with
+///   `[RemovalWins]`. With that rule on the map, there is no entry.
+/// - If one node creates a key while another removes it and then creates it, the key has a
+///   conflict, and the entries never merge. With `[RemovalWins]`, the entry after the removal wins.
+///   If each follows a removal that the other has not seen, either can win.
+/// - An element of a set inside an item is removed only if it has arrived. `revoke` cannot reach
+///   such a set, so revoke the whole entry.
+/// - A map keeps a hash of each key that it has had. Each removal writes one key, which counts
+///   towards the limit of an edit.
+/// - `revert` returns a removed item with its earlier members, except those with `[RemovalWins]`. A
+///   version that does not know all of them refuses.
+///
+/// # Items with unknown members
+///
+/// An edit fails if it removes an item with unknown or retired members, and also inserts a struct
+/// anywhere or changes a `Serde` field. `map(…).collect()` does that. Change the item in place, or
+/// use two edits. Swapping such items by assignment fails too; use `move_item`.
+///
+/// Assigning to an item, or inserting at an existing key, changes only the members that your
+/// version knows. The unknown ones stay in place. So an edit fails if it gives a member the value
+/// that it takes from another item of that list or map, and their unknown members may differ. It
+/// succeeds if no value moves back and both keep a member that tells them apart, as when you add 1
+/// to each weight of named hosts. This holds for `Serde` items too. No check notices a copy of an
+/// unchanged item, a value from another field, or a move in two edits. To replace an item, remove
+/// it in one edit, and insert in the next.
 pub struct Nested<E, T = ()> {
     pub(super) name: &'static str,
     types: PhantomData<fn() -> (E, T)>,

@@ -4,6 +4,9 @@
 //! and only that writer adds offsets to it. A writer extends its own block if that is next to the
 //! gap, and otherwise opens one. So everything that a writer inserts into one gap stays in one block,
 //! and does not interleave with what others insert there at the same time.
+//!
+//! Positions are never renumbered, because that would overwrite concurrent moves. Instead, their
+//! length is limited to 1 KiB.
 
 use std::fmt;
 

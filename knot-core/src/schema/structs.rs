@@ -1,6 +1,12 @@
 //! Structs in lists and maps: `List<Nested<S>>` and `Map<K, Nested<S>>`.
 //!
 //! Each item is read and edited like a small document that has one nested struct. `item_keys.rs` describes the keys.
+//!
+//! Each member has the key `name@.member/<id>`. The part before the first `/` names the merge rule,
+//! as for any key. The id of a map's entry is its key with the number of its creation, which
+//! `name/<key>` holds. Random ids would keep two concurrent creations from merging. The key alone
+//! would give a new entry the late edits of a removed one. A removal clears all members, so that
+//! views do not keep removed data.
 
 mod list;
 mod map;

@@ -4,6 +4,16 @@
 //! table, the tail: most commits write only its last page. The views that belong to these changes
 //! stay in memory. From time to time, both are merged into the tables that are indexed by document;
 //! see `tail.rs`.
+//!
+//! The write-ahead log is checkpointed when the store is idle, or at 64 MiB.
+//!
+//! On ext4, appending a page and synchronising it takes twice as long as overwriting one. So the
+//! store extends the write-ahead log with zeros, 1 MiB at a time, and commits overwrite them.
+//! Writing the zeros doubles the p99 of a commit. With `LIBSQLITE3_FLAGS=-DHAVE_FDATASYNC`, which
+//! this workspace sets, such a commit waits for no metadata at all.
+//!
+//! The store does not map SQLite's file into memory, because a map turns a disk's errors into
+//! crashes.
 
 mod checksum;
 mod contents;

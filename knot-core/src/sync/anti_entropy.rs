@@ -5,6 +5,15 @@
 //! several peers offer an item, the replica pulls it from one of them.
 //!
 //! `now` is the time since any fixed moment.
+//!
+//! Pulls run in parallel, because one at a time would cost a round trip each. A joining server with
+//! thirty peers receives everything once, from all of them.
+//!
+//! While updates flow, a comparison runs every few seconds, and finds each item whose update is on
+//! its way. Pulling a document makes both sides load its history. So a replica remembers the
+//! digests that its items have had in the last 2 to 4 s, and does not pull such a state: it holds
+//! all of its changes. Damage can undo that, which is why the digests expire. Other pulls wait 300
+//! ms while updates flow with any peer, since these items may arrive by themselves.
 
 mod compare;
 mod former;

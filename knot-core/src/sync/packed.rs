@@ -2,6 +2,10 @@
 //!
 //! A packed list is one byte string. Readers return only well-formed entries whose prefixes ascend
 //! and do not overlap, up to a limit. The next comparison finds the rest.
+//!
+//! Below the root, a node is sent as 32 bits of a hash of its sum and a salt, which halves the
+//! bytes sent. That hides a difference once in four billion nodes. The roots are compared in full
+//! and show that another comparison is due, which uses another salt.
 
 use bytes::{Buf as _, Bytes};
 use serde::{Deserialize, Serialize};

@@ -17,6 +17,11 @@
 //! - `IHave` goes to a few random peers, not to all. Anti-entropy delivers what this misses.
 //!
 //! The time and a random seed are passed in, and messages are returned.
+//!
+//! Replies to a pull are not forwarded, or a joining server would send everything that it fetches
+//! to servers that have it. If the message to a seed is lost, its zone gets the update through
+//! `IHave`, one round trip later. Each server sends its root to one peer per second, because
+//! sending it to all would make the servers converge more slowly.
 
 mod missing;
 mod view;

@@ -4,6 +4,8 @@
 //! Fixtures take what they cost, and the test holds that until its thread ends. Only a test's first fixture waits.
 //! Later ones may overdraw the budget, so no test waits while it holds a share, and tests cannot deadlock. For the
 //! same reason, take a share before any lock that other tests need.
+//!
+//! A server costs 1, and a browser or an engine 3. The limit is 6 for each core.
 
 use std::{
     cell::RefCell,

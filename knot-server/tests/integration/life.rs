@@ -7,6 +7,8 @@
 //!
 //! `KNOT_LIFE_SEED` sets the seed of the first story, and `KNOT_LIFE_SECONDS` how long further ones begin.
 //! `KNOT_LIFE_STORY` replays the story that a failure has printed. `KNOT_LOG=info` shows the servers' logs.
+//!
+//! Give each new route a step here, or a reason why it needs none.
 
 mod checks;
 pub(crate) mod cluster;

@@ -5,6 +5,15 @@
 //! - With a full window, quinn sends no keep-alives and no acknowledgements, only probes at doubling
 //!   intervals. After a pause of 20 s, the next probe may come 20 s later, when the other end has
 //!   given up. So the window of a stalled connection opens for each keep-alive.
+//!
+//! The other signs are a queue that delays every packet, the loss of more than a tenth of the
+//! recent bytes, and a router's mark. Short paths nearly always show the first, so they behave like
+//! plain Cubic. So does a connection whose route becomes longer. After seconds of heavy loss, Cubic
+//! needs 20 s or more to fill a long path again.
+//!
+//! quinn's BBR was rejected. quinn calls it experimental. Its estimate of the bandwidth never
+//! falls, and every 10 s it shrinks the window for 200 ms. It also draws random numbers, so a seed
+//! would no longer replay a simulation.
 
 use std::{
     any::Any,

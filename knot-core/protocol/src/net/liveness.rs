@@ -5,6 +5,10 @@
 //!
 //! Only unanswered packets reveal silence. An agent's connection without sessions sends few, and nothing watches it
 //! in between. The first packet of a new session starts the watch.
+//!
+//! While a packet is unanswered, the watch reads the connection's counters every 100 ms. An idle
+//! agent needs up to 3.5 s to notice that a server was killed. Until then, its space has one route
+//! less.
 
 use std::{convert::Infallible, time::Duration};
 

@@ -1,5 +1,8 @@
 //! Applies, reads and writes the changes of a layer with automerge, once the layer holds a change
 //! that is not plain.
+//!
+//! automerge gets the changes as one batch, or one by one if the batch fails. After a fork, the
+//! whole layer is applied again.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

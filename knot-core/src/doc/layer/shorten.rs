@@ -3,6 +3,9 @@
 //! A *shortened* layer keeps only what the next plain change can name if it builds on the layer's one
 //! head: that head, each actor's last change, and the writes of the current values. For anything else,
 //! the document must be loaded again.
+//!
+//! The hashes of the last forgotten changes stay too, so acknowledgements and duplicates need no
+//! history.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,6 +1,9 @@
 //! The actors with which this process continues a layer that it has loaded again.
 //!
 //! A shortened layer keeps the last change of each actor, so it would grow with a new actor for each load.
+//!
+//! So the actor follows from a random seed of this run. Damage or a failed commit replaces the
+//! seed, which is never stored.
 
 use crate::{digest, id::DocId};
 

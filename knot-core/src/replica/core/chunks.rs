@@ -1,5 +1,8 @@
 //! Rewrites chunks while the replica is idle. That only saves disk space, and would take a quarter
 //! of the time of a burst of edits. Stores suspended documents too.
+//!
+//! An idle replica writes two chunks every three seconds. A layer that becomes cold gets its chunk
+//! at once.
 
 use std::time::Duration;
 

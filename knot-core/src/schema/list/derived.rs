@@ -1,5 +1,11 @@
 //! Items that belong to no writer: those of seeds and resets. Their ids follow from their content, so servers that
 //! do the same write the same items.
+//!
+//! A derived id never names a second item, because its removal would still win. So the id of a
+//! seed's item follows from its content, not from its index. The ids of a reset also depend on its
+//! number, which the key `name@/#<number>` holds. A reset removes only items with lower numbers, so
+//! those with the highest number survive. The price is that equal resets with different numbers can
+//! both count.
 
 use std::collections::BTreeMap;
 

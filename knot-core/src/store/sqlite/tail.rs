@@ -3,6 +3,11 @@
 //!
 //! A document is in the tail if any of its changes are. Its row may then be older than its changes,
 //! so after a crash the view must be computed again.
+//!
+//! Writing a change together with its document's view takes twice as long as a bare insert. So the
+//! store merges the tail only when it is idle or the tail is full. The price is that changes are
+//! written twice, and that a commit which finds the tail full is much slower than the others.
+//! Revisit this if a store is slower at two small writes than at one large one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Ports of spaces over HTTP: checks who may open a port, signs browsers in to it, and proxies
-//! requests to the space. `docs/src/decisions/ports.md` gives the reasons for the design.
+//! requests to the space. `docs/src/decisions/web-and-ssh.md` gives the reasons for the design.
 //!
 //! Each port has its own host name under the configured domain, such as `8080--dev--anna`. Without
 //! a domain, ports are served by path on a separate listener. A port never shares an origin with

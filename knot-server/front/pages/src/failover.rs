@@ -1,5 +1,29 @@
 //! The requests with which `web/static/failover.js` moves a page to another server, and the page that
 //! receives it there.
+//!
+//! 1. While its server works, the page fetches `/failover/ticket` every 10 s. It gets the addresses
+//!    of up to 12 other members, and a *ticket*: its session cookie, encrypted with the cluster's
+//!    data key.
+//! 2. A visible page requests `/livez` every second, and `/readyz` if a connection is lost for 2 s.
+//!    Without a good answer within 0.75 s, it asks the others for `/failover`, and takes the first
+//!    one that is ready.
+//! 3. It gives its own server another 1.5 s, because the user's network may have just returned.
+//! 4. It posts a form to `/failover` on the other server. The form has the ticket, the page's
+//!    address, and the storage entries whose keys begin with `knot.`. These are drafts, settings,
+//!    terminal layouts and unacknowledged keystrokes.
+//! 5. That server sets the session cookie, and returns a page that stores the entries and opens the
+//!    address.
+//!
+//! A page also moves if its server refuses a change with `not_writable`, and another one is ready
+//! for writes. It never repeats a change there. The next page says that the change was not saved,
+//! or that its outcome is unknown.
+//!
+//! A page gets no ticket if its host is not that of the server's `http.url`, or if another member
+//! has the same URL. A load balancer then chooses the server.
+//!
+//! If the user was typing, the next page says so, and ignores further keys until a pause of a
+//! second. So the rest of that line does not run without the lost keys. At most 2 MB of drafts go
+//! along. The old host keeps its drafts, and offers them again if the user returns.
 
 mod origins;
 

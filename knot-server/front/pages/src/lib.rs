@@ -3,6 +3,17 @@
 //! The server renders complete pages. The small modules in `web/static` add what HTML cannot do:
 //! live updates, buttons that call the API, and the terminal. All text for users is in
 //! `web/templates`. askama escapes all values; never turn that off.
+//!
+//! # Adding a page
+//!
+//! 1. Data, handler and markup: add a file with the page's struct and its handler to
+//!    `knot-server/front/pages/src`, its route to `router.rs` there, and its HTML to
+//!    `knot-server/front/web/templates`.
+//! 2. Live updates: give the parts that can change an id and `data-renew`. The page then fetches
+//!    itself after each event, so scripts render nothing. List new scripts in
+//!    `knot-server/front/http/src/html/assets.rs`.
+//! 3. Tests: add its path to `knot-server/tests/integration/web/every_page.rs`. Run that slow test
+//!    with `KNOT_PAGES=all`, and look at the page in `target/tmp/screenshots`.
 
 #![forbid(unsafe_code)]
 

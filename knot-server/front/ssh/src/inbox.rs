@@ -7,6 +7,11 @@
 //! asks again after each such step. Once there is room, the next request reopens the window fully.
 //! Meanwhile, other channels work as before, unless they send a lot of data: then they slow down
 //! too.
+//!
+//! An unbounded queue would use unlimited memory, and a bounded one would block all sessions. A
+//! full inbox still gets 400 bytes a second and holds 16 MiB, so its channel is closed after half a
+//! day. Spilling to disk would only move the limit, and a patched `russh` would have to be
+//! maintained.
 
 use std::{collections::VecDeque, time::Duration};
 

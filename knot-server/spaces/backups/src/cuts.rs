@@ -13,6 +13,10 @@
 //! void/RANDOM                  names the objects that an intruder may have written
 //! pin/RANDOM                   suspends pruning during a restore
 //! ```
+//!
+//! These objects are below `PREFIX/CLUSTER`, and knot never gives a name other content. A manifest
+//! is not encrypted, so that pruning needs no key. No server can read the backups of identities.
+//! Each object names the heads of its documents, and a restore is complete if it holds all of them.
 
 pub mod claim;
 mod error;

@@ -7,6 +7,13 @@
 //!
 //! Nomad's own way to stop a job has no compare-and-set. So a stop is a registration too, with
 //! `Stop` set. The stopped job stays until its space is removed or Nomad collects it.
+//!
+//! A stopped job keeps its `Meta`, so an older generation is rejected even while nothing runs. A
+//! server polls the lists of jobs, allocations and nodes, whatever the number of spaces. It runs a
+//! small task for each job, to stand in for its home. Only Nomad parses HCL.
+//!
+//! The tests run a real Nomad with `knot-server/test-support/nomad/cluster.sh`. A proxy in front of
+//! it causes conflicts and the loss of the leader.
 
 mod api;
 mod cause;

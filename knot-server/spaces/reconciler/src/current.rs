@@ -1,6 +1,9 @@
 //! Selects the current revision of a template: the merged state if it is valid, else the state
 //! after the highest-ranked valid change. Servers that hold the same changes select the same
 //! revision.
+//!
+//! Changes are ranked by layer, operation count and hash, and at most 500 are checked. The same
+//! rules of validity apply to a file, a merge and a start.
 
 use knot_core::{
     id::ChangeHash,

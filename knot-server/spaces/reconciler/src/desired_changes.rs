@@ -1,5 +1,11 @@
 //! Finds the changes to a space's desired state that this server holds. Drivers for shared engines
 //! use them.
+//!
+//! A server acts on the change with the highest layer and operation, or on zeros once the space is
+//! deleted. With more changes, it never names a lower one. Comparing `desired` is enough: a restart
+//! raises the generation, a move or a recovery raises the term, and an older generation is rejected
+//! whatever it serves. The server looks the change up in the document's history, once for each
+//! start and stop.
 
 use futures_util::future::BoxFuture;
 use knot_core::{

@@ -3,6 +3,18 @@
 //!
 //! To a driver, a helper is a space with a random id. No document or record names it, so a server
 //! removes every helper that it finds and is not using.
+//!
+//! In containers, a helper runs as root, so that it can set owners. A start of the space removes
+//! its helpers first, because some volumes allow only one writer.
+//!
+//! A broken template does not stop a helper. On Docker and Podman, it runs in
+//! `localhost/knot-empty`, an image without files that the driver imports. If the template's
+//! network fails, it uses the owner's. Nomad cannot import an image, so a helper there falls back
+//! on the revision with which the space last ran.
+//!
+//! A helper serves `knot cp` without the space's mounts. It resolves paths and links itself, within
+//! the space's trees. An engine would follow the links of a system to place mounts, and could so
+//! cover the agent.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

@@ -2,6 +2,22 @@
 //!
 //! Other modules report what has happened as an `Event`. The pure function `apply` decides what that means for the
 //! record. While a space has a worker that may act, only that worker reports events, so writes need no lock.
+//!
+//! # Recording something new
+//!
+//! Decide by topics and kinds, never by the words of a message.
+//!
+//! - A fact: Add a field to `SpaceStatus`, an event to `record/event.rs` and its effect to
+//!   `record/apply.rs`. A start resets the field unless `begin` keeps it.
+//! - A notice: Add a `NoticeTopic`, and its sentence to `record/notices.rs`. Call `record::warn`,
+//!   or `record::renew_warnings` if each start checks again.
+//! - A problem of the set-up: Add a `SetupProblemKind`, and call `Journal::problem`. The problem
+//!   delays resets of systems unless `may_change_images` excludes it.
+//! - A reaction of the home: Collect its input in `worker/observe.rs`. Let `worker/decide.rs`
+//!   return an `Action`, or a `Chore` if the plan must not wait.
+//!
+//! Add new events and warnings to `record/tests/property.rs`. `record/compat.rs` derives the text
+//! that older servers read.
 
 mod apply;
 mod compat;

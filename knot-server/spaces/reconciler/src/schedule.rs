@@ -4,6 +4,9 @@
 //! When the clocks change, a local time can be ambiguous or missing. Hours then begin at the
 //! earlier possible time, and end at the later one. So they are never shorter than written, and
 //! never empty. Hours that touch or overlap are merged.
+//!
+//! A changed schedule applies from when the home first sees it. A manual start out of hours lasts
+//! until hours next end.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 

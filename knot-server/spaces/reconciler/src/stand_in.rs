@@ -6,6 +6,9 @@
 //! engine acts as the stand-in. It stops the space if the desired state says so, and publishes what
 //! it sees and does in its own record. Once the home is reachable again and has seen as much, the
 //! stand-in withdraws that status.
+//!
+//! The stand-in is the server with the largest hash of space and server. Its record has Nomad's
+//! index, and of several records, the one with the highest index is shown.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! The volumes are named after a placement, so a transfer overwrites nothing and can be repeated.
 //! They become the space's volumes only when all files are on disk. Only the space's worker may
 //! call the functions that change its record.
+//!
+//! An interrupted restore begins again in the same volumes.
 
 mod compat;
 mod copy;

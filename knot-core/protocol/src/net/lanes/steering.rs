@@ -1,4 +1,10 @@
 //! Decides how many lanes a stream has, and opens them.
+//!
+//! It measures the round trip and the rate, and chooses lanes for four round trips of data. It does
+//! that only if the round trip has 10 ms or more, and returns the lanes after 5 s without need. A
+//! stalled transfer keeps its lanes. A server's 256 lanes hold 128 MiB in each direction, and a
+//! relay also holds the windows of the lanes that pass through it. Each stalled session holds a
+//! window, so a thousand stalled SSH sessions take about 800 MB of their gateway's memory.
 
 use std::{
     io,

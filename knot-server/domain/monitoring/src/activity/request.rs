@@ -3,6 +3,8 @@
 //! The commit of a request's change contains a [`Memo`] about the request. If the entry says nothing
 //! that the memo lacks, the response leaves without waiting for the disk again. After a crash, the
 //! next start writes the entries that are missing.
+//!
+//! The entries of up to a second are written together.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},

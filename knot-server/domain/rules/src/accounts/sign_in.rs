@@ -1,5 +1,13 @@
 //! Decides who may sign in: one function for each way to do so. The exception is the password link,
 //! which also sets a password: see [`passwords::accept_link`].
+//!
+//! # Adding a way to sign in
+//!
+//! 1. Rule: add a function here that returns a `Proven`. Only `accounts` can create one, and each
+//!    new session needs one. Call `users::check_enabled`, and choose the `Factors` that the method
+//!    is worth.
+//! 2. Limit: if the proof can be guessed, check it inside `attempts::limit`.
+//! 3. Handler: extract a `ClientInfo`, call the rule, and respond with `with_session`.
 
 use std::time::Duration;
 

@@ -2,6 +2,16 @@
 //!
 //! No server can rule that out, so each copy gets volumes of its own. One copy wins everywhere. Users
 //! see the others, and can continue with their files instead.
+//!
+//! The create sets `volumes_reset_at` to its own placement, and in both fields the larger value
+//! wins. `copies` records each first placement, from which any server derives the notice. To
+//! restore a copy, its server fills new volumes from its archives. Lowering `volumes_reset_at`
+//! instead would make the winner's backups count as the newest.
+//!
+//! If all possible homes share one engine, the create resets nothing, so the volumes follow the
+//! winner. A winner that finds the other copy there raises the term. A server that cannot reset
+//! creates spaces in term 1 or 2. While such a server is unreachable, the others use term 3, so
+//! that it loses.
 
 use knot_api::{OtherCopy, RestoreCopy};
 use knot_backups::volumes::newer_work::pending;

@@ -1,4 +1,8 @@
 //! Sign-in sessions: the cookies of browsers, and what each server records about them.
+//!
+//! A sign-out stores the session's hash in the user's document until 30 days after its expiry, so
+//! that the passes of ports end too. From 200 such entries on, a sign-out ends all sessions of the
+//! user instead.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! API tokens.
+//!
+//! Once a token's document has arrived, the hash in it decides. A token that contains no scopes
+//! lasts an hour without its document, and gets `behind` if its scopes could change the response.
 
 use std::collections::BTreeSet;
 

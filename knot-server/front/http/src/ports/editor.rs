@@ -1,4 +1,7 @@
 //! The editor in the browser. It has the address of port 0, which no template can declare and no user can share.
+//!
+//! So it has the same passes, and ends with the same rights, as a private port. In the space, it
+//! listens on a Unix socket.
 
 use std::time::Duration;
 

@@ -4,6 +4,8 @@
 //! A ticket is valid for one minute, one port, one host name and one browser. The browser is
 //! identified by a random string in a cookie, which is deleted when the ticket is used. So a ticket
 //! in a log or history is useless, and users cannot sign another browser in as themselves.
+//!
+//! Five further minutes allow for differences between clocks.
 
 use axum::{
     extract::{Query, State},

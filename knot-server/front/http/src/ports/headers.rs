@@ -2,6 +2,13 @@
 //!
 //! Neither side sees knot's own cookies and tokens. Cookies are recognised by name, because
 //! browsers send them to every port of a host; tokens by their prefix.
+//!
+//! knot's cookies start with `knot_` or `knot-`, also after `__Host-` or `__Secure-`. Responses
+//! lose such cookies, those without a name, the `Domain` of all others, and `Alt-Svc`.
+//!
+//! Without a domain, the host may be that of knot's pages. The `Path` of a space's cookies is then
+//! set below its own, and headers that affect a whole host, such as `Clear-Site-Data`, are dropped.
+//! Pages of other users' spaces get `Content-Security-Policy: sandbox` without `allow-same-origin`.
 
 use std::net::IpAddr;
 

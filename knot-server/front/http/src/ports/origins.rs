@@ -1,4 +1,12 @@
 //! Decides which pages may use a browser's pass for a port.
+//!
+//! `Sec-Fetch-Site`, or else `Origin`, shows which page has made a request. Scripts, styles, images
+//! and frames have no `Origin`, so their `Referer` counts: a page can hide it, but cannot forge it.
+//! A public port serves a rejected request as that of a stranger.
+//!
+//! A preflight request has no cookies, and so succeeds only on a public port. Any other `fetch`
+//! needs a pass that the browser already has. It cannot get one by redirects, because browsers send
+//! `Origin: null` after a detour through another origin.
 
 use axum::http::{
     header::{ORIGIN, REFERER},

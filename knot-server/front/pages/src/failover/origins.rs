@@ -1,5 +1,5 @@
 //! Lets a page continue on another server: which servers it may use, and the *ticket* that takes its
-//! session to their host names. `docs/src/decisions/page-failover.md` has the reasons.
+//! session to their host names. `docs/src/decisions/web-and-ssh.md` has the reasons.
 
 use std::{fmt, net::Ipv4Addr};
 

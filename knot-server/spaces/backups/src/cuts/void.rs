@@ -2,6 +2,10 @@
 //!
 //! A list names its objects, so it holds in every copy of the store. An intruder can sign lists too. So
 //! a list has no effect if another one names it. Its name is random, and no earlier list can know it.
+//!
+//! Times would not do, because a copy of the store gives each object a new one. Each new list voids
+//! all earlier lists, and includes the trusted ones. A claim of a restore that no list names voids
+//! its period instead.
 
 use std::cmp::Reverse;
 

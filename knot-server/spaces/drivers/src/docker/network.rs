@@ -2,6 +2,15 @@
 //!
 //! The first container of a user creates the network, and the network goes after the last one.
 //! Servers that share an engine may do both at once. So a start that loses its network begins again.
+//!
+//! A network stays for 15 minutes after its last container. Creating it takes a quarter of a start,
+//! and each restart would otherwise do that again. Docker also removes a network whose containers
+//! are created, but not started.
+//!
+//! The range of subnets is enough for 1,024 users on one engine. The order in which a server tries
+//! them follows from the ids of the cluster and the user. Each network has its own interface name,
+//! which an engine accepts only once. So servers that share an engine create one network for a
+//! user, without a lock.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 

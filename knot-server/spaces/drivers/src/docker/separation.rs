@@ -2,6 +2,10 @@
 //!
 //! A rootless engine has a namespace of its own, and a remote one is out of the server's reach. There, an errand
 //! installs the rule. Podman's own isolation is not enough: version 4.3 forgets it once a network is inspected.
+//!
+//! The namespace of rootless Podman exists only while a container has a network. So the driver lets
+//! Podman connect a space's container, installs the rule, and only then starts that container.
+//! Later starts skip this while such a space still runs.
 
 use std::{collections::VecDeque, time::Duration};
 

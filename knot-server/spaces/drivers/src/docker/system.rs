@@ -3,6 +3,10 @@
 //! An engine cannot change most settings of a container. If a start needs other ones, the driver creates another
 //! container from the system's image, and a job carries the changes over. At every moment one of these has all files:
 //! the container with the lowest serial number, or else the volume.
+//!
+//! A new container gets the system's name only when it is complete, with a higher serial number.
+//! Docker changes limits and a re-created network in place. A container without a generation and a
+//! config hash in its name is not an instance.
 
 mod adjust;
 mod aside;

@@ -2,6 +2,9 @@
 //!
 //! Settings of the kernel would not answer that. AppArmor, for example, can allow a program to
 //! create a user namespace, and then deny everything in it.
+//!
+//! It runs `knot-agent --version` in a sandbox, first at `full`, and then at `files`. At `full`, a
+//! space sees the machine's `/usr`, `/etc` and `/opt` read-only, its home and its volumes.
 
 mod settings;
 

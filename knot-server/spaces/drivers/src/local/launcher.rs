@@ -11,6 +11,16 @@
 //! - The *inner process* builds the sandbox around itself, gives up all privileges, and becomes the
 //!   agent. If the outer process ends, the kernel kills it. At level `full`, it is process 1 of a
 //!   PID namespace: when it ends, the kernel kills everything else in the space.
+//!
+//! The outer process outlives the server, and later servers find the space by its arguments. The
+//! settings of the space go through its stdin: as environment variables, those that a template sets
+//! would take effect outside the sandbox.
+//!
+//! The agent reaches the servers through a socket from outside. A socket belongs to the network in
+//! which it was opened, not to that of the process that uses it. So the launcher opens a UDP socket
+//! and leaves it to the agent as stdin. The agent then forbids other processes of the space to
+//! trace it. Otherwise, they could copy the socket, and reach services on the machine's loopback
+//! interface.
 
 mod allowed_files;
 mod gateway;

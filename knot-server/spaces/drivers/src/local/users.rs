@@ -2,6 +2,10 @@
 //!
 //! The home directory belongs to the user of its space, and so records which one that is. The users
 //! need no entry in `/etc/passwd`.
+//!
+//! An account for each space would change `/etc/passwd`, and the ids of `DynamicUser=` need
+//! systemd. The default range is above the ids that systemd gives to containers and SSSD to users.
+//! It is below 2³¹, from which on some programs take ids for negative.
 
 use std::{
     collections::BTreeSet,

@@ -3,6 +3,10 @@
 //! Nomad reports nothing that is certain to be unique: two clusters can have the same region, the
 //! same datacenter and, behind a load balancer, the same address. So the first server writes an id
 //! into Nomad's own state, as a variable, and all servers read it from there.
+//!
+//! The variable is `knot/identity` in the namespace of spaces, written with `cas=0`. Without
+//! permission to use variables, a user must confirm that a moved space starts with empty volumes,
+//! as between any two engines.
 
 use serde_json::{Value, json};
 use uuid::Uuid;

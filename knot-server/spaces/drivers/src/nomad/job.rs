@@ -3,6 +3,29 @@
 //! All generations of a space use the same job id. So Nomad's compare-and-set works between servers
 //! that want different things for the space. The group with the agent is named after the
 //! generation, which shows to which generation an allocation belongs.
+//!
+//! The job's id follows from the ids of the cluster and the space. Its `Meta` names the cluster,
+//! home, space, generation, config hash, task and volumes, and the change that it serves. Jobs from
+//! template fields have the type `batch`, and the group with the agent has no restart or reschedule
+//! attempts. Its `disconnect` block waits ten years, and replaces nothing.
+//!
+//! The agent is an `artifact`, since it must get into any image and megabytes do not belong in a
+//! job. Each node downloads `GET /agent/<hash>.tar.gz` from the server, checks the hash that the
+//! job names, and unpacks the archive into the task's directory. It is an archive because Nomad
+//! does not make a single downloaded file executable. The agent becomes the `entrypoint` of
+//! `docker` and `podman` tasks, which see that directory at `/local`, or the `command` of `exec`,
+//! `exec2` and `raw_exec` tasks. It then runs the task's original command. In a template's own HCL,
+//! it goes into the task with `knot = "agent"` in its `meta`. Without one, it takes the first task
+//! of the first group that has no `lifecycle`.
+//!
+//! The agent's settings are in the task's `Env`, where anyone who may read the job sees them. Nomad
+//! fills in `${…}` there, so values that contain it travel as escaped JSON, which the agent
+//! unpacks.
+//!
+//! Two `prestart` tasks give empty volumes to the image's user, because only the node knows who
+//! that is. One runs the agent as that user and creates a file; the other runs it as root and
+//! copies the file's owner. A start leaves them out if the last generation ran with the same
+//! volumes and config hash.
 
 mod fields;
 mod helper;

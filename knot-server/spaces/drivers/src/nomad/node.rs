@@ -2,6 +2,9 @@
 //!
 //! Nomad cannot tell a dead node from one that it merely cannot reach. So what ran there counts as
 //! running, until the node reports its end or an admin gives the node up.
+//!
+//! The server that receives such a request purges the node itself, and leaves the restarts to the
+//! homes.
 
 use std::collections::HashMap;
 

@@ -3,6 +3,12 @@
 //! Nomad's scheduler chooses the node whenever it can. It cannot if the space needs a new host volume,
 //! which must exist before the job, or if a CPU means different megahertz on different nodes. Then knot
 //! proposes nodes to the scheduler, until it would accept one.
+//!
+//! The scheduler plans the job for one node after the other, so every constraint of the job counts.
+//! Nodes with fewer host volumes for their memory come first.
+//!
+//! A CPU counts as the megahertz of one core of the node, or as 1,000 if the token may not read
+//! nodes. `memory` is rounded up to whole MiB.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -1,4 +1,9 @@
 //! Stops the job of a space.
+//!
+//! Nomad forgets a stopped job after some hours, even if it still runs on a silent node, and it
+//! notices a silence only after about 20 s. So knot sends SIGTERM through the node first, and stops
+//! the job only if that arrives. From then on, the agent ends by itself. If the token lacks
+//! `alloc-lifecycle`, knot stops the job without this check.
 
 use std::time::Duration;
 

@@ -2,6 +2,14 @@
 //!
 //! Neither kind has labels. The volume's name contains the id of the cluster that owns it. Its data
 //! belongs to the space, and follows the space to its home.
+//!
+//! Jobs do not ask for sticky volumes, which would forbid a new volume after a restore. Nomad
+//! releases a CSI volume's claim some time after its allocation ends. A start registers the volume
+//! again, which makes Nomad retry. After a minute, it fails and names the holder.
+//!
+//! A spare registration protects a volume whose claim Nomad never releases, because its allocation
+//! was stopped on a silent node. Only deregistering ends that claim. So knot first registers the
+//! same storage under a second id, from which any server can restore the first.
 
 pub(super) mod attachments;
 mod claims;

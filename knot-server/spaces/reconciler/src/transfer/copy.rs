@@ -3,6 +3,14 @@
 //! Each round is one stream between the two servers. The target sends a [`CopyRequest`], and the
 //! home replies with the list of trees. For each tree, the target then sends the stamps of the
 //! files that it has, and the home sends the items.
+//!
+//! The home commits the move by writing `placement`, `volumes_reset_at`, `fill` and `move_ended` in
+//! one change. Once it has recorded the stop, it starts the space only if the move has ended or was
+//! superseded. The next move has a higher term, so a late report of the target matches no later
+//! move. A restored home ends its moves, because it may have forgotten a start.
+//!
+//! The target removes a complete copy only after `move_ended` or the deletion of the space. Until
+//! then, the home may have handed the space over, or may be lost with the originals.
 
 use std::{collections::BTreeMap, io, time::Duration};
 

@@ -1,6 +1,8 @@
 //! Gives a new space the files that its original has at one moment. Both have the same home.
 //!
 //! As in a move, the first rounds run while programs use the files. Only the last one needs them to stand still.
+//!
+//! The home pauses the original for the last round of a copy, for at most 60 seconds.
 
 use std::{collections::BTreeMap, time::Duration};
 

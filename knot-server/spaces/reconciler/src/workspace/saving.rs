@@ -1,4 +1,7 @@
 //! Saves the result of a repository's creation commands as an image.
+//!
+//! An image keeps the variables of its container. So that container gets them in a file, which the
+//! agent removes.
 
 use knot_core::{
     id::Id,

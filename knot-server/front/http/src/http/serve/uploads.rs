@@ -1,5 +1,9 @@
 //! HTTP/2 uploads that wait for a seat. Their unread bodies take up the receive window of their
 //! connection, so too many of them would stall the uploads that they wait for.
+//!
+//! Two uploads that nobody reads can fill a widened connection, and four a narrow one. A window for
+//! all 100 streams would avoid that. But h2 then lets any client fill 25 MiB or more per connection
+//! with the overhead of tiny frames.
 
 use std::{future::pending, sync::Arc, time::Duration};
 

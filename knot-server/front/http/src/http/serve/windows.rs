@@ -1,4 +1,8 @@
 //! The receive windows of HTTP/2 connections. An upload carries at most one window per round trip.
+//!
+//! A window has room for 40 MB/s, and at most 4 MiB. A listener adds up to 256 MiB to the windows
+//! of all its connections. Further connections, and those without TLS, keep 512 KiB. A connection
+//! keeps its share while it is open, even if it uploads nothing.
 
 use std::{sync::Arc, time::Duration};
 

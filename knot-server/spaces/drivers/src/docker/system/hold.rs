@@ -1,5 +1,8 @@
 //! Holds the image of a system, or of previous changes, under a name of its own. An engine may drop an image whose
 //! last name a build or a pull has taken, even while containers use it.
+//!
+//! The name is `localhost/knot/system:ID-origin`, from the first start until the system ends. If
+//! the image is lost anyway, the container still starts, and the next one gets all its files.
 
 use knot_core::agent::{system::Origin, workspace::digest};
 use tracing::warn;

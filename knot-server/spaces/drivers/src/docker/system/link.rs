@@ -1,4 +1,16 @@
 //! Describes the job that gives a new container the files of a packed system as hard links.
+//!
+//! No link can cross a mount, so the job mounts the engine's whole data directory. It runs only the
+//! agent's program, in an empty image. The volume stays complete until the container counts, and
+//! the home removes it before any program runs.
+//!
+//! Links need an engine that reports an upper directory on the file system of its volumes, as
+//! `overlay2` and Podman's `overlay` do. With others, and for files with extended attributes,
+//! unpacking writes the changes once more.
+//!
+//! Links into the containerd store were rejected. With Docker's usual systemd unit, its snapshots
+//! are in `/var/lib/containerd`, and the volumes in `/var/lib/docker`. The job would need write
+//! access to all of `/var/lib`, with the data of other programs.
 
 use bollard::models::{Mount, MountBindOptions};
 use knot_core::agent::system::{JOB, LINK};

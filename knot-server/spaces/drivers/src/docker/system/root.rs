@@ -1,4 +1,10 @@
 //! Gives jobs and helpers the files of a container that need not be able to start.
+//!
+//! The engine mounts the root. Podman has a request for that. Docker has none, but keeps a root
+//! mounted during an export, so the driver begins one and does not read on. Most storage drivers
+//! report the path. For the containerd store, `vfs`, `btrfs`, `aufs` and `devicemapper`, knot
+//! relies on Docker's layout of its directory; the last three are untested. A job refuses a root
+//! that is empty.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Lets a helper reach a system: through its processes while it runs, and otherwise through its root.
+//!
+//! An agent that is not root cannot read all files, and a service has no agent. There, the helper
+//! shares the container's processes, and reads `/proc/1/root`.
 
 use std::time::Duration;
 
