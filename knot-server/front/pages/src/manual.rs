@@ -36,9 +36,8 @@ struct Chapter<'a> {
 }
 
 pub(super) async fn contents(Visitor { chrome, .. }: Visitor) -> Response {
-    // The page of decisions lists its records.
     let lines = text("SUMMARY").unwrap_or_default().lines().skip(1);
-    let lines = lines.filter(|line| !line.ends_with("]()") && !line.contains("](decisions/"));
+    let lines = lines.filter(|line| !line.ends_with("]()"));
     let lines: Vec<_> = lines.map(|line| line.replace("# ", "## ")).collect();
     let chapter = Chapter { name: "", markdown: &lines.join("\n") };
     html(&ManualPage { chrome, title: "Manual".to_owned(), chapter })

@@ -118,7 +118,7 @@ async fn the_sidebar_leads_to_the_whole_manual_and_all_its_links_work() {
         }
         assert!(anchor.is_empty() || pages[path].contains(&format!("id=\"{anchor}\"")), "{link}");
     }
-    for path in ["/manual/decisions/quic", "/manual/images/space.png", "/api/v1/openapi.json"] {
+    for path in ["/manual/decisions/build", "/manual/images/space.png", "/api/v1/openapi.json"] {
         assert!(pages.contains_key(path), "{path}");
     }
 }
