@@ -1,4 +1,7 @@
 //! Pseudoterminals, as the agent controls them.
+//!
+//! A terminal's size in pixels is 0, because the protocol carries only columns and rows. Programs
+//! can ask the user's terminal with `CSI 14 t`.
 
 use std::{
     fs::OpenOptions,

@@ -1,4 +1,7 @@
 //! Users who enter a workspace: what they must know about it, and whether it is ready for them.
+//!
+//! Runs of `postAttachCommand` never overlap. An SSH command without a terminal starts one only if
+//! no other session is open.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! Writes git's system configuration, and the configuration of the `ssh` that git runs. Both contain
 //! only defaults: the user's own settings win.
+//!
+//! The agent replaces the image's credential helpers. It turns `credential.useHttpPath` on, so the
+//! entries of a user's own helpers need the repository's path.
 
 use std::{
     env,

@@ -1,4 +1,8 @@
 //! The variables of a project that an editor's own Node.js must not start with.
+//!
+//! Node.js starts without `NODE_OPTIONS` and `LD_PRELOAD`, and gets `LD_LIBRARY_PATH` only if it
+//! cannot start otherwise. The editor's terminals have all three. VS Code itself withholds
+//! `VSCODE_*`, `ELECTRON_*`, `GDK_PIXBUF_*`, `SNAP` and `SNAP_*` from them.
 
 use std::{collections::BTreeMap, ffi::OsStr, time::Duration};
 

@@ -2,6 +2,12 @@
 //!
 //! The image's own SFTP server is preferred, because it knows the accounts and file systems of the
 //! image best. Without one, the agent serves the files itself.
+//!
+//! Unlike OpenSSH's server, the agent's never waits to open a FIFO, and a plain rename never
+//! replaces a dangling link. It omits no entry from a list, so it fails for a directory that may be
+//! read but not entered. It shows times in UTC, and only the names in `/etc/passwd` and
+//! `/etc/group`. A session has the status 0 even if its server has failed, because the agent passes
+//! on only data.
 
 mod accounts;
 mod attributes;

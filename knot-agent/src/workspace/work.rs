@@ -1,4 +1,8 @@
 //! Counts the work in a checkout that its git host lacks.
+//!
+//! The count omits ignored files, other clones, commits that only a tag leads to, and worktrees
+//! that were moved without `git worktree move`. If git is slow, counting pauses. Users then see the
+//! work that was last found; if there was none, the work is unknown.
 
 use std::{
     path::{Path, PathBuf},

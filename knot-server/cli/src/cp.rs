@@ -2,6 +2,11 @@
 //!
 //! Paths and names are bytes. An entry that cannot be copied is reported, and the copy continues.
 //! A program in the space can answer in place of the SFTP server, so no response is trusted.
+//!
+//! A link that the user names is followed, and a socket, FIFO or device fails. Inside a source
+//! directory, all of these are skipped with a message. An entry fails if it is unreadable, changes
+//! during the copy, has a target of another type, or has the target of an earlier entry. The
+//! command then copies the others, and exits with 1.
 
 mod copied;
 mod copy_path;

@@ -1,7 +1,9 @@
 //! The screens of a terminal, and the snapshots that draw them on another terminal.
 //!
 //! `vt100` emulates the screens, and [`extra_state`] tracks what `vt100` does not.
-//! `docs/src/terminals.md` lists what snapshots omit.
+//!
+//! Snapshots omit images, links (OSC 8), blinking, hidden and struck-out text, the shapes and
+//! colours of underlines, and all national character sets except the one for drawing lines.
 
 mod colours;
 mod extra_state;

@@ -1,5 +1,7 @@
 //! Replaces the pointers of Git LFS by their files. `git lfs pull` leaves files alone that the user has
 //! changed.
+//!
+//! A pull request with a `.lfsconfig` gets no credential for LFS until its owner consents.
 
 use std::{fs, path::Path};
 

@@ -2,6 +2,10 @@
 //!
 //! git runs the same command line again with `--upload-pack`, as its connection to the space. The space is a remote
 //! that may be hostile: it chooses no name in the clone, git checks its objects, and nothing is checked out.
+//!
+//! The commits go to `refs/knot/NAME`, and replace an earlier fetch. Submodules and the files of
+//! Git LFS are not fetched. Like any remote, the space learns the ids of the clone's recent
+//! commits.
 
 use std::{collections::BTreeMap, env, process::Stdio};
 

@@ -1,4 +1,8 @@
 //! The review of a confined space: who may read its [journal](knot_reconciler::journal), and how requests get there.
+//!
+//! The diff begins at the earliest starting commit that any server has recorded. The review of a
+//! copy, a restored backup or an undeleted space includes the original's entries, for as long as
+//! these exist. A take-over ends the journal, but the review still works.
 
 mod diff;
 mod entries;

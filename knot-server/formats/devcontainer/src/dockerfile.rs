@@ -3,6 +3,10 @@
 //! knot expands all variables itself, and gives the engine one line for each instruction. So the engine
 //! cannot resolve a variable or a name in another way than the checks did. Like BuildKit, knot builds
 //! only the stages that the target needs.
+//!
+//! Unlike with BuildKit, here-documents end their lines with a line feed even in a file with
+//! CRLF, and `CMD` or `ENTRYPOINT` without arguments sets no command. A file that `ADD` downloads
+//! does not get the server's modification time.
 
 mod attachment;
 mod copy;

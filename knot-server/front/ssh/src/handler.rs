@@ -1,5 +1,9 @@
 //! Callbacks of the SSH library. They run in the connection's only loop, so they return at once and
 //! leave slow work to tasks.
+//!
+//! `SSH_CONNECTION` ends with `0.0.0.0 22`, because the gateway is not in the space. When a space
+//! stops, the gateway closes the connection, unless that serves as a jump to other spaces. A jump
+//! ignores both user names, and identifies the user by the key.
 
 use std::{
     collections::HashMap,

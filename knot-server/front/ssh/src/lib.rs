@@ -4,6 +4,11 @@
 //! The library runs one loop per connection, and each callback blocks it. So callbacks only put
 //! data into the queue of a channel, or start tasks that talk to agents. This way, no channel waits
 //! for another one; see `inbox`.
+//!
+//! The gateway offers ChaCha20-Poly1305, AES-GCM and AES-CTR. It offers no compression: the library
+//! begins to compress only after the client's next packet, so a keepalive could break a connection
+//! that is idle after its sign-in. The library does not expose the flags of a security key either,
+//! so the gateway checks neither touch nor PIN. Nor does it compare the key's counter.
 
 #![forbid(unsafe_code)]
 

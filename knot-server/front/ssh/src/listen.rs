@@ -1,4 +1,7 @@
 //! Connections out of a space: `-R` with ports and Unix sockets, and the client's SSH agent.
+//!
+//! If a server that relays to the space fails, the ports are reopened within seconds, but lose
+//! their connections. If the gateway itself fails, its ports stay in use for 30 s.
 
 use std::{
     sync::{

@@ -3,6 +3,11 @@
 //! The home counts from times that it has recorded itself, so the clock of the server that accepted a request
 //! shortens nothing. A tombstone beats a concurrent extension. So the home first stops the space, and deletes
 //! it only after a [grace period](Deadline::grace) on the monotonic clock.
+//!
+//! The grace period is a quarter of the time, and an extension within it keeps the space. A space
+//! lives longer while its home is down, while a restarted home has reached no peer, and for up to
+//! an hour after the restart of a single server. A move or a recovery begins the count again, and
+//! so does a new or shorter `delete_after`.
 
 use std::time::Duration;
 

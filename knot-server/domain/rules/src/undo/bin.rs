@@ -1,5 +1,10 @@
 //! The rules for undeleting spaces, templates and users. A caller may undelete what the caller could have
 //! deleted. Each request can be repeated through any server.
+//!
+//! The object returns under a new id, without its history, and only for its last owner. A space
+//! needs its owner and its template first. It gets the first of these that exists: a complete
+//! backup from after its last stop, its volumes, or its newest backup. A `local` space prefers any
+//! backup to its volumes, because its home directory was removed with it.
 
 use std::time::Duration;
 

@@ -1,6 +1,11 @@
 //! Addresses from before a space was renamed or given away.
 //!
 //! They only redirect. A page that was served there could read what browsers have stored for the former owner.
+//!
+//! Only signed-in users learn a new name this way. If another space takes the old name, its users
+//! get that space. Nothing redirects from the old name of a renamed account, or from a name that an
+//! operator has reverted. `curl -L` keeps a token in `Knot-Authorization`, but not in
+//! `Authorization`.
 
 use axum::{http::StatusCode, response::Response};
 use knot_server_rules::spaces::former_names;

@@ -3,6 +3,11 @@
 //! Docker 26 and later mount a part of a volume. On other engines, the service mounts the whole checkout in a hidden
 //! place, and each target becomes a link into it. A bind of the volume's path on the host would follow the
 //! repository's links out of the volume.
+//!
+//! Without mounts of a part of a volume, a service's target decides what it gets. In its mount of
+//! the checkout, it gets nothing. A writable directory at or below a `VOLUME` of the image becomes
+//! a volume. A target that lies in a volume, or contains a `VOLUME` or another bind, gets a copy at
+//! each start.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
 //! Compares this server's records with what its keepers really have, by one listing of each repository.
+//!
+//! So the home notices a lost backup when it reconnects to the keeper, or within ten minutes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,7 @@
 //! Chooses the keeper of a space. These are pure functions.
+//!
+//! Among the servers in the template's zones, the home prefers one with another engine, then one in
+//! another zone, then one that can run the space.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Removes the snapshots that this server no longer has to keep in the store, and prunes its repository.
+//!
+//! Pruning runs daily, and up to hourly after 500 backups. A backup of changes is removed without a
+//! day of grace, unless it is the last of its day. So a server that was cut off can list one that
+//! no longer exists, and a restore then takes the newest one before it.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,4 +1,9 @@
 //! Gives the owner of a space that does not run its files over SFTP, through a helper.
+//!
+//! Volumes are at their mount points, or else in `/.volumes/NAME`. The files in `/tmp` and `/run`
+//! can only be deleted. On Nomad, or if the engine has lost the image, the user has the rights of
+//! root, but a system is read-only without `allow_sudo`. If root writes, a replaced file keeps its
+//! owner, and a new one gets the owner of its directory.
 
 use std::{collections::BTreeMap, io, time::Duration};
 

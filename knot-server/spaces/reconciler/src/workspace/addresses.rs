@@ -1,4 +1,8 @@
 //! Decides which address each service has, and which container a port of the space leads to.
+//!
+//! An alias of several services names only the first. A container's own names resolve to `0.0.0.0`
+//! until its address is known. If services share an address and declare the same port, the later
+//! one does not start.
 
 mod released;
 #[cfg(test)]

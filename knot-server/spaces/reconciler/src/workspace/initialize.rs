@@ -1,4 +1,6 @@
 //! Runs `initializeCommand`. A builder from the template's image stands for the user's own machine.
+//!
+//! If the command fails before a build, only a rebuild tries again.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! The description of a space's image. It is a label of the image, so that one operation stores both.
+//!
+//! The engine writes the saved image as it writes a layer. That can drop access control lists,
+//! extended attributes, holes, fractions of times, and files whose names begin with `.wh.`. A file
+//! that loses its access control list gives the rights of its mask to its group.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,8 @@
 //!
 //! Each lane has its own limit, so long backups and idle spaces never hold up active ones. A user can make jobs slow,
 //! and therefore never gets all of a lane.
+//!
+//! In addition to its checks, a server runs four backups at a time, and at most two for one user.
 
 use std::{num::NonZero, thread};
 

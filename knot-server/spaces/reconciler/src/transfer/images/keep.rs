@@ -1,4 +1,8 @@
 //! Holds, on a keeper, the images of the spaces that it keeps. A tag protects each from `docker system prune`.
+//!
+//! After a prune with `--all`, the keeper fetches them again within ten minutes. It fetches nothing
+//! for a template that the host policy refuses, and leaves a tenth of the engine's disk free, from
+//! 1 to 10 GiB. It removes the tags once the next keeper has the images.
 
 use std::sync::Arc;
 
