@@ -1,7 +1,7 @@
 //! Deprecated names: those of release `0fe145f`.
 //!
 //! Each module here is re-exported, hidden, by the module with the same name. New code needs none of
-//! this. `docs/src/upgrading-older.md` lists what Rust cannot alias.
+//! this. `docs/src/upgrading.md` lists what Rust cannot alias.
 //!
 //! Traits, and structs whose name is also a constructor, are re-exported: a type alias would not do.
 

@@ -1,4 +1,4 @@
-//! Deprecated names, which `docs/src/upgrading-older.md` lists. New code needs none of this.
+//! Deprecated names, which `docs/src/upgrading.md` lists. New code needs none of this.
 //!
 //! `requests` translates requests. The other submodules have the paths under which earlier releases
 //! exported what has moved since. Each of these is re-exported, hidden, by the module with the same name.

@@ -1,7 +1,7 @@
 //! Deprecated names: those that `knot-core` had for these items in release `0fe145f`.
 //!
 //! Each module here is re-exported, hidden, by the module with the same name. New code needs none of
-//! this. `docs/src/upgrading-older.md` lists what Rust cannot alias.
+//! this. `docs/src/upgrading.md` lists what Rust cannot alias.
 
 /// Marks items as deprecated, and hides them in the documentation. Each follows the name of its
 /// replacement.

@@ -1,7 +1,7 @@
 //! Deprecated commands and options: those of release `0fe145f`. Help shows none of them. Also the phrases
 //! that identify older servers.
 //!
-//! New code needs none of this. `docs/src/upgrading-older.md` lists the names.
+//! New code needs none of this. `docs/src/upgrading.md` lists the names.
 
 mod aliases;
 

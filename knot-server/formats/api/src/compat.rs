@@ -1,6 +1,6 @@
 //! Deprecated names of the HTTP API: those of release `0fe145f`, which its clients still use.
 //!
-//! New code needs none of this. `docs/src/upgrading-older.md` lists the names.
+//! New code needs none of this. `docs/src/upgrading.md` lists the names.
 
 mod description;
 mod fields;

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::api::fixture::{fetch, start_server};
 
-/// What was removed because it was unsafe. `docs/src/upgrading-older.md` has the replacements.
+/// What was removed because it was unsafe. `docs/src/upgrading.md` has the replacements.
 const REMOVED: [&str; 1] = ["post /api/v1/spaces/{space}/transfer: status 204 is gone"];
 
 /// Returns each path and method of a description, with its operation.
