@@ -4,6 +4,13 @@
 //! and the connection of its agent shows the rest. After the stop, no server accepts the agent's
 //! key. The driver stores one file for each space, below `manual/` in the data directory. It
 //! contains the command that starts the agent.
+//!
+//! The agent has a day to connect, instead of a minute. There is no separate state for "waiting for
+//! a user", because that is what `starting` means. Killing, crash detection, limits, logs and
+//! volumes do not work, and templates that declare volumes are rejected.
+//!
+//! An agent's key lives as long as its process. So a second run of the same command is rejected:
+//! restart the space to get a new command.
 
 use std::{
     fs, io,
