@@ -1,4 +1,8 @@
 //! The inside of a space that has a [gate](knot_protocol::agent::gate).
+//!
+//! The proxy's variables and `JAVA_TOOL_OPTIONS` lead programs to it; services do not get the
+//! latter. Plain `ssh` follows only in a container that starts as root and has
+//! `/etc/ssh/ssh_config.d`.
 
 use std::{
     env,

@@ -110,6 +110,7 @@ enum Owner {
 }
 
 /// Returns `None` for a socket that users must not see.
+/// In a shared network, as with `network: host`, they see only programs that the agent can see.
 fn describe(address: SocketAddr, owner: Option<Owner>, owns_network: bool) -> Option<Listener> {
     let mut listener = Listener::default();
     listener.port = address.port();

@@ -3,6 +3,9 @@
 //! Each format has a port on the loopback interface: the usual one, or any other if that is taken.
 //! Commands find the addresses in environment variables. The agent writes each message as one line
 //! to its own log, which the space's home stores.
+//!
+//! Spaces on `local` without full isolation share the machine's network. Every program on such a
+//! machine can write to the logs of all its spaces.
 
 mod gelf;
 mod line;

@@ -24,6 +24,8 @@ const RECENT_SECONDS: i64 = 2;
 /// instead of one for each file, but waits for the data of other spaces too.
 const MAX_SINGLE_FILES: usize = 32;
 /// The magic numbers of tmpfs, ramfs and hugetlbfs.
+/// Writes through a map never change the times there, so the agent compares a hash of each file. It
+/// cannot see a tmpfs below overlayfs.
 const IN_MEMORY: [u32; 3] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6];
 
 /// Returns whether any change from `time` on gives an entry another time.

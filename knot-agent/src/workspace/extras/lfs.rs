@@ -2,6 +2,8 @@
 //! changed.
 //!
 //! A pull request with a `.lfsconfig` gets no credential for LFS until its owner consents.
+//!
+//! Each start installs the hooks of LFS, and replaces none of the user's.
 
 use std::{fs, path::Path};
 

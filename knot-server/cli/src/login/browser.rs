@@ -144,6 +144,7 @@ async fn respond(mut stream: TcpStream, is_valid: bool) {
 }
 
 /// Opens a URL in the browser of this machine. Returns whether there is one.
+/// The variable `BROWSER` names the program to try first.
 pub(crate) fn open_browser(url: &str) -> bool {
     let has_display =
         ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| variable(name).is_some());

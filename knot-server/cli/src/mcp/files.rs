@@ -53,6 +53,8 @@ async fn load_all(call: &Call<'_>, limit: usize, advice: &str) -> Result<Vec<u8>
     Ok(bytes)
 }
 
+/// Writes a new file and renames it, so a failure leaves the old content. Other hard links keep the
+/// old content too. A file that cannot be replaced, such as a mount, is written in place.
 async fn store(call: &Call<'_>, text: &str) -> Result<(), Failure> {
     let write = async || {
         let path = path(call).await?;

@@ -1,4 +1,8 @@
 //! Docker inside a space: how a repository asks for it, and what it gets in place of the host's engine.
+//!
+//! A Feature that only has a client is replaced by `docker-in-docker`, from the same registry and
+//! with the same options. That needs a rebuild after a template gains `allow_docker`; a space that
+//! has its own engine needs only a restart.
 
 use std::collections::BTreeSet;
 

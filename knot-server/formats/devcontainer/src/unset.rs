@@ -1,4 +1,6 @@
 //! Variables that are not set and have no default. They become empty, so users must learn of them.
+//!
+//! Those of a user's own machine, such as `HOME`, are listed as left out, and never as secrets.
 
 use std::{cell::RefCell, collections::BTreeSet};
 

@@ -1,4 +1,6 @@
 //! Connects SSH sessions to their space: starts the space if allowed, and waits for it.
+//!
+//! A session keeps waiting after the offer to continue the space, in case its home only pauses.
 
 use std::{sync::Arc, time::Duration};
 

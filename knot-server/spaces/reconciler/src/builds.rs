@@ -1,4 +1,6 @@
 //! Limits how many spaces are built from their repositories at the same time.
+//!
+//! Stopping a space ends its build.
 
 use std::{
     collections::HashMap,

@@ -8,6 +8,8 @@
 //! lives longer while its home is down, while a restarted home has reached no peer, and for up to
 //! an hour after the restart of a single server. A move or a recovery begins the count again, and
 //! so does a new or shorter `delete_after`.
+//!
+//! The activity log has no entry for such a deletion.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! Each server stores only the lines that it has observed itself, and a reader asks all servers. No request waits for
 //! the disk: a line is queued, and another thread masks and appends it.
+//!
+//! So a crash can lose the last entries. A stop loses the hosts that the home has not yet read from
+//! the gate. The input of a command appears when its connection ends.
 
 mod line;
 mod mask;

@@ -1,4 +1,7 @@
 //! The environment variables that tell a space the addresses of its ports.
+//!
+//! They have the addresses of the space's home at the start, and are missing if it serves no ports.
+//! A port's name is in upper case there, with `_` for `-`.
 
 use knot_core::{
     id::Id,

@@ -1,5 +1,7 @@
 //! Checks the scopes and the expiry of new API tokens, SSH keys and passkeys. No credential can create
 //! another one that may do more.
+//!
+//! An expired key stays in its user's list until the user removes it.
 
 use std::{collections::BTreeSet, time::Duration};
 

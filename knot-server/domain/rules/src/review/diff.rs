@@ -1,4 +1,6 @@
 //! Asks a space for the changes in its checkout. The answer is the output of a program that may be hostile.
+//!
+//! git runs there with the filters that the checkout configures, so the space must be running.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! The spaces of confined tokens: what such a token may create, and how the owner takes a space over.
+//!
+//! During a partition, each side can use up the token's number of spaces. Neither that number nor
+//! its time to live limits a copy that the owner creates. Files that the owner downloads, and
+//! volumes that are attached elsewhere, are not confined. After a take-over, the space joins its
+//! owner's network at its next start.
 
 mod compat;
 pub mod lapsed;

@@ -1,4 +1,6 @@
 //! Reads `image` and `build`. A name that a service builds means that build, and never a registry's image.
+//!
+//! The exception is the service's own Dockerfile, in which its names mean the registry's image.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -44,6 +44,7 @@ impl VolumeMount {
 
 impl Recipe {
     /// Returns the mount points of those planned `volumes` of a container that it may only read.
+    /// The space can still write to such a volume in `/.volumes/NAME`.
     pub fn read_only_volumes(
         &self,
         service: Option<&str>,

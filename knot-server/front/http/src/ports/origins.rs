@@ -7,6 +7,9 @@
 //! A preflight request has no cookies, and so succeeds only on a public port. Any other `fetch`
 //! needs a pass that the browser already has. It cannot get one by redirects, because browsers send
 //! `Origin: null` after a detour through another origin.
+//!
+//! If knot's own address is in the same registered domain as its ports, a frame, a plain script, a
+//! style or an image can get a pass. Otherwise the user must open the port in a tab.
 
 use axum::http::{
     header::{ORIGIN, REFERER},

@@ -2,6 +2,8 @@
 //!
 //! If a server stops reading a body, it resets the connection or the HTTP/2 stream. A client that is
 //! still sending then often misses the response. So the rest of the body is read and discarded.
+//!
+//! Over HTTP/2, `curl` still misses the body of the response in rare cases.
 
 use std::{
     collections::VecDeque,

@@ -260,6 +260,9 @@ impl Role<'_> {
         match self {
             Self::Instance { spec, machine_memory, visited } => {
                 host = instance_rights(spec, visited);
+                // The memory of a kept container can change, but its `/dev/shm` cannot. So by
+                // default, that has half of the machine's memory, and its files count for the
+                // limit.
                 let unlimited = InstanceSpec { shm_size: spec.shm_size, ..InstanceSpec::default() };
                 let sized = if is_adjustable { &unlimited } else { spec };
                 host.shm_size = sized.shared_memory(machine_memory).map(signed);

@@ -1,4 +1,7 @@
 //! Decides what a server has to do next for the backups of a space, and when.
+//!
+//! A stopped space can start again at any time; that cancels the backup of its stop. Changed
+//! settings of the template apply without a restart.
 
 #[cfg(test)]
 mod keeper_tests;
@@ -18,6 +21,7 @@ use knot_core::{
 
 use super::{choice::Need, coverage::Coverage};
 
+/// The default time between scheduled backups of a running space.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The time that a space has after its start, so that the template's commands find it ready.
 const WARM_UP: Duration = Duration::from_secs(5 * 60);

@@ -2,6 +2,11 @@
 //!
 //! A keeper is there for the loss of a disk, and shares its own disk with spaces. So it has far less
 //! history than a store.
+//!
+//! If the template's zones exclude a keeper, it loses all snapshots once an allowed server has the
+//! files. A keeper frees the room of a snapshot about two hours after its removal, or within
+//! minutes if it is full. A snapshot always stays while a space waits for it, or while it has newer
+//! work.
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,9 @@
 //! can only be deleted. On Nomad, or if the engine has lost the image, the user has the rights of
 //! root, but a system is read-only without `allow_sudo`. If root writes, a replaced file keeps its
 //! owner, and a new one gets the owner of its directory.
+//!
+//! Caches are not available. An image's user that is not root has no further groups. A start or a
+//! move ends a session, but an automatic restart waits for it.
 
 use std::{collections::BTreeMap, io, time::Duration};
 

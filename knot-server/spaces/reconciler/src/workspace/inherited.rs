@@ -1,4 +1,7 @@
 //! Starts the space of a repository from the images that a former home has built, and that a keeper holds.
+//!
+//! With `persist: all`, the space then needs neither a build nor a registry. Otherwise knot builds
+//! the image again, and uses these images only if that fails.
 
 use futures_util::FutureExt as _;
 use knot_backups::volumes::catalogue;

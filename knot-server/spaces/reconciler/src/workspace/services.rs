@@ -1,4 +1,6 @@
 //! Translates the services of a template and of a repository for the driver.
+//!
+//! Services that do not depend on each other may start at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,10 @@
 //! Gives a space and its services their systems, and resets those that cannot go with this start's images.
 //!
 //! A reset destroys nothing: it first writes the changes into a volume, which the space then mounts.
+//!
+//! If a new name turns out to be the same image, the system stays. If the host policy denies an
+//! image of a repository, the space runs the template's image, and its systems wait unused. A
+//! system that returns has the files that its `/.previous` directory has by then.
 
 mod dormant;
 
