@@ -27,6 +27,7 @@ const MAX_DIRECTORY_LEN: usize = MAX_PATH - 256;
 /// Maximum number of directories that are too deep, before the copy ends.
 const MAX_TOO_DEEP: usize = 16;
 /// Maximum memory for the listings from the root to the current directory, in bytes.
+/// That is enough for about two million entries in one directory.
 const MAX_LISTED: usize = 256 << 20;
 /// The number of bytes that each response counts for [`MAX_LISTED`], in addition to its entries.
 const RESPONSE_COST: usize = 4 << 10;
@@ -169,7 +170,11 @@ impl Download<'_> {
             if self.too_deep > MAX_TOO_DEEP {
                 return Err(too_large(&from));
             }
-            return Err(Error::entry(from, "the directory is too deep; copy it as an archive"));
+            let why = format!(
+                "the directory is too deep: a copy takes at most {MAX_DEPTH} levels, and paths of \
+                 {MAX_DIRECTORY_LEN} bytes; copy it as an archive"
+            );
+            return Err(Error::entry(from, why));
         }
         let handle = self.files.open_directory(&from).await?;
         let entries = self.list(&from, &handle, &mut listed).await;
@@ -264,6 +269,8 @@ impl Download<'_> {
 
 fn too_large(path: &RemotePath) -> Error {
     Error::Aborted(Failure::operation(format!(
-        "cannot continue the copy at {path}: the tree is too large; copy it as an archive"
+        "cannot continue the copy at {path}: the tree is too large: a copy takes at most \
+         {MAX_DEPTH} levels, {MAX_ENTRIES} entries, and about two million in one directory; copy \
+         it as an archive"
     )))
 }

@@ -69,7 +69,7 @@ async fn delete(stream: DuplexStream, path: RemotePath, recursive: bool) -> Resu
         let refuse =
             |why| Err(Error::Entry(Failure::operation(format!("cannot delete {path}: {why}"))));
         if deleted >= MAX_ENTRIES || pending.len() > MAX_PENDING || path.bytes().len() > MAX_PATH {
-            return refuse("the directory is too large or too deep");
+            return refuse("the directory is too large or too deep; delete its parts one by one");
         }
         match files.entry(&path).await?.map(|found| found.kind()) {
             None => return refuse("it does not exist"),

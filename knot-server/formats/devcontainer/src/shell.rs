@@ -12,7 +12,8 @@ const MAX_EXPANSION: usize = 8 << 20;
 pub(crate) const COPIES_PER_BYTE: usize = 16;
 
 /// The cause of the failure once a [`Budget`] is spent.
-pub(crate) const TOO_LARGE: &str = "variables and references expand to too much text: use fewer";
+pub(crate) const TOO_LARGE: &str =
+    "variables and references expand to too much text: the limit is 8 MiB, so use fewer";
 
 /// A limit of expansions. Each variable can double the one before, so a short file could fill the memory.
 #[derive(Debug, Default)]
