@@ -30,6 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes the configuration of a server, and loads it as `knot-server run` does.
+///
+/// Each start overwrites the file. Each server has its own zone, and stops its spaces when it ends,
+/// with a grace of 3 s.
 pub(super) fn configure(
     dir: &Path,
     name: &str,

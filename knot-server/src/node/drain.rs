@@ -119,6 +119,9 @@ impl Drain {
     }
 
     /// Waits until the server must close its listeners. Returns whether an operator's drain ends it.
+    ///
+    /// During the notice, HTTP/1.1 connections close after their response, agents connect to other
+    /// servers, and new spaces go there.
     pub(super) async fn wait(&self, stop: &Stop, notice: Duration) -> bool {
         let drained = stop.requested.run_until_cancelled(self.wait_for_operator(notice)).await;
         self.phase.send_replace(Phase::Ending);

@@ -152,6 +152,8 @@ impl OutboundSettings {
         Ok(outbound)
     }
 
+    /// A password in the URL, where `%` is written as `%25`, overrides the file. The file has one
+    /// line, in which every character counts as it is.
     fn read_proxy(&self, url: &str) -> Result<Proxy, InvalidSetting> {
         let proxy = Proxy::parse(url).map_err(|why| PROXY.invalid(why))?;
         match (proxy.user().is_some(), &self.password_file) {

@@ -1,4 +1,7 @@
 //! The disk that a space takes on all engines. Its agent measures the files that it sees, and servers the rest.
+//!
+//! Servers measure archives, dropped volumes, and the files of a space that has not run since its
+//! copy, move or undelete. On Nomad, only agents measure.
 
 mod measure;
 

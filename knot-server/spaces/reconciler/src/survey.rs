@@ -2,6 +2,8 @@
 //!
 //! The server keeps the instances and volumes that an engine still has. It recovers all other spaces
 //! onto itself from their last backups. The higher term keeps the old machine's agents out.
+//!
+//! Spaces on Nomad always keep their volumes.
 
 use std::{
     collections::{BTreeSet, HashMap},

@@ -77,6 +77,10 @@ impl Config {
 
     /// Returns the new server's `http.url` as a word for the shell, unless `--host` implies it. `own` is
     /// the host in this server's URL, and `new` is a word already.
+    ///
+    /// The line repeats this server's URL, unless that address is the server's own. With TLS on the
+    /// server, these count as its own: an IP address, the host of `quic.advertise`, and a host
+    /// whose first part is the name of the server or its machine.
     fn url_for(&self, own: &Host, new: &str) -> Option<String> {
         let url = Url::parse(&self.http_url).ok()?;
         let (is_https, port) = (url.scheme() == "https", url.port_or_known_default()?);

@@ -34,6 +34,9 @@ impl NewConfig {
     /// Like [`Config::load`]. `host` fills in settings that neither flags nor file have: the name, the
     /// address for peers, and the address and URL of the pages if other machines may open them.
     ///
+    /// The name is the first part of `host`, and peers dial `host` at the port for QUIC. With a
+    /// certificate, the pages listen on port 443 of all addresses.
+    ///
     /// # Errors
     /// The file cannot be read, or a value is invalid.
     pub fn load(flags: &Flags, host: Option<&Host>) -> Result<Self, Error> {
@@ -97,6 +100,8 @@ impl NewConfig {
 
     /// Stores the flags in the data directory, so that `knot-server run` needs none. The rest of the
     /// operator's file stays as it is.
+    ///
+    /// If `--config` names a file, the stored one starts as a copy of it. No default is stored.
     #[doc(hidden)]
     pub fn save(&self) -> io::Result<()> {
         let path = self.config.data.join(FILE);

@@ -28,6 +28,9 @@ use super::{
 };
 
 /// How long a password link is valid.
+///
+/// A link also ends at the user's next reset, or if the user gets a permission that its creator
+/// lacks.
 const LINK_LIFETIME: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 
 /// Returns whether a password matches a hash.

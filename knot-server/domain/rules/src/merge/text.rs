@@ -32,6 +32,8 @@ pub(super) fn of(value: &Scalar) -> &str {
 
 /// Returns the parts of a text that needs a choice. If no lines overlap, the merge was not accepted:
 /// then everything between the first and the last difference is one choice.
+///
+/// That is the case if the merged text would be invalid.
 pub(super) fn parts(base: &str, mine: &str, theirs: &str) -> Vec<TextPart> {
     let overlap = merge_lines(base, mine, theirs).and_then(|_| merge_lines("", mine, theirs)).err();
     let part = |part| match part {

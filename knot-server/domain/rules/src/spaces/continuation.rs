@@ -14,6 +14,8 @@ use knot_server_state::{
 use super::recover;
 
 /// Returns the offer as a caller may see it. Users who may only enter the space see that of its owner.
+///
+/// A confined token never gets the offer.
 pub fn show(app: &App, caller: &Caller, space: &Doc<Space>) -> Option<Continuation> {
     if caller.is_confined() || app.reachability(space.placement.server) == Reachability::Reachable {
         return None;

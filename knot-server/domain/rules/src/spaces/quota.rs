@@ -81,6 +81,9 @@ pub(crate) async fn admit(
 impl Change<'_> {
     /// Returns what the user's spaces use in addition. The disk usage counts for each start, even
     /// though a start does not raise it.
+    ///
+    /// So a user above the limit for the disk can still create an empty space. A copy must fit,
+    /// even if it does not start.
     fn adds(self, replica: &Replica) -> Amounts {
         match self {
             Self::Create { template, start, files } => {

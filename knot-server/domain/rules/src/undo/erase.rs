@@ -1,5 +1,8 @@
 //! Erases a deleted user at once: the account, the secrets and the API tokens, each with its history.
 //! Secret parameters are cleared, but stay sealed in the histories of their spaces.
+//!
+//! Each member also removes its list of the user's sign-ins. Those that a removed server has
+//! recorded stay.
 
 use std::collections::BTreeSet;
 

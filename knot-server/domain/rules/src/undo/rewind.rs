@@ -40,6 +40,9 @@ pub struct RewindOptions {
 ///
 /// `heads` are the heads of documents at that time. For all other documents, the times of their changes
 /// decide. The report names the documents that could not be read or written.
+///
+/// Later changes are undone by new ones, so an old disk that turns up cannot bring them back. Its
+/// edits that no backup had are kept, and conflict with an undone field.
 pub async fn rewind(
     keyring: &Keyring,
     time: Timestamp,

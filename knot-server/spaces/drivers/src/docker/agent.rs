@@ -107,6 +107,9 @@ impl Default for SharedAgent {
 
 impl Docker {
     /// Chooses where the agent of a new container is stored.
+    ///
+    /// A container that could write to the shared volume, because its template adds capabilities or
+    /// devices, gets its own agent.
     pub(super) fn agent_source(&self, spec: &InstanceSpec, ownership: &Ownership) -> Source {
         let needs_own = can_write_through_mounts(spec) || ownership.has_spare_home();
         if needs_own { Source::Own } else { self.usual_agent_source() }

@@ -87,6 +87,8 @@ impl Docker {
         Ok(tried?.protections)
     }
 
+    /// Returns whether an ordinary space with these limits waits for a trial: the engine is
+    /// rootless, lacks a controller, or has failed one of these checks.
     async fn is_doubtful(&self, wanted: &[Protection]) -> Result<bool, Error> {
         let failed = self.failed("describe itself");
         let profile = self.profile(&self.client().await.map_err(failed)?).await.map_err(failed)?;

@@ -1,4 +1,6 @@
 //! The archives of the editor on this server's disk. Each is named after its checksum.
+//!
+//! Backups leave them out. A server fetches a missing one from the others.
 
 use std::{
     io,

@@ -32,6 +32,8 @@ const MAX_TOTAL: usize = 256 << 20;
 /// Maximum number of characters to quote from another system.
 const MAX_QUOTE: usize = 200;
 /// Maximum number of repetitions of one request.
+///
+/// A request is repeated after status 429, or 502 to 504.
 const MAX_RETRIES: u32 = 3;
 /// The wait before the first repetition, if the host names none. It doubles with each one.
 const FIRST_DELAY: Duration = Duration::from_secs(1);

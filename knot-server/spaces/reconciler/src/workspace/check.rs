@@ -23,6 +23,10 @@ const MIB: u64 = 1 << 20;
 
 impl Setup<'_> {
     /// Returns why this start could not replace the `running` generation. In a new term, each system gets a new container.
+    ///
+    /// The images must be available, and have their users. The template's image must have no file
+    /// where a volume needs a directory, unless the space is a development container or changes its
+    /// engine. A system that gets a new container needs room for its changes a second time.
     pub(crate) async fn check(
         &self,
         running: &SpaceStatus,

@@ -153,6 +153,10 @@ impl Construction<'_> {
     }
 
     /// Fetches an image with the owner's login. That proves the owner's right to an image that the engine has.
+    ///
+    /// Under `pull: never`, the registry is still asked for a missing image, for a name with a
+    /// digest, and for an image that was fetched with a login. A service with `pull_policy: never`
+    /// gets no image in these cases.
     async fn pull(
         &self,
         name: &ImageName,

@@ -27,6 +27,8 @@ pub(super) fn asking(limits: Limits, container: InstanceSpec) -> InstanceSpec {
 
 /// Gives each service its part, and the space the rest. Returns the requests that do not fit. `max_shm` is
 /// the template's `shm_size`.
+///
+/// If the template has no `cpus`, no service has a CPU limit.
 pub(super) fn divide(
     space: &mut InstanceSpec,
     services: &mut [ServiceSpec],

@@ -13,6 +13,10 @@ const BUILT_INS: [&str; 14] = [
 
 /// Returns the program and the arguments for a command line.
 ///
+/// It becomes a script if it has `&&`, `|`, `;`, a redirection, `$NAME` or `~/`, or begins with an
+/// assignment or a built-in such as `cd`. So do several lines, unless each further one begins with
+/// a dash.
+///
 /// # Errors
 /// A quote is not closed, or only looks like one. The message is for the template's author.
 pub fn parse_command(text: &str) -> Result<Vec<String>, String> {

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use minijinja::Value;
 
 /// The names that expressions can use in addition to variables and parameters.
+///
+/// `user.username` is the same as `user.name`. `user.timezone` is UTC if the owner has set none.
 pub(super) const BUILT_IN_NAMES: [&str; 17] = [
     "space.id",
     "space.name",

@@ -89,6 +89,9 @@ fn first_join(
 }
 
 /// Returns whether a line is meant to continue the one above.
+///
+/// That is so after `&&`, `|`, `;` or a word such as `do`, and before an option, an operator or a
+/// quote.
 fn is_one_command(above: &str, line: &str) -> bool {
     let last = above.rsplit(' ').next().unwrap_or_default();
     let is_open = above.ends_with(['&', '|', ';']) || OPENING_WORDS.contains(&last);

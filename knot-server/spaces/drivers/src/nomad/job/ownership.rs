@@ -3,6 +3,8 @@
 //! Nomad's plugins create volumes for root, and only the node knows who the image's user is. So one task
 //! runs as that user and creates a file, and the other runs as root and reads the owner of the file. Both
 //! run the agent, and nothing of the image.
+//!
+//! A user whom the image gives no home directory gets none, unless a volume is mounted there.
 
 use std::collections::BTreeSet;
 

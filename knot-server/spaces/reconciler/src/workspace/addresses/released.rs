@@ -26,6 +26,8 @@ impl Member {
     }
 }
 
+/// Returns whether a variable's name or the command has the word `port`, `PGPORT` or `-p`. The
+/// service may then use another port than its image exposes, so `EXPOSE` does not count.
 fn mentions_port(spec: &ServiceSpec) -> bool {
     let ServiceSpec { container, entrypoint, command, .. } = spec;
     let words = entrypoint.iter().chain(command).flatten().flat_map(|line| line.split(' '));

@@ -11,6 +11,12 @@ const SYNTAX: [char; 12] = ['$', '`', '\\', '\'', '"', ';', '&', '|', '<', '>', 
 
 /// Returns the code for a value.
 ///
+/// Without quotes, a value is no argument if it is empty, one for each word if it is a list, and
+/// otherwise one. The shell expands `~/` and patterns with a dot or slash, except in a secret. In
+/// an assignment, after `>`, in `case` and in `[[ ]]`, a value is always one word. Calculations
+/// take only numbers. Names, subscripts, the delimiters of here-documents and the `#!` line take
+/// only letters, digits and `_-./`.
+///
 /// # Errors
 /// The value could run in this place.
 pub(super) fn write(
@@ -73,6 +79,10 @@ pub(super) fn literal(text: &str, place: Place, variables: &mut Variables) -> St
 
 /// Returns the text that must arrive: the value, with the quotes of its filter if they belong to the
 /// text.
+///
+/// In text for another program, `quote` writes a JSON string, or single quotes if the value has a
+/// `$` or a backtick. It adds nothing in double quotes, nor if the expression is all of its string
+/// or of its line in a here-document. `json` adds its quotes in double quotes too.
 fn text(slot: &Slot, value: &Value) -> String {
     let is_text = matches!(slot.place, Place::Single | Place::Escapes | Place::Document);
     match value.form {
