@@ -182,6 +182,12 @@ impl Membership {
         &self.up
     }
 
+    /// Returns the linked run of each peer.
+    #[cfg(feature = "sim")]
+    pub(crate) fn linked(&self) -> &BTreeMap<ServerId, u64> {
+        &self.linked
+    }
+
     /// Returns when to pass [`Input::Due`]. Passing it earlier or later does no harm.
     pub fn deadline(&self) -> Option<Duration> {
         [self.timers.next(), self.announcements.next].into_iter().flatten().min()

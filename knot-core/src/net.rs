@@ -28,6 +28,7 @@ pub mod removed_servers;
 mod replaced;
 mod reusable_token;
 mod routes;
+pub(crate) mod scheduler;
 mod server_config;
 mod service;
 mod shared;
@@ -36,6 +37,8 @@ pub mod sole_survivor;
 mod sources;
 mod strangers;
 mod swim;
+#[cfg(feature = "sim")]
+mod tables;
 
 #[doc(hidden)]
 pub use crate::compat::net::*;

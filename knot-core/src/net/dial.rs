@@ -74,8 +74,9 @@ pub(super) fn dial_peers(
         diallers.entry(id).or_insert_with(|| {
             shared.links.add_server(id);
             let stop = shared.stop.child_token();
-            let (shared, dialled, stopped) = (shared.clone(), address.clone(), stop.clone());
-            tokio::spawn(async move { keep_linked(&shared, id, &dialled, &stopped).await });
+            let (scheduler, shared) = (&shared.scheduler, shared.clone());
+            let (dialled, stopped) = (address.clone(), stop.clone());
+            scheduler.spawn(async move { keep_linked(&shared, id, &dialled, &stopped).await });
             Dialler { address, _stop: stop.drop_guard() }
         });
     }

@@ -86,8 +86,8 @@ pub(super) async fn start_link(
     tracing::info!(peer = %id, "peer connected");
     shared.refused_by.send_if_modified(|peers| peers.remove(&id));
     maintenance::record_accepted_keys(shared, id, &established.hello.accepts);
-    let shared = shared.clone();
-    tokio::spawn(async move { run_link(&shared, connection, established).await });
+    let (scheduler, shared) = (&shared.scheduler, shared.clone());
+    scheduler.spawn(async move { run_link(&shared, connection, established).await });
 }
 
 async fn run_link(shared: &Shared, connection: Connection, established: peer::Established) {

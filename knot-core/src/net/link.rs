@@ -217,7 +217,7 @@ async fn accept_streams(
     loop {
         let (send, receive) = connection.accept_bi().await?;
         // The connection limits the number of streams, and ends these tasks when it closes.
-        tokio::spawn(serve_stream(shared.clone(), peer, send, receive));
+        shared.scheduler.spawn(serve_stream(shared.clone(), peer, send, receive));
     }
 }
 

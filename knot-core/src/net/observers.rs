@@ -25,7 +25,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::tls::key_of;
+use super::{scheduler::Scheduler, tls::key_of};
 use crate::{
     id::Id,
     replica::{Changed, Replica},
@@ -45,6 +45,7 @@ const QUEUE_LEN: usize = 16_384;
 pub(super) struct Observers {
     replica: Replica,
     removed: watch::Receiver<bool>,
+    scheduler: Scheduler,
     stop: CancellationToken,
     places: Arc<Semaphore>,
     /// Created for the first observer.
@@ -62,10 +63,11 @@ impl Observers {
     pub(super) fn new(
         replica: Replica,
         removed: watch::Receiver<bool>,
+        scheduler: Scheduler,
         stop: CancellationToken,
     ) -> Self {
         let places = Arc::new(Semaphore::new(MAX_OBSERVERS));
-        Self { replica, removed, stop, places, feed: Arc::default() }
+        Self { replica, removed, scheduler, stop, places, feed: Arc::default() }
     }
 
     /// Returns the number of connected observers.
@@ -125,7 +127,7 @@ impl Observers {
         let feed =
             Feed { changes: broadcast::Sender::new(QUEUE_LEN), grants: watch::Sender::new(()) };
         let (mut watch, Feed { changes, grants }) = (self.replica.watch(&[]), feed.clone());
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+        let pass_on = self.stop.clone().run_until_cancelled_owned(async move {
             loop {
                 let changed = watch.next().await;
                 if matches!(changed, Changed::Document(doc) if doc.kind == ObserverGrant::KIND) {
@@ -135,7 +137,10 @@ impl Observers {
                 changes.send(changed).ok();
                 consume_budget().await;
             }
-        }));
+        });
+        self.scheduler.spawn(async {
+            pass_on.await;
+        });
         feed
     }
 }

@@ -40,6 +40,7 @@ use super::{
     peer::{self, CLOSE_REFUSED, CLOSE_STOPPING, HANDSHAKE_TIMEOUT},
     removed_servers, replaced,
     routes::RoutedStream,
+    scheduler::Scheduler,
     server_config::server_config,
     shared::{ClusterStatus, Shared, Terms},
     socket::{self, Socket},
@@ -100,8 +101,18 @@ impl Service {
         replica: Replica,
         socket: impl Into<Socket>,
     ) -> Result<Self, Error> {
+        Self::start_with(identity, replica, socket.into(), Scheduler::default())
+    }
+
+    /// Like [`Service::start`], with a scheduler for the network's tasks.
+    pub(crate) fn start_with(
+        identity: Arc<Identity>,
+        replica: Replica,
+        socket: Socket,
+        scheduler: Scheduler,
+    ) -> Result<Self, Error> {
         let agents = replica.schema().declares::<Space>();
-        let (net, tasks) = Self::prepare(identity, replica, socket.into(), agents)?;
+        let (net, tasks) = Self::prepare(identity, replica, socket, scheduler, agents)?;
         Ok(Self { net, tasks: tasks() })
     }
 
@@ -111,7 +122,8 @@ impl Service {
         replica: Replica,
         socket: UdpSocket,
     ) -> Result<Self, Error> {
-        let (net, tasks) = Self::prepare(identity, replica, socket.into(), false)?;
+        let (net, tasks) =
+            Self::prepare(identity, replica, socket.into(), Scheduler::default(), false)?;
         Ok(Self { net, tasks: tasks() })
     }
 
@@ -122,7 +134,8 @@ impl Service {
     /// The endpoint could not be created.
     pub fn isolated(identity: Arc<Identity>, replica: Replica) -> Result<Self, Error> {
         let socket = bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
-        let (net, _) = Self::prepare(identity, replica, socket.into(), false)?;
+        let (net, _) =
+            Self::prepare(identity, replica, socket.into(), Scheduler::default(), false)?;
         Ok(Self { net, tasks: JoinSet::new() })
     }
 
@@ -131,6 +144,7 @@ impl Service {
         identity: Arc<Identity>,
         replica: Replica,
         socket: Socket,
+        scheduler: Scheduler,
         accepts_agents: bool,
     ) -> Result<(Net, impl FnOnce() -> JoinSet<()>), Error> {
         if replica.schema().knows(Server::KIND) && !replica.schema().declares::<Server>() {
@@ -150,13 +164,15 @@ impl Service {
         let (swim, events) = Swim::new();
         let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
         let (removed, stop) = (watch::Sender::new(false), CancellationToken::new());
-        let observers = Observers::new(replica.clone(), removed.subscribe(), stop.clone());
+        let observers =
+            Observers::new(replica.clone(), removed.subscribe(), scheduler.clone(), stop.clone());
         let shared = Shared {
             run: replica.run(),
             identity,
             replica,
             process,
             seed,
+            scheduler,
             endpoint,
             own_keys,
             keyring,
@@ -186,13 +202,14 @@ impl Service {
         };
         let net = Net { shared: shared.clone() };
         let start = move || {
-            let mut tasks = JoinSet::new();
-            tasks.spawn(accept(shared.clone()));
-            tasks.spawn(swim::run(swim_task, events));
-            tasks.spawn(follow(shared.clone(), addresses, accepts_agents));
-            tasks.spawn(maintenance::run(shared.clone()));
-            tasks.spawn(removed_servers::poll_removed_servers(shared));
-            tasks
+            let scheduler = &shared.scheduler;
+            JoinSet::from_iter([
+                scheduler.task(accept(shared.clone())),
+                scheduler.task(swim::run(swim_task, events)),
+                scheduler.task(follow(shared.clone(), addresses, accepts_agents)),
+                scheduler.task(maintenance::run(shared.clone())),
+                scheduler.task(removed_servers::poll_removed_servers(shared.clone())),
+            ])
         };
         Ok((net, start))
     }
@@ -339,7 +356,9 @@ impl Net {
     pub fn introduce_at(&self, peer: ServerId, address: String, keys: &[KeyFingerprint]) {
         self.shared.key_registry.introduce(&self.shared.replica, peer, keys);
         let (shared, stop) = (self.shared.clone(), self.shared.stop.clone());
-        tokio::spawn(async move { keep_linked(&shared, peer, &address, &stop).await });
+        self.shared
+            .scheduler
+            .spawn(async move { keep_linked(&shared, peer, &address, &stop).await });
     }
 
     /// Links to the member at `HOST:PORT`, whatever address its document has, and returns its id.
@@ -380,9 +399,9 @@ async fn accept(shared: Shared) {
             incoming.refuse();
             continue;
         };
-        let shared = shared.clone();
+        let (scheduler, shared) = (&shared.scheduler, shared.clone());
         // The task ends with its connection, which ends with the endpoint.
-        tokio::spawn(async move {
+        scheduler.spawn(async move {
             let known = timeout(HANDSHAKE_TIMEOUT, identify(&shared, incoming)).await;
             drop(permit);
             if let Ok(Some((connection, role, protocol))) = known {

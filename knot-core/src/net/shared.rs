@@ -20,6 +20,7 @@ use super::{
     links::PeerLinks,
     observers::Observers,
     own_keys::OwnKeys,
+    scheduler::Scheduler,
     strangers::Strangers,
     swim::Swim,
 };
@@ -58,6 +59,7 @@ pub(super) struct Shared {
     pub(super) process: Uuid,
     /// Seed that spreads dial attempts in time.
     pub(super) seed: u64,
+    pub(super) scheduler: Scheduler,
     pub(super) endpoint: Endpoint,
     pub(super) own_keys: Arc<OwnKeys>,
     pub(super) keyring: Keyring,

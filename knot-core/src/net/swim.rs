@@ -32,10 +32,23 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 const EVENT_QUEUE_CAPACITY: usize = 1_024;
 
 pub(super) enum Event {
-    Linked { peer: ServerId, run: u64 },
-    Lost { peer: ServerId, run: u64, stops: bool },
+    Linked {
+        peer: ServerId,
+        run: u64,
+    },
+    Lost {
+        peer: ServerId,
+        run: u64,
+        stops: bool,
+    },
     Members(BTreeSet<ServerId>),
-    Packet { from: ServerId, packet: Bytes },
+    Packet {
+        from: ServerId,
+        packet: Bytes,
+    },
+    /// Asks for the linked run of each peer.
+    #[cfg(feature = "sim")]
+    Runs(tokio::sync::oneshot::Sender<std::collections::BTreeMap<ServerId, u64>>),
 }
 
 /// Handle to the membership task; clones share it.
@@ -63,6 +76,14 @@ impl Swim {
     /// Sets the other members of the cluster.
     pub(super) async fn set_members(&self, servers: BTreeSet<ServerId>) {
         self.0.send(Event::Members(servers)).await.ok();
+    }
+
+    /// Returns the linked run of each peer, as the protocol knows it.
+    #[cfg(feature = "sim")]
+    pub(super) async fn runs(&self) -> std::collections::BTreeMap<ServerId, u64> {
+        let (reply, runs) = tokio::sync::oneshot::channel();
+        self.0.send(Event::Runs(reply)).await.ok();
+        runs.await.unwrap_or_default()
     }
 
     /// Passes on a packet from a peer. Drops it if the queue is full.
@@ -130,6 +151,11 @@ fn handle_event(
                 Vec::new()
             });
         }
+        #[cfg(feature = "sim")]
+        Event::Runs(reply) => {
+            reply.send(membership.linked().clone()).ok();
+            return Vec::new();
+        }
         Event::Linked { peer, run } => Input::Linked { peer, run },
         Event::Members(servers) => Input::Members(servers),
         // The link is already restored, and [`Event::Linked`] reports that.
@@ -187,6 +213,7 @@ async fn recheck(links: PeerLinks, peer: ServerId, run: u64, random: u64) -> Opt
     };
     let found = async {
         tokio::select! {
+            biased;
             () = linked => (),
             () = reached_by_another => (),
         }

@@ -61,6 +61,8 @@ pub(super) enum Command {
     Link(ServerId, u64, Box<dyn Outbox>),
     Unlink(ServerId, u64),
     Message(ServerId, u64, Message),
+    #[cfg(feature = "sim")]
+    Peers(oneshot::Sender<BTreeSet<ServerId>>),
     Stop(oneshot::Sender<()>),
 }
 
@@ -336,6 +338,14 @@ impl Replica {
         self.inputs.send(command).await.map_err(|_| CommitError::Stopped)?;
         Ok(Link { peer, number, inputs: self.inputs.clone() })
     }
+
+    /// Returns the linked peers.
+    #[cfg(feature = "sim")]
+    pub(crate) async fn peers(&self) -> BTreeSet<ServerId> {
+        let (reply, peers) = oneshot::channel();
+        self.inputs.send(Command::Peers(reply)).await.ok();
+        peers.await.unwrap_or_default()
+    }
 }
 
 impl Link {
@@ -380,6 +390,11 @@ fn translate(
         }
         Command::Message(peer, number, message) if current(&peer, number) => {
             vec![Input::Message(peer, message)]
+        }
+        #[cfg(feature = "sim")]
+        Command::Peers(reply) => {
+            reply.send(links.keys().copied().collect()).ok();
+            Vec::new()
         }
         Command::Unlink(..) | Command::Message(..) | Command::Stop(_) => Vec::new(),
     }

@@ -4,7 +4,8 @@
 //! A [`Cluster`] runs what a deployment runs, on one thread: the network service with its
 //! handshakes, keys and dialling, the replica's task, and a store in memory or SQLite. Only the
 //! socket is simulated. Its [`Network`] delays, loses, duplicates and reorders datagrams,
-//! partitions servers and changes their addresses.
+//! partitions servers and changes their addresses. [`Cluster::delay_tasks`] varies the order of
+//! tasks too.
 //!
 //! The clock is tokio's paused clock. When all tasks are idle, it jumps to the next timer, so that
 //! minutes pass within seconds. The same seed gives the same datagrams at the same times, but with
@@ -50,11 +51,13 @@
 //! });
 //! ```
 
+mod delays;
 mod network;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use delays::Delays;
 pub use network::{Datagram, Network, NetworkConditions, Trace};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
@@ -113,6 +116,7 @@ pub fn run<F: Future>(simulation: F) -> F::Output {
 #[derive(Debug)]
 pub struct Cluster {
     network: Network,
+    delays: Delays,
     schema: Schema,
     servers: Vec<Server>,
     rng: StdRng,
@@ -170,7 +174,8 @@ impl Cluster {
             servers.push(Server { identity, address, storage, disk, running: None });
         }
         let schema = schema.with::<ServerDocument>();
-        let mut cluster = Self { network, schema, servers, rng, began: Instant::now() };
+        let delays = Delays::new(!seed);
+        let mut cluster = Self { network, delays, schema, servers, rng, began: Instant::now() };
         for at in 0..cluster.servers.len() {
             cluster.start_again(at)?;
         }
@@ -223,6 +228,12 @@ impl Cluster {
         &self.network
     }
 
+    /// Delays the tasks of all servers from now on, each time by at most `longest`. The seed decides
+    /// which tasks are delayed, and where: when they start, when they are woken, or at any `await`.
+    pub fn delay_tasks(&self, longest: Duration) {
+        self.delays.set_longest(longest);
+    }
+
     /// Returns the number of servers.
     pub fn len(&self) -> usize {
         self.servers.len()
@@ -236,6 +247,18 @@ impl Cluster {
     /// Returns the id of a server.
     pub fn id(&self, at: usize) -> Option<ServerId> {
         self.servers.get(at).map(|server| server.identity.server)
+    }
+
+    /// Returns the identity with which a server starts.
+    pub fn identity(&self, at: usize) -> Option<&Identity> {
+        self.servers.get(at).map(|server| &*server.identity)
+    }
+
+    /// Sets the identity with which a server starts from now on, as after the rotation of its key.
+    pub fn set_identity(&mut self, at: usize, identity: Identity) {
+        if let Some(server) = self.servers.get_mut(at) {
+            server.identity = Arc::new(identity);
+        }
     }
 
     /// Returns a server's address on the network.
@@ -329,10 +352,12 @@ impl Cluster {
         let (task, replica) =
             ReplicaTask::open(id, self.schema.clone(), store, seed).map_err(to_failure)?;
         let (enabled, may_run) = watch::channel(true);
-        let task = tokio::spawn(run_task(task, may_run));
+        let scheduler = self.delays.scheduler();
+        let task = tokio::spawn(scheduler.task(run_task(task, may_run)));
         let socket = self.network.socket(at, server.address);
         let socket = Socket::Other { socket, seed: net_seed };
-        let service = net::Service::start(Arc::clone(&server.identity), replica.clone(), socket)
+        let identity = Arc::clone(&server.identity);
+        let service = net::Service::start_with(identity, replica.clone(), socket, scheduler)
             .map_err(to_failure)?;
         server.running = Some(Running { replica, service, task, enabled });
         Ok(())
@@ -373,6 +398,20 @@ impl Cluster {
         let new = address(at, number);
         self.network.rebind(server.address, new);
         server.address = new;
+    }
+
+    /// Checks that each running server is linked only to members, and that all parts of the server
+    /// agree on its links. They differ for a moment whenever a link begins or ends. Waits for
+    /// [paused](Cluster::set_running) replicas.
+    ///
+    /// # Errors
+    /// Returns the first difference.
+    pub async fn check_links(&self) -> Result<(), Failure> {
+        for (at, net) in (0..self.len()).filter_map(|at| Some((at, self.net(at)?))) {
+            let failure = |why| Failure::new(format!("server {at}: {why}")).at(self.now());
+            net.check_links().await.map_err(failure)?;
+        }
+        Ok(())
     }
 
     /// Waits until all running servers hold and show the same. Returns how long it took.
