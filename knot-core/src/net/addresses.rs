@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
+use tokio::sync::watch;
+
 use super::reach::resolve;
-use crate::{agent::ServerAddress, model::Server, replica::Replica};
+use crate::{agent::ServerAddress, model::Server, replica::Replica, schema::Entity as _};
 
 /// Returns the address and keys of every member whose address resolves.
 pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
@@ -28,6 +30,20 @@ pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
         }
     }
     servers
+}
+
+/// Publishes the addresses of all members after each change, for the connected agents.
+pub(super) async fn publish(replica: Replica, published: watch::Sender<Vec<ServerAddress>>) {
+    let mut changes = replica.watch(&[Server::KIND]).relaxed();
+    loop {
+        let servers = server_addresses(&replica).await;
+        published.send_if_modified(|known| {
+            let changed = *known != servers;
+            *known = servers;
+            changed
+        });
+        changes.next().await;
+    }
 }
 
 /// Returns the address that most agents reach. The networks of containers have only IPv4, as have servers of 0.2.0.

@@ -11,7 +11,10 @@ use std::{io, sync::Arc, time::Duration};
 use knot_protocol::net::families::canonical;
 use quinn::{Connection, RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Mutex, watch},
+    time::timeout,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
@@ -22,8 +25,8 @@ use self::{
     relay::UsedRelays,
 };
 use super::{
-    app_streams::AppStreams, lanes::Budget, links::PeerLinks, liveness, peer::CLOSE_REFUSED,
-    routes::RoutedStream,
+    app_streams::AppStreams, key_registry::Accepted, lanes::Budget, links::PeerLinks, liveness,
+    peer::CLOSE_REFUSED, routes::RoutedStream,
 };
 use crate::{
     agent::{Hello, Report, ServerAddress, Welcome},
@@ -90,6 +93,8 @@ pub struct Agents {
     /// Random id of this process.
     process: Uuid,
     connections: Connections,
+    /// Held from reading a link until its presence is queued, so that an older state never comes last.
+    publishing: Arc<Mutex<()>>,
     used_relays: UsedRelays,
     servers: watch::Receiver<Vec<ServerAddress>>,
     draining: Arc<watch::Sender<bool>>,
@@ -126,6 +131,7 @@ impl Agents {
             links,
             process,
             connections: Connections::default(),
+            publishing: Arc::default(),
             used_relays: UsedRelays::default(),
             servers,
             draining: Arc::default(),
@@ -279,11 +285,6 @@ impl Agents {
         holders.into_iter().map(|(server, _)| server).collect()
     }
 
-    /// Returns the connections of all agents, including retired ones.
-    pub(super) fn connections(&self) -> Vec<Connection> {
-        self.connections.all()
-    }
-
     fn linked(&self, space: Uuid) -> Option<Linked> {
         self.connections.link(space)
     }
@@ -310,12 +311,12 @@ impl Agents {
         relay::refuse(&mut send).await;
         if self.linked(space).is_none() {
             // The peer has missed that the agent disconnected, so publish it again.
-            self.replica.publish_presence::<AgentPresence>(subject(space), None).await.ok();
+            self.publish_presence(space).await;
         }
     }
 
     /// Serves the connection of one agent until it ends.
-    pub(super) async fn run(&self, connection: Connection, space: Uuid, generation: Generation) {
+    pub(super) async fn run(&self, connection: Accepted, space: Uuid, generation: Generation) {
         let handshake = self.handshake(&connection, space, generation);
         let (protocol, sent, control, reports) = match timeout(OPEN_TIMEOUT, handshake).await {
             Ok(Some(streams)) => streams,
@@ -325,12 +326,19 @@ impl Agents {
             }
         };
         let lost = CancellationToken::new();
-        let link =
-            Linked { generation, connection: connection.clone(), protocol, lost: lost.clone() };
-        self.connections.insert(space, link);
-        tracing::info!(%space, %generation, "agent connected");
         let presence =
             watch::Sender::new(AgentPresence { generation, protocol, ..AgentPresence::default() });
+        let link = Linked {
+            generation,
+            connection: connection.clone(),
+            protocol,
+            presence: presence.subscribe(),
+            lost: lost.clone(),
+        };
+        if !self.connections.insert(space, link) {
+            return;
+        }
+        tracing::info!(%space, %generation, "agent connected");
         tokio::select! {
             biased;
             _ = connection.closed() => {}
@@ -353,7 +361,7 @@ impl Agents {
         }
         if self.linked(space).is_none() {
             tracing::info!(%space, "agent disconnected");
-            self.replica.publish_presence::<AgentPresence>(subject(space), None).await.ok();
+            self.publish_presence(space).await;
         }
         tokio::select! {
             biased;
@@ -399,15 +407,22 @@ impl Agents {
         Welcome { servers, monitor, draining, protocol: Protocols::AGENT, process }
     }
 
+    /// Publishes the presence of the space's current link, or that there is none. So a connection
+    /// that ends late cannot withdraw the presence of its successor.
+    async fn publish_presence(&self, space: Uuid) {
+        let _turn = self.publishing.lock().await;
+        let presence = self.linked(space).map(|link| AgentPresence {
+            draining: *self.draining.borrow(),
+            ..link.presence.borrow().clone()
+        });
+        self.replica.publish_presence(subject(space), presence.as_ref()).await.ok();
+    }
+
     /// Publishes an agent's presence after each change.
     async fn publish(&self, space: Uuid, mut reported: watch::Receiver<AgentPresence>) {
         let mut draining = self.draining.subscribe();
         loop {
-            let presence = AgentPresence {
-                draining: *draining.borrow_and_update(),
-                ..reported.borrow_and_update().clone()
-            };
-            self.replica.publish_presence(subject(space), Some(&presence)).await.ok();
+            self.publish_presence(space).await;
             tokio::select! {
                 Ok(()) = reported.changed() => {}
                 Ok(()) = draining.changed() => {}

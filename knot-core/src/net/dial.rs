@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use quinn::Connection;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     handshake::{handle_refusal, hello, start_link},
+    key_registry::{Accepted, Role},
     locate,
     peer::{self, HANDSHAKE_TIMEOUT},
     reach::{self, Unreached},
@@ -57,13 +57,16 @@ pub(super) fn dial_peers(
     for server in servers.iter().filter(|server| server.key.is_some() && server.id() != own) {
         addresses.insert(ServerId(server.id().uuid()), server.quic.clone());
     }
-    diallers.retain(|id, dialler| {
-        let keep = addresses.get(id) == Some(&dialler.address);
-        if !addresses.contains_key(id) {
+    // A peer can be linked and removed before its document arrives.
+    let is_removed =
+        |id: &ServerId| shared.replica.tombstone(Id::<Server>::from_uuid(id.0)).is_some();
+    let listed = Vec::from_iter(shared.links.watch().borrow().keys().copied());
+    for id in listed.iter().filter(|id| !addresses.contains_key(id)) {
+        if diallers.contains_key(id) || is_removed(id) {
             shared.links.remove_server(*id);
         }
-        keep
-    });
+    }
+    diallers.retain(|id, dialler| addresses.get(id) == Some(&dialler.address));
     shared.refused_by.send_if_modified(|peers| {
         let before = peers.len();
         peers.retain(|peer| addresses.contains_key(peer));
@@ -151,6 +154,8 @@ enum DialError {
     Unreached(#[from] Unreached),
     #[error("this is the server's own address: name the other servers")]
     Itself,
+    #[error("the key of the server there was just revoked: name another member")]
+    Revoked,
     #[error("the server there did not accept a link ({0}): see its log")]
     Peer(#[from] peer::Error),
 }
@@ -201,11 +206,12 @@ async fn dial(
     shared: &Shared,
     id: ServerId,
     address: &str,
-) -> Result<(Connection, peer::Established), DialError> {
+) -> Result<(Accepted, peer::Established), DialError> {
     let connected = locate::connect(shared, address, id, peer::ALPN).await;
     // A peer that is gone rejects nothing.
     shared.refused_by.send_if_modified(|peers| connected.is_err() && peers.remove(&id));
-    let connection = connected?;
+    let accepted = shared.key_registry.accept(connected?);
+    let connection = accepted.filter(|it| it.role() == Role::Peer(id)).ok_or(DialError::Revoked)?;
     match peer::connect_handshake(&connection, hello(shared, id)).await {
         Ok(established) if established.hello.server == id => Ok((connection, established)),
         Ok(established) => Err(peer::Error::WrongServer(established.hello.server).into()),

@@ -57,7 +57,7 @@ impl Enrolling {
     /// Serves a connection that is authenticated with the key of a one-time secret.
     pub(super) async fn serve(
         &self,
-        connection: Connection,
+        connection: &Connection,
         space: Uuid,
         secret_key: KeyFingerprint,
     ) {

@@ -13,8 +13,9 @@ use quinn::Connection;
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    key_registry::Accepted,
     link,
-    links::{Duplicate, Link, SecondRun},
+    links::{Link, SecondRun, Unused},
     liveness, maintenance,
     peer::{self, CLOSE_DUPLICATE, CLOSE_REFUSED, Hello},
     replaced,
@@ -47,7 +48,7 @@ pub(super) fn hello(shared: &Shared, to: ServerId) -> Hello {
 }
 
 /// Accepts a connection from the holder of a peer's key.
-pub(super) async fn accept_peer(shared: &Shared, connection: Connection, id: ServerId) {
+pub(super) async fn accept_peer(shared: &Shared, connection: Accepted, id: ServerId) {
     let check_hello = async |hello: &Hello| {
         if hello.server != id {
             return Err(peer::Error::WrongServer(hello.server));
@@ -68,7 +69,7 @@ pub(super) async fn accept_peer(shared: &Shared, connection: Connection, id: Ser
 /// runs it until the connection ends.
 pub(super) async fn start_link(
     shared: &Shared,
-    connection: Connection,
+    connection: Accepted,
     established: peer::Established,
     dialler: ServerId,
 ) {
@@ -80,9 +81,11 @@ pub(super) async fn start_link(
     shared.replica.compare_clock(id, established.hello.now);
     let (hello, lost) = (established.hello.clone(), CancellationToken::new());
     let link = Link { hello, connection: connection.clone(), dialler, lost };
-    if shared.links.insert(link) == Err(Duplicate) {
+    if shared.links.insert(link) == Err(Unused) {
         return connection.close(CLOSE_DUPLICATE, b"another link exists");
     }
+    // A restore may have become known during the wait above.
+    replaced::follow(shared, id);
     tracing::info!(peer = %id, "peer connected");
     shared.refused_by.send_if_modified(|peers| peers.remove(&id));
     maintenance::record_accepted_keys(shared, id, &established.hello.accepts);
@@ -90,9 +93,8 @@ pub(super) async fn start_link(
     scheduler.spawn(async move { run_link(&shared, connection, established).await });
 }
 
-async fn run_link(shared: &Shared, connection: Connection, established: peer::Established) {
+async fn run_link(shared: &Shared, connection: Accepted, established: peer::Established) {
     let (id, run) = (established.hello.server, established.hello.run);
-    shared.swim.linked(id, run).await;
     let ended = link::run(connection.clone(), established, shared).await;
     let stops = peer::closed_by_shutdown(&connection);
     handle_refusal(shared, id, &connection);
@@ -110,10 +112,11 @@ pub(super) fn handle_refusal(shared: &Shared, peer: ServerId, connection: &Conne
     let Some(reason) = peer::duplicate_run_reason(connection) else { return };
     let mut first = false;
     shared.refused_by.send_if_modified(|peers| {
-        // An attempt to dial may end after the peer was removed.
+        // An attempt to dial may end after the peer was removed, or after a later one has succeeded.
         let is_member = shared.replica.tombstone(Id::<Server>::from_uuid(peer.0)).is_none();
-        first = is_member && peers.is_empty();
-        is_member && peers.insert(peer)
+        let counts = is_member && !shared.links.kept(peer).is_some_and(|link| link.is_up());
+        first = counts && peers.is_empty();
+        counts && peers.insert(peer)
     });
     if first {
         tracing::error!(

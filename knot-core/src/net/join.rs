@@ -12,7 +12,7 @@ mod reusable;
 use std::{fmt, io, net::SocketAddr, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 
 pub(crate) use super::reusable_token::ReusableToken;
-pub(super) use admit::admit;
+pub(super) use admit::{Right, admit};
 use applicant::Applicant;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 pub use resumable::join_into;

@@ -1,9 +1,12 @@
 //! The accepted keys and their roles, derived from documents and records. The TLS verifier consults
-//! this registry.
+//! this registry, and the registry closes the connections of revoked keys.
 
-use std::collections::HashMap;
+mod accepted;
 
-use parking_lot::RwLock;
+use std::collections::{BTreeMap, HashMap};
+
+pub(super) use accepted::Accepted;
+use parking_lot::{Mutex, RwLock};
 use quinn::Connection;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -28,7 +31,7 @@ pub(super) enum Role {
     /// Holder of an unused invitation. It may fill in this `Server` document.
     Invitee(ServerId),
     /// Holder of a reusable token. It may create a `Server` document.
-    Applicant,
+    Applicant(Id<ReusableToken>),
     /// Holder of the one-time secret that the agent of a space's running generation was started
     /// with. It may register the agent's own key.
     EnrollingAgent(Uuid),
@@ -47,7 +50,11 @@ pub(super) enum Role {
 
 /// Registry of accepted keys and their roles.
 #[derive(Debug, Default)]
-pub(super) struct KeyRegistry(RwLock<Keys>);
+pub(super) struct KeyRegistry {
+    keys: RwLock<Keys>,
+    /// Held from reading a document until its roles are set, so that an older state never comes last.
+    following: Mutex<()>,
+}
 
 #[derive(Debug, Default)]
 struct Keys {
@@ -59,18 +66,28 @@ struct Keys {
     rejected: HashMap<KeyFingerprint, KeyStatus>,
     /// Keys of helpers, each with the receiver of its connection.
     helpers: HashMap<KeyFingerprint, oneshot::Sender<Connection>>,
+    /// The [`Accepted`] connections, by number.
+    connections: BTreeMap<u64, accepted::Entry>,
+    next_number: u64,
+}
+
+impl Keys {
+    fn role(&self, key: &KeyFingerprint) -> Option<Role> {
+        self.roles.get(key).copied()
+    }
 }
 
 impl KeyRegistry {
-    /// Returns the role of a key, or `None` if the key is not accepted.
+    /// Returns the role of a key, or `None` if the key is not accepted. To serve a connection, use
+    /// [`KeyRegistry::accept`].
     pub(super) fn role(&self, key: &KeyFingerprint) -> Option<Role> {
-        self.0.read().roles.get(key).copied()
+        self.keys.read().role(key)
     }
 
     /// Returns the status of a key, for the TLS verifier.
     pub(super) fn status(&self, key: &KeyFingerprint) -> KeyStatus {
-        let keys = self.0.read();
-        if keys.roles.contains_key(key) {
+        let keys = self.keys.read();
+        if keys.role(key).is_some() {
             KeyStatus::Accepted
         } else {
             keys.rejected.get(key).copied().unwrap_or(KeyStatus::Unknown)
@@ -80,7 +97,7 @@ impl KeyRegistry {
     /// Returns the keys of a member that this server accepts.
     pub(super) fn keys_of(&self, server: ServerId) -> Vec<KeyFingerprint> {
         let subject = DocId::from(Id::<Server>::from_uuid(server.0));
-        let keys = self.0.read();
+        let keys = self.keys.read();
         let known = keys.by_subject.get(&subject).cloned().unwrap_or_default();
         let peers =
             known.into_iter().filter(|key| keys.roles.get(key) == Some(&Role::Peer(server)));
@@ -90,7 +107,7 @@ impl KeyRegistry {
     /// Accepts the key of a helper. Returns the receiver of its connection.
     pub(super) fn add_helper(&self, key: KeyFingerprint) -> oneshot::Receiver<Connection> {
         let (sender, receiver) = oneshot::channel();
-        let mut keys = self.0.write();
+        let mut keys = self.keys.write();
         keys.roles.insert(key, Role::Helper);
         keys.helpers.insert(key, sender);
         receiver
@@ -98,7 +115,7 @@ impl KeyRegistry {
 
     /// Withdraws the key of a helper. Returns the sender for its connection.
     pub(super) fn take_helper(&self, key: &KeyFingerprint) -> Option<oneshot::Sender<Connection>> {
-        let mut keys = self.0.write();
+        let mut keys = self.keys.write();
         let sender = keys.helpers.remove(key)?;
         keys.roles.remove(key);
         Some(sender)
@@ -126,22 +143,24 @@ impl KeyRegistry {
 
     /// Accepts the keys of a server until the data says otherwise.
     pub(super) fn introduce(&self, replica: &Replica, server: ServerId, keys: &[KeyFingerprint]) {
-        self.0.write().introduced.insert(server, keys.to_vec());
+        self.keys.write().introduced.insert(server, keys.to_vec());
         self.follow(replica, server.document());
     }
 
     /// Returns the introduced keys of a server that its document does not mention yet.
     fn introduced_roles(&self, replica: &Replica, id: Id<Server>) -> Vec<(KeyFingerprint, Role)> {
         let (server, mentioned) = (ServerId(id.uuid()), replica.get(id).as_ref().map(all_keys));
-        let mut keys = self.0.read().introduced.get(&server).cloned().unwrap_or_default();
+        let mut keys = self.keys.read().introduced.get(&server).cloned().unwrap_or_default();
         keys.retain(|key| {
             replica.tombstone(id).is_none() && !mentioned.iter().flatten().any(|other| other == key)
         });
         keys.into_iter().map(|key| (key, Role::Peer(server))).collect()
     }
 
-    /// Updates the keys of one document or record. Returns whether a key has lost its role.
-    pub(super) fn follow(&self, replica: &Replica, subject: DocId) -> bool {
+    /// Updates the keys of one document or record, and closes the connections of those that lose
+    /// their roles.
+    pub(super) fn follow(&self, replica: &Replica, subject: DocId) {
+        let _turn = self.following.lock();
         let roles = if subject == DocId::from(Id::<Server>::from_uuid(subject.uuid)) {
             let id = Id::<Server>::from_uuid(subject.uuid);
             if let Some(deleted) = replica.deleted(id) {
@@ -158,24 +177,26 @@ impl KeyRegistry {
             let accepted = replica.get(id).map(keys).unwrap_or_default();
             accepted.into_iter().map(|key| (key, Role::Observer(id))).collect()
         } else if subject.kind == ReusableToken::KIND {
-            let token = replica.get(Id::<ReusableToken>::from_uuid(subject.uuid));
-            Vec::from_iter(token.and_then(|token| Some((token.key?, Role::Applicant))))
+            let id = Id::<ReusableToken>::from_uuid(subject.uuid);
+            Vec::from_iter(
+                replica.get(id).and_then(|token| Some((token.key?, Role::Applicant(id)))),
+            )
         } else if subject.kind == Space::KIND || subject.kind == enrol::KIND {
             let id = Id::<Space>::from_uuid(subject.uuid);
             return self.set(id.into(), agent_roles(replica, id));
         } else {
-            return false;
+            return;
         };
-        self.set(subject, roles)
+        self.set(subject, roles);
     }
 
     fn revoke(&self, lost: Vec<KeyFingerprint>, status: KeyStatus) {
-        let mut keys = self.0.write();
+        let mut keys = self.keys.write();
         keys.rejected.extend(lost.into_iter().map(|key| (key, status)));
     }
 
-    fn set(&self, subject: DocId, roles: Vec<(KeyFingerprint, Role)>) -> bool {
-        let mut keys = self.0.write();
+    fn set(&self, subject: DocId, roles: Vec<(KeyFingerprint, Role)>) {
+        let mut keys = self.keys.write();
         let before = keys.by_subject.remove(&subject).unwrap_or_default();
         let mut lost = false;
         for key in before {
@@ -187,7 +208,9 @@ impl KeyRegistry {
             keys.by_subject.insert(subject, roles.iter().map(|(key, _)| *key).collect());
         }
         keys.roles.extend(roles);
-        lost
+        if lost {
+            keys.close_revoked();
+        }
     }
 }
 

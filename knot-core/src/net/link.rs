@@ -26,7 +26,8 @@ use super::{
     catch_up::send_inventory,
     liveness, locate,
     peer::{
-        self, CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, LinkSignal, Open, Standing,
+        self, CLOSE_REFUSED, Error, Established, HANDSHAKE_TIMEOUT, Hello, LinkSignal, Open,
+        Standing,
     },
     routes,
     shared::Shared,
@@ -90,15 +91,7 @@ pub(super) async fn run(
     });
     let mut incoming = Frames::new(receive);
     loop {
-        let turn = shared.linking.lock().await;
-        // A replaced connection is closed. It would take its successor's place, and then leave the peer unlinked.
-        if connection.close_reason().is_some() {
-            return Ok(());
-        }
-        let Ok(link) = shared.replica.link(peer, Box::new(outbox.clone())).await else {
-            return Ok(());
-        };
-        drop(turn);
+        let Some(link) = attach(shared, &hello, &outbox).await else { return Ok(()) };
         let end = tokio::select! {
             biased;
             result = &mut streams => End::Closed(result),
@@ -130,8 +123,18 @@ pub(super) async fn run(
             return Ok(());
         }
         tracing::info!(%peer, "peer responds again");
-        shared.swim.linked(peer, hello.run).await;
     }
+}
+
+/// Reports a link to SWIM and to the replica, unless its connection is closed. A replaced connection
+/// is closed: it would take its successor's place, and then leave the peer unlinked.
+async fn attach(shared: &Shared, hello: &Hello, outbox: &LinkOutbox) -> Option<Link> {
+    let _turn = shared.linking.lock().await;
+    if outbox.connection.close_reason().is_some() {
+        return None;
+    }
+    shared.swim.linked(hello.server, hello.run).await;
+    shared.replica.link_member(hello.server, Box::new(outbox.clone())).await.ok()
 }
 
 /// Waits until a silent peer answers, and tells it that a new link begins.

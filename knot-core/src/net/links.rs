@@ -83,6 +83,10 @@ impl Link {
         !self.lost.is_cancelled()
     }
 
+    fn is_open(&self) -> bool {
+        self.connection.close_reason().is_none()
+    }
+
     fn uses(&self, connection: &Connection) -> bool {
         self.connection.stable_id() == connection.stable_id()
     }
@@ -122,9 +126,9 @@ struct RefusedRun {
 /// How long a rejected run counts as running. It dials again every few seconds.
 const SECOND_RUN_LIFETIME: Duration = Duration::from_secs(30);
 
-/// There already is a link to this peer that both sides keep.
+/// The connection is closed, or there already is a link to its peer that both sides keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Duplicate;
+pub(super) struct Unused;
 
 impl PeerLinks {
     pub(super) fn new() -> Self {
@@ -191,7 +195,7 @@ impl PeerLinks {
 
     /// Returns the link to a peer even if it is silent, unless its connection is closed.
     pub(super) fn kept(&self, peer: ServerId) -> Option<Link> {
-        self.lock().get(&peer).filter(|link| link.connection.close_reason().is_none()).cloned()
+        self.lock().get(&peer).filter(|link| link.is_open()).cloned()
     }
 
     /// Returns the restore number of a connected peer.
@@ -219,17 +223,18 @@ impl PeerLinks {
         refused.into_iter().filter_map(current).collect()
     }
 
-    /// Makes a connection the link to its peer, unless there is a link that takes precedence or
-    /// belongs to another run.
-    pub(super) fn insert(&self, link: Link) -> Result<(), Duplicate> {
+    /// Makes a connection the link to its peer, unless it is closed, or there is a link that takes
+    /// precedence or belongs to another run.
+    pub(super) fn insert(&self, link: Link) -> Result<(), Unused> {
         let peer = link.hello.server;
         let mut links = self.lock();
-        if let Some(current) =
-            links.get(&peer).filter(|current| current.connection.close_reason().is_none())
-        {
+        if !link.is_open() {
+            return Err(Unused);
+        }
+        if let Some(current) = links.get(&peer).filter(|current| current.is_open()) {
             let same_run = current.hello.process == link.hello.process;
             if !same_run || (current.is_up() && current.dialler < link.dialler) {
-                return Err(Duplicate);
+                return Err(Unused);
             }
             current.connection.close(CLOSE_DUPLICATE, b"replaced by another link");
         }
@@ -329,9 +334,9 @@ impl PeerLinks {
     /// Copies the state of a link from the table to the statuses.
     fn publish_linked(&self, peer: ServerId) {
         self.statuses.send_if_modified(|statuses| {
-            let linked = self.lock().get(&peer).is_some_and(Link::is_up);
+            let linked = self.lock().get(&peer).is_some_and(|link| link.is_up() && link.is_open());
             // A peer can connect before its document arrives, so add it here. But a removed server
-            // must not return when its link ends.
+            // must not return: its connection is closed.
             if linked {
                 let new =
                     PeerStatus { linked: false, up: false, since: Timestamp::now(), ahead: 0 };

@@ -25,7 +25,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{scheduler::Scheduler, tls::key_of};
+use super::{keys::KeyFingerprint, scheduler::Scheduler};
 use crate::{
     id::Id,
     replica::{Changed, Replica},
@@ -76,16 +76,22 @@ impl Observers {
     }
 
     /// Serves an observer until its connection ends or it loses its right.
-    pub(super) async fn serve(&self, connection: Connection, grant: Id<ObserverGrant>) {
-        let Err(refusal) = self.run(&connection, grant).await;
+    pub(super) async fn serve(
+        &self,
+        connection: &Connection,
+        grant: Id<ObserverGrant>,
+        key: KeyFingerprint,
+    ) {
+        let Err(refusal) = self.run(connection, grant, key).await;
         tracing::debug!(from = %canonical(connection.remote_address()), %grant, %refusal, "observer left");
-        refusal.close(&connection);
+        refusal.close(connection);
     }
 
     async fn run(
         &self,
         connection: &Connection,
         grant: Id<ObserverGrant>,
+        key: KeyFingerprint,
     ) -> Result<Infallible, Refusal> {
         let _place = self.places.try_acquire().map_err(|_| {
             Refusal::Unavailable(format!("the member already serves {MAX_OBSERVERS} observers"))
@@ -99,7 +105,6 @@ impl Observers {
         }
         let feed = self.feed.get_or_init(|| self.start_feed());
         let (changes, mut grants) = (feed.changes.subscribe(), feed.grants.subscribe());
-        let key = key_of(connection).unwrap_or_default();
         let (session, access) = Session::accept(&self.replica, connection, grant, key).await?;
         let withdrawn = async {
             loop {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use knot_protocol::net::families::canonical;
-use quinn::{Connection, Incoming, crypto::rustls::HandshakeData};
+use quinn::{Incoming, crypto::rustls::HandshakeData};
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinSet,
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    addresses::server_addresses,
+    addresses,
     agents::{AgentStream, Agents},
     app_streams::{self, AppStream, AppStreams, OpenStreamError},
     catch_up::{CatchUpError, catch_up},
@@ -29,8 +29,8 @@ use super::{
     handshake::accept_peer,
     helpers::ExpectedHelper,
     identity::Identity,
-    join::{self, JoinToken, ReusableToken},
-    key_registry::{KeyRegistry, Role},
+    join::{self, JoinToken, ReusableToken, Right},
+    key_registry::{Accepted, KeyRegistry, Role},
     keys::KeyFingerprint,
     links::PeerLinks,
     locate,
@@ -45,7 +45,6 @@ use super::{
     shared::{ClusterStatus, Shared, Terms},
     socket::{self, Socket},
     swim::{self, Swim, SwimTask},
-    tls::key_of,
     udp,
 };
 use crate::{
@@ -157,7 +156,7 @@ impl Service {
         let (seed, release) = (socket.seed(), CancellationToken::new());
         let endpoint = socket.endpoint_until(Some(config), release.clone())?;
         let links = PeerLinks::new();
-        let (addresses, servers) = watch::channel(Vec::new());
+        let (published, servers) = watch::channel(Vec::new());
         let process = Uuid::new_v4();
         let agents = Agents::new(replica.clone(), links.clone(), process, servers);
         let enrolling = Enrolling::new(replica.clone(), links.clone());
@@ -206,7 +205,8 @@ impl Service {
             JoinSet::from_iter([
                 scheduler.task(accept(shared.clone())),
                 scheduler.task(swim::run(swim_task, events)),
-                scheduler.task(follow(shared.clone(), addresses, accepts_agents)),
+                scheduler.task(follow(shared.clone(), accepts_agents)),
+                scheduler.task(addresses::publish(shared.replica.clone(), published)),
                 scheduler.task(maintenance::run(shared.clone())),
                 scheduler.task(removed_servers::poll_removed_servers(shared.clone())),
             ])
@@ -404,20 +404,20 @@ async fn accept(shared: Shared) {
         scheduler.spawn(async move {
             let known = timeout(HANDSHAKE_TIMEOUT, identify(&shared, incoming)).await;
             drop(permit);
-            if let Ok(Some((connection, role, protocol))) = known {
-                serve(&shared, connection, role, &protocol).await;
+            if let Ok(Some((connection, protocol))) = known {
+                serve(&shared, connection, &protocol).await;
             }
         });
     }
 }
 
-async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Connection, Role, Vec<u8>)> {
+async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Accepted, Vec<u8>)> {
     let from = canonical(incoming.remote_address());
     match incoming.await {
         Ok(connection) => {
-            let role = shared.key_registry.role(&key_of(&connection)?)?;
+            let connection = shared.key_registry.accept(connection)?;
             let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
-            Some((connection, role, data.protocol?))
+            Some((connection, data.protocol?))
         }
         Err(error) => {
             tracing::info!(%from, %error, "connection rejected");
@@ -428,8 +428,8 @@ async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Connection, Ro
 }
 
 /// Serves a connection according to the role of its key.
-async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[u8]) {
-    match role {
+async fn serve(shared: &Shared, connection: Accepted, protocol: &[u8]) {
+    match connection.role() {
         Role::Peer(id) if protocol == peer::ALPN => accept_peer(shared, connection, id).await,
         Role::Agent { .. } | Role::EnrollingAgent(_) if shared.replica.is_rebuilding() => {
             connection.close(CLOSE_STOPPING, b"this server is rebuilding its database");
@@ -438,37 +438,32 @@ async fn serve(shared: &Shared, connection: Connection, role: Role, protocol: &[
             shared.agents.run(connection, space, generation).await;
         }
         Role::EnrollingAgent(space) if protocol == agent::ENROL_ALPN => {
-            if let Some(secret_key) = key_of(&connection) {
-                shared.enrolling.serve(connection, space, secret_key).await;
-            }
+            shared.enrolling.serve(&connection, space, connection.key()).await;
         }
         Role::Observer(grant) if protocol == observers::ALPN => {
-            shared.observers.serve(connection, grant).await;
+            shared.observers.serve(&connection, grant, connection.key()).await;
         }
         Role::Helper if protocol == agent::HELPER_ALPN => {
-            // A connection closes when it is dropped.
-            if let Some(sender) =
-                key_of(&connection).and_then(|key| shared.key_registry.take_helper(&key))
-            {
+            // The key is valid only once. A connection closes when it is dropped.
+            let (key, connection) = (connection.key(), connection.release());
+            if let Some(sender) = shared.key_registry.take_helper(&key) {
                 sender.send(connection).ok();
             }
         }
         // A new member asks again with its own key if the reply to its join was lost.
         Role::Invitee(id) | Role::Peer(id) if protocol == join::ALPN => {
-            join::admit(shared, &connection, Some(id)).await;
+            join::admit(shared, &connection, Right::Invitation(id)).await;
         }
-        Role::Applicant if protocol == join::ALPN => join::admit(shared, &connection, None).await,
+        Role::Applicant(token) if protocol == join::ALPN => {
+            join::admit(shared, &connection, Right::Reusable(token)).await;
+        }
         _ => connection.close(CLOSE_REFUSED, b"this key is not accepted for this protocol"),
     }
 }
 
 /// Follows the documents and records that determine which keys are accepted: updates the registry,
-/// dials peers, and closes the connections of revoked keys.
-async fn follow(
-    shared: Shared,
-    addresses: watch::Sender<Vec<ServerAddress>>,
-    accepts_agents: bool,
-) {
+/// and dials peers. It must not wait for the network, which would delay revocations.
+async fn follow(shared: Shared, accepts_agents: bool) {
     let mut kinds = vec![Server::KIND, ObserverGrant::KIND, ReusableToken::KIND];
     if accepts_agents {
         kinds.extend([Space::KIND, enrol::KIND]);
@@ -477,39 +472,15 @@ async fn follow(
     let mut diallers: BTreeMap<ServerId, Dialler> = BTreeMap::new();
     shared.key_registry.follow_all(&shared.replica, accepts_agents);
     shared.swim.set_members(dial_peers(&shared, &mut diallers)).await;
-    publish_addresses(&shared, &addresses).await;
     loop {
         let (Changed::Document(subject) | Changed::Record(subject)) = changes.next().await;
-        if shared.key_registry.follow(&shared.replica, subject) {
-            close_revoked(&shared);
-        }
+        shared.key_registry.follow(&shared.replica, subject);
         if subject.kind == Space::KIND {
             shared.agents.follow_presence(subject.uuid);
         }
         if subject.kind == Server::KIND {
             replaced::follow(&shared, ServerId(subject.uuid));
             shared.swim.set_members(dial_peers(&shared, &mut diallers)).await;
-            publish_addresses(&shared, &addresses).await;
         }
     }
-}
-
-/// Closes the connections of peers and agents whose keys are no longer accepted.
-fn close_revoked(shared: &Shared) {
-    for connection in shared.links.connections().into_iter().chain(shared.agents.connections()) {
-        let role = key_of(&connection).and_then(|key| shared.key_registry.role(&key));
-        if role.is_none() {
-            connection.close(CLOSE_REFUSED, b"this key is no longer accepted");
-        }
-    }
-}
-
-/// Publishes the addresses of all servers to the connected agents.
-async fn publish_addresses(shared: &Shared, addresses: &watch::Sender<Vec<ServerAddress>>) {
-    let servers = server_addresses(&shared.replica).await;
-    addresses.send_if_modified(|known| {
-        let changed = *known != servers;
-        *known = servers;
-        changed
-    });
 }

@@ -66,7 +66,7 @@ pub(super) struct Shared {
     pub(super) key_registry: Arc<KeyRegistry>,
     pub(super) strangers: Arc<Strangers>,
     pub(super) links: PeerLinks,
-    /// Held while a connection is linked to the replica, so that a replaced one never comes last.
+    /// Held while a connection is reported to SWIM and the replica, so that a replaced one never comes last.
     pub(super) linking: Arc<tokio::sync::Mutex<()>>,
     pub(super) agents: Agents,
     pub(super) observers: Observers,

@@ -56,9 +56,23 @@ pub trait Outbox: Send {
     fn close(&mut self, reason: &str);
 }
 
+/// The replica's end of a link.
+pub(super) struct Linked {
+    number: u64,
+    outbox: Box<dyn Outbox>,
+    /// Whether the link carries nothing once the peer's removal is committed.
+    needs_membership: bool,
+}
+
+impl Linked {
+    fn is_open(&self, core: &Core, peer: ServerId) -> bool {
+        !self.needs_membership || core.is_member(peer)
+    }
+}
+
 pub(super) enum Command {
     Input(Input),
-    Link(ServerId, u64, Box<dyn Outbox>),
+    Link(ServerId, Linked),
     Unlink(ServerId, u64),
     Message(ServerId, u64, Message),
     #[cfg(feature = "sim")]
@@ -134,7 +148,7 @@ pub struct ReplicaTask {
 pub(super) struct Runner {
     core: Core,
     queue: mpsc::Receiver<Command>,
-    links: BTreeMap<ServerId, (u64, Box<dyn Outbox>)>,
+    links: BTreeMap<ServerId, Linked>,
     pacer: Pacer,
     /// Whether the last commit with a caller's write had only that one, and was quick.
     is_light: bool,
@@ -248,7 +262,8 @@ impl Runner {
             std::mem::take(&mut self.missed).into_iter().map(Input::Missed).collect();
         if now >= self.measured + ROUND_TRIP_INTERVAL {
             self.measured = now;
-            inputs.extend(self.links.iter().filter_map(|(peer, link)| measure(*peer, &*link.1)));
+            inputs
+                .extend(self.links.iter().filter_map(|(peer, link)| measure(*peer, &*link.outbox)));
         }
         let mut next = Some(first);
         while let Some(command) = next {
@@ -257,7 +272,7 @@ impl Runner {
                     self.queue.close();
                     self.stopped = Some(done);
                 }
-                command => inputs.extend(translate(&mut self.links, command)),
+                command => inputs.extend(translate(&self.core, &mut self.links, command)),
             }
             next = if inputs.len() < MAX_BATCH_LEN { self.queue.try_recv().ok() } else { None };
         }
@@ -282,7 +297,7 @@ impl Runner {
             self.pacer.flush(&mut effects.sends);
         }
         self.wake = effects.wake.into_iter().chain(self.pacer.wake()).min();
-        self.missed = deliver(&mut self.links, effects);
+        self.missed = deliver(&self.core, &mut self.links, effects);
     }
 }
 
@@ -333,8 +348,28 @@ impl Replica {
     /// # Errors
     /// Fails if the replica has been stopped.
     pub async fn link(&self, peer: ServerId, outbox: Box<dyn Outbox>) -> Result<Link, CommitError> {
+        self.add_link(peer, outbox, false).await
+    }
+
+    /// Like [`Replica::link`], but no message passes after the commit of the peer's removal. The
+    /// network closes the connection only a moment later.
+    #[cfg(feature = "net")]
+    pub(crate) async fn link_member(
+        &self,
+        peer: ServerId,
+        outbox: Box<dyn Outbox>,
+    ) -> Result<Link, CommitError> {
+        self.add_link(peer, outbox, true).await
+    }
+
+    async fn add_link(
+        &self,
+        peer: ServerId,
+        outbox: Box<dyn Outbox>,
+        needs_membership: bool,
+    ) -> Result<Link, CommitError> {
         let number = rand::rng().next_u64();
-        let command = Command::Link(peer, number, outbox);
+        let command = Command::Link(peer, Linked { number, outbox, needs_membership });
         self.inputs.send(command).await.map_err(|_| CommitError::Stopped)?;
         Ok(Link { peer, number, inputs: self.inputs.clone() })
     }
@@ -371,24 +406,23 @@ impl Link {
 }
 
 /// Updates the table of links, and converts commands to inputs. Drops messages of replaced links.
-fn translate(
-    links: &mut BTreeMap<ServerId, (u64, Box<dyn Outbox>)>,
-    command: Command,
-) -> Vec<Input> {
+fn translate(core: &Core, links: &mut BTreeMap<ServerId, Linked>, command: Command) -> Vec<Input> {
     let current =
-        |peer: &ServerId, number: u64| links.get(peer).is_some_and(|link| link.0 == number);
+        |peer: &ServerId, number: u64| links.get(peer).filter(|link| link.number == number);
     match command {
         Command::Input(input) => vec![input],
-        Command::Link(peer, number, outbox) => {
-            let measured = measure(peer, &*outbox);
-            let replaced = links.insert(peer, (number, outbox)).map(|_| Input::PeerDown(peer));
+        Command::Link(peer, link) => {
+            let measured = measure(peer, &*link.outbox);
+            let replaced = links.insert(peer, link).map(|_| Input::PeerDown(peer));
             replaced.into_iter().chain([Input::PeerUp(peer)]).chain(measured).collect()
         }
-        Command::Unlink(peer, number) if current(&peer, number) => {
+        Command::Unlink(peer, number) if current(&peer, number).is_some() => {
             links.remove(&peer);
             vec![Input::PeerDown(peer)]
         }
-        Command::Message(peer, number, message) if current(&peer, number) => {
+        Command::Message(peer, number, message)
+            if current(&peer, number).is_some_and(|link| link.is_open(core, peer)) =>
+        {
             vec![Input::Message(peer, message)]
         }
         #[cfg(feature = "sim")]
@@ -406,7 +440,8 @@ fn measure(peer: ServerId, outbox: &dyn Outbox) -> Option<Input> {
 
 /// Sends the messages. Returns the peers for which a frame was dropped.
 fn deliver(
-    links: &mut BTreeMap<ServerId, (u64, Box<dyn Outbox>)>,
+    core: &Core,
+    links: &mut BTreeMap<ServerId, Linked>,
     effects: Effects,
 ) -> BTreeSet<ServerId> {
     let mut missed = BTreeSet::new();
@@ -419,8 +454,9 @@ fn deliver(
             }
         };
         for peer in peers {
-            if let Some((_, outbox)) = links.get_mut(&peer)
-                && !outbox.send(frame.clone())
+            if let Some(link) = links.get_mut(&peer)
+                && link.is_open(core, peer)
+                && !link.outbox.send(frame.clone())
             {
                 missed.insert(peer);
             }
@@ -428,8 +464,8 @@ fn deliver(
     }
     for (peer, reason) in effects.violators {
         tracing::error!(%peer, reason, "closing the link: the peer violated the protocol");
-        if let Some((_, outbox)) = links.get_mut(&peer) {
-            outbox.close(&reason);
+        if let Some(link) = links.get_mut(&peer) {
+            link.outbox.close(&reason);
         }
     }
     missed

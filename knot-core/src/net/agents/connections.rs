@@ -7,9 +7,11 @@ use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
 use quinn::Connection;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::AgentPresence;
 use crate::{generation::Generation, net::peer::CLOSE_REFUSED};
 
 /// Maximum number of connections of one agent. Beyond that, the oldest is closed.
@@ -22,6 +24,8 @@ pub(super) struct Linked {
     pub(super) connection: Connection,
     /// The newest protocol number that the agent supports.
     pub(super) protocol: u32,
+    /// The presence, with the latest report on this connection.
+    pub(super) presence: watch::Receiver<AgentPresence>,
     /// Cancelled when the connection is retired.
     pub(super) lost: CancellationToken,
 }
@@ -32,9 +36,12 @@ pub(super) struct Connections(Arc<Mutex<HashMap<Uuid, Vec<Linked>>>>);
 
 impl Connections {
     /// Adds a link. Retires the earlier connections of its agent, and closes those of other agents of
-    /// the space.
-    pub(super) fn insert(&self, space: Uuid, link: Linked) {
+    /// the space. Returns `false` for a closed connection, which must not replace its successor.
+    pub(super) fn insert(&self, space: Uuid, link: Linked) -> bool {
         let mut all = self.0.lock();
+        if link.connection.close_reason().is_some() {
+            return false;
+        }
         let earlier = all.entry(space).or_default();
         for (age, one) in earlier.iter().rev().enumerate() {
             one.lost.cancel();
@@ -43,6 +50,7 @@ impl Connections {
             }
         }
         earlier.push(link);
+        true
     }
 
     pub(super) fn remove(&self, space: Uuid, connection: &Connection) {
@@ -63,11 +71,6 @@ impl Connections {
     pub(super) fn spaces(&self) -> Vec<Uuid> {
         let all = self.0.lock();
         all.iter().filter(|(_, one)| link_among(one).is_some()).map(|(space, _)| *space).collect()
-    }
-
-    /// Returns all connections, including retired ones.
-    pub(super) fn all(&self) -> Vec<Connection> {
-        self.0.lock().values().flatten().map(|one| one.connection.clone()).collect()
     }
 }
 

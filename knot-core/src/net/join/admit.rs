@@ -1,17 +1,16 @@
 //! The side of a member: writes the document of a joining server, and sends it what it needs to start.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quinn::Connection;
 use tokio::time::timeout;
 
-use super::{Admission, Reply, Request, STEP_TIMEOUT, reusable};
+use super::{Admission, Reply, Request, ReusableToken, STEP_TIMEOUT, reusable};
 use crate::{
     id::{Author, Id, ServerId},
     model::{DataKey, Server},
     net::{
-        addresses::server_addresses, identity::Identity, known_peers, peer::CLOSE_REFUSED,
-        shared::Shared,
+        addresses::server_addresses, identity::Identity, key_registry::Accepted, known_peers,
+        peer::CLOSE_REFUSED, shared::Shared,
     },
     replica::{Batch, CausalityToken, Committed, DurableError, EditError, Replica},
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
@@ -21,16 +20,22 @@ use crate::{
 /// server itself must fetch it.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves a joining server: one request, one reply. The holder of a reusable token has no id yet.
-pub(in crate::net) async fn admit(shared: &Shared, connection: &Connection, id: Option<ServerId>) {
-    if *shared.removed.borrow() {
-        return connection.close(CLOSE_REFUSED, b"this server is no longer a member");
-    }
+/// The document that allows a server to join. The commit of the join fails if it was deleted.
+#[derive(Clone, Copy)]
+pub(in crate::net) enum Right {
+    /// The server's own document.
+    Invitation(ServerId),
+    /// A reusable token. Its holder has no id yet.
+    Reusable(Id<ReusableToken>),
+}
+
+/// Serves a joining server: one request, one reply.
+pub(in crate::net) async fn admit(shared: &Shared, connection: &Accepted, right: Right) {
     let served = async {
         let (mut send, mut receive) = connection.accept_bi().await.ok()?;
         let request: Request =
             wire::read_frame(&mut receive, MAX_UNAUTHENTICATED_FRAME).await.ok()??;
-        let reply = match complete_invitation(shared, id, request).await {
+        let reply = match complete_invitation(shared, right, request).await {
             Ok(admission) => Reply::Admitted(Box::new(admission)),
             Err(message) => Reply::Refused(message),
         };
@@ -39,26 +44,35 @@ pub(in crate::net) async fn admit(shared: &Shared, connection: &Connection, id: 
         connection.closed().await;
         Some(())
     };
-    if timeout(STEP_TIMEOUT, served).await.is_err() {
-        connection.close(CLOSE_REFUSED, b"too slow");
-    }
+    let mut removed = shared.removed.subscribe();
+    let reason = tokio::select! {
+        biased;
+        _ = removed.wait_for(|removed| *removed) => "this server is no longer a member",
+        served = timeout(STEP_TIMEOUT, served) => match served {
+            Ok(_) => return,
+            Err(_) => "too slow",
+        },
+    };
+    connection.close(CLOSE_REFUSED, reason.as_bytes());
 }
 
 async fn complete_invitation(
     shared: &Shared,
-    invited: Option<ServerId>,
+    right: Right,
     request: Request,
 ) -> Result<Admission, String> {
     let Request { key, sealing, mut server_info, replaces } = request;
-    let id = invited.unwrap_or_else(|| reusable::server_id(key));
-    let replaced = match (invited, replaces) {
-        (Some(_), _) => Vec::new(),
-        (None, Some(replaces)) => reusable::replaced(shared, id, &server_info, replaces).await?,
-        (None, None) => {
+    let (id, replaced) = match (right, replaces) {
+        (Right::Invitation(id), _) => (id, Vec::new()),
+        (Right::Reusable(_), Some(replaces)) => {
+            let id = reusable::server_id(key);
+            (id, reusable::replaced(shared, id, &server_info, replaces).await?)
+        }
+        (Right::Reusable(_), None) => {
             return Err("this version cannot use a reusable token: upgrade it".to_owned());
         }
     };
-    if invited.is_none() && server_info.name.is_empty() {
+    if matches!(right, Right::Reusable(_)) && server_info.name.is_empty() {
         server_info.name = id.to_string();
     }
     let replica = &shared.replica;
@@ -77,6 +91,9 @@ async fn complete_invitation(
     let id = Id::<Server>::from_uuid(id.0);
     let name = server_info.name.clone();
     let mut batch = Batch::new(author);
+    if let Right::Reusable(token) = right {
+        batch.put_fields(token.into(), |_| BTreeMap::new());
+    }
     replaced.iter().for_each(|old| batch.delete(*old));
     batch.put(id, move |server| {
         // A repeated request changes nothing.
@@ -96,7 +113,12 @@ async fn complete_invitation(
         server.set(Server::http, server_info.http);
         Ok(())
     });
-    let writes = replica.commit(batch).await.map_err(|error| error.to_string())?;
+    let writes = replica.commit(batch).await.map_err(|error| match error {
+        EditError::Deleted(_) => {
+            "the token was revoked, or this server was removed: join with a new token".to_owned()
+        }
+        error => error.to_string(),
+    })?;
     let committed = writes.get(id).ok_or("the server's document was not written")?;
     tracing::info!(server = name, id = %id, ?replaced, "server joined");
     let shared_keys = shared.keyring.wrap_for_members(author).await;

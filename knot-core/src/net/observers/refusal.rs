@@ -36,7 +36,7 @@ impl Refusal {
         Self::Unavailable("the stream ended, or broke the protocol".to_owned())
     }
 
-    pub(super) fn close(&self, connection: &Connection) {
+    pub(in crate::net) fn close(&self, connection: &Connection) {
         let code = match self {
             Self::Unavailable(_) => CLOSE_UNAVAILABLE,
             Self::Denied(_) => CLOSE_DENIED,

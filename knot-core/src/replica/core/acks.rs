@@ -319,7 +319,7 @@ impl Core {
     }
 
     /// Returns whether a server has not been removed from the cluster.
-    fn is_member(&self, server: ServerId) -> bool {
+    pub(in crate::replica) fn is_member(&self, server: ServerId) -> bool {
         self.read(|index| !index.tombstones.contains_key(&server.document()))
     }
 }
