@@ -21,6 +21,7 @@ mod gossip;
 mod indexes;
 mod library;
 mod lines;
+mod links;
 mod membership;
 mod mirror;
 mod mixed;

@@ -76,6 +76,20 @@ fn withdrawing_a_kind_closes_the_connection_and_beats_a_concurrent_grant() {
 }
 
 #[test]
+fn a_ticket_that_is_revoked_before_the_request_ends_its_connection() {
+    quic::run(async {
+        let site = Site::new(1).await;
+        let ticket = site.invite().await;
+        let connection = site.dial(&ticket, b"knot-observer/1", 1).await.unwrap();
+        assert!(eventually(|| site.grants(0).connected() == 1).await);
+        site.grants(0).revoke(ticket.grant()).await.unwrap();
+        let closed = timeout(PATIENCE, connection.closed()).await.unwrap();
+        assert!(closed.to_string().contains("the ticket was revoked"), "{closed}");
+        assert_eq!(site.grants(0).connected(), 0);
+    });
+}
+
+#[test]
 fn a_member_serves_only_kinds_whose_merge_rules_it_knows() {
     entity! { struct Newer("flag") { level: Field<u64>, admins: Set<String> [RemovalWins] } }
     entity! { struct Older("flag") { level: Field<u64> } }
