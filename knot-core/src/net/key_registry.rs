@@ -59,6 +59,8 @@ pub(super) struct KeyRegistry {
 #[derive(Debug, Default)]
 struct Keys {
     roles: HashMap<KeyFingerprint, Role>,
+    /// An agent chooses its own key, so that key must not take the role of another one.
+    agent_roles: HashMap<KeyFingerprint, Role>,
     by_subject: HashMap<DocId, Vec<KeyFingerprint>>,
     /// Keys of members whose documents may be missing or incomplete.
     introduced: HashMap<ServerId, Vec<KeyFingerprint>>,
@@ -73,7 +75,7 @@ struct Keys {
 
 impl Keys {
     fn role(&self, key: &KeyFingerprint) -> Option<Role> {
-        self.roles.get(key).copied()
+        self.roles.get(key).or_else(|| self.agent_roles.get(key)).copied()
     }
 }
 
@@ -198,16 +200,16 @@ impl KeyRegistry {
     fn set(&self, subject: DocId, roles: Vec<(KeyFingerprint, Role)>) {
         let mut keys = self.keys.write();
         let before = keys.by_subject.remove(&subject).unwrap_or_default();
-        let mut lost = false;
-        for key in before {
-            let now = roles.iter().find(|(other, _)| *other == key).map(|(_, role)| *role);
-            let then = keys.roles.remove(&key);
-            lost |= then != now;
-        }
         if !roles.is_empty() {
             keys.by_subject.insert(subject, roles.iter().map(|(key, _)| *key).collect());
         }
-        keys.roles.extend(roles);
+        let all = if subject.kind == Space::KIND { &mut keys.agent_roles } else { &mut keys.roles };
+        let mut lost = false;
+        for key in before {
+            let now = roles.iter().find(|(other, _)| *other == key).map(|(_, role)| *role);
+            lost |= all.remove(&key) != now;
+        }
+        all.extend(roles);
         if lost {
             keys.close_revoked();
         }

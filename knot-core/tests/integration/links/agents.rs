@@ -107,3 +107,16 @@ fn a_connection_that_ends_late_leaves_the_presence_of_its_successor() {
         }
     });
 }
+
+#[test]
+fn an_agent_that_registers_the_key_of_a_server_does_not_unlink_it() {
+    quic::run(async {
+        let mut cluster = cluster(1, 2, model::schema()).await;
+        start(&cluster, 1, cluster.identity(1).unwrap().key.public()).await;
+        cluster.ask(0, Action::delete(space())).await.unwrap();
+        cluster.stop(1).await;
+        cluster.start_again(1).unwrap();
+        sleep(5 * SECOND).await;
+        assert_eq!(cluster.net(0).unwrap().links().linked(), [cluster.id(1).unwrap()]);
+    });
+}
