@@ -9,7 +9,7 @@ use std::{
 };
 
 use knot_protocol::net::families::canonical;
-use quinn::{Incoming, crypto::rustls::HandshakeData};
+use quinn::{Connecting, ConnectionError, crypto::rustls::HandshakeData};
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinSet,
@@ -202,14 +202,15 @@ impl Service {
         let net = Net { shared: shared.clone() };
         let start = move || {
             let scheduler = &shared.scheduler;
-            JoinSet::from_iter([
-                scheduler.task(accept(shared.clone())),
+            let mut tasks = JoinSet::from_iter([
                 scheduler.task(swim::run(swim_task, events)),
                 scheduler.task(follow(shared.clone(), accepts_agents)),
                 scheduler.task(addresses::publish(shared.replica.clone(), published)),
                 scheduler.task(maintenance::run(shared.clone())),
                 scheduler.task(removed_servers::poll_removed_servers(shared.clone())),
-            ])
+            ]);
+            tasks.spawn(accept(shared));
+            tasks
         };
         Ok((net, start))
     }
@@ -392,6 +393,10 @@ impl Net {
     }
 }
 
+/// Starts a task for each caller.
+///
+/// A stray packet of an ended connection looks like a caller by chance. So that a seed replays a simulation,
+/// the scheduler sees neither this loop nor such packets.
 async fn accept(shared: Shared) {
     let handshakes = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
     while let Some(incoming) = shared.endpoint.accept().await {
@@ -399,10 +404,16 @@ async fn accept(shared: Shared) {
             incoming.refuse();
             continue;
         };
+        let from = canonical(incoming.remote_address());
+        let Ok(connecting) =
+            incoming.accept().inspect_err(|error| note_failure(&shared, from, error))
+        else {
+            continue;
+        };
         let (scheduler, shared) = (&shared.scheduler, shared.clone());
         // The task ends with its connection, which ends with the endpoint.
         scheduler.spawn(async move {
-            let known = timeout(HANDSHAKE_TIMEOUT, identify(&shared, incoming)).await;
+            let known = timeout(HANDSHAKE_TIMEOUT, identify(&shared, from, connecting)).await;
             drop(permit);
             if let Ok(Some((connection, protocol))) = known {
                 serve(&shared, connection, &protocol).await;
@@ -411,20 +422,21 @@ async fn accept(shared: Shared) {
     }
 }
 
-async fn identify(shared: &Shared, incoming: Incoming) -> Option<(Accepted, Vec<u8>)> {
-    let from = canonical(incoming.remote_address());
-    match incoming.await {
-        Ok(connection) => {
-            let connection = shared.key_registry.accept(connection)?;
-            let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
-            Some((connection, data.protocol?))
-        }
-        Err(error) => {
-            tracing::info!(%from, %error, "connection rejected");
-            shared.strangers.note_failure(&error);
-            None
-        }
-    }
+async fn identify(
+    shared: &Shared,
+    from: SocketAddr,
+    connecting: Connecting,
+) -> Option<(Accepted, Vec<u8>)> {
+    let connection =
+        connecting.await.inspect_err(|error| note_failure(shared, from, error)).ok()?;
+    let connection = shared.key_registry.accept(connection)?;
+    let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
+    Some((connection, data.protocol?))
+}
+
+fn note_failure(shared: &Shared, from: SocketAddr, error: &ConnectionError) {
+    tracing::info!(%from, %error, "connection rejected");
+    shared.strangers.note_failure(error);
 }
 
 /// Serves a connection according to the role of its key.
