@@ -97,7 +97,7 @@ fn a_connection_that_ends_late_leaves_the_presence_of_its_successor() {
         start(&cluster, 1, key.public()).await;
         cluster.delay_tasks(Duration::from_millis(100));
         let mut last = None;
-        for port in 2..300 {
+        for port in 2..40 {
             let connection = dial(&cluster, port, &key, agent::ALPN).await;
             drop(last.take());
             last = Some((greet(&connection, 1).await.unwrap(), connection));

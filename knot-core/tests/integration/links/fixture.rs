@@ -3,12 +3,13 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use knot_core::{
-    id::Id,
+    id::{DocId, Id, Kind},
     model::Server,
     net::{
         KeyPair,
         tls::{self, Accept, KeyStatus},
     },
+    replica::Watch,
     schema::Schema,
     sim::{
         Action,
@@ -17,6 +18,7 @@ use knot_core::{
 };
 use quinn::{Connection, Endpoint, ServerConfig, TokioRuntime};
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for a server to act on a datagram or a commit.
@@ -37,6 +39,15 @@ pub(super) fn document(cluster: &Cluster, at: usize) -> Id<Server> {
 
 pub(super) async fn remove(cluster: &Cluster, by: usize, at: usize) {
     cluster.ask(by, Action::delete(document(cluster, at))).await.unwrap();
+}
+
+/// Publishes presence, which no third server forwards. Returns a watch of it on the server `to`.
+pub(super) async fn publish(cluster: &Cluster, from: usize, to: usize) -> Watch {
+    let uuid = Uuid::from_u64_pair(from as u64, to as u64);
+    let subject = DocId { kind: Kind::new("secret"), uuid };
+    let watch = cluster.replica(to).unwrap().watch_where(move |it| it.subject() == subject);
+    cluster.replica(from).unwrap().publish_presence(subject, Some(&true)).await.unwrap();
+    watch
 }
 
 /// Returns an endpoint on a machine that is not a server.

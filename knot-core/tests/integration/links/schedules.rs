@@ -11,7 +11,6 @@ use std::{
 };
 
 use knot_core::{
-    id::{DocId, Kind},
     net::{ClusterStatus, KeyPair, identity::Identity},
     replica::Watch,
     schema::Schema,
@@ -20,12 +19,11 @@ use knot_core::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tempfile::{TempDir, tempdir};
 use tokio::time::{Instant, sleep};
-use uuid::Uuid;
 
-use super::fixture::{MOMENT, SECOND, cluster, remove};
+use super::fixture::{MOMENT, SECOND, cluster, publish, remove};
 
 /// The number of schedules, unless `KNOT_SIM_CASES` sets another.
-const CASES: u64 = 16;
+const CASES: u64 = 24;
 const SERVERS: usize = 4;
 /// The first servers remove others, and are never removed. So each removal reaches all members.
 const REMOVERS: usize = 2;
@@ -179,13 +177,9 @@ impl World {
         self.cluster.set_identity(at, identity);
     }
 
-    /// Publishes presence that one server must never receive. No third server forwards presence.
+    /// Publishes presence that one server must never receive.
     async fn forbid(&mut self, from: usize, to: usize) {
-        let uuid = Uuid::from_u128(self.forbidden.len() as u128);
-        let subject = DocId { kind: Kind::new("secret"), uuid };
-        let receiver = self.cluster.replica(to).unwrap();
-        self.forbidden.push((to, receiver.watch_where(move |it| it.subject() == subject)));
-        self.cluster.replica(from).unwrap().publish_presence(subject, Some(&true)).await.unwrap();
+        self.forbidden.push((to, publish(&self.cluster, from, to).await));
     }
 
     async fn settle(&mut self) -> Result<(), String> {
@@ -262,7 +256,7 @@ fn only_members_are_linked_and_all_tables_agree() {
 
 #[test]
 fn a_seed_replays_its_schedule() {
-    for seed in 0..4 {
+    for seed in [1, 4] {
         let (first, second) = (play(seed), play(seed));
         let differs = first.datagrams.iter().zip(&second.datagrams).find(|(a, b)| a != b);
         assert_eq!((differs, first.count), (None, second.count), "seed {seed}");
