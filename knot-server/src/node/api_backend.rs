@@ -22,6 +22,7 @@ use knot_reconciler::{
     drivers::{self, Platform},
     home_queries::{HomeQuery, HomeQueryServer},
     journal::Line,
+    placement::roll_call::{self, Question},
 };
 use knot_server_operations::config::join_line::Newcomer;
 use knot_server_state::app::{
@@ -280,6 +281,10 @@ impl ClusterControl for Cluster {
 
     fn spread<'a>(&'a self, changes: &'a CausalityToken) -> BoxFuture<'a, ()> {
         Box::pin(wait_for_members(&self.node.net, changes))
+    }
+
+    fn question(&self, server: ServerId) -> Question<'_> {
+        roll_call::question(&self.node.net, server)
     }
 
     fn fetch_space(&self, space: Id<Space>) -> BoxFuture<'_, ()> {

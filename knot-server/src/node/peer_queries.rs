@@ -61,7 +61,7 @@ enum PeerQuery {
     /// Answered with a [`LogReply`].
     Log(LogQuery),
     /// Asks for the changes in a causality token. Answered with whether the server holds them, as
-    /// soon as it does.
+    /// soon as it does. `knot_reconciler` also sends this variant, for a sign of life.
     Holds { token: String },
     /// Answered with whether the server holds everything that the sender holds, as soon as it does.
     CatchUp,

@@ -16,6 +16,7 @@ pub(crate) mod events;
 mod exec;
 pub(crate) mod fixture;
 mod groups;
+mod homes;
 mod host_policy;
 mod keeper_admin;
 mod kept_recovery;

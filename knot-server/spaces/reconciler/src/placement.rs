@@ -1,7 +1,9 @@
-//! Chooses the home of a new space by reserved memory. These are pure functions.
+//! Chooses the home of a new space by reserved memory. Apart from [`roll_call`], these are pure functions.
 //!
 //! Reports of load would be stale in a burst of requests. The spaces' documents are not: each one is
 //! its own reservation.
+
+pub mod roll_call;
 
 use knot_core::{id::ServerId, model::Template};
 use uuid::Uuid;

@@ -40,6 +40,7 @@ use self::fakes::{Agents, Peers};
 pub(crate) use self::{
     client::{Client, HttpResponse, Socket, fetch, http},
     cluster::{Cluster, link, wait_for_sync},
+    fakes::Answer,
 };
 
 /// How long a test waits before it fails.

@@ -1,4 +1,4 @@
-//! Spaces that are created with an idempotency key while servers cannot reach each other.
+//! Spaces that are created while servers cannot reach each other.
 
 use std::{
     fs,
@@ -8,6 +8,7 @@ use std::{
     thread,
 };
 
+use futures_util::future::join_all;
 use knot_test_support::{
     engine::{EmptyImage, have_docker},
     wait::eventually,
@@ -20,7 +21,7 @@ use super::{
     fixture::{TestCluster, path},
     nomad::SharedNomad,
 };
-use crate::e2e::browser::Browser;
+use crate::{api::fixture::fetch, e2e::browser::Browser};
 
 const LOCAL: &str = "name: box\nplatform: local\nvolumes: {data: /data}\n";
 
@@ -122,6 +123,35 @@ fn keyed_creates_need_no_majority() {
     eventually("all spaces", || {
         (0..3).all(|n| list(&cluster, n, "spaces").len() == 35).then_some(())
     });
+}
+
+/// The others take the dead server for reachable during the first two seconds.
+#[test]
+fn ten_spaces_that_are_created_just_after_a_death_all_start() {
+    let mut cluster = TestCluster::start();
+    eventually("the template", || {
+        cluster.get(1, "/templates/shell").status.is_success().then_some(())
+    });
+    // These make gamma the emptiest server.
+    for (n, server) in ["alpha", "beta"].iter().cycle().take(20).enumerate() {
+        let space = json!({"name": format!("idle-{n}"), "template": "shell", "server": server});
+        cluster.post(n % 2, "/spaces", space).ok();
+    }
+    let clients = [0, 1].map(|n| cluster.admin(n));
+    let create = |n: usize| {
+        let mut request = clients[n % 2].request(reqwest::Method::POST, "/spaces");
+        if n < 6 {
+            request = request.header("idempotency-key", n.to_string());
+        }
+        let space = json!({"name": format!("new-{n}"), "template": "shell", "start": true});
+        fetch(request.json(&space))
+    };
+    cluster.kill(2);
+    for response in cluster.block_on(join_all((0..10).map(create))) {
+        let space = response.ok();
+        assert_ne!(space["home"], "gamma");
+        cluster.wait_for(0, space["id"].as_str().unwrap(), "observed", "running");
+    }
 }
 
 /// The second server learns of the space only through the third one, and is asked right away.

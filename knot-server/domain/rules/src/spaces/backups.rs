@@ -19,6 +19,7 @@ use super::{
     change, duplicate, former_owners, kept,
     lifecycle::{self, Created, FirstFiles},
     newer_work,
+    place::Wish,
     start::{check_can_restart, check_with_home},
     to_change,
 };
@@ -90,15 +91,17 @@ pub async fn restore_as(
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, caller, &space, backup)?;
-    let mut new = duplicate::request_like(app, caller, &space, name).await?;
-    new.server = newer_work::home_for(app, caller, &space, &snapshot);
+    let new = duplicate::request_like(app, caller, &space, name).await?;
+    let wish =
+        newer_work::home_for(app, caller, &space, &snapshot).map_or(Wish::Any, Wish::Preferred);
     let ends_notice = newer_work::is_fetched_by(caller, &space, &snapshot);
     if ends_notice {
         open(app, caller, &snapshot.reference).await?;
     }
     let files = Some(FirstFiles::Snapshot(snapshot.reference.clone()));
     let created =
-        lifecycle::create_with(app, caller, idempotency_key, new, files, space.confined_to).await?;
+        lifecycle::create_with(app, caller, idempotency_key, new, wish, files, Some(&space))
+            .await?;
     if ends_notice {
         // Last, because a crash then only leaves the notice. Retention now keeps the backup for the new space.
         change(app, caller, &space, move |edit| newer_work::settle(edit, &snapshot)).await?;

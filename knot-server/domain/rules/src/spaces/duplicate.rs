@@ -17,7 +17,10 @@ use knot_server_state::{
 };
 use knot_templates::template_file::notation::is_sealed;
 
-use super::lifecycle::{self, Created, FirstFiles};
+use super::{
+    lifecycle::{self, Created, FirstFiles},
+    place::Wish,
+};
 use crate::merge::unreadable;
 
 /// The feature of the servers that can make a copy.
@@ -64,19 +67,15 @@ pub async fn copy(
         );
     }
     let like = request_like(app, caller, &space, wanted.name).await?;
-    let new = CreateSpace {
-        start: wanted.start,
-        server: Some(home.0.to_string()),
-        ttl: wanted.ttl,
-        ..like
-    };
+    let new = CreateSpace { start: wanted.start, ttl: wanted.ttl, ..like };
     lifecycle::create_with(
         app,
         caller,
         idempotency_key,
         new,
+        Wish::Only(home),
         Some(FirstFiles::Original(space.id())),
-        space.confined_to,
+        Some(&space),
     )
     .await
 }

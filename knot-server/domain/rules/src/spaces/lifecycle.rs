@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::{OptionFuture, join};
 use knot_api::{CreateSpace, NewRepository};
 use knot_backups::keepers::keeper_of;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{
-        self, DesiredState, ObservedState, Ownership, Placement, Space, SpaceStatus, Template,
-    },
+    model::{self, DesiredState, ObservedState, Ownership, Space, SpaceStatus, Template},
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
@@ -59,10 +58,11 @@ pub async fn create(
     app: &App,
     caller: &Caller,
     key: Option<&[u8]>,
-    wanted: CreateSpace,
+    mut wanted: CreateSpace,
     files: Option<model::SnapshotRef>,
 ) -> Result<Created, Problem> {
-    create_with(app, caller, key, wanted, files.map(FirstFiles::Snapshot), None).await
+    let wish = wanted.server.take().map_or(place::Wish::Any, place::Wish::Named);
+    create_with(app, caller, key, wanted, wish, files.map(FirstFiles::Snapshot), None).await
 }
 
 /// The files that a new space begins with.
@@ -83,14 +83,15 @@ impl FirstFiles {
     }
 }
 
-/// Like [`create`], with any files. If those come from a space of the token `distrusted`, the new space is confined too.
+/// Like [`create`], with any files. If those come from an `origin` that is confined, the new space is confined too.
 pub(super) async fn create_with(
     app: &App,
     caller: &Caller,
     key: Option<&[u8]>,
     mut wanted: CreateSpace,
+    wish: place::Wish,
     files: Option<FirstFiles>,
-    distrusted: Option<Id<model::Token>>,
+    origin: Option<&Doc<Space>>,
 ) -> Result<Created, Problem> {
     permissions::check(caller, Action::CreateSpace)?;
     let asked = wanted.repository.take();
@@ -102,17 +103,29 @@ pub(super) async fn create_with(
     }
     let confined_to = caller.confinement.as_ref().map(|confinement| confinement.token.id());
     let creator = confined_to.map_or(caller.user.uuid(), Id::uuid);
-    let confined_to = confined_to.or(distrusted);
+    let confined_to = confined_to.or(origin.and_then(|origin| origin.confined_to));
     let key = key.map(|key| Id::from_natural_key(&[b"space", creator.as_bytes(), key]));
-    if let Some(id) = key.filter(|id| app.replica.get(*id).is_none()) {
-        // An earlier attempt may have chosen another home, by the loads of that time.
-        app.cluster.fetch_space(id).await;
-    }
-    let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
-    caller.check_unchanged(app)?;
-    let takeovers = app.replica.get(caller.user).map_or(0, |user| user.takeover_count());
     let named =
         asked.as_ref().and_then(|asked| asked.template.as_deref()).unwrap_or(&wanted.template);
+    let needs = |template: &Template, ttl| needs_of_new(template, confined_to, ttl, files.as_ref());
+    let mut present = Vec::new();
+    if key.is_none_or(|id| app.replica.get(id).is_none()) {
+        // An earlier attempt may have chosen another home, by the loads of that time.
+        let earlier = OptionFuture::from(key.map(|id| app.cluster.fetch_space(id)));
+        // The checks below report why a request has no template or no valid time to live.
+        let homes = Box::pin(async {
+            let template = &template_for(app, caller, named, source.as_ref()).ok()?;
+            let needed =
+                &needs(template, lifetime::of_new_space(caller, template, wanted.ttl).ok()?);
+            Some(place::NewSpace { app, caller, template, needed, wish: &wish }.ask(key).await)
+        });
+        present = join(earlier, homes).await.1.unwrap_or_default();
+    }
+    let claims = claim_name(app, caller, key, namesake, &mut wanted.name).await;
+    let caller = &caller.after_wait(app)?;
+    permissions::check(caller, Action::CreateSpace)?;
+    origin.map_or(Ok(()), |origin| check_origin(app, caller, origin))?;
+    let takeovers = app.replica.get(caller.user).map_or(0, |user| user.takeover_count());
     if let Some(id) = key
         && let Some(space) = created_before(app, caller, id)?
     {
@@ -137,28 +150,13 @@ pub(super) async fn create_with(
     confined::admit(app, caller, &template)?;
     let ttl = lifetime::of_new_space(caller, &template, wanted.ttl)
         .map_err(|problem| problem.of_field("ttl"))?;
-    let mut needed = place::needs_of(
-        &Space { confined_to, ttl: ttl.unwrap_or(0), ..Space::default() },
-        &template,
-    );
-    if matches!(&files, Some(FirstFiles::Snapshot(snapshot)) if keeper_of(snapshot).is_some()) {
-        needed.needs.insert(place::KEEPERS.to_owned());
-    }
+    let needed = needs(&template, ttl);
     let id = key.unwrap_or_else(|| Id::from_uuid(Uuid::now_v7()));
     let values = parameters::validate(app, id, &template, wanted.parameters, files.is_some())?;
     let variables = resolved_template::variables_token(&app.replica, &template);
-    let placement = {
-        let lookup = Lookup::new(app);
-        new_names::check(app, caller, &wanted.name)?;
-        let new = place::NewSpace { app, caller, id, template: &template, needed: &needed };
-        match (&wanted.server, key) {
-            (Some(server), _) => place::check_home(app, server, &needed)
-                .map(|server| Placement { term: 1, server })
-                .map_err(|problem| problem.of_field("server"))?,
-            (None, Some(_)) => new.place_by_key(&lookup)?,
-            (None, None) => new.place(&lookup)?,
-        }
-    };
+    new_names::check(app, caller, &wanted.name)?;
+    let new = place::NewSpace { app, caller, template: &template, needed: &needed, wish: &wish };
+    let placement = new.place(&present)?;
     let server = placement.server;
     let copy = key.and_then(|_| copies::first_placement(app, &template, server));
     let placement = copy.unwrap_or(placement);
@@ -222,6 +220,31 @@ pub(super) async fn create_with(
     let committed = writes.get(id).ok_or_else(Problem::internal)?;
     tracing::info!(space = %committed.id, %server, user = %caller.user, "space created");
     Ok(Created::Now(committed))
+}
+
+/// Returns a template with all features that the home of a new space needs.
+fn needs_of_new(
+    template: &Template,
+    confined_to: Option<Id<model::Token>>,
+    ttl: Option<u64>,
+    files: Option<&FirstFiles>,
+) -> Template {
+    let space = Space { confined_to, ttl: ttl.unwrap_or(0), ..Space::default() };
+    let mut needed = place::needs_of(&space, template);
+    if matches!(files, Some(FirstFiles::Snapshot(snapshot)) if keeper_of(snapshot).is_some()) {
+        needed.needs.insert(place::KEEPERS.to_owned());
+    }
+    needed
+}
+
+/// Returns an error if the caller may no longer have the files of a space, after the request has waited.
+fn check_origin(app: &App, caller: &Caller, origin: &Doc<Space>) -> Result<(), Problem> {
+    let now = Lookup::new(app).find_to_enter(caller, &origin.id().to_string())?;
+    if now.owner() == origin.owner() {
+        return Ok(());
+    }
+    let detail = format!("nothing was created: the owner of {} has just changed", origin.name);
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 fn source_of(asked: &NewRepository) -> Result<Source, Problem> {

@@ -4,6 +4,7 @@
 use knot_api::OtherCopy;
 use knot_backups::volumes::newer_work::pending;
 use knot_core::{
+    id::ServerId,
     model::{Snapshot, Space, SystemVolume, Tree},
     replica::Doc,
     schema::Edit,
@@ -48,11 +49,11 @@ pub(super) fn home_for(
     caller: &Caller,
     space: &Space,
     snapshot: &Snapshot,
-) -> Option<String> {
+) -> Option<ServerId> {
     let template = app.replica.get(space.template).filter(|_| snapshot.newer_work)?;
     let key = snapshot.files_of.server.to_string();
     let server = place::check_home(app, &key, &place::needs_of(space, &template)).ok()?;
-    check_isolation(app, caller, space.template, server).is_ok().then_some(key)
+    check_isolation(app, caller, space.template, server).is_ok().then_some(server)
 }
 
 /// Returns whether the caller's new space with these files ends the notice. That of a guest or an admin does not,

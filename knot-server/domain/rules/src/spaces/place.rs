@@ -1,4 +1,6 @@
-//! Chooses the home of a space.
+//! Chooses the home of a space: a server that has just answered, or this one.
+//!
+//! A request asks first, and checks rights and limits afterwards.
 
 use std::collections::BTreeSet;
 
@@ -8,75 +10,155 @@ use knot_core::{
     model::{self, Placement, Server, ServerStatus, Template},
     replica::Doc,
 };
-use knot_reconciler::placement::{self, Candidate, reservation};
+use knot_reconciler::placement::{
+    self, Candidate, reservation,
+    roll_call::{self, Answers, Until},
+};
 use knot_server_monitoring::health::Vitals;
 use knot_server_state::{
     access::{Caller, Lookup, check_isolation, lookup::find_server},
-    app::{App, Reachability},
+    app::{
+        App, Reachability,
+        cluster::{members, server_name},
+    },
     problem::{Code, Problem},
 };
+use uuid::Uuid;
 
 /// The need of a space whose files come from a keeper. Servers show this feature by their record as a keeper.
 pub(super) const KEEPERS: &str = "keepers";
 
+/// How many possible homes a request asks.
+const MAX_ASKED: usize = 8;
+
+/// A request's demand on the home of a new space.
+pub(super) enum Wish {
+    /// A server with much free memory.
+    Any,
+    /// The server that the user has named. It is not asked: the space waits for it.
+    Named(String),
+    /// This server if it answers, and otherwise any.
+    Preferred(ServerId),
+    /// This server, because it has the first files.
+    Only(ServerId),
+}
+
 /// A space that needs a home.
-pub(crate) struct NewSpace<'a> {
-    pub(crate) app: &'a App,
-    pub(crate) caller: &'a Caller,
-    pub(crate) id: Id<model::Space>,
-    pub(crate) template: &'a Doc<Template>,
+pub(super) struct NewSpace<'a> {
+    pub(super) app: &'a App,
+    pub(super) caller: &'a Caller,
+    pub(super) template: &'a Doc<Template>,
     /// The result of [`needs_of`].
-    pub(crate) needed: &'a Template,
+    pub(super) needed: &'a Template,
+    pub(super) wish: &'a Wish,
 }
 
 impl NewSpace<'_> {
-    /// Chooses a reachable server with much free memory.
-    pub(crate) fn place(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
-        let available = self.available(self.candidates(lookup));
-        let home = placement::choose(
-            self.id.uuid(),
-            reservation(Some(self.template)),
-            self.app.replica.me(),
-            available,
-        );
-        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.needed))? })
+    /// Asks the possible homes at once, and returns those that have answered, the best one first.
+    ///
+    /// `key` is the id that follows from an idempotency key. With one, the order does not depend on which server
+    /// receives the request.
+    pub(super) async fn ask(&self, key: Option<Id<model::Space>>) -> Vec<ServerId> {
+        let (servers, until) = match *self.wish {
+            Wish::Named(_) => return Vec::new(),
+            Wish::Any => (self.order(key), Until::First),
+            Wish::Only(home) => (vec![home], Until::All),
+            Wish::Preferred(home) => {
+                let others = self.order(key).into_iter().filter(|other| *other != home);
+                (std::iter::once(home).chain(others).collect(), Until::All)
+            }
+        };
+        call(self.app, &servers, until).await.present
     }
 
-    /// Chooses a reachable server for a request with an idempotency key. The choice does not depend on
-    /// which server receives the request.
-    pub(crate) fn place_by_key(&self, lookup: &Lookup<'_>) -> Result<Placement, Problem> {
-        let available = self.available(self.candidates(lookup));
-        let home =
-            placement::choose_by_key(self.id.uuid(), reservation(Some(self.template)), available);
-        Ok(Placement { term: 1, server: home.ok_or_else(|| no_engine(self.app, self.needed))? })
+    /// Chooses the first server in `present` that can still be the home, or else this server.
+    pub(super) fn place(&self, present: &[ServerId]) -> Result<Placement, Problem> {
+        let Self { app, needed, wish, .. } = *self;
+        let check = |key: &str| check_home(app, key, needed).map_err(|why| why.of_field("server"));
+        let server = match wish {
+            Wish::Named(key) => check(key)?,
+            Wish::Only(home) if present.contains(home) => check(&home.0.to_string())?,
+            Wish::Only(home) => {
+                let detail = format!(
+                    "nothing was created: {} has the files, but does not answer; try again later",
+                    server_name(app, *home)
+                );
+                return Err(Problem::new(Code::HomeUnreachable, detail));
+            }
+            Wish::Any | Wish::Preferred(_) => {
+                let able = self.able();
+                let mut up = present.iter().copied().chain([app.replica.me()]);
+                up.find(|server| able.contains(server)).ok_or_else(|| self.no_home(&able))?
+            }
+        };
+        Ok(Placement { term: 1, server })
     }
 
-    fn candidates(&self, lookup: &Lookup<'_>) -> Vec<Candidate> {
+    /// Returns the reachable servers that can be the home.
+    fn able(&self) -> Vec<ServerId> {
         let Self { app, caller, template, needed, .. } = *self;
         let isolates =
             |server: &ServerId| check_isolation(app, caller, template.id(), *server).is_ok();
+        let mut able = prefer(candidates(app, needed), isolates);
+        able.retain(|server| app.reachability(*server) == Reachability::Reachable);
+        able
+    }
+
+    /// Returns the best homes, the healthy ones first. Each is the choice among the servers that are left, so a server
+    /// that knows of a death agrees with one that finds out by asking.
+    fn order(&self, key: Option<Id<model::Space>>) -> Vec<ServerId> {
+        let (replica, lookup) = (&self.app.replica, Lookup::new(self.app));
         let candidate = |server: ServerId| {
-            let status = app.replica.shared_record::<ServerStatus>(server.document(), server);
+            let status = replica.shared_record::<ServerStatus>(server.document(), server);
             Candidate {
                 server,
                 capacity: status.map(|status| status.memory).unwrap_or_default(),
                 reserved: lookup.reserved(server),
             }
         };
-        prefer(candidates(app, needed), isolates).into_iter().map(candidate).collect()
+        let is_healthy = |one: &Candidate| {
+            Vitals::of(replica, one.server).is_some_and(|vitals| vitals.is_healthy())
+        };
+        let (healthy, others): (Vec<_>, Vec<_>) =
+            self.able().into_iter().map(candidate).partition(is_healthy);
+        let (me, wanted, draw) = (replica.me(), reservation(Some(self.template)), Uuid::now_v7());
+        let choose = |left: Vec<Candidate>| match key {
+            Some(id) => placement::choose_by_key(id.uuid(), wanted, left),
+            None => placement::choose(draw, wanted, me, left),
+        };
+        let mut order = Vec::new();
+        for mut left in [healthy, others] {
+            while order.len() < MAX_ASKED
+                && let Some(best) = choose(left.clone())
+            {
+                left.retain(|one| one.server != best);
+                order.push(best);
+            }
+        }
+        order
     }
 
-    /// Returns the reachable candidates; only the healthy ones if there are any.
-    fn available(&self, mut candidates: Vec<Candidate>) -> Vec<Candidate> {
-        candidates.retain(|one| self.reaches(one.server));
-        prefer(candidates, |one| {
-            Vitals::of(&self.app.replica, one.server).is_some_and(|vitals| vitals.is_healthy())
-        })
+    fn no_home(&self, able: &[ServerId]) -> Problem {
+        if able.is_empty() {
+            return no_engine(self.app, self.needed);
+        }
+        let detail = format!(
+            "nothing was created: no server with an engine for platform {} has answered; try again",
+            self.needed.platform
+        );
+        Problem::new(Code::NoEngine, detail)
     }
+}
 
-    fn reaches(&self, server: ServerId) -> bool {
-        self.app.reachability(server) == Reachability::Reachable
-    }
+/// Asks all reachable members, and returns those that do not answer.
+pub(super) async fn silent_members(app: &App) -> Vec<ServerId> {
+    let mut servers = Vec::from_iter(members(app).iter().map(|one| ServerId(one.id().uuid())));
+    servers.retain(|server| app.reachability(*server) == Reachability::Reachable);
+    call(app, &servers, Until::All).await.silent
+}
+
+async fn call(app: &App, servers: &[ServerId], until: Until) -> Answers {
+    roll_call::call(app.replica.me(), servers, until, |server| app.cluster.question(server)).await
 }
 
 /// Returns the items that are preferred, or all if none is.

@@ -32,7 +32,7 @@ use self::{
     plan::{Plan, Planner, Scope},
     probe::Probe,
 };
-use super::{change, repository::implied_volumes, to_change};
+use super::{change, place, repository::implied_volumes, to_change};
 
 pub(super) fn already_there(app: &App, space: &Doc<Space>, home: ServerId) -> Problem {
     let (name, home) = (Lookup::new(app).space_name(space), server_name(app, home));
@@ -61,7 +61,7 @@ pub fn preview(
     space: &Doc<Space>,
     request: &RecoverSpace,
 ) -> Result<Recovery, Problem> {
-    Ok(plan::describe(app, space, Ok(&plan_one(app, caller, space, request)?)))
+    Ok(plan::describe(app, space, Ok(&plan_one(app, caller, space, request, &[])?)))
 }
 
 /// Gives a space a new home immediately.
@@ -71,12 +71,19 @@ pub async fn recover(
     key: &str,
     request: &RecoverSpace,
 ) -> Result<Committed<Space>, Problem> {
-    let space = to_change(app, caller, key, SpaceAction::Relocate)?;
-    // An earlier request has accepted the offer.
-    if request.term.is_some_and(|term| term < space.placement.term) {
+    // Whether an earlier request has accepted the offer.
+    let is_done = |space: &Doc<Space>| request.term.is_some_and(|term| term < space.placement.term);
+    let (space, mut silent) = (to_change(app, caller, key, SpaceAction::Relocate)?, Vec::new());
+    if !is_done(&space) {
+        check_due(app, &space, request)?;
+        silent = silent_homes(app, request).await;
+    }
+    let caller = &caller.after_wait(app)?;
+    let space = to_change(app, caller, &space.id().to_string(), SpaceAction::Relocate)?;
+    if is_done(&space) {
         return change(app, caller, &space, |_| ()).await;
     }
-    let plan = plan_one(app, caller, &space, request)?;
+    let plan = plan_one(app, caller, &space, request, &silent)?;
     Probe::new(app, caller, request.term.is_some()).check(&space, &plan).await?;
     // The home may have returned while the backup was opened.
     check_due(app, &space, request)?;
@@ -94,8 +101,11 @@ pub async fn recover_all(
     key: &str,
     request: &RecoverSpace,
 ) -> Result<(Recoveries, CausalityToken), Problem> {
-    let (lost, probe) = (find_lost(app, key, request)?, Probe::new(app, caller, false));
-    let (shown, plans) = plan_all(app, caller, lost, request, Some(probe)).await;
+    let lost = find_lost(app, key, request)?;
+    let silent = silent_homes(app, request).await;
+    let caller = &caller.after_wait(app)?;
+    let probe = Probe::new(app, caller, false);
+    let (shown, plans) = plan_all(app, caller, lost, request, &silent, Some(probe)).await;
     check_lost(app, lost, request)?;
     tracing::warn!(from = key, spaces = plans.len(), by = %caller.user, "recovering spaces");
     let mut batch = Batch::new(caller.author());
@@ -115,7 +125,17 @@ pub async fn preview_all(
     lost: ServerId,
     request: &RecoverSpace,
 ) -> Recoveries {
-    plan_all(app, caller, lost, request, None).await.0
+    plan_all(app, caller, lost, request, &[], None).await.0
+}
+
+/// Returns the members that seem reachable, but do not answer. A server that the user has named is not asked.
+///
+/// This waits for slow servers too: one of them may have newer files than the others.
+async fn silent_homes(app: &App, request: &RecoverSpace) -> Vec<ServerId> {
+    match request.server {
+        Some(_) => Vec::new(),
+        None => place::silent_members(app).await,
+    }
 }
 
 fn plan_one(
@@ -123,9 +143,11 @@ fn plan_one(
     caller: &Caller,
     space: &Doc<Space>,
     request: &RecoverSpace,
+    silent: &[ServerId],
 ) -> Result<Plan, Problem> {
     check_due(app, space, request)?;
-    let plan = Planner::new(app, Some(caller), request, Scope::Space).plan(space)?;
+    let plan =
+        Planner::new(app, Some(caller), request, Scope::Space).without(silent).plan(space)?;
     if request.term.is_some() {
         offers::check_files(app, space, &plan, request.snapshot.as_deref())?;
     }
@@ -148,12 +170,13 @@ async fn plan_all(
     caller: &Caller,
     lost: ServerId,
     request: &RecoverSpace,
+    silent: &[ServerId],
     mut probe: Option<Probe<'_>>,
 ) -> (Recoveries, Vec<Plan>) {
     let mut spaces = Vec::from_iter(Lookup::new(app).visible(caller, Among::Home(lost)));
     spaces.retain(|space| permissions::may(caller, space, SpaceAction::Relocate));
     spaces.sort_by_cached_key(|space| (space.desired != DesiredState::Running, space.name.clone()));
-    let mut planner = Planner::new(app, Some(caller), request, Scope::Server);
+    let mut planner = Planner::new(app, Some(caller), request, Scope::Server).without(silent);
     let (mut shown, mut plans) = (Recoveries::default(), Vec::new());
     for space in spaces {
         let plan = match (planner.plan(&space), &mut probe) {

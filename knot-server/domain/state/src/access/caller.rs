@@ -210,8 +210,14 @@ impl Caller {
     /// A request checks this after it has waited for a lock.
     #[doc(hidden)]
     pub fn check_unchanged(&self, app: &App) -> Result<(), Problem> {
+        self.after_wait(app).map(drop)
+    }
+
+    /// Like [`Caller::check_unchanged`], and returns the caller with the current rights.
+    #[doc(hidden)]
+    pub fn after_wait(&self, app: &App) -> Result<Self, Problem> {
         let detail = "your account was changed during this request: sign in again";
-        self.now(app).map(drop).ok_or_else(|| Problem::new(Code::Unauthenticated, detail))
+        self.now(app).ok_or_else(|| Problem::new(Code::Unauthenticated, detail))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The other members of the cluster, as handlers see them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use knot_core::{
@@ -12,6 +14,7 @@ use knot_reconciler::{
     drivers::{self, Platform},
     indexes::{Among, volumes_on},
     journal::Line,
+    placement::roll_call::Question,
 };
 use knot_server_monitoring::health::{Contact, Overview, was_drained};
 use tokio::sync::watch;
@@ -61,6 +64,13 @@ pub trait ClusterControl: Send + Sync {
     fn fetch_space(&self, space: Id<Space>) -> BoxFuture<'_, ()> {
         let _ = space;
         Box::pin(std::future::ready(()))
+    }
+
+    /// Returns a request for a sign of life to another server. By default, a reachable server counts as up.
+    #[doc(hidden)]
+    fn question(&self, server: ServerId) -> Question<'_> {
+        let is_up = self.reachability(server) == Reachability::Reachable;
+        Question { round_trip: Duration::ZERO, answer: Box::pin(std::future::ready(is_up)) }
     }
 
     /// Asks another server for its lines in the journal of a space, for a limited time.

@@ -134,6 +134,12 @@ impl<'a> Planner<'a> {
         Self { app, caller, request, scope, servers }
     }
 
+    /// Passes over servers that have not answered.
+    pub(super) fn without(mut self, silent: &[ServerId]) -> Self {
+        self.servers.retain(|one| !silent.contains(&one.server));
+        self
+    }
+
     pub(crate) fn plan(&mut self, space: &Doc<Space>) -> Result<Plan, Problem> {
         let template =
             self.app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
