@@ -25,7 +25,7 @@ use super::{
     members::{Member, document, share_engine},
     record,
 };
-use crate::{context::Context, failure::Failure};
+use crate::{context::Context, failure::Failure, placement::roll_call};
 
 /// How often the other servers are compared with their last state.
 const TICK: Duration = Duration::from_secs(2);
@@ -71,6 +71,8 @@ async fn follow(context: &Context) {
     });
     let mut changes = changes.ignoring(&Space::REMARKS);
     let (mut known, mut spaces) = (None, BTreeSet::<Id<Space>>::new());
+    // The result of a roll call just before this pass. Without one, no space gets another keeper.
+    let mut silent = None::<Vec<ServerId>>;
     loop {
         for changed in Vec::from_iter(std::iter::from_fn(|| changes.try_next())) {
             if is_setting(changed) {
@@ -79,7 +81,8 @@ async fn follow(context: &Context) {
                 spaces.insert(Id::from_uuid(changed.subject().uuid));
             }
         }
-        let (coverage, peers) = (Coverage::read(replica), peers(context));
+        let peers = peers(context, silent.as_deref().unwrap_or_default());
+        let (coverage, mut must_ask) = (Coverage::read(replica), false);
         if !coverage.uses_keepers {
             return;
         }
@@ -90,25 +93,44 @@ async fn follow(context: &Context) {
             let Some(facts) = Facts::read(&coverage, space, context.me) else { continue };
             if !context.freshness.of(space).may_act() {
                 spaces.insert(space);
+            } else if silent.is_none() && keeper_for(context, &facts, &peers) != facts.record.keeper
+            {
+                spaces.insert(space);
+                must_ask = true;
             } else if let Err(Failure(why)) = assign(context, &facts, &peers).await {
                 tracing::debug!(%space, why, "recording the keeper of a space failed");
                 spaces.insert(space);
             }
         }
         known = Some(peers);
-        sleep(TICK).await;
+        silent = if must_ask {
+            Some(silent_peers(context).await)
+        } else {
+            sleep(TICK).await;
+            None
+        };
     }
+}
+
+/// Asks the linked servers, and returns those that do not answer.
+async fn silent_peers(context: &Context) -> Vec<ServerId> {
+    roll_call::silent(&context.net, context.me, &context.net.links().linked()).await
 }
 
 /// Chooses the keeper of one space at once, and returns the facts with that choice.
 pub(super) async fn refresh(context: &Context, facts: &Facts) -> Result<Facts, Failure> {
-    assign(context, facts, &peers(context)).await?;
+    let silent = silent_peers(context).await;
+    let current = Facts::read(&Coverage::read(&context.replica), facts.id, context.me);
+    if let Some(current) = current {
+        assign(context, &current, &peers(context, &silent)).await?;
+    }
     let mut facts = facts.clone();
     facts.record = record::read(context, facts.id);
     Ok(facts)
 }
 
-fn peers(context: &Context) -> Vec<Peer> {
+/// Returns the other members. The links to the `silent` ones count as interrupted.
+fn peers(context: &Context, silent: &[ServerId]) -> Vec<Peer> {
     let Context { replica, me, .. } = context;
     let (own, shared) = (replica.get(document(*me)), replica.shared(Absences::default));
     let mut absences = shared.0.lock();
@@ -116,7 +138,7 @@ fn peers(context: &Context) -> Vec<Peer> {
     let mut peers = Vec::new();
     for member in Member::all(replica).into_iter().filter(|member| member.id != *me) {
         let mut contact = Contact::Linked;
-        if !context.net.links().is_linked(member.id) {
+        if !context.net.links().is_linked(member.id) || silent.contains(&member.id) {
             let since = before.get(&member.id).copied().unwrap_or_else(Instant::now);
             absences.insert(member.id, since);
             contact = Contact::after(since.elapsed());
@@ -128,9 +150,10 @@ fn peers(context: &Context) -> Vec<Peer> {
     peers
 }
 
-async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), Failure> {
-    let Some(need) = facts.need() else { return Ok(()) };
+/// Returns the keeper that a space should have. One that needs none keeps the present one.
+fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<ServerId> {
     let Facts { id: space, record: before, template, .. } = facts;
+    let Some(need) = facts.need() else { return before.keeper };
     let allowed = peers.iter().filter(|peer| peer.member.is_allowed(template, context.me));
     let candidates = Vec::from_iter(allowed.map(|peer| Candidate {
         server: peer.member.id,
@@ -142,7 +165,15 @@ async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), 
         shares_zone: peer.shares_zone,
         can_run: peer.member.can_run(template),
     }));
-    let keeper = choose(space.uuid(), before.keeper, need, candidates);
+    choose(space.uuid(), before.keeper, need, candidates)
+}
+
+async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), Failure> {
+    if facts.need().is_none() {
+        return Ok(());
+    }
+    let Facts { id: space, record: before, .. } = facts;
+    let keeper = keeper_for(context, facts, peers);
     let away = away(before, keeper, peers);
     if (keeper, &away) == (before.keeper, &before.away_keepers) {
         return Ok(());
