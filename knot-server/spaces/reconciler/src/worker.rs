@@ -26,7 +26,10 @@ use knot_core::{
     },
     replica::{Doc, EditError},
 };
-use tokio::{sync::Notify, time::timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 
 pub(super) use self::decide::has_files;
 use self::{
@@ -58,6 +61,8 @@ pub(super) struct Worker {
     held: Option<ChangeHash>,
     /// The requested move with the time of its target's last update, and when this worker first saw them.
     heard: Option<((Placement, Option<Timestamp>), Timestamp)>,
+    /// The move whose target does not answer, and since when.
+    silent_target: Option<(Placement, Instant)>,
     /// Held while the space starts, if the home has restarted it by itself.
     turn: Option<Turn>,
     /// The number of reports about the workspace that this generation has recorded.
@@ -92,6 +97,7 @@ impl Worker {
             memory,
             held: None,
             heard: None,
+            silent_target: None,
             turn: None,
             workspace_reports: (Generation::default(), 0),
             services: None,
@@ -241,6 +247,11 @@ impl Worker {
         status: SpaceStatus,
         found: &[(Platform, Instance)],
     ) -> Result<Next, EditError> {
+        if let Some(space) = &space
+            && let Some(next) = self.wait_for_target(&step, space).await?
+        {
+            return Ok(next);
+        }
         if let (Step::Start(_) | Step::Stop(_), Some(space)) = (&step, &space) {
             // The server that accepted the request has logged the same change with the request's id.
             let change = space.heads().first().map(ToString::to_string);

@@ -1,19 +1,31 @@
 //! Carries out the steps of a move, on the home and on the target.
 
+use std::time::Duration;
+
 use knot_core::{
     clock::Timestamp,
     id::Author,
-    model::{CauseKind, Move, MovedVolumes, Placement, Source, Space, SpaceStatus},
+    model::{
+        CauseKind, DesiredState, Move, MovedVolumes, ObservedState, Placement, Source, Space,
+        SpaceStatus,
+    },
     replica::{Doc, EditError},
 };
+use tokio::time::Instant;
 
 use super::{Next, Worker};
 use crate::{
     failure::Failure,
-    plan::{FilesStep, Target, awaits_kept_files, copying_move},
+    placement::roll_call,
+    plan::{FilesStep, MOVE_DEADLINE, Step, Target, awaits_kept_files, copying_move},
     record::{Event, FilesEvent, notices},
     transfer,
 };
+
+/// How long a move that copies no files waits for an answer of its target. A restart takes less time.
+const TARGET_DEADLINE: Duration = Duration::from_secs(30);
+/// How often the home asks such a target again.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Worker {
     /// Returns the state of the server that a space of this home moves to.
@@ -28,6 +40,41 @@ impl Worker {
         let (_, heard) = *self.heard.get_or_insert((news, now));
         let reachable = self.context.net.links().is_reachable(placement.server);
         Target { incoming: files.incoming, heard, reachable }
+    }
+
+    /// Asks the target of a move before the home stops the space for it, or hands the space over. Returns `None` if
+    /// the step may follow.
+    pub(super) async fn wait_for_target(
+        &mut self,
+        step: &Step,
+        space: &Doc<Space>,
+    ) -> Result<Option<Next>, EditError> {
+        let copies_files = copying_move(space).is_some();
+        let needs_target = match step {
+            Step::HandOver(_) => true,
+            Step::SetState(ObservedState::Stopping) => {
+                !copies_files && space.desired == DesiredState::Running
+            }
+            _ => false,
+        };
+        let is_due = needs_target && space.placement.server == self.context.me;
+        let Some(Move { placement, .. }) = space.moving_to().filter(|_| is_due) else {
+            return Ok(None);
+        };
+        let (net, me) = (&self.context.net, self.context.me);
+        let is_silent = !roll_call::silent(net, me, &[placement.server]).await.is_empty();
+        self.silent_target.take_if(|(known, _)| !is_silent || *known != placement);
+        if !is_silent {
+            return Ok(None);
+        }
+        let (_, since) = *self.silent_target.get_or_insert_with(|| (placement, Instant::now()));
+        let deadline = if copies_files { MOVE_DEADLINE } else { TARGET_DEADLINE };
+        if since.elapsed() < deadline {
+            return Ok(Some(Next::WaitAtMost(ASK_INTERVAL)));
+        }
+        let cause = format!("the target did not respond for {} s", deadline.as_secs());
+        self.end_move(placement, &cause).await?;
+        Ok(Some(Next::Continue))
     }
 
     pub(super) async fn step_files(
