@@ -39,6 +39,9 @@ pub struct Continuation {
     pub files_time: Option<String>,
     /// The age of these files for users, such as `18 s`.
     pub age: Option<String>,
+    /// Whether it gets new volumes, because it was never seen to start. Any files stay on its old home.
+    #[serde(default)]
+    pub never_started: bool,
     /// All of this for users, with the command to run or the user to ask.
     pub message: String,
 }

@@ -4,7 +4,7 @@ use knot_backups::keepers;
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
-    model::{DesiredState, KeeperStatus, Snapshot, SnapshotRef, SpaceBackups},
+    model::{DesiredState, KeeperStatus, Snapshot, SnapshotRef, SpaceBackups, SpaceStatus},
     net::AgentRoute,
 };
 use knot_server::app::ReachError;
@@ -114,6 +114,8 @@ async fn a_space_says_where_its_files_are_and_lists_do_not_change() {
 #[tokio::test]
 async fn the_offer_needs_a_copy_and_a_space_that_cannot_be_reached() {
     let mut scene = Scene::start(VOLUME).await;
+    let status = SpaceStatus { generation: Generation { term: 1, n: 1 }, ..SpaceStatus::default() };
+    scene.cluster.b.publish_status(&scene.space, status).await;
     scene.cluster.partition().await;
     assert!(scene.field(&scene.anna, "continuation").await.is_null(), "there is no copy");
     scene.cluster.heal().await;

@@ -1,11 +1,15 @@
 //! The homes of spaces while a server has died, and still counts as reachable.
 
-use reqwest::Method;
-use serde_json::json;
+use knot_core::{
+    generation::Generation,
+    model::{Placement, SpaceStatus},
+};
+use reqwest::{Method, header};
+use serde_json::{Value, json};
 
 use crate::api::{
     fixture::{
-        Answer, Client, Cluster, HttpResponse, Server, fetch, link, start_server_named,
+        Answer, Client, Cluster, HttpResponse, Server, fetch, http, link, start_server_named,
         wait_for_sync,
     },
     space_backups::Stored,
@@ -53,6 +57,10 @@ impl Scene {
     async fn create_on_beta(&self, name: &str) -> String {
         let space = json!({"name": name, "template": "box", "server": "beta"});
         self.anna.post("/spaces", space).await.ok()["id"].as_str().unwrap().to_owned()
+    }
+
+    async fn offer(&self, space: &str) -> Value {
+        self.anna.get(&format!("/spaces/{space}?files=true")).await.ok()["continuation"].take()
     }
 
     /// Runs `change` while a request waits for beta and gamma. Returns the response.
@@ -178,4 +186,51 @@ async fn recoveries_pass_over_a_server_that_does_not_answer() {
     let rest = scene.anna.post("/servers/beta/recover", json!({})).await.ok();
     let homes = rest["spaces"].as_array().unwrap().iter().map(|space| &space["server"]);
     assert_eq!(Vec::from_iter(homes), ["delta"; 6]);
+}
+
+#[tokio::test]
+async fn a_space_that_was_never_seen_to_start_is_offered_on_another_server() {
+    let scene = Scene::start().await;
+    let (anna, alpha) = (&scene.anna, &scene.cluster.a);
+    let (id, started) = (scene.create_on_beta("new").await, scene.create_on_beta("started").await);
+    let status = SpaceStatus { generation: Generation { term: 1, n: 1 }, ..SpaceStatus::default() };
+    scene.cluster.b.publish_status(&started, status).await;
+    anna.post("/spaces/started/copy", json!({"name": "copy"})).await.ok();
+    scene.create_on_beta("attached").await;
+    anna.post("/volumes", json!({"name": "extra", "server": "beta", "platform": "docker"}))
+        .await
+        .ok();
+    anna.post("/volumes/extra/attach", json!({"space": "attached", "path": "/extra"})).await.ok();
+    scene.create_on_beta("undeleted").await;
+    anna.delete("/spaces/undeleted").await.ok();
+    scene.sync().await;
+    scene.lose_beta();
+    anna.post("/spaces/undeleted/undelete", json!({})).await.ok();
+
+    for space in ["started", "copy", "attached"] {
+        assert!(scene.offer(space).await.is_null(), "{space} has files on beta");
+        let accept = anna.post(&format!("/spaces/{space}/recover"), json!({"term": 1})).await;
+        accept.problem("volumes_not_movable");
+    }
+    assert_eq!(scene.offer("undeleted").await["never_started"], true);
+    let offer = scene.offer("new").await;
+    assert_eq!(
+        offer["message"],
+        "beta does not answer; continue on gamma as a new space, since it was never seen to start: \
+         run `knot space continue new`"
+    );
+    let cookies = alpha.sign_in_browser("anna").await.cookies;
+    let page =
+        fetch(http().get(alpha.url(&format!("/spaces/{id}"))).header(header::COOKIE, cookies))
+            .await;
+    for part in ["new was never seen to start", "Continue on gamma"] {
+        assert!(page.text.contains(part), "{}", page.text);
+    }
+
+    anna.post("/spaces/new/recover", json!({})).await.problem("volumes_not_movable");
+    let accepted = anna.post("/spaces/new/recover", json!({"term": offer["term"]})).await;
+    assert_eq!(accepted.ok()["home"], "gamma");
+    // If beta has started the space unseen, it keeps those files as newer work.
+    let old = Placement { term: 1, server: scene.cluster.b.replica.me() };
+    assert!(alpha.space(&id).recovery_after(old).is_some());
 }

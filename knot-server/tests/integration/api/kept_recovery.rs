@@ -4,7 +4,8 @@ use std::fs;
 
 use knot_backups::keepers;
 use knot_core::{
-    model::{KeeperStatus, Snapshot, SnapshotRef, Source, Space, SpaceBackups},
+    generation::Generation,
+    model::{KeeperStatus, Snapshot, SnapshotRef, Source, Space, SpaceBackups, SpaceStatus},
     net::AgentRoute,
 };
 use serde_json::{Value, json};
@@ -35,6 +36,9 @@ impl Scene {
         wait_for_sync(alpha, &lost).await;
         let new = json!({"name": "dev", "template": "box", "server": "lost"});
         let id = root.post("/spaces", new).await.ok()["id"].as_str().unwrap().to_owned();
+        let generation = Generation { term: 1, n: 1 };
+        lost.publish_status(&id, SpaceStatus { generation, ..SpaceStatus::default() }).await;
+        wait_for_sync(alpha, &lost).await;
         linked.disconnect().await;
         keepers::set_enabled(alpha.app.keys.keyring(), alpha.author(), true).await.unwrap();
         let scene = Self { cluster, lost, root, id };

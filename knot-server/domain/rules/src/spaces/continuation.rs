@@ -31,6 +31,7 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<Space>) -> Option<Continuati
     let mut shown = Continuation::default();
     (shown.allowed, shown.server) = (allowed, server_name(app, offer.to));
     (shown.term, shown.snapshot) = (offer.term, offer.snapshot);
+    shown.never_started = offer.never_started;
     shown.files_time = offer.files_time.map(|time| time.to_string());
     shown.age = offer.files_time.map(|time| age(time, Timestamp::now()));
     // To another user, the name may mean another space.
@@ -53,6 +54,9 @@ fn sentence(offer: &Continuation, home: &str, key: &str, owner: &str) -> String 
     let time_of_day = offer.files_time.as_deref().and_then(|time| time.split(['T', '.']).nth(1));
     let terms = match time_of_day.zip(offer.age.as_deref()) {
         Some((time, age)) => format!("{} {time} UTC ({age} old)", terms(offer)),
+        None if offer.never_started => {
+            format!("{} as a new space, since it was never seen to start", terms(offer))
+        }
         None => format!("{} with the files that survive a stop", terms(offer)),
     };
     let advice = match offer.allowed {

@@ -10,7 +10,7 @@ mod probe;
 use knot_api::{RecoverSpace, Recoveries, Recovery};
 use knot_core::{
     id::ServerId,
-    model::{DesiredState, Server, Space, Template},
+    model::{DesiredState, Fill, Server, Space, SpaceStatus, Template, Volume},
     replica::{Batch, CausalityToken, Committed, Doc},
 };
 use knot_reconciler::{
@@ -52,6 +52,16 @@ pub(super) fn stored_data(app: &App, space: &Doc<Space>, template: &Template) ->
     let home =
         (template.platform == Platform::Local.as_str()).then(|| "its home directory".to_owned());
     names.map(|name| format!("volume {name}")).chain(home).collect()
+}
+
+/// Returns whether no server has been seen to start a space, and it has no files from elsewhere.
+fn was_never_started(app: &App, space: &Doc<Space>) -> bool {
+    let statuses = app.replica.all_records::<SpaceStatus>(space.id());
+    let has_older_files =
+        |volume: &Doc<Volume>| volume.is_attached(volume.id()) || volume.reattach.is_some();
+    space.fill == Fill::default()
+        && statuses.iter().all(|(_, status)| status.files_term().is_none())
+        && !volumes_of(&app.replica, space.id()).iter().any(has_older_files)
 }
 
 /// Returns what a recovery of a space would do.

@@ -35,6 +35,8 @@ pub struct Offer {
     pub snapshot: Option<String>,
     /// The time of the files; `None` if the space keeps its volumes, or has none.
     pub files_time: Option<Timestamp>,
+    /// Whether the space gets new volumes, because it was never seen to start.
+    pub never_started: bool,
 }
 
 /// Returns an offer if neither a space nor its home can be reached, the caller may recover the space, and its files
@@ -55,8 +57,8 @@ fn propose(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Option<Off
     if can_reach(app, space) {
         return None;
     }
-    let plan =
-        Planner::new(app, caller, &RecoverSpace::default(), Scope::Space).plan(space).ok()?;
+    let request = RecoverSpace { term: Some(space.placement.term), ..RecoverSpace::default() };
+    let plan = Planner::new(app, caller, &request, Scope::Space).plan(space).ok()?;
     // An admin must see the warning of `recover` first.
     if plan.backup().is_some_and(|one| former_owners::is_private(&app.replica, space, one)) {
         return None;
@@ -67,6 +69,7 @@ fn propose(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Option<Off
         term: space.placement.term,
         snapshot: plan.backup().map(|snapshot| snapshot.reference.id.clone()),
         files_time: plan.files_time(),
+        never_started: plan.is_first_start(),
     })
 }
 

@@ -32,7 +32,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{already_there, stored_data};
+use super::{already_there, stored_data, was_never_started};
 use crate::spaces::{former_owners, kept, place, start::template_deleted};
 
 /// The recovery of one space.
@@ -52,6 +52,8 @@ enum Files {
     Backup(Box<Snapshot>),
     /// None. The string names the lost volumes.
     Empty(String),
+    /// None, as far as this server knows: it has not seen the space start.
+    New,
 }
 
 impl Plan {
@@ -71,6 +73,11 @@ impl Plan {
         }
     }
 
+    /// Returns whether the space gets new volumes because it was never seen to start.
+    pub(super) fn is_first_start(&self) -> bool {
+        matches!(self.files, Files::New)
+    }
+
     /// Writes the recovery, unless the space has got another placement since it was planned.
     pub(crate) fn apply(self, edit: &mut Edit<'_, Space>) {
         if edit.placement != self.from {
@@ -84,7 +91,8 @@ impl Plan {
             Files::Backup(snapshot) => {
                 Space::recover_volumes(edit, placement, Some(Source::Snapshot(snapshot.reference)))
             }
-            Files::Empty(_) => Space::recover_volumes(edit, placement, None),
+            // The old home may have started the space unseen.
+            Files::Empty(_) | Files::New => Space::recover_volumes(edit, placement, None),
         }
     }
 }
@@ -247,6 +255,11 @@ impl<'a> Planner<'a> {
         match (self.copy(space, to).or(backup), self.request.volumes, self.scope) {
             (Some(files), None, _) | (Some(files), _, Scope::Server) => Ok(files),
             (_, Some(_), _) => Ok(Files::Empty(data)),
+            (None, None, _)
+                if self.is_offer_without_backup() && was_never_started(self.app, space) =>
+            {
+                Ok(Files::New)
+            }
             (None, None, _) => Err(Problem::new(
                 Code::VolumesNotMovable,
                 format!(
@@ -255,6 +268,11 @@ impl<'a> Planner<'a> {
                 ),
             )),
         }
+    }
+
+    /// Returns whether the request is for an offer that names no backup.
+    fn is_offer_without_backup(&self) -> bool {
+        self.request.term.is_some() && self.request.snapshot.is_none()
     }
 
     /// Returns the id of the backup that the request insists on. That of an offer is only a minimum.
@@ -317,6 +335,7 @@ pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Probl
         Ok(Files::Empty(data)) => {
             (None, None, format!("gets empty volumes; the files of {data} are lost"))
         }
+        Ok(Files::New) => (None, None, "was never seen to start, and gets new volumes".to_owned()),
         Ok(Files::Copy(_, time)) => (
             None,
             Some(*time),
