@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use knot_protocol::agent::workspace::{Step, Workspace, WorkspaceReport};
+use knot_protocol::agent::workspace::{MAX_PROBLEM_LEN, Step, Workspace, WorkspaceReport, line};
 use parking_lot::Mutex;
 use tokio::sync::{
     Notify,
@@ -31,6 +31,8 @@ struct Shared {
     /// The problems of the home.
     notices: Vec<String>,
     remarks: Vec<String>,
+    /// The agent's warnings. Unlike the problems in its report, they do not make the set-up count as failed.
+    warnings: Mutex<Vec<String>>,
     report: watch::Receiver<Option<Box<WorkspaceReport>>>,
     ready: CancellationToken,
     visitors: Mutex<usize>,
@@ -71,7 +73,7 @@ impl Reception {
         settings: &Workspace,
         report: watch::Receiver<Option<Box<WorkspaceReport>>>,
     ) -> Self {
-        let (ready, visitors, attached) = Default::default();
+        let (ready, visitors, attached, warnings) = Default::default();
         let output = Audience::new(OUTPUT_CAPACITY);
         let (space, notices, remarks) =
             (space.to_owned(), settings.notices.clone(), settings.remarks.clone());
@@ -79,6 +81,7 @@ impl Reception {
             space,
             notices,
             remarks,
+            warnings,
             report,
             ready,
             visitors,
@@ -136,10 +139,20 @@ impl Reception {
         &self.0.output
     }
 
-    /// Returns the problems of the home, and those of the set-up so far.
+    /// Adds a warning, unless it is known.
+    pub(crate) fn warn(&self, warning: &str) {
+        let (warning, mut all) = (line(warning, MAX_PROBLEM_LEN), self.0.warnings.lock());
+        if all.len() < MAX_SHOWN && !all.contains(&warning) {
+            tracing::warn!("{warning}");
+            all.push(warning);
+        }
+    }
+
+    /// Returns the problems of the home, those of the set-up so far, and the warnings.
     pub(crate) fn problems(&self) -> Vec<String> {
         let report = self.0.report.borrow().clone().unwrap_or_default();
-        self.0.notices.iter().cloned().chain(report.problems).collect()
+        let warnings = self.0.warnings.lock().clone();
+        self.0.notices.iter().cloned().chain(report.problems).chain(warnings).collect()
     }
 
     pub(crate) fn has_visitors(&self) -> bool {

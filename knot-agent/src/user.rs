@@ -2,7 +2,7 @@
 //!
 //! The agent passes the ids in [`IDS_VARIABLE`] to the copy of itself that becomes a command.
 
-use std::{env, io, os::unix::fs::fchown};
+use std::{env, io, os::unix::fs::fchown, thread};
 
 use rustix::{
     process::{Gid, Uid},
@@ -10,6 +10,7 @@ use rustix::{
     termios::isatty,
     thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid},
 };
+use tokio::task::spawn_blocking;
 
 use crate::account::{Account, read_passwd, read_table};
 
@@ -79,6 +80,25 @@ pub(crate) fn become_ids(ids: &str) -> io::Result<()> {
     let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
     set_thread_res_gid(gid, gid, gid)?;
     Ok(set_thread_res_uid(uid, uid, uid)?)
+}
+
+/// Does blocking work with the rights of a user and a group, or else with those of the agent.
+pub(crate) async fn run_as<T: Send + 'static>(
+    owner: Option<(u32, u32)>,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let as_user = move || {
+        if let Some((uid, gid)) = owner {
+            set_thread_res_gid(None, Gid::from_raw(gid), None)?;
+            set_thread_res_uid(None, Uid::from_raw(uid), None)?;
+        }
+        work()
+    };
+    // The thread ends with its other rights.
+    let run = || {
+        thread::Builder::new().spawn(as_user)?.join().unwrap_or(Err(io::ErrorKind::Other.into()))
+    };
+    spawn_blocking(run).await?
 }
 
 fn rows(table: &str) -> impl Iterator<Item = Vec<&str>> {

@@ -5,21 +5,15 @@ use std::{
     convert::Infallible,
     fs, io,
     path::{Path, PathBuf},
-    thread,
     time::Duration,
 };
 
 use knot_protocol::agent::workspace::DevContainer;
 use parking_lot::Mutex;
-use rustix::{
-    process::{Gid, Uid},
-    thread::{set_thread_res_gid, set_thread_res_uid},
-};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::{
     sync::mpsc,
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 
@@ -176,24 +170,13 @@ impl Preferences {
     ) -> io::Result<T> {
         let (data, owner) = (data.to_owned(), self.shell.context.owner());
         let as_user = move || {
-            if let Some((uid, gid)) = owner {
-                set_thread_res_gid(None, Gid::from_raw(gid), None)?;
-                set_thread_res_uid(None, Uid::from_raw(uid), None)?;
-            }
             let before = fs::read(data.join(RECORD)).unwrap_or_default();
             let mut record = serde_json::from_slice(&before).unwrap_or_default();
             let result = change(&mut record)?;
             fs::create_dir_all(&data)?;
             fs::write(data.join(RECORD), serde_json::to_vec(&record)?).map(|()| result)
         };
-        // The thread ends with its other rights.
-        let run = || {
-            thread::Builder::new()
-                .spawn(as_user)?
-                .join()
-                .unwrap_or(Err(io::ErrorKind::Other.into()))
-        };
-        spawn_blocking(run).await?
+        crate::user::run_as(owner, as_user).await
     }
 
     fn report(&self, problem: String) {

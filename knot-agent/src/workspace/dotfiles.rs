@@ -1,21 +1,26 @@
 //! Clones the owner's dotfiles into `~/dotfiles`, and installs them.
 
+mod keys;
+mod links;
+
 use std::{
     fs, io,
-    os::unix::fs::{PermissionsExt as _, symlink},
-    path::Path,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use knot_protocol::agent::workspace::Checkout;
 
+use self::links::{Occasion, Outcome, Tracked};
 use super::{
     checkout, clone,
     extras::Extras,
     git::Git,
     runner::{Runner, Task},
+    volumes,
 };
-use crate::program::CommandContext;
+use crate::user;
 
 /// The directory in the home directory.
 pub(super) const DIRECTORY: &str = "dotfiles";
@@ -30,12 +35,10 @@ const SCRIPTS: [&str; 8] = [
     "setup",
     "script/setup",
 ];
-/// The entries that belong to the repository itself.
-const OWN: [&str; 3] = [".git", ".github", ".gitmodules"];
 /// The file that exists from the clone until the script has succeeded.
 const UNFINISHED: &str = ".git/knot-not-installed";
-/// The suffix of a file that a link has replaced.
-const REPLACED: &str = ".before-dotfiles";
+/// Maximum number of paths that one message names.
+const MAX_NAMED: usize = 5;
 /// How long the clone may delay the space.
 const CLONE_LIMIT: Duration = Duration::from_secs(120);
 /// How long the script may take.
@@ -57,9 +60,20 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
             runner.say(&problem).await;
         }
     }
-    let Some(script) = SCRIPTS.map(|name| path.join(name)).into_iter().find(|file| file.is_file())
-    else {
-        return link(&path, context).map_err(|error| format!("linking them failed: {error}"));
+    let Some(script) = script_in(&path) else {
+        let occasion = if is_new { Occasion::Clone } else { Occasion::Rebuild };
+        let linked = link(runner, occasion, None).await;
+        let Outcome { kept, failures, .. } =
+            linked.map_err(|error| format!("linking them failed: {error}"))?;
+        if !kept.is_empty() {
+            runner.say(&format!("not linked, because they exist: {}", some_of(&kept))).await;
+        }
+        // `tend` warns of the failures further down, such as a directory of the image that belongs to root.
+        let home = context.home();
+        return match failures.iter().find(|(target, _)| target.parent() == Some(home.as_path())) {
+            Some((target, error)) => Err(format!("linking {} failed: {error}", target.display())),
+            None => Ok(()),
+        };
     };
     if !is_new && !unfinished.exists() {
         runner.say(&format!("{} has run in this home directory before", script.display())).await;
@@ -81,63 +95,93 @@ pub(super) async fn install(runner: &Runner, url: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Links each dot file into the home directory. A file that is in the way gets another name.
-fn link(dotfiles: &Path, context: &CommandContext) -> io::Result<()> {
-    for entry in fs::read_dir(dotfiles)? {
-        let (source, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
-        let Some(name) = name.to_str().filter(|name| name.starts_with('.')) else { continue };
-        let target = context.home().join(name);
-        if OWN.contains(&name) || fs::read_link(&target).is_ok_and(|found| found == source) {
-            continue;
-        }
-        if let Ok(found) = fs::symlink_metadata(&target) {
-            let aside = context.home().join(format!("{name}{REPLACED}"));
-            // Programs keep their state in directories like `.config`.
-            if found.is_dir() || fs::symlink_metadata(&aside).is_ok() {
-                link_missing(&source, &target, context)?;
-                continue;
-            }
-            fs::rename(&target, aside)?;
-        }
-        symlink(&source, &target)?;
-        context.give(&target)?;
-    }
-    Ok(())
+/// Returns whether knot has cloned dotfiles into a home directory, and no script has installed them.
+pub(super) fn are_linked(home: &Path) -> bool {
+    home.join(DIRECTORY).join(UNFINISHED).exists()
 }
 
-/// Links those entries of a directory that another one lacks.
-fn link_missing(source: &Path, target: &Path, context: &CommandContext) -> io::Result<()> {
-    for entry in fs::read_dir(source).into_iter().flatten().flatten() {
-        let link = target.join(entry.file_name());
-        if target.is_dir() && fs::symlink_metadata(&link).is_err() {
-            symlink(entry.path(), &link)?;
-            context.give(&link)?;
-        }
+/// Links the new files of existing dotfiles, and replaces links to directories. Returns the warnings for users.
+pub(super) async fn tend(runner: &Runner) -> Vec<String> {
+    let context = &runner.shell.context;
+    let path = context.home().join(DIRECTORY);
+    if !checkout::is_complete(&path) {
+        return Vec::new();
     }
-    Ok(())
+    let searched = path.clone();
+    let keys = user::run_as(context.owner(), move || Ok(keys::find(&searched))).await;
+    let linked = match script_in(&path) {
+        Some(_) => Ok(Outcome::default()),
+        None => replace_old_links(runner, &path).await,
+    };
+    let Outcome { old_links, moved, failures, .. } = linked
+        .unwrap_or_else(|error| Outcome { failures: vec![(path, error)], ..Outcome::default() });
+    let (present, former): (Vec<_>, Vec<_>) =
+        keys.unwrap_or_default().into_iter().partition(|key| key.exists());
+    let mut warnings = Vec::new();
+    let mut warn = |paths: &[PathBuf], what: &str, remedy: &str| {
+        if !paths.is_empty() {
+            warnings.push(format!("{what}: {}; {remedy}", some_of(paths)));
+        }
+    };
+    let replace = "replace each key that you have ever pushed";
+    let remedy = format!("move them out, and {replace}");
+    warn(&present, "private keys lie in the git checkout of your dotfiles", &remedy);
+    warn(&former, "private keys lay in the git checkout of your dotfiles", replace);
+    warn(
+        &moved,
+        "files that git does not track have moved from your dotfiles to your home directory",
+        "programs find them there as before",
+    );
+    warn(
+        &old_links,
+        "programs still write into the git checkout of your dotfiles",
+        "make `git -C ~/dotfiles ls-files` work, and restart the space",
+    );
+    if let Some((_, error)) = failures.first() {
+        let paths = Vec::from_iter(failures.iter().map(|(path, _)| path.clone()));
+        let remedy = "their files are in ~/dotfiles; mend that, and restart the space";
+        warn(&paths, &format!("linking dotfiles failed ({error})"), remedy);
+    }
+    warnings
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Completes the links. It runs git only if it finds a link to a directory.
+async fn replace_old_links(runner: &Runner, path: &Path) -> io::Result<Outcome> {
+    let outcome = link(runner, Occasion::Start, None).await?;
+    if outcome.old_links.is_empty() {
+        return Ok(outcome);
+    }
+    let git = Git::new(runner, "", Duration::ZERO).in_checkout(path);
+    let Some(listed) = git.query(path, &["ls-files", "-z", "--recurse-submodules"]).await else {
+        return Ok(outcome);
+    };
+    let tracked = Tracked(listed.split_terminator('\0').map(str::to_owned).collect());
+    link(runner, Occasion::Start, Some(tracked)).await
+}
 
-    #[test]
-    fn linking_loses_no_file_and_can_be_repeated() {
-        let home = tempfile::tempdir().unwrap();
-        let (home, dotfiles) = (home.path(), home.path().join(DIRECTORY));
-        for directory in [dotfiles.join(".git"), dotfiles.join(".config"), home.join(".config")] {
-            fs::create_dir_all(directory).unwrap();
-        }
-        for file in [".bashrc", ".config/own", "dotfiles/.bashrc", "dotfiles/.config/new"] {
-            fs::write(home.join(file), file).unwrap();
-        }
-        let context = CommandContext::new(String::new(), [("HOME".into(), home.into())].into());
-        (0..2).for_each(|_| link(&dotfiles, &context).unwrap());
-        let content = |file| fs::read_to_string(home.join(file)).unwrap();
-        assert_eq!(
-            [".bashrc", ".bashrc.before-dotfiles", ".config/own", ".config/new"].map(content),
-            ["dotfiles/.bashrc", ".bashrc", ".config/own", "dotfiles/.config/new"]
-        );
-        assert!(!home.join(".git").exists());
+/// Links the dot files with the rights of the space's user.
+async fn link(
+    runner: &Runner,
+    occasion: Occasion,
+    tracked: Option<Tracked>,
+) -> io::Result<Outcome> {
+    let (context, mounts) = (&runner.shell.context, volumes::current_mounts());
+    let home = context.home();
+    let work = move || {
+        let checkout = home.join(DIRECTORY);
+        links::link((&checkout, &home), occasion, tracked.as_ref(), &mounts)
+    };
+    user::run_as(context.owner(), work).await
+}
+
+fn script_in(dotfiles: &Path) -> Option<PathBuf> {
+    SCRIPTS.into_iter().map(|name| dotfiles.join(name)).find(|file| file.is_file())
+}
+
+fn some_of(paths: &[PathBuf]) -> String {
+    let named = Vec::from_iter(paths.iter().take(MAX_NAMED).map(|path| path.to_string_lossy()));
+    match paths.len().saturating_sub(MAX_NAMED) {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Workspace, checkout, dotfiles, environment,
+    journal::Journal,
     runner::{Output, Task},
     services,
 };
@@ -183,6 +184,16 @@ impl Workspace {
         self.journal.end("dotfiles", installed.is_ok());
         if let Err(why) = installed {
             self.journal.problem(format!("your dotfiles were not installed: {why}"));
+        }
+        self.tend_dotfiles().await;
+    }
+
+    /// Keeps the links to the dotfiles up to date, also if their owner no longer gives them to spaces.
+    pub(super) async fn tend_dotfiles(&self) {
+        if self.settings.dotfiles.is_some() || dotfiles::are_linked(&self.context().home()) {
+            for warning in dotfiles::tend(&Journal::runner("dotfiles", &self.shell)).await {
+                self.reception.warn(&warning);
+            }
         }
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn prepare(
     let (home, user) = (context.home(), context.owner().unwrap_or_default());
     let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid())).ok();
     let previous = owner(checkout).filter(|(uid, _)| *uid != 0 && user.0 != 0);
-    let mounts = mount_points(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default());
+    let mounts = current_mounts();
     // The checkout comes last, because its owner tells an interrupted start who the previous user was.
     let others = container.owned.iter().map(Path::new).filter(|path| *path != checkout);
     for path in others.chain([checkout]) {
@@ -63,6 +63,11 @@ pub(super) fn prepare(
         }
     }
     problems
+}
+
+/// Returns the mount points that the agent sees.
+pub(super) fn current_mounts() -> BTreeSet<PathBuf> {
+    mount_points(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())
 }
 
 /// Returns the second mount of a volume, in which no bind hides a file, or else the given one.

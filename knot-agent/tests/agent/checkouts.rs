@@ -248,6 +248,29 @@ async fn the_script_of_dotfiles_runs_until_it_has_succeeded_in_a_home() {
 }
 
 #[tokio::test]
+async fn no_new_file_lies_in_the_dotfiles_whichever_release_has_linked_them() {
+    let Some(mut space) = Space::new().await else { return };
+    space.host.create("app", "touch README");
+    space.host.create(
+        "dotfiles",
+        "mkdir -p .ssh .config/git; echo 'Host x' >.ssh/config; touch .config/git/ignore
+        echo known_hosts >.gitignore",
+    );
+    space.settings.dotfiles = Some(space.host.url("dotfiles"));
+    let write = "mkdir .config/gh; echo token >.config/gh/hosts; echo host >.ssh/known_hosts";
+    for links in
+        ["", "rm -r .ssh .config; ln -s \"$PWD/dotfiles/.ssh\" \"$PWD/dotfiles/.config\" ."]
+    {
+        assert_eq!(space.problems(Image::WithLfs).await, "");
+        sh(space.home.path(), &format!("{links}\n{write}"));
+        assert_eq!(space.problems(Image::WithLfs).await, "");
+        let look = "git -C dotfiles status --porcelain --ignored
+            cat .ssh/config .ssh/known_hosts .config/gh/hosts";
+        assert_eq!(sh(space.home.path(), look), "Host x\nhost\ntoken\n");
+    }
+}
+
+#[tokio::test]
 async fn the_work_in_all_worktrees_and_submodules_is_counted() {
     let Some(space) = Space::new().await else { return };
     space.host.create("inner", "echo text >file");
