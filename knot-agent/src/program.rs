@@ -323,7 +323,7 @@ pub fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-/// Resolves a directory. A relative one begins at `usual`, and never at `/` for lack of that.
+/// Resolves a directory. A relative one begins at `usual`. If it is not there, it begins at `/`, as up to release 0.2.0.
 fn named_directory(
     named: &str,
     usual: Option<&PathBuf>,
@@ -333,7 +333,10 @@ fn named_directory(
     let found = match path.strip_prefix("~") {
         Ok(rest) => home.map(|home| home.join(rest)),
         Err(_) if path.is_absolute() => Some(path.to_owned()),
-        Err(_) => usual.map(|usual| usual.join(path)),
+        Err(_) => {
+            let near = usual.map(|usual| usual.join(path)).filter(|near| near.is_dir());
+            near.or_else(|| Some(Path::new("/").join(path)))
+        }
     };
     match found.ok_or_else(|| Error::NoDirectory(named.to_owned()))? {
         directory if !directory.is_dir() => Err(Error::NoDirectory(named.to_owned())),
@@ -420,17 +423,29 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_directory_begins_where_commands_do() {
+    fn a_relative_directory_begins_where_commands_do_or_else_at_the_root() {
         let temporary = tempfile::tempdir().unwrap();
         let (home, checkout) = (temporary.path(), temporary.path().join("app"));
         fs::create_dir_all(checkout.join("lib")).unwrap();
         let environment = Environment::from([("HOME".into(), home.into())]);
         let context = CommandContext::new(String::new(), environment).with_folder(Some(checkout));
-        for (named, expected) in
-            [(".", "app"), ("lib", "app/lib"), ("~", ""), ("~/app", "app"), ("/", "/")]
-        {
+        let directory = |named: &str| {
             let spec = CommandSpec { directory: Some(named.to_owned()), ..command(&["sh"]) };
-            assert_eq!(context.resolve(&spec).unwrap().directory, home.join(expected), "{named}");
+            context.resolve(&spec).map(|program| program.directory)
+        };
+        for (named, expected) in [
+            (".", "app"),
+            ("lib", "app/lib"),
+            ("~", ""),
+            ("~/app", "app"),
+            ("/", "/"),
+            ("etc", "/etc"),
+            ("./usr/bin", "/usr/bin"),
+        ] {
+            assert_eq!(directory(named).unwrap(), home.join(expected), "{named}");
+        }
+        for named in ["~/etc", "no-such-directory"] {
+            assert!(matches!(directory(named), Err(Error::NoDirectory(_))), "{named}");
         }
     }
 
