@@ -132,8 +132,9 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
     }
     context.output.show(&json!(backup), |_| {
         let (id, all, added) = (clean(&short(&backup.id)), size(backup.size), size(backup.added));
+        let place = if backup.keeper.is_none() { " to the store" } else { "" };
         format!(
-            "Backup {id} is complete: {}, {all}; {added} added\n",
+            "Backup {id} is complete: {}, {all}; {added} added{place}\n",
             counted(backup.files, "file")
         )
     })
