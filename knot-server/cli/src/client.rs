@@ -158,6 +158,11 @@ impl Client {
         Self { token_source, ..self }
     }
 
+    /// Returns the API token; empty if there is none.
+    pub(crate) fn token(&self) -> &str {
+        self.token.as_deref().unwrap_or_default()
+    }
+
     /// Returns the address of the server that responded last, or will be tried first.
     pub(crate) fn address(&self) -> String {
         self.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()

@@ -8,6 +8,7 @@ use knot_api::{
 use knot_input::{duration, repository::Url};
 use serde::Serialize;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::{
@@ -59,8 +60,10 @@ pub(super) async fn create(call: &Call<'_>) -> Answer {
     if url.is_none() && reference.is_some() {
         return Err(Failure::usage("`ref` needs `repository`: add it, or leave both out"));
     }
+    let key = key_of(call);
+    let name = arguments.given("name").or_else(|| url.is_none().then(|| name_for(call, &key)));
     let request = CreateSpace {
-        name: arguments.given("name").or_else(|| url.is_none().then(new_name)).unwrap_or_default(),
+        name: name.unwrap_or_default(),
         template: arguments.text("template").to_owned(),
         start: true,
         server: None,
@@ -72,22 +75,26 @@ pub(super) async fn create(call: &Call<'_>) -> Answer {
         }),
         ttl: ttl(call)?,
     };
-    create_and_wait(call, &routes::CREATE_SPACE.at([]), &request).await
+    create_and_wait(call, &routes::CREATE_SPACE.at([]), &request, &key).await
 }
 
 pub(super) async fn copy(call: &Call<'_>) -> Answer {
-    let mut request = CopySpace::default();
-    (request.name, request.start, request.ttl) =
-        (call.arguments.given("name").unwrap_or_else(new_name), true, ttl(call)?);
-    create_and_wait(call, &routes::COPY_SPACE.at([call.space()]), &request).await
+    let (mut request, key) = (CopySpace::default(), key_of(call));
+    request.name = call.arguments.given("name").unwrap_or_else(|| name_for(call, &key));
+    (request.start, request.ttl) = (true, ttl(call)?);
+    create_and_wait(call, &routes::COPY_SPACE.at([call.space()]), &request, &key).await
 }
 
-async fn create_and_wait(call: &Call<'_>, target: &Target, request: &impl Serialize) -> Answer {
+async fn create_and_wait(
+    call: &Call<'_>,
+    target: &Target,
+    request: &impl Serialize,
+    key: &str,
+) -> Answer {
     // The name may have belonged to a space with another image.
     call.session.shells.borrow_mut().clear();
-    let key = call.arguments.given("key").unwrap_or_else(|| Uuid::new_v4().to_string());
     let space =
-        repeat(async || create::space(call.client, target, request, Some(&key)).await).await?;
+        repeat(async || create::space(call.client, target, request, Some(key)).await).await?;
     let space = call
         .wait(
             &Expectation::new(Goal::Running, None).with_setup(),
@@ -147,8 +154,15 @@ fn ttl(call: &Call<'_>) -> Result<Option<u64>, Failure> {
     call.arguments.given("ttl").map(|text| parse_ttl(&text).map_err(Failure::usage)).transpose()
 }
 
-fn new_name() -> String {
-    format!("space-{:08x}", rand::random::<u32>())
+fn key_of(call: &Call<'_>) -> String {
+    call.arguments.given("key").unwrap_or_else(|| Uuid::new_v4().to_string())
+}
+
+/// Returns the default name of a space, which a repeated call must repeat too. Two tokens of one user can use the same key.
+fn name_for(call: &Call<'_>, key: &str) -> String {
+    let digest = Sha256::new().chain_update(call.client.token()).chain_update(key).finalize();
+    let digits = String::from_iter(digest.iter().take(4).map(|byte| format!("{byte:02x}")));
+    format!("space-{digits}")
 }
 
 fn show(space: &Space) -> Value {

@@ -11,7 +11,7 @@ use knot_test_support::{
     tools::tool,
     wait::{bounded, eventually},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::world::{ENTRANCE, HOME, World};
 use crate::machine::fixture::output;
@@ -95,6 +95,33 @@ fn both_official_sdks_accept_the_tools() {
     let judged = output(node.arg(sdk).env("UNCONFINED_TOKEN", world.cluster.token()));
     assert!(judged.status.success(), "{}", describe(&judged));
     play(&mut world, &token, &["tools"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_repeated_key_returns_the_first_space() {
+    let Some(world) = World::start("local") else { return };
+    // Each call has a process of its own.
+    let call = |token: &str, name: &str, arguments: &Value| {
+        let mut mcp = world.command(token);
+        let mut mcp =
+            Process(mcp.arg("mcp").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        let params = json!({"name": name, "arguments": arguments});
+        let call = json!({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params});
+        writeln!(mcp.0.stdin.as_mut().unwrap(), "{call}").unwrap();
+        let mut lines = BufReader::new(mcp.0.stdout.take().unwrap()).lines();
+        let reply = bounded(mcp.0.id(), || lines.next().unwrap().unwrap());
+        let result: Value = serde_json::from_str(&reply).unwrap();
+        result["result"]["structuredContent"]["id"].as_str().expect(&reply).to_owned()
+    };
+    let [one, other] = ["one", "other"]
+        .map(|name| world.confined_token(name, "--template sandbox --max-spaces 2 --ttl 2h"));
+    let create = json!({"template": "sandbox", "key": "1"});
+    let first = call(&one, "create_space", &create);
+    assert_eq!(call(&one, "create_space", &create), first);
+    assert_ne!(call(&other, "create_space", &create), first);
+    let copy = json!({"space": first, "key": "2"});
+    assert_eq!(call(&one, "copy_space", &copy), call(&one, "copy_space", &copy));
 }
 
 #[test]

@@ -325,3 +325,16 @@ async fn a_lost_home_is_named_by_a_change_of_hosts_and_by_the_review() {
     let review = anna.through(other).get("/spaces/box/review").await.ok();
     assert_eq!(review["removed"].as_array().unwrap().len(), 1, "{review}");
 }
+
+#[tokio::test]
+async fn a_key_returns_its_space_although_an_older_mcp_draws_another_name() {
+    let server = start_server().await;
+    let anna = anna(&server).await;
+    let create = async |name: &str| {
+        let request = anna.request(Method::POST, "/spaces").header("idempotency-key", "one");
+        fetch(request.json(&json!({"name": name, "template": "sandbox"}))).await
+    };
+    let first = create("space-0123abcd").await.ok();
+    assert_eq!(create("space-ffee0011").await.ok()["id"], first["id"]);
+    create("space-shuttles").await.problem("invalid_value");
+}
