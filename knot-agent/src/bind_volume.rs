@@ -17,6 +17,7 @@ use knot_protocol::{
     agent::files::{Item, Problem, Written},
     clock::Timestamp,
 };
+use rustix::fs::{Mode, OFlags};
 
 use crate::{
     tree::{directory::open_root, read, write},
@@ -68,6 +69,8 @@ fn empty(volume: &Path, top: &Path, source: &str) -> io::Result<bool> {
         if let Some(name) = all.iter().find(differs) {
             return Err(io::Error::other(format!("{source} has another {}", name.display())));
         }
+        // If this fails, git only lists the files.
+        let _ = exclude(top, source, &all, &names(&to)?);
         copy(volume, &to)?;
         File::create_new(&mark)?;
         rustix::fs::syncfs(open_root(volume)?)?;
@@ -75,6 +78,38 @@ fn empty(volume: &Path, top: &Path, source: &str) -> io::Result<bool> {
     finish(volume, &to)?;
     all.iter().try_for_each(|name| remove(&volume.join(name)))?;
     fs::remove_file(mark).map(|()| true)
+}
+
+/// Hides the entries that arrive in a directory from git, as their volume has done. If the directory has only
+/// placeholders such as `.gitkeep`, it hides all that a service will write there.
+fn exclude(
+    top: &Path,
+    source: &str,
+    arriving: &[OsString],
+    present: &[OsString],
+) -> io::Result<()> {
+    checkout::inside(top, ".git")?;
+    let path = create_inside(top, ".git/info")?.join("exclude");
+    let paths = if present.iter().all(|name| name.as_encoded_bytes().starts_with(b".")) {
+        vec![source.to_owned()]
+    } else {
+        let new = arriving.iter().filter(|name| !present.contains(*name));
+        new.map(|name| format!("{source}/{}", name.display())).collect()
+    };
+    let mut lines = String::new();
+    for path in paths.iter().filter(|path| !path.contains('\n')) {
+        lines.push_str("\n/");
+        for character in path.chars() {
+            lines.extend("\\*?[ ".contains(character).then_some('\\'));
+            lines.push(character);
+        }
+    }
+    let flags =
+        OFlags::WRONLY | OFlags::CREATE | OFlags::APPEND | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let mut file = File::from(rustix::fs::open(&path, flags, Mode::from_raw_mode(0o644))?);
+    writeln!(file, "{lines}")?;
+    let owner = top.metadata()?;
+    lchown(path, Some(owner.uid()), Some(owner.gid()))
 }
 
 /// Completes an interrupted move, but begins none. Returns whether the volume is empty.
@@ -248,6 +283,18 @@ mod tests {
         assert_eq!(fs::read_to_string(top.join("up/new/photo")).unwrap(), "volume/new/photo");
         assert_eq!(fs::read_dir(top.join("up")).unwrap().count(), 2);
         assert!(!empty(&volume, &top, "up").unwrap());
+    }
+
+    #[test]
+    fn git_lists_no_file_that_has_come_from_a_volume() {
+        for (present, excluded) in
+            [("app/my db/.gitkeep", "/my\\ db"), ("app/my db/schema", "/my\\ db/rows")]
+        {
+            let (_root, volume, top) = scene(&["volume/rows", "app/.git/info/exclude", present]);
+            assert!(empty(&volume, &top, "my db").unwrap());
+            let lines = fs::read_to_string(top.join(".git/info/exclude")).unwrap();
+            assert_eq!(Vec::from_iter(lines.lines()), ["app/.git/info/exclude", excluded]);
+        }
     }
 
     #[test]

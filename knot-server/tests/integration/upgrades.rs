@@ -3,6 +3,7 @@
 mod data;
 mod observers;
 mod programs;
+mod results;
 mod rolling;
 
 use std::{

@@ -57,6 +57,13 @@ impl Recipe {
         }
     }
 
+    /// Returns the names of the Compose file's containers, if release 0.2.0 or an earlier one has read it.
+    #[doc(hidden)]
+    pub fn earlier_containers(&self) -> BTreeSet<String> {
+        let earlier = self.containers().filter(|one| one.is_of_earlier_release());
+        earlier.map(|one| one.name.clone()).collect()
+    }
+
     fn containers(&self) -> impl Iterator<Item = &Container> {
         self.project.main.iter().chain(&self.project.services)
     }

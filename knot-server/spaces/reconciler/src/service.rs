@@ -44,6 +44,7 @@ use super::{
     usage::Usages,
     volumes,
     worker::{Worker, has_files},
+    workspace,
 };
 
 /// Maximum number of spaces that are provisioned at the same time.
@@ -103,6 +104,7 @@ impl Service {
         tasks.spawn(context.journals.clone().maintain(context.stop.clone()));
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context)));
+        tasks.spawn(workspace::find_old_services(Arc::clone(&context)));
         tasks.spawn(stored::measure(Arc::clone(&context)));
         tasks.spawn(crate::images::sweep(Arc::clone(&context)));
         tasks.spawn(images::publish_needs(Arc::clone(&context)));

@@ -22,6 +22,7 @@ mod journal;
 mod layout;
 mod limits;
 mod notices;
+mod old_services;
 mod saved;
 mod saving;
 mod service_reports;
@@ -51,6 +52,7 @@ use tokio::time::timeout;
 use self::{builder::Builder, journal::Journal, saved::Saved};
 pub(crate) use self::{
     layout::Layout,
+    old_services::find_old_services,
     saving::save,
     service_reports::{ServiceNews, report_services},
 };

@@ -72,6 +72,16 @@ impl Site {
         Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
     }
 
+    /// Like [`Site::docker`], with the program of a release.
+    pub(crate) fn docker_of_release(servers: usize, program: &str) -> Option<Arc<Self>> {
+        let bridge = have_docker().then(Bridge::create)?;
+        let cluster = start(servers, |_, server| {
+            server.program = vec![program.to_owned()];
+            "[podman]\nenabled = false\n".to_owned()
+        });
+        Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
+    }
+
     pub(crate) fn podman() -> Option<Arc<Self>> {
         let bridge = (have_docker() && have_programs(&["podman"])).then(Bridge::create)?;
         podman::start();

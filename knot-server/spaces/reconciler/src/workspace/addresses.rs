@@ -16,6 +16,8 @@ use std::{
 use knot_core::model::Omission;
 use knot_devcontainer::Networking;
 
+pub(super) use self::released::as_released;
+
 /// The address of a service that does not run. A connection to it fails at once.
 pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 /// Stands for a container's own address until that is known. A program can both listen on it and connect to it.
@@ -25,7 +27,7 @@ pub(super) const PENDING: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 #[derive(Clone, Default)]
 pub(super) struct Member {
     pub(super) name: String,
-    /// Without a group for a service of the template, or of a space that was built by 0.2.0 or earlier.
+    /// Without a group for a service of the template, and for one that the space has had since 0.2.0 or earlier.
     pub(super) networking: Networking,
     /// The ports that its image declares.
     pub(super) exposed: BTreeSet<u16>,

@@ -71,7 +71,7 @@ impl Setup<'_> {
                 match carry(carrier, "empty", name, source, &log).await {
                     Ok(false) => continue,
                     Ok(true) => {
-                        let why = "its files are now in the checkout; add the path to .gitignore";
+                        let why = "its files are now in the checkout, and .git/info/exclude hides them from git";
                         tell("the former volume for", why.to_owned());
                         continue;
                     }

@@ -17,7 +17,9 @@ use knot_input::{
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::{Origin, Setup, Watched, builder::Builder, notices::Notices, saved::Saved};
+use super::{
+    Origin, Setup, Watched, builder::Builder, notices::Notices, old_services, saved::Saved,
+};
 use crate::{
     drivers::{ImageDetails, Images, InstanceSpec, Progress},
     failure::Failure,
@@ -37,6 +39,8 @@ pub(super) struct Construction<'a> {
     /// The builder with the checkout.
     pub(super) builder: &'a Builder,
     pub(super) repository: &'a Repository,
+    /// The containers that the space has had since release 0.2.0 or earlier.
+    pub(super) old_services: BTreeSet<String>,
     /// The elements of the host policy that were granted so far.
     access: Mutex<BTreeSet<String>>,
 }
@@ -50,6 +54,8 @@ impl Setup<'_> {
         repository: &Repository,
         watched: &mut Watched,
     ) -> Result<Origin, Failure> {
+        let previous = Saved::find_any(images, self.space).await.map(|(saved, _)| saved);
+        let old_services = old_services::of(&self.context.replica, self.space, previous.as_deref());
         let step = self.journal.begin("clone").await;
         let builder = match self.start_with_checkout(images, &step.progress).await {
             Ok(builder) => builder,
@@ -60,6 +66,7 @@ impl Setup<'_> {
             images,
             builder: &builder,
             repository,
+            old_services,
             access: Mutex::default(),
         };
         let work = async {
@@ -168,6 +175,7 @@ impl Construction<'_> {
             home: None,
             omissions: notices.own.clone(),
             initializes,
+            old_services: self.old_services.clone(),
             access: std::mem::take(&mut self.access.lock()),
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;

@@ -125,7 +125,7 @@ impl Construction<'_> {
         if !names.is_empty() {
             let running = self.setup.journal.begin(format!("pull {service}").trim_end()).await;
             for name in names {
-                let image = self.pull(&name, step.may_pull, &running.progress).await;
+                let image = self.pull(&name, step, &running.progress).await;
                 let Ok(image) = image else { return running.with(image) };
                 pulled.insert(name, image);
             }
@@ -160,10 +160,10 @@ impl Construction<'_> {
     async fn pull(
         &self,
         name: &ImageName,
-        may_pull: bool,
+        step: &ImageStep,
         progress: &Progress,
     ) -> Result<ImageDetails, Failure> {
-        let ImageName { host, full } = name;
+        let (ImageName { host, full }, may_pull) = (name, step.may_pull);
         let prefers_engine = self.setup.template.pull == Some(PullPolicy::Never);
         if (prefers_engine || !may_pull)
             && let Some(image) = self.present(full, prefers_engine).await?
@@ -171,7 +171,12 @@ impl Construction<'_> {
             progress.line(format!("using the engine's {full}, without a pull"));
             return Ok(image);
         }
-        if !may_pull {
+        // Release 0.2.0 has ignored the policy.
+        let is_old = match step.service.as_str() {
+            "" => !self.old_services.is_empty(),
+            service => self.old_services.contains(service),
+        };
+        if !may_pull && !is_old {
             // The message does not reveal whether the engine has another user's image.
             return Err(Failure(format!(
                 "cannot use {full}: the service has `pull_policy: never`, and no service builds this \

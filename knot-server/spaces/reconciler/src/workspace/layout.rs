@@ -16,7 +16,7 @@ use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 use super::{
     Origin, Setup, Watched,
     addresses::{NOWHERE, PENDING},
-    image_volumes, limits,
+    image_volumes, limits, old_services,
     saved::Saved,
     services::{self, Wanted},
     starter::{Dependencies, Startup},
@@ -82,6 +82,7 @@ impl Setup<'_> {
             }
             Origin::Repository { saved, image, is_new } => {
                 self.add_repository(&mut draft, saved, image, *is_new)?;
+                old_services::publish(self.context, self.space, Some(&**saved)).await?;
                 false
             }
         };
@@ -169,6 +170,11 @@ impl Setup<'_> {
         self.add_binds(origin, &checkout, &mut spec, &mut services).await?;
         let (mut services, awaited): (Vec<_>, Vec<_>) =
             services.into_iter().map(|service| (service.spec, service.dependencies)).unzip();
+        if let Origin::Repository { saved, .. } = origin {
+            let (mut old, of_template) = (saved.old_services(), self.template.declared_services());
+            old.retain(|name| !of_template.contains_key(name));
+            self.journal.omit(limits::spare(&spec, &mut services, &old));
+        }
         self.journal.omit(limits::divide(&mut spec, &mut services, self.template.shm_size));
         for service in services.iter_mut().filter(|_| spec.outgoing.is_some()) {
             gate::add_variables(&mut service.container.environment, spec.hosts.keys());
@@ -329,7 +335,7 @@ impl Setup<'_> {
         );
         draft.checkout = plan.checkout;
         let conduct = saved.recipe.conduct_of(None);
-        draft.networking = saved.recipe.networking_of(None);
+        draft.networking = saved.networking_of(None);
         draft.dependencies = self.dependencies(&conduct);
         let hook = |knot_devcontainer::Hook { stage: at, name, programs }| Hook {
             stage: stage(at),

@@ -2,6 +2,8 @@
 //!
 //! Docker's API, which knot also uses for Podman, has no limit for a group of containers.
 
+use std::collections::BTreeSet;
+
 use knot_core::{agent::workspace::EXITED_PREFIX, model::Omission};
 use knot_devcontainer::{Limits, harmless};
 
@@ -11,6 +13,8 @@ use crate::drivers::{InstanceSpec, MilliCpus, ServiceSpec, Services};
 const MIN_MEMORY: u64 = 6 << 20;
 /// The minimum of CPUs that engines accept, in thousandths.
 const MIN_MILLICPUS: u64 = 10;
+/// The size of `/dev/shm` that engines give by default, in bytes.
+const DEFAULT_SHM: u64 = 64 << 20;
 /// The exit status after SIGKILL, with which the kernel enforces a memory limit.
 const KILLED: i32 = 137;
 
@@ -23,6 +27,39 @@ pub(super) fn asking(limits: Limits, container: InstanceSpec) -> InstanceSpec {
         shm_size: limits.shm_size,
         ..container
     }
+}
+
+/// Drops those requests of the `old` services that are lower than their part under release 0.2.0, and returns them.
+pub(super) fn spare(
+    space: &InstanceSpec,
+    services: &mut [ServiceSpec],
+    old: &BTreeSet<String>,
+) -> Vec<Omission> {
+    let (count, mut omissions) = (services.len(), Vec::new());
+    let is_lower = |asked: u64, all: Option<u64>| all.is_none_or(|all| asked < usual(all, count));
+    for ServiceSpec { name, container, .. } in
+        services.iter_mut().filter(|one| old.contains(&one.name))
+    {
+        let InstanceSpec { memory, cpus: share, max_processes, shm_size, .. } = container;
+        let processes = Some(space.process_limit());
+        let dropped = [
+            memory.take_if(|asked| is_lower(*asked, space.memory)).map(|_| "memory"),
+            share.take_if(|asked| is_lower(asked.0.into(), millicpus(space))).map(|_| "cpus"),
+            max_processes.take_if(|asked| is_lower(*asked, processes)).map(|_| "pids_limit"),
+            shm_size.take_if(|asked| *asked < DEFAULT_SHM).map(|_| "shm_size"),
+        ];
+        omissions.extend(dropped.into_iter().flatten().map(|key| Omission {
+            source: format!("service {name}"),
+            what: format!("its lower {key}"),
+            why: harmless("the service keeps the limit that an earlier release has given it"),
+        }));
+    }
+    omissions
+}
+
+/// Returns the part of a service that asks for nothing: a quarter for each, and at most half for all.
+fn usual(total: u64, services: usize) -> u64 {
+    total / (services.max(2) as u64 * 2)
 }
 
 /// Gives each service its part, and the space the rest. Returns the requests that do not fit. `max_shm` is
@@ -69,8 +106,7 @@ impl Shares {
     /// The space keeps a quarter, and a service without a request half of its usual part. If the
     /// requests exceed the rest, the largest ones shrink.
     fn of(total: u64, minimum: u64, asked: &[Option<u64>]) -> Self {
-        // A quarter for each, and at most half for all.
-        let usual = total / (asked.len().max(2) as u64 * 2);
+        let usual = usual(total, asked.len());
         let mut requests = Vec::from_iter(asked.iter().flatten().copied());
         requests.sort_unstable();
         let others = (asked.len() - requests.len()) as u64;
@@ -169,6 +205,19 @@ mod tests {
             let shares = Shares::of(1_200, 6, &asked);
             assert_eq!((shares.services, shares.space), (services.to_vec(), space));
         }
+    }
+
+    #[test]
+    fn an_old_service_gets_higher_limits_but_no_lower_ones() {
+        let mut space = InstanceSpec { memory: Some(1_200 << 20), ..Default::default() };
+        let mut services = [("low", 50), ("high", 300), ("new", 50)].map(|(name, mebibytes)| {
+            let container = InstanceSpec { memory: Some(mebibytes << 20), ..Default::default() };
+            ServiceSpec { name: name.to_owned(), container, ..ServiceSpec::default() }
+        });
+        let listed = spare(&space, &mut services, &["low", "high"].map(str::to_owned).into());
+        assert_eq!((listed.len(), listed[0].source.as_str()), (1, "service low"));
+        divide(&mut space, &mut services, None);
+        assert_eq!(services.map(|one| one.container.memory.unwrap() >> 20), [200, 300, 50]);
     }
 
     #[test]

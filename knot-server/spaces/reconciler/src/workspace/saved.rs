@@ -11,10 +11,10 @@ use knot_core::{
     model::{Omission, Placement, Space, Template},
     replica::Doc,
 };
-use knot_devcontainer::Recipe;
+use knot_devcontainer::{Networking, Recipe};
 use serde::{Deserialize, Serialize};
 
-use super::Watched;
+use super::{Watched, addresses::as_released};
 use crate::{drivers::Images, failure::Failure, images};
 
 /// Maximum size of a description, in bytes. The engine sends it with each list of containers.
@@ -43,6 +43,9 @@ pub(crate) struct Saved {
     /// Whether `initializeCommand` has succeeded. It then runs at each start.
     #[serde(default)]
     pub(super) initializes: bool,
+    /// The containers that the space has had since release 0.2.0 or earlier. Read them with [`Saved::old_services`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) old_services: BTreeSet<String>,
 }
 
 impl Saved {
@@ -62,10 +65,28 @@ impl Saved {
         images: &dyn Images,
         space: &Doc<Space>,
     ) -> Option<(Box<Self>, String)> {
-        let image =
-            images.inspect(&images.own_name(&images::of_space(space.id()))).await.ok()??;
-        let saved: Box<Self> = serde_json::from_str(&image.description?).ok()?;
-        Some((saved, image.id))
+        Self::read(images, space).await.ok()?
+    }
+
+    /// Like [`Self::find_any`], but returns the errors of the engine.
+    pub(super) async fn read(
+        images: &dyn Images,
+        space: &Doc<Space>,
+    ) -> Result<Option<(Box<Self>, String)>, Failure> {
+        let image = images.inspect(&images.own_name(&images::of_space(space.id()))).await?;
+        Ok(image
+            .and_then(|image| Some((serde_json::from_str(&image.description?).ok()?, image.id))))
+    }
+
+    /// Returns the names of the containers that the space has had since release 0.2.0 or earlier.
+    pub(super) fn old_services(&self) -> BTreeSet<String> {
+        &self.old_services | &self.recipe.earlier_containers()
+    }
+
+    /// Returns the networking of a service, or of the space's own container.
+    pub(super) fn networking_of(&self, service: Option<&str>) -> Networking {
+        let of_space = self.recipe.networking_of(None).group;
+        as_released(self.recipe.networking_of(service), of_space.as_deref(), &self.old_services)
     }
 
     /// Returns `false` after a request to rebuild, and after a change of the template's image below it.

@@ -175,7 +175,7 @@ impl Setup<'_> {
             .map(|(target, source)| (target, format!("{checkout}/{source}")));
         let copies = copies.collect();
         Wanted {
-            networking: saved.recipe.networking_of(Some(&name)),
+            networking: saved.networking_of(Some(&name)),
             exposed: BTreeSet::new(),
             is_of_repository: true,
             spec: ServiceSpec {

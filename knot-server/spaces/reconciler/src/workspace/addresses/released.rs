@@ -1,9 +1,27 @@
-//! The rule of release 0.2.0 that keeps two services of one image on `localhost`.
+//! The rules of release 0.2.0 that keep services on `localhost`, even two of one image.
 //!
-//! Its spaces and templates rely on the result, so the rule never changes. It places no service of a new build.
+//! Its spaces and templates rely on the result, so the rules never change. They place no service that is new to a space.
+
+use std::collections::BTreeSet;
+
+use knot_devcontainer::Networking;
 
 use super::Member;
 use crate::drivers::ServiceSpec;
+
+/// Takes the group from a container that keeps the address of the space, whose own group is `of_space`. `old` names the
+/// containers that the space has had since 0.2.0.
+pub(in crate::workspace) fn as_released(
+    mut networking: Networking,
+    of_space: Option<&str>,
+    old: &BTreeSet<String>,
+) -> Networking {
+    let is_old = networking.names.first().is_some_and(|name| old.contains(name));
+    networking.group.take_if(|group| {
+        (!old.is_empty() && of_space == Some(group.as_str())) || (is_old && old.contains(&*group))
+    });
+    networking
+}
 
 impl Member {
     /// Gives a service without a group the ports that 0.2.0 has assumed. The port in a template's `health` comes first.

@@ -116,3 +116,29 @@ fn loopback_in_extra_hosts_does_not_lead_a_service_to_the_space() {
     let seen = Vec::from_iter(addresses.hosts_apart(&hosts).into_values());
     assert_eq!(seen, [local, local, PENDING]);
 }
+
+#[test]
+fn a_rebuild_keeps_old_services_on_localhost_and_gives_new_ones_their_own_addresses() {
+    let old = BTreeSet::from(["db", "store", "moved"].map(str::to_owned));
+    let rebuilt = |mut one: Member| {
+        one.networking = as_released(one.networking, Some("app"), &old);
+        one
+    };
+    let services = [
+        alone("db", 5432),
+        alone("store", 3306),
+        alone("cache", 6379),
+        member("sidecar", Some("app"), 1),
+        member("pool", Some("db"), 2),
+        member("moved", Some("cache"), 3),
+    ]
+    .map(rebuilt);
+    let all = Addresses::of(&rebuilt(alone("app", 4)).networking, &services, true);
+    assert_eq!(
+        services.map(|one| all.is_apart(&one.name)),
+        [false, false, true, false, false, true]
+    );
+    assert!(all.of_space.is_empty());
+    let new = alone("app", 4).networking;
+    assert_eq!(as_released(new.clone(), Some("app"), &BTreeSet::new()), new);
+}

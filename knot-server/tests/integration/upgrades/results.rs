@@ -1,0 +1,110 @@
+//! The spaces and files of release 0.2.0 after an upgrade. `.ci/release` builds the release, and runs these tests.
+
+use knot_test_support::{images::Layer, wait::eventually};
+use serde_json::json;
+
+use super::programs::program;
+use crate::{
+    repositories::{
+        scene::{APP, COMPOSE, DEVCONTAINER, Scene, assert_has},
+        site::Site,
+    },
+    three::fixture::TestCluster,
+};
+
+/// `db` listens only on loopback, and `store` keeps its file in a bind.
+const PROJECT: &str = "
+services:
+  app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app']}
+  db:
+    image: IMAGE
+    command: sh -c 'echo db > /tmp/name; exec httpd -fp 127.0.0.1:5432 -h /tmp'
+    mem_limit: 16m
+  store:
+    image: STORE
+    pull_policy: never
+    command: sh -c 'cd /var/lib/mysql; test -e name || echo new > name; exec httpd -fp 3306'
+    volumes: ['./mysql:/var/lib/mysql']
+";
+
+fn upgrade(cluster: &mut TestCluster, n: usize) {
+    cluster.servers[n].stop();
+    cluster.servers[n].program = vec![crate::SERVER.to_owned()];
+    cluster.run(n);
+    cluster.wait_until_connected();
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn a_compose_space_of_31251c1_keeps_its_services_on_localhost() {
+    let site = Site::docker_of_release(2, &program("31251c1", "knot-server"));
+    let Some(mut scene) = Scene::new(site, DEVCONTAINER) else { return };
+    let store = scene.registry.push_image("store", &[Layer::Base], json!({}));
+    let config = json!({
+        "dockerComposeFile": "compose.yaml", "service": "app", "workspaceFolder": "/workspaces/app"
+    });
+    let project = PROJECT.replace("IMAGE", &scene.image).replace("STORE", &store);
+    scene.commit(&config, &[(COMPOSE, &project)]);
+    let (rebuilt, moved) = (scene.create_saved(), scene.create_saved());
+    let check = |scene: &Scene, space: &str| {
+        let ask =
+            "wget -qO- 127.0.0.1:5432/name; wget -qO- 127.0.0.1:3306/name; git status --short";
+        assert_eq!(eventually("the services", || scene.try_shell(space, ask).ok()), "db\nold\n");
+    };
+    for space in [&rebuilt, &moved] {
+        eventually("the store", || scene.try_shell(space, "wget -qO- store:3306/name").ok());
+        scene.shell(space, "for file in /.volumes/*mysql*/name; do echo old > $file; done");
+        check(&scene, space);
+    }
+    scene.knot(&format!("space stop {moved}"));
+    (0..2).for_each(|n| upgrade(&mut scene.site_mut().cluster, n));
+
+    for step in ["rebuild", "restart", "rebuild"] {
+        scene.knot(&format!("space {step} {rebuilt}"));
+        if step == "rebuild" {
+            scene.wait_until_saved(&rebuilt);
+        }
+        check(&scene, &rebuilt);
+    }
+    assert_has(scene.space(&rebuilt), &["its lower memory"]);
+    scene.knot(&format!("space copy {rebuilt} copy"));
+    scene.knot("space start copy");
+    check(&scene, "copy");
+    scene.knot(&format!("space move {moved} --to beta"));
+    scene.knot(&format!("space start {moved}"));
+    scene.wait_until_saved(&moved);
+    scene.knot(&format!("space rebuild {moved}"));
+    check(&scene, &moved);
+
+    // A new space of the same repository has an address for each service.
+    scene.forge.commit(APP, &[(COMPOSE, &project.replace("never", "missing"))]);
+    let new = scene.create_saved();
+    eventually("the store", || scene.try_shell(&new, "wget -qO- store:3306/name").ok());
+    scene.try_shell(&new, "wget -qO- 127.0.0.1:3306/name").unwrap_err();
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn the_dotfiles_of_31251c1_get_real_directories() {
+    let site = Site::docker_of_release(1, &program("31251c1", "knot-server"));
+    let Some(mut scene) = Scene::new(site, DEVCONTAINER) else { return };
+    scene.commit(&json!({"image": scene.template_image}), &[]);
+    let files = [(".ssh/config", "Host x\n"), (".config/git/ignore", "*.token\n")];
+    scene.forge.commit("team/dotfiles", &files);
+    scene.knot(&format!("git --dotfiles {}", scene.forge.url("team/dotfiles")));
+    let old = scene.create_saved();
+    let write = "cd; mkdir .config/gh; echo hush > .config/gh/my.token
+        echo '-----BEGIN OPENSSH PRIVATE KEY-----' > .ssh/id";
+    scene.shell(&old, &format!("test -L ~/.ssh; {write}"));
+    upgrade(&mut scene.site_mut().cluster, 0);
+    scene.knot(&format!("space restart {old}"));
+    let new = scene.create_saved();
+    scene.shell(&new, write);
+    for space in [&old, &new] {
+        let look = "cd; git -C dotfiles status --short --ignored; cat .ssh/config .config/gh/*
+            stat -c '%U %F' .ssh .ssh/id .ssh/config";
+        let expected = "Host x\nhush\ndev directory\ndev regular file\ndev symbolic link\n";
+        assert_eq!(scene.shell(space, look), expected);
+    }
+    assert_has(scene.terminal(&old, ":"), &["private keys lay in"]);
+}
