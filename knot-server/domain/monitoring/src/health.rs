@@ -11,6 +11,7 @@ mod engines;
 mod finding;
 mod findings;
 pub mod keepers;
+mod old_archives;
 mod outages;
 mod overview;
 mod readiness;

@@ -69,7 +69,7 @@ pub use service::Service;
 pub use survey::last_backup;
 pub use systems::resets;
 pub use transfer::{CopyRequest, ImageRequest};
-pub use volumes::engine_id;
+pub use volumes::{OldArchives, engine_id};
 
 /// Settings for running spaces.
 #[derive(Clone, Copy, Debug)]

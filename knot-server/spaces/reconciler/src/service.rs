@@ -103,7 +103,7 @@ impl Service {
         tasks.spawn(manage(Arc::clone(&context)));
         tasks.spawn(context.journals.clone().maintain(context.stop.clone()));
         tasks.spawn(survey::run(Arc::clone(&context)));
-        tasks.spawn(volumes::reconcile(Arc::clone(&context)));
+        tasks.spawn(volumes::reconcile(Arc::clone(&context), data.to_owned()));
         tasks.spawn(workspace::find_old_services(Arc::clone(&context)));
         tasks.spawn(stored::measure(Arc::clone(&context)));
         tasks.spawn(crate::images::sweep(Arc::clone(&context)));
@@ -333,9 +333,11 @@ async fn publish_status(context: Arc<Context>) {
             }
         };
         let is_published = context.replica.record(this_server, context.me) == Some(status.clone());
-        if !is_published
-            && let Err(error) = context.replica.publish_record(this_server, &status).await
-        {
+        let publish = async {
+            volumes::OldArchives::note_upgrade(&context).await?;
+            context.replica.publish_record(this_server, &status).await
+        };
+        if !is_published && let Err(error) = publish.await {
             tracing::error!(%error, "publishing this server's record failed");
         }
         tokio::select! {

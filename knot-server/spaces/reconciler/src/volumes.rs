@@ -8,6 +8,7 @@ mod archives;
 mod copies;
 pub(crate) mod missing;
 mod mount;
+mod old_archives;
 mod orphans;
 mod remains;
 mod trees;
@@ -15,6 +16,7 @@ mod trees;
 use std::{
     collections::{BTreeMap, BTreeSet},
     iter::successors,
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -27,6 +29,7 @@ use knot_core::{
 };
 use uuid::Uuid;
 
+pub use self::old_archives::OldArchives;
 pub(super) use self::{
     mount::{mark_dropped, mount},
     trees::{
@@ -111,9 +114,9 @@ async fn archive_unless(context: &Context, id: Id<Volume>, current: Uuid) -> Res
 }
 
 /// Creates, resizes and removes volumes as their documents say, until the server stops.
-pub(super) async fn reconcile(context: Arc<Context>) {
+pub(super) async fn reconcile(context: Arc<Context>, data: PathBuf) {
     let mut changes = context.replica.watch(&[Volume::KIND]);
-    let mut sweeper = remains::Sweeper::default();
+    let mut sweeper = remains::Sweeper::new(&data);
     let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

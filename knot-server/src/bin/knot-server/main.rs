@@ -231,6 +231,8 @@ enum Command {
     RotateHostKey(Flags),
     /// Accept a restored or rebuilt data directory as current, if no other server is left
     TrustData(Flags),
+    /// Delete the archives of deleted spaces that this server keeps from release 0.2.0 or earlier
+    DeleteOldArchives(Flags),
     /// Continue the cluster with this stopped server, if no other member is left
     Recover {
         /// Continue even if another server still responds
@@ -379,6 +381,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::RotateDataKey(flags) => rotate_data_key(&settings::load(&flags)?).await,
         Command::RotateHostKey(flags) => rotate_host_key(&settings::load(&flags)?).await,
         Command::Recover { force, flags } => recover(&settings::load(&flags)?, force).await,
+        Command::DeleteOldArchives(flags) => {
+            operations::delete_old_archives(&settings::load(&flags)?).await
+        }
         Command::TrustData(flags) => {
             match control::request(&settings::load(&flags)?.data, &Request::TrustData).await? {
                 Reply::DataTrusted => {

@@ -171,3 +171,17 @@ pub(crate) fn migrate(
     println!("Set `store` in knot.toml to {to}, then start the server");
     Ok(())
 }
+
+/// Lets the running server delete the archives that it keeps from earlier releases.
+pub(crate) async fn delete_old_archives(config: &Config) -> Result<(), Failure> {
+    // This fails if the directory is not that of a running server.
+    control::request(&config.data, &Request::Status).await?;
+    knot_reconciler::OldArchives::give_up(&config.data).map_err(|error| {
+        let data = config.data.display();
+        Failure(format!("cannot write to {data}: {error}; run this as the server's user"))
+    })?;
+    println!(
+        "Request accepted; `knot-server doctor` names the archives until the server has seen it"
+    );
+    Ok(())
+}

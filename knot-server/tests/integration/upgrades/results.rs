@@ -1,5 +1,7 @@
 //! The spaces and files of release 0.2.0 after an upgrade. `.ci/release` builds the release, and runs these tests.
 
+use std::fs;
+
 use knot_test_support::{images::Layer, wait::eventually};
 use serde_json::json;
 
@@ -107,4 +109,46 @@ fn the_dotfiles_of_31251c1_get_real_directories() {
         assert_eq!(scene.shell(space, look), expected);
     }
     assert_has(scene.terminal(&old, ":"), &["private keys lay in"]);
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn the_archives_of_31251c1_stay_until_an_admin_deletes_them() {
+    let mut cluster = TestCluster::start_custom(2, |_, server| {
+        server.program = vec![program("31251c1", "knot-server")];
+        server.settings.insert_str(0, "volume_retention_hours = 0\n");
+    });
+    cluster.apply(0, "name: box\nplatform: local\nvolumes: {a: /a}\n");
+    let data = cluster.servers[0].data.clone();
+    let held = || {
+        ["archive", "volumes"].map(|name| fs::read_dir(data.join(name)).map_or(0, Iterator::count))
+    };
+    let leave_archives = |cluster: &TestCluster, name: &str, count: usize| {
+        let request = json!({"name": name, "template": "box", "start": true, "server": "alpha"});
+        let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+        cluster.wait_for(1, &id, "observed", "running");
+        for file in ["file", "a/file"] {
+            fs::write(data.join(format!("spaces/{id}/home/{file}")), vec![1; 10 << 20]).unwrap();
+        }
+        cluster.stop_space(1, &id).ok();
+        cluster.wait_for(1, &id, "observed", "stopped");
+        cluster.post(1, &format!("/spaces/{id}/move"), json!({"server": "beta"})).ok();
+        cluster.wait_for(1, &id, "home", "beta");
+        eventually("the archives", || (held() == [count; 2]).then_some(()));
+        cluster.delete_space(1, &id).ok();
+        eventually("the retention to end", || {
+            (cluster.get(1, "/volumes").ok()["volumes"] == json!([])).then_some(())
+        });
+    };
+    leave_archives(&cluster, "old", 1);
+    (0..2).for_each(|n| upgrade(&mut cluster, n));
+    cluster.wait_for_doctor(1, "20 MiB");
+    // A further start is no upgrade, and later archives end with their spaces.
+    upgrade(&mut cluster, 0);
+    leave_archives(&cluster, "new", 2);
+    eventually("the new archives to go", || (held() == [1; 2]).then_some(()));
+    cluster.wait_for_doctor(1, "delete-old-archives");
+    assert_eq!(held(), [1; 2]);
+    cluster.servers[0].succeed(&["delete-old-archives"]);
+    eventually("the old archives to go", || (held() == [0; 2]).then_some(()));
 }

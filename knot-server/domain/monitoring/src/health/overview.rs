@@ -15,6 +15,7 @@ use knot_core::{
     version::Protocols,
 };
 use knot_reconciler::{
+    OldArchives,
     drivers::Platform,
     placement::reservation,
     tally::{Class, Tally},
@@ -23,8 +24,8 @@ use knot_reconciler::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddressState, BackupHealth, Disk, Fault, Service, Vitals, keepers, outages, second_runs,
-    unknown_callers, was_drained,
+    AddressState, BackupHealth, Disk, Fault, Service, Vitals, keepers, old_archives, outages,
+    second_runs, unknown_callers, was_drained,
 };
 
 /// The members of a cluster.
@@ -193,6 +194,9 @@ impl Overview {
             server.status.outages.extend(found);
             let flaws = server.of_trials(&Report::of(replica, *id));
             server.status.outages.extend(flaws);
+            let archives = OldArchives::of(replica, *id);
+            let kept = old_archives::outage(&archives, &server.name, &server.key_prefix());
+            server.status.outages.extend(kept);
         }
         let mut servers: Vec<_> = servers.into_values().collect();
         servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));

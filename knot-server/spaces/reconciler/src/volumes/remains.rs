@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     time::Duration,
 };
 
@@ -22,7 +23,9 @@ use uuid::Uuid;
 
 use super::{
     EngineVolumes, change, fail, has_retention_ended, is_removed, later_ids, names,
-    orphans::drop_claimed, pass_to_undeleted, status, turn,
+    old_archives::{Custodian, Due},
+    orphans::drop_claimed,
+    pass_to_undeleted, status, turn,
 };
 use crate::{
     context::Context,
@@ -47,9 +50,19 @@ struct Remnant {
     turn: u8,
 }
 
-/// Removes the remains, and remembers where it need not search again.
+/// The files that deleted spaces and volumes have left.
 #[derive(Default)]
+struct Remains {
+    volumes: Vec<(Uuid, Remnant)>,
+    /// Home directories, each with the id of its space.
+    homes: Vec<(Uuid, HomeDirectory)>,
+    /// The old archives, which are in neither list.
+    kept: Vec<(Uuid, Due)>,
+}
+
+/// Removes the remains, and remembers where it need not search again.
 pub(super) struct Sweeper {
+    custodian: Custodian,
     /// The orphans that no record names.
     unexplained: BTreeSet<Uuid>,
     /// The deleted spaces to which none of them belongs.
@@ -57,6 +70,11 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
+    pub(super) fn new(data: &Path) -> Self {
+        let (unexplained, searched) = Default::default();
+        Self { custodian: Custodian::new(data), unexplained, searched }
+    }
+
     /// Removes everything that is due. The next call repeats what fails.
     pub(super) async fn sweep(
         &mut self,
@@ -64,19 +82,21 @@ impl Sweeper {
         engines: &EngineVolumes,
         orphans: &BTreeSet<Uuid>,
     ) -> Result<(), EditError> {
-        let is_clean =
-            self.due(context, engines, orphans).is_empty() && due_homes(context).await.is_empty();
+        self.custodian.begin(context, engines).await?;
+        let Remains { volumes, homes, kept } = self.find(context, engines, orphans).await;
+        self.custodian.report(context, kept).await?;
+        let is_clean = volumes.is_empty() && homes.is_empty();
         // A deletion can arrive before the undelete that has followed it.
         if is_clean || !catch_up(context).await {
             return Ok(());
         }
         pass_to_undeleted(context).await?;
-        let mut due = Vec::from_iter(self.due(context, engines, orphans));
-        due.sort_by_key(|(_, remnant)| remnant.turn);
-        for (id, remnant) in due {
+        let Remains { mut volumes, homes, .. } = self.find(context, engines, orphans).await;
+        volumes.sort_by_key(|(_, remnant)| remnant.turn);
+        for (id, remnant) in volumes {
             remove(context, id, remnant).await?;
         }
-        for (space, home) in due_homes(context).await {
+        for (space, home) in homes {
             match remove_home(context, home).await {
                 Ok(()) => tracing::info!(%space, "home directory of a deleted space removed"),
                 Err(Failure(why)) => {
@@ -85,6 +105,30 @@ impl Sweeper {
             }
         }
         Ok(())
+    }
+
+    async fn find(
+        &mut self,
+        context: &Context,
+        engines: &EngineVolumes,
+        orphans: &BTreeSet<Uuid>,
+    ) -> Remains {
+        let (mut remains, mut old_homes) = (Remains::default(), BTreeMap::<_, Vec<_>>::new());
+        for (id, remnant) in self.due(context, engines, orphans) {
+            if !self.custodian.keeps(context, remnant.platform, id) {
+                remains.volumes.push((id, remnant));
+            } else if engines.find(id).is_some() {
+                remains.kept.push((id, Due::Volume(remnant.platform)));
+            }
+        }
+        for (space, home) in due_homes(context).await {
+            match self.custodian.keeps(context, Platform::Local, space) {
+                true => old_homes.entry(space).or_default().push(home),
+                false => remains.homes.push((space, home)),
+            }
+        }
+        remains.kept.extend(old_homes.into_iter().map(|(space, all)| (space, Due::Homes(all))));
+        remains
     }
 
     fn due(
