@@ -5,6 +5,7 @@ mod observers;
 mod programs;
 mod results;
 mod rolling;
+mod structs;
 
 use std::{
     fs,
@@ -34,6 +35,11 @@ fn has_repositories(commit: &str) -> bool {
 /// Returns whether a release has kept systems, copies, the editor, confined tokens and erasure.
 fn has_systems(commit: &str) -> bool {
     has_repositories(commit) && commit != "3b5c137"
+}
+
+/// Returns whether a release has keepers, addresses of services, journals and lists of structs.
+fn has_keepers(commit: &str) -> bool {
+    has_systems(commit) && commit != "31251c1"
 }
 
 /// Unpacks an archive of a release's data into a directory.

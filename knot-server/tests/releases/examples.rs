@@ -112,6 +112,46 @@ fn two_nodes_of_3b5c137_runs() {
     two_nodes_of_3b5c137::main().unwrap();
 }
 
+#[path = "749dd5d/examples/convergence_test.rs"]
+mod convergence_test_of_749dd5d;
+
+#[test]
+fn convergence_test_of_749dd5d_runs() {
+    convergence_test_of_749dd5d::main().unwrap();
+}
+
+#[expect(dead_code, reason = "it runs until a user ends it")]
+#[path = "749dd5d/examples/first.rs"]
+mod first_of_749dd5d;
+
+#[expect(dead_code, reason = "it runs until a user ends it")]
+#[path = "749dd5d/examples/flags.rs"]
+mod flags_of_749dd5d;
+
+#[path = "749dd5d/examples/one_replica.rs"]
+mod one_replica_of_749dd5d;
+
+#[test]
+fn one_replica_of_749dd5d_runs() {
+    one_replica_of_749dd5d::main().unwrap();
+}
+
+#[path = "749dd5d/examples/own_kinds.rs"]
+mod own_kinds_of_749dd5d;
+
+#[test]
+fn own_kinds_of_749dd5d_runs() {
+    own_kinds_of_749dd5d::main().unwrap();
+}
+
+#[path = "749dd5d/examples/two_nodes.rs"]
+mod two_nodes_of_749dd5d;
+
+#[test]
+fn two_nodes_of_749dd5d_runs() {
+    two_nodes_of_749dd5d::main().unwrap();
+}
+
 #[path = "ff38aad/examples/convergence_test.rs"]
 mod convergence_test_of_ff38aad;
 

@@ -1,5 +1,6 @@
 //! Today's server opens the data directories that `.ci/release-data` let each release write.
 
+mod keepers;
 mod systems;
 
 use std::{
@@ -26,7 +27,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use super::{has_repositories, has_systems, import_busybox, output, releases, unpack};
+use super::{has_keepers, has_repositories, has_systems, import_busybox, output, releases, unpack};
 use crate::three::fixture::Server;
 
 /// The release whose data needs a migration.
@@ -45,11 +46,15 @@ struct Site {
 
 impl Site {
     fn unpack(commit: &str) -> Self {
+        Self::from_archive(commit, "cluster")
+    }
+
+    fn from_archive(commit: &str, archive: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         // Local spaces run as users of their own.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o711)).unwrap();
         let servers = ["alpha", "beta", "gamma"].map(|name| Server::new(directory.path(), name));
-        unpack(commit, "cluster", directory.path());
+        unpack(commit, archive, directory.path());
         Self { servers, _leftovers: Leftovers::below(directory.path()), directory }
     }
 
@@ -195,6 +200,10 @@ fn open(commit: &str) {
     if has_repositories(commit) {
         site.check_repository(1);
     }
+    // The token's next command would add to the journal.
+    if has_keepers(commit) {
+        keepers::check_journal(&site);
+    }
     if has_systems(commit) {
         systems::check_editor(&site);
         systems::check_confined_token(&site);
@@ -295,6 +304,9 @@ fn restore(commit: &str) {
     }
     if let Some(engine) = engine.as_ref().filter(|_| has_systems(commit)) {
         systems::check_restored(&site, engine);
+    }
+    if let Some(engine) = engine.as_ref().filter(|_| has_keepers(commit)) {
+        keepers::check_addresses(&site, engine);
     }
 }
 

@@ -259,7 +259,12 @@ fn tokens_work_across_releases() {
 #[test]
 #[ignore = "needs the programs of releases"]
 fn tokens_can_be_listed_and_deleted_by_older_servers() {
-    let old = [program("3b5c137", "knot-server"), program("31251c1", "knot-server")];
+    list_and_delete_tokens(["3b5c137", "31251c1"]);
+    list_and_delete_tokens(["31251c1", "749dd5d"]);
+}
+
+fn list_and_delete_tokens(releases: [&str; 2]) {
+    let old = releases.map(|commit| program(commit, "knot-server"));
     let cluster = TestCluster::start_custom(3, |n, server| {
         server.program = old.get(n).map_or(server.program.clone(), |old| vec![old.clone()]);
     });

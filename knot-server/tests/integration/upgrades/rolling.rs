@@ -54,13 +54,31 @@ fn rolling_upgrade_from_31251c1_fails_no_request() {
 
 #[test]
 #[ignore = "needs .ci/build-release"]
+fn rolling_upgrade_from_749dd5d_fails_no_request() {
+    upgrade_one_by_one("749dd5d");
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
 fn rolling_upgrade_from_31251c1_keeps_containers_and_systems() {
+    // That release moves the changes into a layer, and leaves files below a new volume.
+    upgrade_containers("31251c1", "old\n");
+}
+
+#[test]
+#[ignore = "needs .ci/build-release"]
+fn rolling_upgrade_from_749dd5d_keeps_containers_and_systems() {
+    upgrade_containers("749dd5d", "");
+}
+
+/// Upgrades two servers with spaces on Docker. `hidden` is what the release leaves of a file below a new volume.
+fn upgrade_containers(commit: &str, hidden: &str) {
     if !have_docker() {
         return;
     }
     let Busybox(image) = &Busybox::import();
     let mut cluster = TestCluster::start_custom(2, |_, server| {
-        server.program = vec![program("31251c1", "knot-server")];
+        server.program = vec![program(commit, "knot-server")];
         server.settings = "volume_retention_hours = 0\n[podman]\nenabled = false\n".to_owned();
     });
     let service = format!("{{db: {{image: {image}, command: [busybox, httpd, -f, -h, /etc]}}}}");
@@ -69,7 +87,7 @@ fn rolling_upgrade_from_31251c1_keeps_containers_and_systems() {
         ("stopped", format!("services: {service}")),
         ("gated", "outgoing: [git.example]".to_owned()),
     ];
-    let knot = Knot::of("31251c1", &cluster, format!("http://{}", cluster.http(1)));
+    let knot = Knot::of(commit, &cluster, format!("http://{}", cluster.http(1)));
     for (name, more) in &spaces {
         cluster.apply(
             1,
@@ -82,7 +100,6 @@ fn rolling_upgrade_from_31251c1_keeps_containers_and_systems() {
         knot.run(&format!("space start {name}"));
         knot.shell(name, &format!("echo {name} >/etc/file"));
     }
-    // That release moves the changes into a layer, and leaves files below the new volume.
     let change = |cluster: &TestCluster, more: &str| {
         let head = format!("name: running\nplatform: docker\nimage: {image}\npersist: all");
         cluster
@@ -118,7 +135,8 @@ fn rolling_upgrade_from_31251c1_keeps_containers_and_systems() {
     knot.run("space restart running");
     assert_eq!(ids.each_ref().map(containers), before);
     change(&cluster, "memory: 300m");
-    assert_eq!(knot.shell("running", "cat /data/file /.covered/data/file"), "new\nold\n");
+    let files = "cat /data/file && { test ! -e /.covered || cat /.covered/data/file; }";
+    assert_eq!(knot.shell("running", files), format!("new\n{hidden}"));
     for (name, _) in &spaces {
         knot.run(&format!("space restart {name}"));
         assert_eq!(knot.shell(name, "cat /etc/file"), format!("{name}\n"));

@@ -1,0 +1,3 @@
+name: rust-dev
+platform: docker
+image: rust:1.95-bookworm
