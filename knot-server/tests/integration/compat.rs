@@ -6,6 +6,7 @@ mod old_clients;
 mod schemas;
 mod settings;
 mod templates;
+mod transcripts;
 mod version;
 
 use std::{

@@ -1,0 +1,91 @@
+#!/usr/bin/env python3
+"""Records and replays the results of a release. Needs root.
+
+    transcript.py record SERVER RELEASE   plays script.txt with a release's knot-server, into RELEASE/transcript.jsonl
+    transcript.py replay SERVER RELEASE   plays the steps of that transcript, and compares the results
+
+RELEASE is a directory below knot-server/tests/releases. The README there has the rules.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import chdir
+from pathlib import Path
+
+from comparison import Entry, differences, masked, unexplained
+from player import Player
+
+# Each play has this directory, and a host name, ports and processes of its own. So results cannot differ by those.
+ROOT = Path("/tmp/knot-release")
+ISOLATION = ["unshare", "--net", "--uts", "--pid", "--kill-child", "--mount-proc"]
+
+
+def version(text: str) -> list[int]:
+    return [int(number) for number in text.split(".")]
+
+
+def script(release: Path) -> Iterator[str]:
+    """Yields the steps that a release knows."""
+    for line in Path(__file__).with_name("script.txt").read_text().splitlines():
+        if line.startswith("since "):
+            if version(line.split()[1]) > version((release / "version.txt").read_text()):
+                return
+        elif line and not line.startswith("#"):
+            yield line
+
+
+def play(server: Path, steps: list[str]) -> list[Entry]:
+    """Plays steps on a new machine, by running `play_here` there."""
+    ROOT.mkdir(exist_ok=True)
+    command = [*ISOLATION, sys.executable, __file__, "play", str(server.resolve())]
+    played = subprocess.run(command, input=json.dumps(steps), stdout=subprocess.PIPE, text=True, check=False)
+    if played.returncode != 0:
+        sys.exit(f"cannot play the steps with {server}: see above")
+    return masked(json.loads(played.stdout))
+
+
+def play_here(server: Path, steps: list[str]) -> list[Entry]:
+    if os.getpid() != 1:
+        sys.exit(__doc__)
+    subprocess.run(["sh", "-ec", f"hostname knot; ip link set lo up; mount -t tmpfs -o mode=755 tmpfs {ROOT}"], check=True)
+    entries: list[Entry] = []
+    with chdir(ROOT), (player := Player(server)).server():
+        for step in steps:
+            try:
+                entries.append({"step": step} | (player.play(step) or {}))
+            except Exception as error:
+                error.add_note(f"in the step: {step}\nlast output: {player.output}\n{Path('server.log').read_text()[-4000:]}")
+                raise
+    return entries
+
+
+def record(server: Path, release: Path) -> None:
+    steps = list(script(release))
+    first, second = play(server, steps), play(server, steps)
+    if found := differences(first, second) + differences(second, first):
+        sys.exit("\n".join([*found, "two plays of one build differ: change these steps, or the masks in comparison.py"]))
+    lines = [json.dumps(entry, ensure_ascii=False, separators=(",", ":")) + "\n" for entry in first]
+    (release / "transcript.jsonl").write_text("".join(lines))
+
+
+def replay(server: Path, release: Path) -> None:
+    recorded = [json.loads(line) for line in (release / "transcript.jsonl").read_text().splitlines()]
+    found = differences(recorded, play(server, [entry["step"] for entry in recorded]))
+    file = release / "corrections.txt"
+    if faults := unexplained(found, file.read_text() if file.exists() else ""):
+        sys.exit("\n".join([*faults, f"restore each result, or say in {file} why the old one was wrong"]))
+
+
+if __name__ == "__main__":
+    match sys.argv[1:]:
+        case ["record", server, release]:
+            record(Path(server), Path(release))
+        case ["replay", server, release]:
+            replay(Path(server), Path(release))
+        case ["play", server]:
+            json.dump(play_here(Path(server), json.load(sys.stdin)), sys.stdout)
+        case _:
+            sys.exit(__doc__)
