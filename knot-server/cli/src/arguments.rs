@@ -1,10 +1,14 @@
 //! The command line of `knot`.
 
-use std::ffi::OsString;
+mod guide;
+
+use std::{convert::identity, ffi::OsString};
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
+use self::guide::EVERYDAY;
+pub use self::guide::HELP;
 use super::context::GlobalOptions;
 use super::failure::Failure;
 use super::host_policy;
@@ -41,12 +45,12 @@ Exit codes:
     5  conflict: the name is taken or ambiguous, or the space's state does not allow the operation
     6  no server can be reached
     7  timed out waiting for the outcome
-  125  `space exec` and `space terminal`: the command could not be run, or was lost
+  125  `exec`, `ssh` and `space terminal`: the command could not be run, or was lost
   141  the reader of the output has gone
 
-  Otherwise, `space exec` and `space terminal` exit with the status of the command. If signal N
-  ended it, the status is 128 + N. `space exec` gives 127 for a missing program, and 126 for a
-  file that is not executable.";
+  Otherwise, `exec` and `space terminal` exit with the status of the command. If signal N ended
+  it, the status is 128 + N. `exec` gives 127 for a missing program, and 126 for a file that is
+  not executable. `ssh` exits as OpenSSH does, so with 255 if its connection fails.";
 
 /// Create, run and connect to development environments (spaces) on a knot cluster
 #[derive(Debug, Parser)]
@@ -63,7 +67,7 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Sign in to a server, and store an API token for it
     Login(login::Login),
-    /// Delete the stored token; the token itself stays valid
+    /// Delete the stored token and the keys of `knot ssh`; the token itself stays valid
     Logout,
     /// Show the user that is signed in, and the server
     Whoami,
@@ -186,7 +190,7 @@ pub(crate) enum Server {
     Ls,
     /// Show or set how many servers hold a write before it is confirmed
     WritePolicy {
-        /// New number of copies, for all users
+        /// New number of servers, for all users
         #[arg(value_name = "COPIES", value_parser = copies::parse)]
         number: Option<u64>,
     },
@@ -211,14 +215,33 @@ pub(crate) enum Parsed {
 
 /// Returns all commands and options, including the deprecated ones.
 pub fn definition() -> clap::Command {
-    compat::with_aliases(Arguments::command(), compat::ALIASES)
+    let program = HELP.with_examples(compat::with_aliases(Arguments::command(), compat::ALIASES));
+    let everyday = EVERYDAY.iter().enumerate().filter_map(|(position, name)| {
+        let command = program.find_subcommand("space")?.find_subcommand(name)?;
+        Some(command.clone().display_order(position))
+    });
+    let everyday: Vec<_> = everyday.collect();
+    let later = |command: clap::Command| {
+        let position = EVERYDAY.len() + command.get_display_order();
+        command.display_order(position)
+    };
+    program.mut_subcommands(later).subcommands(everyday)
+}
+
+/// Reads an everyday command at the top as the subcommand of `knot space` that it is.
+fn read(matches: &ArgMatches) -> Result<Arguments, clap::Error> {
+    if !matches.subcommand_name().is_some_and(|name| EVERYDAY.contains(&name)) {
+        return Arguments::from_arg_matches(matches);
+    }
+    let command = Command::Space(Space::from_arg_matches(matches)?);
+    Ok(Arguments { global: GlobalOptions::from_arg_matches(matches)?, command })
 }
 
 /// Parses the command line, including the program's name.
 pub(crate) fn parse(arguments: impl Iterator<Item = OsString>) -> Parsed {
     let arguments: Vec<OsString> = arguments.collect();
-    let matches = definition().try_get_matches_from(&arguments);
-    let error = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
+    let matches = HELP.parse(definition(), identity, &arguments);
+    let error = match matches.and_then(|matches| read(&matches)) {
         Ok(parsed) => return Parsed::Run(Box::new(parsed)),
         Err(error) => error,
     };
@@ -318,14 +341,63 @@ mod tests {
 
     #[test]
     fn usage_errors_fit_on_one_line() {
-        let Parsed::Invalid { failure, json } = parse("knot space create dev --json") else {
+        let Parsed::Invalid { failure, json } = parse("knot space share dev --json") else {
             panic!()
         };
         assert!(json);
         assert_eq!(
             failure.to_string(),
-            "the following required arguments were not provided: --template <NAME>; usage: knot space create \
-             --json --template <NAME> <NAME>"
+            "the following required arguments were not provided: <USER>; usage: knot space share \
+             --json <NAME> <USER>"
         );
+    }
+
+    #[test]
+    fn everyday_commands_are_those_of_knot_space() {
+        let shown = |line: String| match parse(&line) {
+            Parsed::Run(arguments) => format!("{arguments:?}"),
+            _ => panic!("{line}"),
+        };
+        for rest in [
+            "ls --json",
+            "list",
+            "create git@git.example:team/shop.git --ref fix --url a.example",
+            "open shop",
+            "ssh shop -t ls -l",
+            "start shop --no-wait",
+            "stop a b --copies 2",
+            "exec shop --directory /tmp -- ls --json",
+            "logs shop -f",
+        ] {
+            assert_eq!(shown(format!("knot {rest}")), shown(format!("knot space {rest}")));
+        }
+    }
+
+    #[test]
+    fn unknown_commands_get_the_nearest_one_of_any_level() {
+        for (line, tip) in [
+            ("knot stpo shop", "did you mean `knot stop`?"),
+            ("knot --json stpo", "did you mean `knot stop`?"),
+            ("knot help stpo", "did you mean `knot stop`?"),
+            ("knot spaces shwo a", "did you mean `knot space show`?"),
+            ("knot temp ls", "did you mean `knot template`?"),
+            ("knot port forward shop 80", "did you mean `knot port-forward`?"),
+            ("knot host policy", "did you mean `knot host-policy`?"),
+            ("knot space take over", "did you mean `knot space take-over`?"),
+            ("knot space rename a b", "did you mean `knot space edit NAME --name NEW`?"),
+            ("knot restart shop", "did you mean `knot space restart`?"),
+            ("knot rebiuld shop", "did you mean `knot space rebuild`?"),
+            ("knot share shop", "did you mean `knot space share` or `knot port share`?"),
+            ("knot delete template a", "did you mean `knot template delete`?"),
+            ("knot space undelete", "did you mean `knot undelete`?"),
+            ("knot space cp a b", "did you mean `knot cp`?"),
+            ("knot keepers ls", "`knot keepers --help` lists the commands"),
+            ("knot frobnicate", "`knot --help` lists the commands"),
+            ("knot space transfre", "`knot space --help` lists the commands"),
+        ] {
+            let Parsed::Invalid { failure, .. } = parse(line) else { panic!("{line}") };
+            let message = failure.to_string();
+            assert!(message.contains(&format!("'; tip: {tip}; usage: ")), "{line}: {message}");
+        }
     }
 }

@@ -53,7 +53,7 @@ pub(crate) enum Command {
         /// Directory, such as home or volumes/data [default: the top]
         path: Option<String>,
     },
-    /// Copy one file out of a backup
+    /// Get one file out of a backup
     Get {
         #[command(flatten)]
         from: Backup,
@@ -80,7 +80,7 @@ pub(crate) struct Backup {
     /// Name or id of the space
     space: String,
     /// Id of the backup, or latest for the newest one; earlier ones supply the files that it could not read
-    #[arg(long, short, value_name = "ID", default_value = "latest")]
+    #[arg(long, short, visible_alias = "snapshot", value_name = "ID", default_value = "latest")]
     backup: String,
 }
 

@@ -107,6 +107,18 @@ impl Failure {
         self
     }
 
+    /// Replaces the advice that follows the last colon of the message.
+    #[must_use]
+    pub(crate) fn with_advice(mut self, advice: &str) -> Self {
+        let detail = self.text("detail");
+        let detail =
+            format!("{}: {advice}", detail.rsplit_once(": ").map_or(detail, |both| both.0));
+        if let Some(fields) = self.problem.as_object_mut() {
+            fields.insert("detail".to_owned(), Value::String(detail));
+        }
+        self
+    }
+
     /// Creates a failure from the server's problem JSON. Appends `hint` to its message.
     pub(crate) fn refused(problem: &Problem, raw: Value, hint: Option<&str>) -> Self {
         let exit = match problem.status {

@@ -13,14 +13,14 @@ use super::text::{clean, plain_table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Keep a copy of each space's files on a second server
+    /// Keep backups of each space's files on a second server
     On,
-    /// Delete the copies on keepers, and write no further ones
+    /// Delete the backups on keepers, and write no further ones
     Off {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Ask all servers to test the copies of their spaces
+    /// Ask all servers to test the backups of their spaces
     Drill,
 }
 

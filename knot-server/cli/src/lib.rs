@@ -9,7 +9,6 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::CommandFactory as _;
 use serde_json::json;
 
 use self::arguments::{Arguments, Command, Parsed, Server, Space};
@@ -52,6 +51,8 @@ mod exec;
 mod exit_status;
 mod failure;
 mod groups;
+#[doc(hidden)]
+pub mod help;
 mod host_policy;
 mod input;
 mod keepers;
@@ -61,6 +62,8 @@ mod listings;
 mod login;
 mod logs;
 mod mcp;
+mod mistyped;
+mod nearest;
 mod notifications;
 mod offers;
 mod output;
@@ -76,6 +79,7 @@ mod sessions;
 mod silent;
 mod socket;
 mod spaces;
+mod ssh;
 mod ssh_config;
 mod ssh_dial;
 mod templates;
@@ -96,7 +100,7 @@ mod websocket;
 mod write_policy;
 
 #[doc(hidden)]
-pub use arguments::definition;
+pub use arguments::{HELP, definition};
 pub use text::plain_table;
 
 /// Runs the command that the program's arguments name, and returns its exit code.
@@ -131,7 +135,10 @@ pub fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> Result<u8, Failure> {
     let context = Context::new(arguments.global)?;
     match dispatch(&context, arguments.command).await {
-        Err(failure) => Err(continuation::add_to(&context, failure).await),
+        Err(failure) => {
+            let failure = continuation::add_to(&context, failure).await;
+            Err(mistyped::add_to(&context, failure).await)
+        }
         status => status,
     }
 }
@@ -178,10 +185,9 @@ async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
         Command::PortForward(options) => port_forward::run(context, options).await,
         Command::Server(Server::Ls) => listings::servers(context).await,
         Command::Server(Server::WritePolicy { number }) => write_policy::run(context, number).await,
-        Command::Describe(command) => command
-            .run(Arguments::command())
-            .map_err(Failure::local)
-            .and_then(|text| output::print(&text)),
+        Command::Describe(command) => {
+            command.run(definition()).map_err(Failure::local).and_then(|text| output::print(&text))
+        }
         Command::Version => {
             let fields = json!({ "version": env!("CARGO_PKG_VERSION"), "commit": version::COMMIT });
             context.output.show(&fields, |_| format!("knot {}\n", version::TEXT))

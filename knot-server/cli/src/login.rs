@@ -106,6 +106,7 @@ pub(crate) fn sign_out(context: &Context) -> Result<(), Failure> {
         config.store(context.config_dir.as_ref())?;
         Endpoints::new(Vec::new(), token.as_deref(), context.config_dir.clone(), false).clear();
     }
+    context.config_dir.as_ref().map_or(Ok(()), super::ssh::delete_keys)?;
     context.output.show(&json!({ "url": address, "signed_out": was_signed_in }), |_| {
         match was_signed_in {
             true => format!("Signed out of {address}; the token itself stays valid\n"),

@@ -110,7 +110,7 @@ async fn stop(context: &Context, names: Vec<String>, wait: &Wait) -> Result<(), 
         let change = Change { name, wait: wait.clone() };
         let stopped = change_state(context, routes::STOP_SPACE, &[], Goal::Stopped, &change).await;
         if let Some(earlier) = stopped.err().and_then(|failure| last.replace(failure)) {
-            earlier.report(!context.shows_progress());
+            super::mistyped::add_to(context, earlier).await.report(!context.shows_progress());
         }
     }
     last.map_or(Ok(()), Err)
@@ -228,7 +228,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
     }
     context.output.show(&response.raw, |colour| {
         if response.value.spaces.is_empty() {
-            return "There are no spaces; create one with `knot space create NAME --template TEMPLATE --start`\n".to_owned();
+            return "There are no spaces; create one with `knot create URL` or `knot create NAME --template TEMPLATE --start`\n".to_owned();
         }
         let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();
         let rows = response.value.spaces.into_iter().map(|space| {

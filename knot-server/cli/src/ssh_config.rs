@@ -13,7 +13,7 @@ use clap::Args;
 use knot_input::text::{self, TextError};
 use serde_json::json;
 
-use super::client::ApiResponse;
+use super::client::Client;
 use super::context::Context;
 use super::failure::Failure;
 use knot_api::{Gateway, Gateways, routes};
@@ -34,17 +34,10 @@ pub(crate) struct SshConfig {
 
 /// Prints or writes the configuration.
 pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Failure> {
-    let response: ApiResponse<Gateways> =
-        context.client()?.get(&routes::GET_GATEWAYS.at([])).await?;
-    let Gateways { host_key, gateways } = &response.value;
-    if gateways.is_empty() {
-        return Err(Failure::local("no server of the cluster has an SSH gateway".to_owned()));
-    }
+    let Gateways { host_key, gateways } = gateways(&context.client()?).await?;
     let ssh_dir = ssh_dir()?;
-    let name = env::args_os().next().unwrap_or_default();
-    let knot = started_path(&name, &env::var_os("PATH").unwrap_or_default());
-    let config = config(&ssh_dir, &knot, gateways);
-    let known_hosts = format!("{HOST_KEY_ALIAS} {}\n", clean(host_key));
+    let config = config(&ssh_dir, &this_program(), &gateways);
+    let known_hosts = known_hosts(&host_key);
     if !options.write {
         let result = json!({ "config": config, "known_hosts": known_hosts });
         return context.output.show(&result, |_| {
@@ -60,6 +53,47 @@ pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Fai
     context
         .output
         .show(&result, |_| "Wrote ~/.ssh/knot_config; connect with `ssh SPACE.knot`\n".to_owned())
+}
+
+/// Returns the cluster's gateways, of which there is at least one.
+pub(crate) async fn gateways(client: &Client) -> Result<Gateways, Failure> {
+    let all = client.get::<Gateways>(&routes::GET_GATEWAYS.at([])).await?.value;
+    match all.gateways.is_empty() {
+        true => Err(Failure::local("no server of the cluster has an SSH gateway")),
+        false => Ok(all),
+    }
+}
+
+/// Returns the content of the file that pins a host key.
+pub(crate) fn known_hosts(host_key: &str) -> String {
+    format!("{HOST_KEY_ALIAS} {}\n", clean(host_key))
+}
+
+/// Returns the values of `ssh -o` that lead to the first gateway that responds.
+pub(crate) fn options(known_hosts: &Path, gateways: &[Gateway]) -> Vec<String> {
+    let dial = format!("ProxyCommand {}", proxy_command(&this_program(), gateways));
+    [dial, "ProxyUseFdpass yes".to_owned()].into_iter().chain(pinning(known_hosts)).collect()
+}
+
+/// Returns the settings of every connection to a gateway.
+fn pinning(known_hosts: &Path) -> [String; 5] {
+    [
+        format!("HostKeyAlias {HOST_KEY_ALIAS}"),
+        format!("UserKnownHostsFile {}", path_value(known_hosts)),
+        "HostKeyAlgorithms ssh-ed25519".to_owned(),
+        "StrictHostKeyChecking yes".to_owned(),
+        "ServerAliveInterval 10".to_owned(),
+    ]
+}
+
+/// Returns a path as the value of a setting, in which ssh expands percent signs.
+pub(crate) fn path_value(path: &Path) -> String {
+    format!("\"{}\"", clean(&path.display().to_string()).replace('%', "%%"))
+}
+
+fn this_program() -> PathBuf {
+    let name = env::args_os().next().unwrap_or_default();
+    started_path(&name, &env::var_os("PATH").unwrap_or_default())
 }
 
 /// Returns the path under which this program was started. Unlike `current_exe`, it does not follow
@@ -100,12 +134,8 @@ fn split_address(address: &str) -> (String, String) {
 /// Returns the configuration: a block for each server, one for the first that responds if there are
 /// several, and one for the names of spaces. `knot` is the path of this program.
 fn config(ssh_dir: &Path, knot: &Path, gateways: &[Gateway]) -> String {
-    let known_hosts = ssh_dir.join("knot_known_hosts").display().to_string();
-    let pinned = format!(
-        "    HostKeyAlias {HOST_KEY_ALIAS}\n    UserKnownHostsFile \"{}\"\n    HostKeyAlgorithms ssh-ed25519\n    \
-         StrictHostKeyChecking yes\n    ServerAliveInterval 10\n",
-        clean(&known_hosts)
-    );
+    let pinned = pinning(&ssh_dir.join("knot_known_hosts"));
+    let pinned = pinned.map(|setting| format!("    {setting}\n")).concat();
     let mut text = String::new();
     let mut jump = None;
     for gateway in gateways {

@@ -43,7 +43,7 @@ pub(crate) enum Command {
         #[arg(long)]
         undo: bool,
     },
-    /// Change a volume's size, if its engine supports it
+    /// Ask for another size of a volume; none of knot's engines supports that, so it fails
     Resize {
         /// Name, SPACE:NAME or id of the volume
         name: String,

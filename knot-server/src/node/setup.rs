@@ -112,7 +112,7 @@ pub enum JoinError {
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 #[non_exhaustive]
 pub struct ClusterOptions {
-    /// Create the cluster without second copies of spaces; `knot keepers on` adds them later
+    /// Create the cluster without keepers; `knot keepers on` adds them later
     #[arg(long, env = "KNOT_NO_KEEPERS", value_parser = knot_input::keyword::boolean)]
     pub no_keepers: bool,
 }

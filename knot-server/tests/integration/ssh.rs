@@ -8,6 +8,7 @@ mod failover;
 mod files;
 pub(crate) mod forwards;
 mod host_key;
+mod knot_ssh;
 mod multiplexing;
 mod security_key_agent;
 mod security_keys;

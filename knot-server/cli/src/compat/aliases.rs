@@ -2,6 +2,8 @@
 
 use clap::{Arg, ArgAction, Command};
 
+use crate::help::change_at;
+
 /// A deprecated name in a command. `new` is the long name of an option.
 #[derive(Clone, Copy, Debug)]
 pub enum Old {
@@ -36,15 +38,7 @@ pub enum Old {
 /// such as `knot space exec`, and also applies to the options of subcommands.
 pub fn with_aliases(program: Command, aliases: &[(&str, Old)]) -> Command {
     aliases.iter().fold(program, |program, (path, old)| {
-        add_below(program, &path.split(' ').skip(1).collect::<Vec<_>>(), *old)
-    })
-}
-
-fn add_below(command: Command, path: &[&str], old: Old) -> Command {
-    let Some((first, rest)) = path.split_first() else { return add(command, old) };
-    command.mut_subcommands(|sub| match sub.get_name() == *first {
-        true => add_below(sub, rest, old),
-        false => sub,
+        change_at(program, path, &|command| add(command, *old))
     })
 }
 

@@ -17,17 +17,17 @@ pub(super) fn transfer_timeout(timeout: Arg) -> Arg {
 /// The repository of a new space.
 #[derive(Debug, Args)]
 pub(crate) struct Repository {
-    /// Clone this git repository: an HTTPS or SSH address
+    /// Address of the repository, if you give the space another name
     #[arg(long, value_name = "URL")]
     pub(crate) repo: Option<String>,
     /// Branch, tag or commit to check out [default: the repository's default branch]
-    #[arg(long = "ref", value_name = "REF", requires = "repo")]
+    #[arg(long = "ref", value_name = "REF")]
     pub(crate) reference: Option<String>,
     /// Path of the devcontainer.json if the repository has several, or a directory of a monorepo
-    #[arg(long, value_name = "PATH", requires = "repo")]
+    #[arg(long, value_name = "PATH")]
     pub(crate) config: Option<String>,
     /// Read the git host's access token from stdin, and store it as your secret for this repository
-    #[arg(long, requires = "repo")]
+    #[arg(long)]
     pub(crate) token_stdin: bool,
     /// User name that belongs to the token [default: the name in the address]
     #[arg(long, value_name = "NAME", requires = "token_stdin")]
@@ -112,7 +112,8 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "SERVER")]
     pub(crate) to: Option<String>,
     /// Restore this backup [default: the newest files]
-    #[arg(long, value_name = "ID", conflicts_with = "with_empty_volumes")]
+    #[arg(long = "backup", short = 'b', visible_alias = "snapshot", value_name = "ID")]
+    #[arg(conflicts_with = "with_empty_volumes")]
     pub(crate) snapshot: Option<String>,
     /// Start with new, empty volumes; with --from, only if a space has no backup
     #[arg(long)]

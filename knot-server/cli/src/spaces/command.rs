@@ -16,21 +16,25 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::input::{parse_seconds, parse_ttl};
 use crate::wait::Goal;
-use crate::{diagnostics, exec, logs, ports, terminal};
+use crate::{diagnostics, exec, logs, ports, ssh, terminal};
+
+const SSH_HELP: &str = "\
+The first use creates an SSH key in $XDG_CONFIG_HOME/knot, and adds it to your account with the
+scopes and the expiry of your token. For scp, rsync and editors, see `knot ssh-config`.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a space
+    /// Create a space from a git repository or a template
     Create {
-        /// Name of the new space [default: that of the repository]
-        #[arg(required_unless_present = "repo")]
+        /// HTTPS or SSH address of a repository to clone, or name of the new space [default: that of the repository]
+        #[arg(required_unless_present = "repo", value_name = "URL|NAME")]
         name: Option<String>,
         /// Name or id of its template [default: one that allows the repository]
-        #[arg(long, short, value_name = "NAME", required_unless_present = "repo")]
+        #[arg(long, short, value_name = "NAME")]
         template: Option<String>,
         #[command(flatten)]
         repository: Repository,
-        /// Start the space, too; the default with --repo
+        /// Start the space, too; the default with a repository
         #[arg(long)]
         start: bool,
         /// Do not start the space
@@ -180,20 +184,20 @@ pub(crate) enum Command {
     Unshare(Share),
     /// Move a space to another server with its files; its current home must be up
     Move(Move),
-    /// Continue a space whose home does not answer on another server, with the newest copy of its files
+    /// Continue a space whose home does not answer on another server, from its newest backup
     #[command(mut_arg("timeout", transfer_timeout))]
     Continue {
         #[command(flatten)]
         change: Change,
     },
-    /// Recover spaces from their backups after their home was lost; the old copy may still be running
+    /// Recover spaces from their backups after their home was lost; they may still be running there
     Recover(Recover),
-    /// Continue a space that was created twice with the files of its other copy
+    /// Continue a space that was created twice with the files that its other home has
     #[command(mut_arg("timeout", transfer_timeout))]
     RestoreCopy {
         /// Name or id of the space
         name: String,
-        /// Server that has the files [default: that of the only other copy]
+        /// Server that has the files [default: the only one that has any]
         #[arg(long, value_name = "SERVER")]
         from: Option<String>,
         #[command(flatten)]
@@ -210,7 +214,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Stop showing the other copies of a space; their files stay archived
+    /// Stop showing the files that a space has on other servers; they stay archived
     DismissCopy {
         /// Name or id of the space
         name: String,
@@ -286,6 +290,15 @@ pub(crate) enum Command {
         /// Name or id of the space
         name: String,
     },
+    /// Open a shell or run a command in a space, with OpenSSH
+    #[command(after_help = SSH_HELP)]
+    Ssh {
+        /// Name or id of the space
+        name: String,
+        /// Options of ssh, and the command [default: a login shell]
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
+        command: Vec<String>,
+    },
     /// Open a login shell in a space; Enter, ~ and . detach from it and leave it running
     Terminal(terminal::Arguments),
     /// List the terminals of a space
@@ -302,7 +315,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Create {
             name,
             mut template,
-            repository,
+            mut repository,
             start,
             no_start,
             ttl,
@@ -311,6 +324,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             parameters,
             wait,
         } => {
+            let name = repository::take_address(name, &mut repository, template.is_some())?;
             let repository = repository::request(repository, &mut template)?;
             let request = CreateSpace {
                 name: name.unwrap_or_default(),
@@ -398,6 +412,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Agent { name } => diagnostics::agent_command(context, &name).await,
         Command::Usage { name } => diagnostics::usage(context, &name).await,
         Command::Open { name } => open::run(context, &name).await,
+        Command::Ssh { name, command } => {
+            return ssh::run(context, &name, &command).await.map_err(Failure::into_could_not_run);
+        }
         Command::Terminal(arguments) => return terminal::run(context, arguments).await,
         Command::Terminals { name } => terminal::list(context, &name).await,
     };

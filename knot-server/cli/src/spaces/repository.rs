@@ -16,6 +16,35 @@ use crate::{
 
 const TOO_OLD: &str = "this server is too old for repositories: ask an admin to upgrade it";
 
+/// Moves an address from the place of the name to `options`, and returns the name that is left.
+pub(super) fn take_address(
+    name: Option<String>,
+    options: &mut Repository,
+    has_template: bool,
+) -> Result<Option<String>, Failure> {
+    // An invalid address may contain a password, so it must not be sent as a name.
+    let is_address =
+        name.as_ref().is_some_and(|word| word.contains(':') || Url::parse(word).is_ok());
+    let needs_repository =
+        options.reference.is_some() || options.config.is_some() || options.token_stdin;
+    let why = match (is_address, &options.repo) {
+        (true, None) => {
+            options.repo = name;
+            return Ok(None);
+        }
+        (true, Some(_)) => "it has two addresses; with --repo, the first argument is its name",
+        (false, None) if needs_repository => {
+            "--ref, --config and --token-stdin need a repository; add --repo URL"
+        }
+        (false, None) if !has_template => {
+            "it needs a repository or a template; write `knot create URL`, or add --repo URL or \
+             --template NAME"
+        }
+        (false, _) => return Ok(name),
+    };
+    Err(Failure::usage(format!("cannot create the space: {why}")))
+}
+
 /// Returns the repository to send, if the options name one. It then takes the template, so that an older
 /// server refuses the request.
 pub(super) fn request(
@@ -155,5 +184,49 @@ pub(super) fn summary(space: &Space) -> String {
     match repository.position().as_str() {
         "" => repository.short_url(),
         position => format!("{} ({position})", repository.short_url()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(repo: Option<&str>, reference: Option<&str>) -> Repository {
+        let (repo, reference) = (repo.map(str::to_owned), reference.map(str::to_owned));
+        Repository { repo, reference, config: None, token_stdin: false, token_user: None }
+    }
+
+    #[test]
+    fn an_address_in_the_place_of_the_name_is_the_repository() {
+        for address in [
+            "https://git.example/team/shop.git",
+            "ssh://git@git.example:2222/team/shop",
+            "git@git.example:team/shop.git",
+            "git.example/team/shop",
+            "https://anna:secret@git.example/team/shop",
+        ] {
+            let mut given = options(None, Some("fix"));
+            assert_eq!(take_address(Some(address.to_owned()), &mut given, true).unwrap(), None);
+            assert_eq!(given.repo.as_deref(), Some(address));
+        }
+    }
+
+    #[test]
+    fn a_name_needs_a_template_or_a_repository() {
+        let take = |word: &str, mut given, has_template| {
+            take_address(Some(word.to_owned()), &mut given, has_template).ok().flatten()
+        };
+        let address = "https://git.example/team/shop";
+        assert_eq!(take("shop", options(None, None), true).as_deref(), Some("shop"));
+        assert_eq!(take("shop", options(Some(address), None), false).as_deref(), Some("shop"));
+        for (word, mut given, has_template) in [
+            ("shop", options(None, None), false),
+            ("shop", options(None, Some("fix")), true),
+            (address, options(Some(address), None), true),
+        ] {
+            let failure =
+                take_address(Some(word.to_owned()), &mut given, has_template).unwrap_err();
+            assert!(failure.has_code("usage"), "{failure}");
+        }
     }
 }

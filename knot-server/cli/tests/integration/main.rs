@@ -461,7 +461,7 @@ fn a_deletion_returns_once_the_space_is_gone() {
 #[test]
 fn help_names_the_exit_codes() {
     let server = TestServer::start(Script::default());
-    let (status, output, _) = run(knot(&server, &["--help"]));
+    let (status, output, _) = run(knot(&server, &["help", "--all"]));
     assert_eq!(status, 0);
     assert!(output.contains("6  no server can be reached"), "{output}");
     assert_eq!(run(knot(&server, &["space"])).0, 2);

@@ -90,7 +90,8 @@ pub struct Flags {
     #[arg(long, env = "KNOT_ZONE")]
     pub zone: Option<String>,
     /// Database of this server: `sqlite`, or the URL of MySQL or Redis [default: sqlite]
-    #[arg(long, env = "KNOT_STORE", value_name = "URL", hide_env_values = true)]
+    #[arg(long, visible_alias = "database", env = "KNOT_STORE")]
+    #[arg(value_name = "URL", hide_env_values = true)]
     pub store: Option<String>,
     /// Address to serve HTTP on [default: 127.0.0.1:3000]
     #[arg(long, env = "KNOT_HTTP_LISTEN", value_name = "ADDR")]

@@ -55,11 +55,11 @@ pub(crate) enum Command {
     Setup(Setup),
     /// Back up all cluster data now, and wait until it is stored
     Now,
-    /// List the backups in the store
+    /// List the backups in the backup store
     List {
         #[command(flatten)]
         with: WithKit,
-        /// List what the store had at this time, as `restore --until` reads it
+        /// List what the backup store had at this time, as `restore --until` reads it
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         until: Option<Timestamp>,
     },
@@ -102,7 +102,7 @@ pub(crate) struct Setup {
     /// Where you keep the kit [default: the file's name]
     #[arg(long)]
     label: Option<String>,
-    /// Option of the store, such as endpoint, region, access_key_id or secret_access_key; @FILE
+    /// Option of the backup store, such as endpoint, region, access_key_id or secret_access_key; @FILE
     /// reads the value from a file
     #[arg(long = "option", short, value_name = "KEY=VALUE", value_parser = parse_option)]
     options: Vec<(String, String)>,

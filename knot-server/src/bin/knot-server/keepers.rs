@@ -20,11 +20,12 @@ const DRILL_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// The options of `drain` for the copies that the server keeps.
 #[derive(Args)]
 pub(crate) struct Copies {
-    /// How long to wait until other servers keep this server's copies of spaces
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration::parse)]
+    /// How long to wait until other servers keep the backups that this server keeps
+    #[arg(long = "backups-wait", visible_alias = "copies-wait")]
+    #[arg( value_name = "DURATION", default_value = "10m", value_parser = duration::parse)]
     copies_wait: Duration,
-    /// Stop without replacing these copies, as for a reboot
-    #[arg(long, conflicts_with = "copies_wait")]
+    /// Stop without replacing these backups, as for a reboot
+    #[arg(long = "leave-backups", visible_alias = "leave-copies", conflicts_with = "copies_wait")]
     leave_copies: bool,
 }
 
@@ -41,7 +42,7 @@ pub(crate) async fn hand_off(config: &Config, options: &Copies) -> Result<(), Fa
     } else if !left.stuck.is_empty() {
         return Err(Failure(format!(
             "cannot drain {name}: no other server can get a second copy of {}; start the servers \
-             that are offline, add a server, or stop anyway with --leave-copies",
+             that are offline, add a server, or stop anyway with --leave-backups",
             joined(&left.stuck)
         )));
     }
@@ -59,7 +60,7 @@ pub(crate) async fn hand_off(config: &Config, options: &Copies) -> Result<(), Fa
     if !left.is_empty() {
         return Err(Failure(format!(
             "{name} has not stopped: after {}, these spaces still need a second copy: {}; run the \
-             command again, add --leave-copies, or end the drain with --cancel",
+             command again, add --leave-backups, or end the drain with --cancel",
             span(began.elapsed()),
             all(&left)
         )));

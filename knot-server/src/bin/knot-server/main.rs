@@ -10,6 +10,7 @@ mod backup;
 mod commands;
 mod compat;
 mod doctor;
+mod guide;
 mod keepers;
 mod operations;
 mod owner;
@@ -19,7 +20,13 @@ mod serve;
 mod set_up;
 mod settings;
 
-use std::{ffi::c_long, io, path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    ffi::{OsString, c_long},
+    io,
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use knot_drivers::{launcher, outbound_settings::OutboundSettings};
@@ -84,7 +91,7 @@ enum Command {
         #[command(flatten)]
         server: set_up::NewServer,
     },
-    /// Create a join token, which admits one more server, and show the line to paste there
+    /// Create a token that admits one more server, and show its join line
     Token {
         /// Host name or IP address of the new machine; print only the line for it
         #[arg(long, value_name = "HOST")]
@@ -120,7 +127,7 @@ enum Command {
         /// Give up the spaces and volumes that a drained server still has
         #[arg(long)]
         abandon: bool,
-        /// Do not ask for confirmation on a terminal if the server has the last copy of a space
+        /// Do not ask for confirmation on a terminal if the server has the last files of a space
         #[arg(long, short)]
         yes: bool,
         /// Data directory of a running member, or of `knot-server dev` [default: .knot if `dev`
@@ -176,7 +183,7 @@ enum Command {
         #[command(flatten)]
         flags: Flags,
     },
-    /// Explain what is wrong and what is left to set up; exit with 1 if there is a problem
+    /// Explain what is wrong or left to set up; exit with 1 on a problem
     Doctor(doctor::Doctor),
     /// Take the server out of service without failing a request, then stop it
     Drain {
@@ -205,7 +212,7 @@ enum Command {
     /// Make a stopped server rebuild its database at its next start
     Rebuild(Flags),
     /// Manage the server's database
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "database")]
     Store(StoreCommand),
     /// Make a user an admin, creating the account if necessary, and print a new password
     Admin {
@@ -293,9 +300,8 @@ fn main() -> ExitCode {
     }
     // reqwest and bollard use the provider that the process has installed.
     rustls::crypto::ring::default_provider().install_default().ok();
-    let is_set = |variable: &str| std::env::var_os(variable).is_some();
-    let matches = compat::with_old_names(Arguments::command(), is_set).get_matches();
-    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let arguments =
+        parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
     // These print their own summary. The servers of `dev` log to files in their data directories.
     let level = match arguments.command {
         Command::Dev { .. } | Command::Drill(_) => "error",
@@ -328,6 +334,18 @@ fn main() -> ExitCode {
     }
 }
 
+/// Returns all commands and options, including the deprecated ones.
+fn definition() -> clap::Command {
+    let is_set = |variable: &str| std::env::var_os(variable).is_some();
+    guide::HELP.with_examples(compat::with_old_names(Arguments::command(), is_set))
+}
+
+/// Parses the command line, including the program's name.
+fn parse(arguments: &[OsString]) -> Result<Arguments, clap::Error> {
+    let matches = guide::HELP.parse(definition(), guide::hide_unused_settings, arguments)?;
+    Arguments::from_arg_matches(&matches)
+}
+
 /// Whether the program was started under this name, for example through a link.
 fn is_called(name: &str) -> bool {
     let program = std::env::args_os().next().map(PathBuf::from);
@@ -353,7 +371,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Token { host, flags } => set_up::token(&settings::load(&flags)?, host).await,
         Command::Join { address, token, server } => set_up::join(&server, &address, &token).await,
         Command::Describe(command) => {
-            print!("{}", command.run(Arguments::command())?);
+            print!("{}", command.run(guide::hide_unused_settings(definition()))?);
             Ok(())
         }
         Command::Connect { addresses, flags } => {

@@ -135,3 +135,31 @@ async fn the_knot_command_works_with_the_real_api() {
     let (deleted, ()) = tokio::join!(run(&["space", "delete", "web"], ""), home_removes_space);
     assert!(deleted.contains("Deleted"), "{deleted}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mistyped_names_get_the_nearest_one_that_the_user_may_see() {
+    let (server, home) = (start_server().await, tempfile::tempdir().unwrap());
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    root.create_template("rust").await;
+    root.create_space("hidden", "rust").await;
+    anna.create_space("shop", "rust").await;
+    let errors = async |token: &Option<String>, line: &str| {
+        let words = ["--token", token.as_deref().unwrap()].into_iter().chain(line.split(' '));
+        let result = knot(&server, home.path(), &Vec::from_iter(words), "").await;
+        assert_eq!(result.code, Some(4), "{line}: {}", result.errors);
+        result.errors
+    };
+    for (token, line, end) in [
+        (&anna.token, "space show shpo", "did you mean `shop`?"),
+        (&anna.token, "create blog --template rsut", "did you mean `rust`?"),
+        (&anna.token, "space show hiden", "check the list"),
+        (&root.token, "space show hiden", "did you mean `hidden`?"),
+        (&anna.token, "space share shop roto", "check the list"),
+        (&root.token, "space share hidden ana", "did you mean `anna`?"),
+        (&root.token, "space move hidden --to alpah", "did you mean `alpha`?"),
+        (&anna.token, "space show shpo --json", "check the list"),
+    ] {
+        let errors = errors(token, line).await;
+        assert!(errors.lines().any(|line| line.ends_with(end)), "{line}: {errors}");
+    }
+}

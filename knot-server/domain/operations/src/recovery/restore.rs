@@ -51,8 +51,8 @@ pub struct Options {
     /// Replace a server that was already restored
     #[arg(long)]
     pub again: bool,
-    /// Undo the edits and deletions after this time, such as 2026-03-01T14:05+01:00; access stays
-    /// as it is
+    /// Undo the edits and deletions after this time, such as 2026-03-01T14:05+01:00; access that was
+    /// granted later is removed, and access that was removed does not return
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub as_of: Option<Timestamp>,
     /// With --as-of: also delete what was created since
@@ -61,7 +61,7 @@ pub struct Options {
     /// With --as-of, on a living server: only show what would be undone
     #[arg(long, requires = "as_of", conflicts_with_all = ["server", "all_lost", "again"])]
     pub dry_run: bool,
-    /// After an attack: read the store as it was at this time, and permanently ignore all later
+    /// After an attack: read the backup store as it was at this time, and permanently ignore all later
     /// backups
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "all_lost")]
     pub until: Option<Timestamp>,

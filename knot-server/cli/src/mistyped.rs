@@ -1,0 +1,69 @@
+//! Suggests a name for one that the server has not found.
+//!
+//! The candidates come from the lists of the API, so users see only names that they may list.
+
+use std::time::Duration;
+
+use knot_api::{
+    User,
+    routes::{self, Entry},
+};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::{
+    context::Context,
+    failure::Failure,
+    nearest::{nearest, question},
+};
+
+/// How long the list may delay an error message.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What servers call a resource, its list, and the field with the items.
+const LISTS: [(&str, Entry<0>, &str); 11] = [
+    ("space", routes::LIST_SPACES, "spaces"),
+    ("template", routes::LIST_TEMPLATES, "templates"),
+    ("volume", routes::LIST_VOLUMES, "volumes"),
+    ("secret", routes::LIST_SECRETS, "secrets"),
+    ("variable", routes::LIST_VARIABLES, "variables"),
+    ("server", routes::LIST_SERVERS, "servers"),
+    ("user", routes::LIST_USERS, "users"),
+    ("group", routes::LIST_GROUPS, "groups"),
+    ("role", routes::LIST_ROLES, "roles"),
+    ("identity provider", routes::LIST_PROVIDERS, "providers"),
+    ("channel", routes::LIST_CHANNELS, "channels"),
+];
+
+/// Adds the nearest names to the failure for an unknown one. JSON stays as the server has sent it.
+pub(crate) async fn add_to(context: &Context, failure: Failure) -> Failure {
+    if !failure.has_code("not_found") || !context.shows_progress() {
+        return failure;
+    }
+    match timeout(PATIENCE, suggestion(context, &failure.to_string())).await {
+        Ok(Some(question)) => failure.with_advice(&question),
+        _ => failure,
+    }
+}
+
+/// Servers of all releases name the resource and the key in the same words, and in no field.
+async fn suggestion(context: &Context, message: &str) -> Option<String> {
+    let (what, rest) = message.strip_prefix("there is no ")?.split_once(" `")?;
+    let (typed, _) = rest.split_once('`')?;
+    let (_, list, field) = LISTS.into_iter().find(|(known, ..)| *known == what)?;
+    let client = context.client().ok()?;
+    // All users name others, but few may list them, and the activity log would show the refusal.
+    if what == "user" {
+        let own = client.get::<User>(&routes::GET_ACCOUNT.at([])).await.ok()?.value;
+        if !own.permissions.iter().any(|permission| permission == "users") {
+            return None;
+        }
+    }
+    let response = client.get::<Value>(&list.at([])).await.ok()?;
+    let items = response.value.get(field)?.as_array()?;
+    let names = items.iter().filter_map(|item| item.get("name")?.as_str());
+    question(nearest(
+        typed,
+        names.filter(|name| *name != typed).map(|name| (name, name.to_owned())),
+    ))
+}

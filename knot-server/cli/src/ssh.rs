@@ -1,0 +1,149 @@
+//! `knot ssh`: runs OpenSSH's client with all that it needs for a space, and changes nothing in `~/.ssh`.
+
+use std::{
+    fs, io,
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
+use knot_api::{AddKey, Gateways, KeyRestriction, MAX_COPIES, Space, SshKeys, User, routes};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use crate::{
+    client::{Body, Client, cause},
+    config::ConfigDir,
+    context::Context,
+    copies::Copies,
+    ensure_running::{Entry, ensure_running},
+    failure::{Exit, Failure},
+    ssh_config,
+    text::clean,
+};
+
+/// The directory, within that of the configuration, with a key for each account.
+const KEYS: &str = "ssh-keys";
+
+/// Replaces this process by `ssh`, so it returns only a failure. `words` follow the host's name.
+pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Result<u8, Failure> {
+    let client = context.client()?;
+    let directory = context.config_dir.as_ref();
+    let directory = directory.ok_or_else(|| Failure::local("HOME is not set"))?;
+    let space = client.get::<Space>(&routes::GET_SPACE.at([name])).await?.value;
+    let gateways = ssh_config::gateways(&client).await?;
+    let known_hosts = pin(directory, &gateways)?;
+    let mut ssh = Command::new("ssh");
+    for option in ssh_config::options(&known_hosts, &gateways.gateways) {
+        ssh.args(["-o", &option]);
+    }
+    match own_key(context, &client, directory, gateways.gateways.len()).await {
+        Ok(key) => {
+            ssh.args(["-o", &format!("IdentityFile={}", ssh_config::path_value(&key))]);
+        }
+        Err(failure) if failure.exit() == Exit::NotAllowed => {
+            eprintln!("knot: cannot add an SSH key, so ssh tries your own: {failure}");
+        }
+        Err(failure) => return Err(failure),
+    }
+    // The gateway reads the login name. The host's name selects the user's own settings.
+    let host: String = space.name.matches(|c: char| c.is_alphanumeric() || c == '-').collect();
+    ssh.args(["-l", &space.id, &format!("{}.knot", host.trim_start_matches('-'))]).args(words);
+    let entry = if words.is_empty() { Entry::Interactive } else { Entry::Command };
+    ensure_running(context, &client, space, entry).await?;
+    Err(cannot_run("ssh", &ssh.exec()))
+}
+
+/// Writes the host key to a file of its own, so that commands for several clusters can run at once.
+fn pin(directory: &ConfigDir, gateways: &Gateways) -> Result<PathBuf, Failure> {
+    let line = ssh_config::known_hosts(&gateways.host_key);
+    let digest: String = Sha256::digest(&line).iter().take(8).map(|n| format!("{n:02x}")).collect();
+    let name = format!("ssh-host-{digest}");
+    let file = directory.file(&name);
+    directory.write(&name, &line).map_err(|error| cannot_use(&file, &error))?;
+    Ok(file)
+}
+
+/// Returns the private key of this machine for the user's account, and adds it there if necessary. It
+/// gets the scopes and the expiry of the token.
+async fn own_key(
+    context: &Context,
+    client: &Client,
+    directory: &ConfigDir,
+    gateways: usize,
+) -> Result<PathBuf, Failure> {
+    let known = client.get::<SshKeys>(&routes::LIST_KEYS.at([])).await?.value.keys;
+    let user = client.get::<User>(&routes::GET_ACCOUNT.at([])).await?.value.id;
+    let user = Uuid::parse_str(&user).map_err(|_| Failure::not_knot("the user has no valid id"))?;
+    let pair = directory.file(KEYS).join(user.to_string());
+    if !pair.exists() {
+        generate(&pair)?;
+    }
+    let public = pair.join("key.pub");
+    let key = fs::read_to_string(&public).map_err(|error| cannot_use(&public, &error))?;
+    let own = fingerprint(&key);
+    if !known.iter().any(|key| Some(&key.fingerprint) == own.as_ref() && !key.expired) {
+        // ssh may reach any of the gateways next.
+        let copies = Copies::new(Some((gateways as u64).min(MAX_COPIES)));
+        let request = AddKey { key, restriction: KeyRestriction::default() };
+        let target = routes::ADD_KEY.at([]);
+        context.client()?.with_copies(copies).execute(&target, Body::Json(&request)).await?;
+        let public = clean(&public.display().to_string());
+        eprintln!("knot: added the SSH key {public} to your account; see `knot key ls`");
+    }
+    Ok(pair.join("key"))
+}
+
+/// Creates a directory with a key pair. Of concurrent commands, the first one wins.
+fn generate(pair: &Path) -> Result<(), Failure> {
+    let draft = pair.with_extension(Uuid::new_v4().to_string());
+    fs::create_dir_all(&draft).map_err(|error| cannot_use(&draft, &error))?;
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let mut keygen = Command::new("ssh-keygen");
+    keygen.args(["-q", "-t", "ed25519", "-N", "", "-C", &format!("knot-ssh@{machine}"), "-f"]);
+    let result = match keygen.arg(draft.join("key")).stdin(Stdio::null()).output() {
+        Err(error) => Err(cannot_run("ssh-keygen", &error)),
+        Ok(output) if !output.status.success() => Err(Failure::local(format!(
+            "ssh-keygen cannot create a key: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ))),
+        Ok(_) => match fs::rename(&draft, pair) {
+            Err(error) if !pair.exists() => Err(cannot_use(pair, &error)),
+            _ => Ok(()),
+        },
+    };
+    // It is gone after a success.
+    fs::remove_dir_all(&draft).ok();
+    result
+}
+
+/// Deletes the private keys, because each signs in like a token. `knot ssh` creates new ones.
+pub(crate) fn delete_keys(directory: &ConfigDir) -> Result<(), Failure> {
+    let keys = directory.file(KEYS);
+    match fs::remove_dir_all(&keys) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot_use(&keys, &error)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the fingerprint of a public key, as `ssh-keygen -l` prints it.
+fn fingerprint(line: &str) -> Option<String> {
+    let key = BASE64_STANDARD.decode(line.split_whitespace().nth(1)?).ok()?;
+    Some(format!("SHA256:{}", BASE64_STANDARD_NO_PAD.encode(Sha256::digest(key))))
+}
+
+fn cannot_run(program: &str, error: &io::Error) -> Failure {
+    Failure::local(format!(
+        "cannot run {program}: {}; install OpenSSH's client, or use `knot space terminal`",
+        cause(error)
+    ))
+}
+
+fn cannot_use(path: &Path, error: &io::Error) -> Failure {
+    Failure::local(format!(
+        "cannot use {}: {}; check its permissions",
+        path.display(),
+        cause(error)
+    ))
+}
