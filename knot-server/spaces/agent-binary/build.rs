@@ -15,7 +15,7 @@ use std::{
     time::SystemTime,
 };
 
-/// Path of a prebuilt agent to embed instead of building one.
+/// Path of a prebuilt static agent to embed instead of building one. It may be compressed with `zstd`.
 const PREBUILT_VARIABLE: &str = "KNOT_AGENT";
 /// Paths of prebuilt agents for other architectures, separated by colons.
 const OTHERS_VARIABLE: &str = "KNOT_OTHER_AGENTS";

@@ -30,6 +30,13 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The number of those intervals after which the cache is emptied.
 const PRUNES_PER_CLEARING: usize = 24;
 
+/// Disk space that a keeper leaves free, such as `20g`; at least 128 MiB. Pruning may borrow from it,
+/// but never the last 64 MiB. [default: a tenth of the file system, from 1 to 5 GiB]
+const RESERVE_VARIABLE: &str = "KNOT_KEEPER_RESERVE";
+/// Maximum size of all backups in the directory `kept`, such as `500m`. Pruning may exceed it briefly.
+/// With `0`, the server accepts none.
+const MAX_SIZE_VARIABLE: &str = "KNOT_KEEPER_MAX_SIZE";
+
 /// Reads the keeper's limits from the environment.
 pub(super) fn limits() -> Result<Limits, String> {
     let size = |variable: &str| {
@@ -38,8 +45,8 @@ pub(super) fn limits() -> Result<Limits, String> {
         size.transpose().map_err(|error| format!("cannot use {variable}: {error}"))
     };
     let mut limits = Limits::default();
-    limits.reserve = size("KNOT_KEEPER_RESERVE")?;
-    limits.max_size = size("KNOT_KEEPER_MAX_SIZE")?;
+    limits.reserve = size(RESERVE_VARIABLE)?;
+    limits.max_size = size(MAX_SIZE_VARIABLE)?;
     Ok(limits)
 }
 

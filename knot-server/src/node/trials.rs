@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Node, peer_queries};
 
-/// The variable that turns routine trials on or off.
+/// Turns the routine trials of engines on or off. [default: on, unless `quic.advertise` is loopback]
 const VARIABLE: &str = "KNOT_TRIALS";
 /// How often to look for the results of a requested trial.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

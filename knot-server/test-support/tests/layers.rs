@@ -21,8 +21,8 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 /// A path from the root of a crate, such as `["api", "spaces"]`.
 type Parts = Vec<String>;
 
-/// The crates that the code map in `architecture.md` lists completely, with their directories.
-const MAPPED: [(&str, &str); 18] = [
+/// The crates with several modules, and their directories.
+const CRATES: [(&str, &str); 23] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
@@ -41,9 +41,6 @@ const MAPPED: [(&str, &str); 18] = [
     ("knot-server-operations", "knot-server/domain/operations"),
     ("knot-server-handlers", "knot-server/front/handlers"),
     ("knot-server", "knot-server"),
-];
-/// The crates with a module for each resource, page, command or part of a protocol. The code map does not list these.
-const UNMAPPED: [(&str, &str); 5] = [
     ("knot-api", "knot-server/formats/api"),
     ("knot-cli", "knot-server/cli"),
     ("knot-server-pages", "knot-server/front/pages"),
@@ -57,28 +54,9 @@ const INTERWOVEN: [(&str, &str); 1] = [("knot-core", "model")];
 const COMPAT: &str = "compat";
 
 #[test]
-fn the_code_map_lists_exactly_the_modules_that_exist() {
-    let page = fs::read_to_string(workspace().join("docs/src/architecture.md")).unwrap();
-    for (name, directory) in MAPPED {
-        let heading = format!("### {name}");
-        let section = page.lines().skip_while(|line| *line != heading).skip(1);
-        let rows = section.take_while(|line| !line.starts_with('#'));
-        let first_cells = rows.filter_map(|row| row.split('|').nth(1));
-        let listed: BTreeSet<_> = first_cells
-            .flat_map(|cell| cell.split('`').skip(1).step_by(2).map(str::to_owned))
-            .filter(|module| !module.starts_with("bin/"))
-            .collect();
-        let source = workspace().join(directory).join("src");
-        let existing = modules(&source).map(|(module, _)| module).collect();
-        let differing: Vec<_> = listed.symmetric_difference(&existing).collect();
-        assert!(differing.is_empty(), "update {name} in docs/src/architecture.md: {differing:?}");
-    }
-}
-
-#[test]
 fn modules_form_layers() {
     let mut circles = String::new();
-    for (name, directory) in MAPPED.into_iter().chain(UNMAPPED) {
+    for (name, directory) in CRATES {
         let files = read_crate(directory);
         assert!(graph(&files, &[]).len() > 1, "no modules in {directory}");
         let parents: BTreeSet<_> =

@@ -35,7 +35,7 @@ macro_rules! metrics {
             }
         }
 
-        /// Returns all metrics as a Markdown table; `docs/src/metrics.md` is a copy of it.
+        /// Returns all metrics as a Markdown table; `docs/src/metrics.md` is generated from it.
         pub fn inventory() -> String {
             let mut table = "| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n".to_owned();
             $(

@@ -29,6 +29,9 @@ use tracing_subscriber::{
 
 use self::{collector::Collector, variables::Variables};
 
+/// Filter of the log on stderr, such as `debug` or `knot_core=debug,info`. [default: info]
+const FILTER_VARIABLE: &str = "KNOT_LOG";
+
 pub use collector::failure;
 pub use spans::{HttpSpan, TRACEPARENT, query_span, send_test_span};
 
@@ -65,7 +68,8 @@ impl Telemetry {
         level: &str,
     ) -> Result<Self, ExporterBuildError> {
         // Inside a space, the variable is also the deprecated name of `KNOT_LOG_ADDRESS`.
-        let filter = env::var("KNOT_LOG").ok().filter(|text| text.parse::<SocketAddr>().is_err());
+        let filter =
+            env::var(FILTER_VARIABLE).ok().filter(|text| text.parse::<SocketAddr>().is_err());
         let filter =
             filter.and_then(|text| EnvFilter::try_new(former_targets::translate(&text)).ok());
         let filter = filter.unwrap_or_else(|| EnvFilter::new(level));

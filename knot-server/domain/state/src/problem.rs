@@ -15,10 +15,10 @@ use serde::Serialize;
 use crate::lag;
 
 macro_rules! codes {
-    ($( $(#[$doc:meta])* $code:ident = $name:literal, $status:ident, $title:literal; )+) => {
+    ($( $(#[doc = $doc:literal])+ $code:ident = $name:literal, $status:ident, $title:literal; )+) => {
         /// The kind of a problem.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Code { $( $(#[$doc])* $code ),+ }
+        pub enum Code { $( $(#[doc = $doc])+ $code ),+ }
 
         impl Code {
             /// All codes.
@@ -38,6 +38,10 @@ macro_rules! codes {
             pub const fn title(self) -> &'static str {
                 match self { $( Self::$code => $title ),+ }
             }
+
+            const fn meaning(self) -> &'static str {
+                match self { $( Self::$code => concat!($($doc),+) ),+ }
+            }
         }
     };
 }
@@ -49,7 +53,8 @@ codes! {
     Unauthenticated = "unauthenticated", UNAUTHORIZED, "Not signed in";
     /// The name, the password or the code is wrong.
     InvalidCredentials = "invalid_credentials", UNAUTHORIZED, "Wrong name, password or code";
-    /// The password is right, but the user also needs a code.
+    /// The password is right, but the user also needs a second factor. Repeat the request with a
+    /// `code`.
     SecondFactorRequired = "second_factor_required", UNAUTHORIZED, "A code is required";
     /// The password link has expired, was used, or was replaced.
     InvalidLink = "invalid_link", UNAUTHORIZED, "The link does not work";
@@ -79,9 +84,9 @@ codes! {
     TemplateDeleted = "template_deleted", CONFLICT, "The template was deleted";
     /// The template is retired and allows no new spaces.
     TemplateRetired = "template_retired", CONFLICT, "The template is retired";
-    /// The user owns spaces or volumes.
+    /// The user owns spaces or volumes, and the request names no new owner.
     UserInUse = "user_in_use", CONFLICT, "The user owns spaces";
-    /// The home has not finished removing the space.
+    /// The home is still stopping or backing up the deleted space. Undelete it afterwards.
     StillDeleting = "still_deleting", CONFLICT, "The space is still being deleted";
     /// A template is restricted to this group.
     GroupInUse = "group_in_use", CONFLICT, "The group is in use";
@@ -122,7 +127,7 @@ codes! {
     InvalidParameter = "invalid_parameter", UNPROCESSABLE_ENTITY, "Invalid parameter";
     /// The path accepts only WebSockets.
     WebSocketOnly = "websocket_only", UPGRADE_REQUIRED, "WebSocket required";
-    /// Too many sign-ins failed.
+    /// Too many sign-ins failed. Wait for the time in `Retry-After`.
     TooManyAttempts = "too_many_attempts", TOO_MANY_REQUESTS, "Too many failed sign-ins";
     /// The server failed.
     Internal = "internal", INTERNAL_SERVER_ERROR, "The server failed";
@@ -132,15 +137,17 @@ codes! {
     NotListening = "not_listening", BAD_GATEWAY, "Nothing listens on the port";
     /// The program on the port or the identity provider did not respond, or uses another protocol.
     UpstreamFailed = "upstream_failed", BAD_GATEWAY, "No valid response";
-    /// The space is starting.
+    /// The space is starting. Retry after the time in `Retry-After`.
     Starting = "starting", SERVICE_UNAVAILABLE, "The space is starting";
     /// The server's clock differs from that of another one, so it cannot check a one-time code.
+    /// Use another server.
     ClockWrong = "clock_wrong", SERVICE_UNAVAILABLE, "The server's clock is wrong";
-    /// This server does not hold the data that the caller has already seen.
+    /// This server does not hold the data that the caller has already seen, or cannot check the
+    /// credential. It has not processed the request.
     Behind = "behind", SERVICE_UNAVAILABLE, "This server is behind";
     /// The server is overloaded.
     Busy = "busy", SERVICE_UNAVAILABLE, "The server is busy";
-    /// The server does not have its data yet, and has not processed the request.
+    /// The server is rebuilding its database, and has not processed the request.
     Rebuilding = "rebuilding", SERVICE_UNAVAILABLE, "The server is not ready";
     /// The server is stopping.
     Draining = "draining", SERVICE_UNAVAILABLE, "The server is stopping";
@@ -149,6 +156,44 @@ codes! {
                                                             cluster";
     /// The database failed. The change may or may not have been saved.
     StorageFailed = "storage_failed", SERVICE_UNAVAILABLE, "Saving failed";
+}
+
+/// A code as the reference describes it.
+#[derive(Clone, Copy, Debug)]
+pub struct Described {
+    /// The stable name.
+    pub name: &'static str,
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// When a server sends it.
+    pub meaning: &'static str,
+}
+
+/// The failed precondition of a request. It is not a [`Code`], like [`NotWritable`].
+pub const CHANGED_MEANWHILE: Described = Described {
+    name: "changed_meanwhile",
+    status: StatusCode::PRECONDITION_FAILED,
+    meaning: "The resource was changed after the version in `if-match`.",
+};
+
+const NOT_WRITABLE: Described = Described {
+    name: "not_writable",
+    status: Code::StorageFailed.status(),
+    meaning: "The server has a full disk or a failing database, and has not processed the request. \
+              Send it to another server.",
+};
+
+/// Returns every code that a server sends, by status and name. The OpenAPI description and
+/// `docs/src/errors.md` are generated from them.
+pub fn all_codes() -> Vec<Described> {
+    let described = Code::ALL.iter().map(|code| Described {
+        name: code.as_str(),
+        status: code.status(),
+        meaning: code.meaning().trim(),
+    });
+    let mut all: Vec<_> = described.chain([CHANGED_MEANWHILE, NOT_WRITABLE]).collect();
+    all.sort_by_key(|code| (code.status, code.name));
+    all
 }
 
 /// A failed request, as handlers return it.
@@ -275,7 +320,7 @@ impl IntoResponse for NotWritable {
     fn into_response(self) -> Response {
         let similar = Problem::new(Code::StorageFailed, self.0);
         let (code, title) =
-            ("not_writable".to_owned(), "The server cannot save changes".to_owned());
+            (NOT_WRITABLE.name.to_owned(), "The server cannot save changes".to_owned());
         let body = Json(knot_api::Problem { code, title, ..similar.body() }).into_response();
         similar.into_response().map(|_| body.into_body())
     }
@@ -312,19 +357,5 @@ impl From<EditError> for Problem {
 impl From<InvalidFile> for Problem {
     fn from(InvalidFile { detail, location, .. }: InvalidFile) -> Self {
         Self { location, ..Self::new(Code::InvalidTemplate, detail) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Code;
-
-    #[test]
-    fn every_code_is_documented() {
-        let book = include_str!("../../../../docs/src/api.md");
-        for code in Code::ALL {
-            let row = format!("| `{}` | {} |", code.as_str(), code.status().as_u16());
-            assert!(book.contains(&row), "docs/src/api.md lacks the row {row}");
-        }
     }
 }

@@ -20,7 +20,8 @@ use npm_utils::{download, extract, integrity, registry::Registry};
 
 use crate::{brands, icons};
 
-/// Names a directory with the tarballs, under the names that `npm pack` gives them.
+/// Directory with the tarballs of the web interface's third-party modules, as `npm pack` names them, for a
+/// build without network access. The error of such a build prints the command that downloads them.
 const DIR_VARIABLE: &str = "KNOT_ASSETS";
 
 /// A pinned package, and the files that are embedded from it.

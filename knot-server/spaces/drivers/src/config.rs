@@ -56,21 +56,28 @@ pub struct DriverConfig {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct LocalSection {
+    /// Whether to run spaces as processes on this machine.
     enabled: Enabled,
     isolation: Option<RequiredIsolation>,
+    /// If the server runs as root: the ids of the Unix users and groups that it gives to local
+    /// spaces. Nothing else may use them.
     users: UserRange,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct ManualSection {
+    /// Whether to allow spaces whose agent users start by hand.
     enabled: Enabled,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct EngineSection {
+    /// Whether to run spaces on this engine. If it does not respond, the server gets no spaces for
+    /// it.
     enabled: Enabled,
+    /// Write `unix:///PATH` or `http://HOST:PORT`; TLS is not supported.
     host: Option<String>,
 }
 

@@ -54,7 +54,8 @@ impl Names {
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct OutboundSettings {
-    /// Proxy for HTTP and HTTPS of this server and its spaces: HOST:PORT or USER@HOST:PORT [default: none]
+    /// Proxy for HTTP and HTTPS of this server and its spaces: HOST:PORT or USER@HOST:PORT
+    /// [default: none; HTTPS_PROXY for the server alone]
     #[arg(long = PROXY.flag, env = PROXY.variable, value_name = "URL", hide_env_values = true)]
     proxy: Option<String>,
     /// File with the password of the proxy's user

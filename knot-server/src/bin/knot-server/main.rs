@@ -19,6 +19,8 @@ mod restore;
 mod serve;
 mod set_up;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use std::{
     ffi::{OsString, c_long},

@@ -1,6 +1,6 @@
 //! Metrics, logs and traces, and the files that describe them.
 
-use std::{env, fs, sync::Arc};
+use std::{fs, sync::Arc};
 
 use axum::{Router, body::Bytes, routing::post};
 use knot_server::metrics::inventory;
@@ -20,14 +20,8 @@ fn metric_names(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn the_book_the_alerts_and_the_dashboard_name_the_real_metrics() {
-    let (inventory, page) = (inventory(), format!("{DOCS}/src/metrics.md"));
-    let text =
-        format!("# Metrics\n\nEach server [serves](monitoring.md#metrics) these.\n\n{inventory}");
-    if env::var_os("KNOT_UPDATE_METRICS").is_some() {
-        fs::write(&page, &text).unwrap();
-    }
-    assert!(fs::read_to_string(page).unwrap() == text, "run with KNOT_UPDATE_METRICS=1");
+fn the_alerts_and_the_dashboard_name_the_real_metrics() {
+    let inventory = inventory();
     for file in ["alerts.yml", "dashboard.json"] {
         for name in metric_names(&fs::read_to_string(format!("{DOCS}/examples/{file}")).unwrap()) {
             assert!(inventory.contains(&format!("`{name}`")), "{file} uses {name}");

@@ -22,10 +22,14 @@ use super::{Config, Error, FILE, values};
 const MAX_QUOTED_LEN: usize = 400;
 
 /// Content of the configuration file. All keys are optional.
+///
+/// `docs/src/config.md` is generated from the help of a key's flag, followed by its comment here.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct File {
+    /// It is unique in the cluster, and has 1 to 63 letters, digits, dots, dashes or underscores.
     pub(super) name: Option<String>,
+    /// Agents prefer to connect to servers in different zones.
     pub(super) zone: Option<String>,
     pub(super) store: Option<String>,
     pub(super) http: Http,
@@ -42,13 +46,18 @@ pub(super) struct File {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Http {
+    /// It has the web interface and the API.
     #[serde(deserialize_with = "values::http")]
     pub(super) listen: Option<SocketAddr>,
+    /// If it is `https://`, browsers send cookies over HTTPS only.
     pub(super) url: Option<String>,
     #[serde(deserialize_with = "setting::boolean")]
     pub(super) allow_plain: Option<bool>,
+    /// List all proxies between clients and the server, or all users of a proxy share the limits of
+    /// its address. List no networks of users or spaces: a client there can claim any address.
     #[serde(deserialize_with = "setting::list")]
     pub(super) trusted_proxies: Option<Vec<String>>,
+    /// It applies to `http.listen` and `ports.listen`.
     pub(super) certificate: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
     #[serde(deserialize_with = "values::seconds")]
@@ -58,47 +67,67 @@ pub(super) struct Http {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Quic {
+    /// `[::]` serves IPv4 and IPv6.
     #[serde(deserialize_with = "values::quic")]
     pub(super) listen: Option<SocketAddr>,
+    /// `--host` of `init` and `join` fills it in. The default often fails, because Debian maps the
+    /// host name to a loopback address. Prefer a name that resolves to the same address everywhere:
+    /// then the address can change.
     pub(super) advertise: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Ssh {
+    /// Whether to run an SSH gateway.
     #[serde(deserialize_with = "setting::boolean")]
     pub(super) enabled: Option<bool>,
+    /// If it is in use, the server starts anyway, and retries until it is free.
     #[serde(deserialize_with = "values::ssh")]
     pub(super) listen: Option<SocketAddr>,
+    /// `knot server ls` and `knot ssh-config` print it.
     pub(super) advertise: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Ports {
+    /// `dev` uses `localhost`.
     pub(super) domain: Option<String>,
+    /// Plain HTTP beyond loopback needs `http.allow_plain`.
     #[serde(deserialize_with = "values::ports")]
     pub(super) listen: Option<SocketAddr>,
+    /// Its host or port must differ from that of `http.url`.
     pub(super) url: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Activity {
+    /// Syslog server that receives this server's entries of the activity log: `HOST:PORT`, over
+    /// TCP.
     pub(super) syslog: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Spaces {
+    /// Time limit for a container to start, including the download of its image.
     #[serde(deserialize_with = "values::seconds")]
     pub(super) start_deadline_seconds: Option<u64>,
+    /// Time between SIGTERM and SIGKILL for the processes of a space that stops. It applies from a
+    /// space's next start.
     #[serde(deserialize_with = "values::seconds")]
     pub(super) stop_grace_seconds: Option<u64>,
+    /// How long to keep the volumes of a deleted space.
     #[serde(deserialize_with = "values::hours")]
     pub(super) volume_retention_hours: Option<u64>,
+    /// Whether to stop the spaces when the server stops. They start again with the server if they
+    /// are meant to run.
     #[serde(deserialize_with = "setting::boolean")]
     pub(super) stop_on_exit: Option<bool>,
+    /// Memory that this server offers to spaces. It guides placement, and is not a limit. [default:
+    /// that of the machine]
     #[serde(deserialize_with = "values::gib")]
     pub(super) memory_gib: Option<u64>,
 }
@@ -106,6 +135,7 @@ pub(super) struct Spaces {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Metrics {
+    /// If it is in use, the server runs without metrics.
     #[serde(deserialize_with = "values::metrics")]
     pub(super) listen: Option<SocketAddr>,
 }

@@ -2,14 +2,14 @@
 
 use knot_api::routes::{Method, PREFIX, Route};
 use knot_server_http::http::list;
-use knot_server_state::auth::cookies::SESSION_COOKIE;
+use knot_server_state::{auth::cookies::SESSION_COOKIE, problem::all_codes};
 use knot_server_views::spaces::diagnostics::LogKind;
 use utoipa::{
     Modify, OpenApi,
     openapi::{
         ContentBuilder, HttpMethod, Ref, RefOr, Required, Response, ResponseBuilder,
         path::{Operation, Parameter, ParameterBuilder, ParameterIn},
-        schema::{KnownFormat, ObjectBuilder, SchemaFormat, Type},
+        schema::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type},
         security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme},
     },
 };
@@ -61,7 +61,24 @@ pub(super) fn of(endpoints: &[Endpoint]) -> utoipa::openapi::OpenApi {
     }
     openapi.components.get_or_insert_default().schemas.extend(schemas);
     knot_api::compat::describe(&mut openapi);
+    list_codes(&mut openapi);
     openapi
+}
+
+/// Adds the codes to the field `code` of problems. They are not an `enum`, because generated clients
+/// would then reject the codes of later releases.
+fn list_codes(openapi: &mut utoipa::openapi::OpenApi) {
+    let schemas = &mut openapi.components.get_or_insert_default().schemas;
+    if let Some(RefOr::T(Schema::Object(problem))) = schemas.get_mut("Problem")
+        && let Some(RefOr::T(Schema::Object(field))) = problem.properties.get_mut("code")
+    {
+        let codes = all_codes().into_iter().map(|code| {
+            let status = code.status.as_u16();
+            serde_json::json!({ "value": code.name, "status": status, "description": code.meaning })
+        });
+        let codes: serde_json::Value = codes.collect();
+        field.extensions = Some([("x-extensible-enum", codes)].into_iter().collect());
+    }
 }
 
 fn operation(endpoint: &Endpoint) -> Operation {

@@ -25,7 +25,7 @@ use knot_core::{
 use knot_server_state::{
     access::Caller,
     app::{App, causality},
-    problem::{Code, Problem},
+    problem::{CHANGED_MEANWHILE, Code, Problem},
 };
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
@@ -95,12 +95,12 @@ async fn edit(
 
 /// Returns the response to an edit of an older version.
 fn edited() -> Response {
-    let status = StatusCode::PRECONDITION_FAILED;
+    let status = CHANGED_MEANWHILE.status;
     let problem = knot_api::Problem {
         kind: "about:blank".to_owned(),
         title: "Changed in the meantime".to_owned(),
         status: status.as_u16(),
-        code: "changed_meanwhile".to_owned(),
+        code: CHANGED_MEANWHILE.name.to_owned(),
         detail:
             "it was changed or deleted after you read it, or the ETag is that of another resource, so \
              nothing was saved: read it again, and repeat your change"

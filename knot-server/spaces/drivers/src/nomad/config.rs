@@ -22,17 +22,29 @@ const CLAIM_RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Section {
     address: Option<String>,
+    /// File with the Nomad ACL token. `--nomad-token` takes the token itself.
     token_file: Option<PathBuf>,
+    /// PEM file with the authorities that sign Nomad's certificate. [default: those of the machine]
     ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate, for mutual TLS.
     cert_file: Option<PathBuf>,
+    /// PEM file with the key of the client certificate.
     key_file: Option<PathBuf>,
+    /// The name in Nomad's certificate, such as `server.global.nomad`. [default: the host of
+    /// `nomad.address`]
     server_name: Option<String>,
+    /// Nomad region. [default: that of the server at `nomad.address`]
     region: Option<String>,
+    /// Datacenters for jobs that knot builds from a template's fields.
     #[serde(deserialize_with = "setting::list")]
     datacenters: Option<Vec<String>>,
+    /// Namespace of jobs and volumes.
     namespace: Option<String>,
+    /// Whether to give each user a namespace instead: `knot-` and the user's id. knot creates it if
+    /// it does not exist.
     #[serde(deserialize_with = "setting::boolean")]
     namespace_per_user: Option<bool>,
+    /// URL of this server from which Nomad's nodes download the agent. [default: `http.url`]
     agent_url: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     csi: BTreeMap<String, csi::Section>,

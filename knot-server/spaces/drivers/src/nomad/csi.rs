@@ -32,13 +32,17 @@ pub struct Csi {
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Section {
+    /// File with the plugin's secrets, as lines of `NAME=VALUE`.
     secrets_file: Option<PathBuf>,
     /// Refused later, because the error for an unknown key would quote its line.
     #[serde(skip_serializing)]
     secrets: Option<IgnoredAny>,
+    /// File system of new volumes. [default: the plugin's choice]
     fs_type: Option<String>,
+    /// List of options for mounting.
     #[serde(deserialize_with = "setting::list")]
     mount_flags: Option<Vec<String>>,
+    /// Table of parameters for new volumes of this CSI plugin.
     parameters: BTreeMap<String, Parameter>,
 }
 

@@ -35,7 +35,8 @@ pub(crate) struct Form {
     pub(super) icon: Option<String>,
     /// The platform that runs the spaces.
     pub(super) platform: String,
-    /// The container image; the default tag is `latest`. Not for `local` and `manual`. Supports expressions.
+    /// The container image; the default tag is `latest`. Any image works, even an empty one.
+    /// Required, except on `local` and `manual`, which run none, and on `nomad` with a `job`. Supports expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) image: Option<String>,
     /// Credentials for the image registry.
@@ -50,11 +51,13 @@ pub(crate) struct Form {
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) entrypoint: bool,
     /// A program that the agent starts once, in addition to users' sessions: a list, or a command line. `sh`
-    /// runs one that has `&&`, `$NAME` or other syntax of a shell. Supports expressions.
+    /// runs one that has `&&`, `$NAME` or other syntax of a shell. The space keeps running when it ends. Supports
+    /// expressions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<CommandForm>)]
     pub(super) command: Option<Command>,
-    /// Environment variables of sessions and of the command, by name. Values support expressions.
+    /// Environment variables of sessions and of the command, by name. Names must not begin with `KNOT_`. Values
+    /// support expressions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, TextForm>)]
     #[serde(deserialize_with = "lists::environment")]
@@ -88,7 +91,8 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) network: Option<String>,
     /// The hosts that spaces may connect to: `any`, the default, `none`, or a list such as
-    /// `[git.example, "*.packages.example:443", 10.1.0.0/16]`. Only for `docker`, `podman` and `local`.
+    /// `[git.example, "*.packages.example:443", 10.1.0.0/16]`. Only for `docker`, `podman` and `local`, and not together
+    /// with `network`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "lists::required_list", serialize_with = "lists::list_or_none")]
     #[schema(value_type = Option<OutgoingForm>)]
@@ -110,7 +114,8 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<f64>)]
     pub(super) cpus: Option<Cpus>,
-    /// The maximum number of processes and threads; 4,096 by default.
+    /// The maximum number of processes and threads; 4,096 by default. On `local`, it is the only limit that applies,
+    /// and only if the server is root.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 64, maximum = 16384)]
     pub(super) max_processes: Option<u64>,
@@ -198,7 +203,8 @@ pub(crate) struct Form {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) max_postponement: Option<Duration>,
-    /// The longest time to live of a new space, and the default: 2h, 7d. Then the space is deleted.
+    /// The longest time to live of a new space, and the default: 2h, 7d. Then the space is deleted. Without it, spaces
+    /// have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) max_ttl: Option<Duration>,
@@ -224,7 +230,8 @@ pub(crate) struct Form {
     /// Whether to refuse new spaces. Existing spaces are not affected.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) retired: bool,
-    /// Instructions for users, in Markdown, which the template's page shows. At most 64 KiB.
+    /// Instructions for users, in Markdown, which the template's page shows. At most 64 KiB. The page shows HTML as
+    /// text, and images as links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) readme: Option<String>,
 }
@@ -354,7 +361,7 @@ pub(crate) struct Backup {
     /// Whether spaces are backed up; true by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) enabled: Option<bool>,
-    /// Whether another server keeps a copy of the files while the cluster has no store; true by default.
+    /// Whether another server keeps backups while the cluster has no backup store; true by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keepers: Option<bool>,
     /// The time between two backups of a running space. By default 20s while files change, or 1d with `before` or `after`.
