@@ -2,6 +2,7 @@
 //! interfaces. The command lines are compared in `src/bin/knot-server/compat/tests.rs`.
 
 mod description;
+mod manual;
 mod old_clients;
 mod schemas;
 mod settings;

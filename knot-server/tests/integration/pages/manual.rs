@@ -1,9 +1,21 @@
 //! What the README and the manual promise their readers.
 
-use std::{fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The most words that all pages may have, and that the guides for users may have.
+const MAX_WORDS: usize = 80_000;
+const MAX_WORDS_OF_GUIDES: usize = 17_000;
+
+fn path(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)
+}
 
 fn read(file: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).expect(file)
+    fs::read_to_string(path(file)).expect(file)
 }
 
 /// A doctest of knot-core compiles the program in that crate's README.
@@ -16,13 +28,45 @@ fn the_readme_shows_the_library_in_fifteen_lines_that_a_doctest_compiles() {
     assert!(programs[0].lines().skip(1).filter(|line| !line.is_empty()).count() <= 15);
 }
 
+/// Returns the number of words in each Markdown file below a directory, whose name is empty or ends with
+/// a slash. Links, generated pages and the data of tests do not count.
+fn written_pages(directory: &str) -> BTreeMap<String, usize> {
+    let mut pages = BTreeMap::new();
+    for entry in fs::read_dir(path(directory)).unwrap().map(Result::unwrap) {
+        let (name, kind) = (entry.file_name().into_string().unwrap(), entry.file_type().unwrap());
+        let file = format!("{directory}{name}");
+        let is_hidden = name.starts_with('.') && name != ".ci";
+        if kind.is_dir() && !is_hidden && !["target", "tests", "node_modules"].contains(&&*name) {
+            pages.extend(written_pages(&format!("{file}/")));
+        } else if kind.is_file() && name.ends_with(".md") {
+            let text = read(&file);
+            if !text.lines().next().unwrap_or_default().to_lowercase().contains("generated") {
+                pages.insert(file, text.split_whitespace().count());
+            }
+        }
+    }
+    pages
+}
+
 #[test]
-fn the_first_part_of_the_manual_has_fewer_than_10_000_words() {
-    let summary = read("docs/src/SUMMARY.md");
-    let first = summary.split("\n# ").nth(1).unwrap();
-    assert!(first.starts_with("Read this first"), "{first}");
-    let pages = first.lines().filter_map(|line| line.split_once("](")?.1.strip_suffix(')'));
-    let words: usize =
-        pages.map(|page| read(&format!("docs/src/{page}")).split_whitespace().count()).sum();
-    assert!((1..10_000).contains(&words), "{words} words: move details to a later part");
+fn each_page_stays_within_its_budget() {
+    let (list, mut pages) = (read("docs/budgets.txt"), written_pages(""));
+    let (mut all, mut guides, mut faults) = (0, 0, Vec::new());
+    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let words = Vec::from_iter(line.split_whitespace());
+        let (page, budget) = (words[0], words[1].parse::<usize>().unwrap());
+        all += budget;
+        guides += if words.get(2) == Some(&"guide") { budget } else { 0 };
+        match pages.remove(page) {
+            None => faults.push(format!("{page} is not a written page: remove its budget")),
+            Some(count) if count > budget => faults.push(format!(
+                "{page} has {count} words, and a budget of {budget}: move special cases into the code"
+            )),
+            Some(_) => {}
+        }
+    }
+    faults.extend(pages.keys().map(|page| format!("{page} has no budget")));
+    assert!(faults.is_empty(), "see docs/budgets.txt:\n{}", faults.join("\n"));
+    assert!(all <= MAX_WORDS, "the budgets add up to {all} words");
+    assert!((1..=MAX_WORDS_OF_GUIDES).contains(&guides), "those of the guides add up to {guides}");
 }
