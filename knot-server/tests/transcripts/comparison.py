@@ -13,7 +13,7 @@ RANDOM = re.compile(r"[\w-]{40,}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|spa
 NUMBERED = re.compile(r"<id \d+>")
 TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 # These fields are matched against the end of a path. They must exist, with any value.
-SENTENCES = ("title", "detail", "message", "next", "warning")
+SENTENCES = ("title", "detail", "message", "next", "warning", "files.reason")
 OF_THE_BUILD = ("version", "commit", "status.features")
 OF_THE_MACHINE = ("vitals", "findings", "status.memory", "local_isolation", "room")
 OF_THE_MOMENT = ("last_backup", "added")

@@ -97,7 +97,9 @@ class Player:
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         shell = ["bash", "-c", command]
-        done = subprocess.run(shell, env=self.variables, input="", capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        done = subprocess.run(
+            shell, env=self.variables, input="", capture_output=True, text=True, timeout=TIMEOUT, check=False
+        )
         self.output = done.stdout
         return done
 
@@ -148,11 +150,10 @@ class Player:
             requests.flush()
             mcp = subprocess.Popen(command, env=self.variables, stdin=read, stdout=pipe, stderr=subprocess.DEVNULL)
             os.close(read)
-            reply: Result | None = next((one for one in map(json.loads, mcp.stdout or []) if one.get("id") == 2), None)
+            reply: Result = next((one for one in map(json.loads, mcp.stdout or []) if one.get("id") == 2), {})
         mcp.communicate()
-        if reply is None:
-            return {"exit": mcp.returncode}
-        if "error" in reply:
-            return {"error": reply["error"]}
+        result: Result = {"exit": mcp.returncode}
+        if "result" not in reply:
+            return result | ({"error": reply["error"]} if reply else {})
         self.output = reply["result"]["content"][0]["text"]
-        return {"isError": reply["result"].get("isError", False)} | parsed("content", self.output)
+        return result | {"isError": reply["result"].get("isError", False)} | parsed("content", self.output)
