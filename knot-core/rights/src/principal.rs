@@ -10,6 +10,8 @@ use knot_core::{
 };
 use uuid::Uuid;
 
+use crate::{rights, roles::Permission};
+
 /// The party that controls the programs in a space. It decides about networks, forwards, origins, names and caches.
 /// The owner decides about rights and limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +71,7 @@ impl Standing {
         let has_ended = token.user != space.owner()
             || !user.disabled.is_empty()
             || user.basis() != token.basis
+            || !rights(replica, &user).0.contains(Permission::OwnSpaces)
             || token.expires.is_some_and(|at| replica.has_passed(at, Duration::ZERO));
         Some(if has_ended {
             Self::Ended

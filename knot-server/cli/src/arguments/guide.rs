@@ -116,6 +116,7 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("knot new", "knot create"),
     ("knot space new", "knot create"),
     ("knot clone", "knot create"),
+    ("knot user add", "knot user create"),
     ("knot ps", "knot ls"),
     ("knot status", "knot ls"),
     ("knot space status", "knot space show"),

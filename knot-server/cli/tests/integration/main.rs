@@ -148,7 +148,7 @@ fn each_error_has_its_exit_code_and_one_line() {
         (vec!["space", "show", "gateway"], 6, "cannot reach the server"),
         (vec!["space", "show", "moved"], 1, "use the address of"),
         (vec!["space", "show", ".."], 2, "invalid name"),
-        (vec!["space", "create", "dev"], 2, "--template <NAME>"),
+        (vec!["space", "create", "dev"], 2, "--repo URL or --template NAME"),
         (vec!["space", "start", "dev", "--timeout", "soon"], 2, "expected a duration"),
     ] {
         let (status, output, errors) = run(knot(&server, &arguments));

@@ -425,7 +425,7 @@ async fn the_expiry_of_a_token_and_a_take_over_kill_its_commands() {
 
 #[tokio::test]
 async fn every_end_of_an_account_kills_the_commands_of_its_tokens() {
-    for end in ["disable", "reset", "delete"] {
+    for end in ["disable", "reset", "delete", "demote"] {
         let (server, root, ..) = server_with_confined_space().await;
         let cleo = server.create_user("cleo").await;
         let wanted = json!({"name": "bot", "confined": {"templates": ["box"]}});
@@ -436,6 +436,7 @@ async fn every_end_of_an_account_kills_the_commands_of_its_tokens() {
         let home = tokio::spawn(lapsed::follow(server.app.clone()));
         let ended = match end {
             "delete" => root.delete("/users/cleo?spaces_to=root").await,
+            "demote" => root.patch("/users/cleo", json!({"roles": ["auditor"]})).await,
             _ => root.post(&format!("/users/cleo/{end}"), json!({})).await,
         };
         assert!(ended.status.is_success(), "{end}: {}", ended.text);

@@ -78,7 +78,8 @@ async fn a_token_gets_no_name_that_its_owner_has_used_but_keeps_its_own() {
     anna.patch("/spaces/web", json!({"name": "intranet"})).await.ok();
     root.create_space("shared", "sandbox").await;
     root.post("/spaces/shared/shares", json!({"user": "anna"})).await.ok();
-    for name in ["web", "intranet", "shared"] {
+    root.patch("/spaces/shared", json!({"name": "team"})).await.ok();
+    for name in ["web", "intranet", "shared", "team"] {
         let refused = bot.post("/spaces", json!({"name": name, "template": "sandbox"})).await;
         let expected =
             format!("the name {name} is not available to your token: choose another name");

@@ -59,6 +59,7 @@ fn reserved(app: &App, caller: &Caller) -> BTreeSet<String> {
     for space in spaces.iter().filter(|space| matches!(Principal::of(space), Principal::User(_))) {
         if space.owner() == user || space.is_shared_with(user) {
             names.extend(space.alt_names.keys().chain([&space.name]).cloned());
+            names.extend(former_names::under(space, space.owner()).map(str::to_owned));
         }
         names.extend(former_names::under(space, user).map(str::to_owned));
     }

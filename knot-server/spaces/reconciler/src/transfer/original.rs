@@ -10,7 +10,7 @@ use knot_core::{
     agent::files::Stamp,
     id::Id,
     model::{Space, SpaceStatus, Stage, Tree},
-    replica::{Doc, EditError},
+    replica::{Changed, Doc, EditError},
 };
 use knot_rights::principal::reaches;
 use tokio::time::{Instant, sleep, timeout};
@@ -62,6 +62,8 @@ async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Fa
     loop {
         let original = check_original(transfer.context, space)?;
         let copied = tokio::select! {
+            biased;
+            refusal = right_ended(transfer.context, space, original) => return Err(refusal),
             copied = copy(transfer, original) => copied,
             // The helper that reads the files reports to the original.
             never = setbacks::relay(&transfer.context.replica, original, transfer.space) => match never {},
@@ -85,13 +87,29 @@ fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure
     let refuse = |why: &str| Err(Failure(format!("the original {why}")));
     match space.original.and_then(|id| context.replica.get(id)) {
         None => refuse("no longer exists"),
-        Some(original) if !reaches(space, &original) => refuse(match space.confined_to {
-            Some(_) => "no longer belongs to the same confined token",
-            None => "has another owner",
-        }),
+        Some(original) if !reaches(space, &original) => Err(lost_right(space)),
         Some(original) if original.placement.server != context.me => refuse("is on another server"),
         Some(original) => Ok(original.id()),
     }
+}
+
+/// Returns as soon as the original is taken over or given away. What is written from then on is not for the copy.
+async fn right_ended(context: &Context, space: &Space, original: Id<Space>) -> Failure {
+    let mut changes = context.replica.watch_where(
+        move |changed| matches!(changed, Changed::Document(doc) if doc.uuid == original.uuid()),
+    );
+    while context.replica.get(original).is_none_or(|original| reaches(space, &original)) {
+        changes.next().await;
+    }
+    lost_right(space)
+}
+
+fn lost_right(space: &Space) -> Failure {
+    let why = match space.confined_to {
+        Some(_) => "the original no longer belongs to the same confined token",
+        None => "the original has another owner",
+    };
+    Failure(why.to_owned())
 }
 
 async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteError> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use knot_core::{
     id::Id,
-    model::{Space, Token, User},
+    model::{Group, Role, Space, Token, User},
     schema::Entity as _,
 };
 use knot_reconciler::indexes::Among;
@@ -23,7 +23,7 @@ const MAX_ATTEMPTS: u32 = 20;
 /// Checks the spaces of this server for as long as the future is polled.
 pub async fn follow(app: App) {
     let mut attempts = BTreeMap::<Id<Space>, u32>::new();
-    let mut changes = app.replica.watch(&[User::KIND, Token::KIND]);
+    let mut changes = app.replica.watch(&[User::KIND, Token::KIND, Group::KIND, Role::KIND]);
     let mut next_round = Instant::now();
     loop {
         timeout_at(next_round, changes.next()).await.ok();
