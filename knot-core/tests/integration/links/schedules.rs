@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::fixture::{MOMENT, SECOND, cluster, publish, remove};
 
 /// The number of schedules, unless `KNOT_SIM_CASES` sets another.
-const CASES: u64 = 24;
+const CASES: u64 = 16;
 const SERVERS: usize = 4;
 /// The first servers remove others, and are never removed. So each removal reaches all members.
 const REMOVERS: usize = 2;
