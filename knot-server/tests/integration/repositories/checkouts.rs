@@ -76,7 +76,9 @@ fn a_local_space_clones_and_pushes_over_ssh_with_a_key_that_it_never_sees() {
     let space = scene.create_with(&format!("--repo {}", scene.forge.ssh_url(APP)));
     scene.wait_until_running(&space);
     push(&scene, &space, "first");
-    assert_eq!(scene.shell(&space, "grep -rls 'PRIVATE KEY' ~ /tmp || true").trim(), "");
+    // The agent's program has these words, because it looks for keys in dotfiles.
+    let search = "grep -rls --exclude='knot-agent-*' 'PRIVATE KEY' ~ /tmp || true";
+    assert_eq!(scene.shell(&space, search).trim(), "");
     assert!(scene.forge.requests("").is_empty());
 
     scene.knot("secret delete key");

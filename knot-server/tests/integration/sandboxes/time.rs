@@ -46,6 +46,17 @@ async fn wait_for(client: &Client, name: &str, field: &str, value: &str) -> Valu
     has_value.await.unwrap()
 }
 
+/// Waits until a client's server has learned that another one is back.
+async fn wait_until_reachable(client: &Client, name: &str) {
+    let is_reachable = until(async || {
+        let all = client.get("/servers").await.json();
+        let mut servers = all["servers"].as_array().into_iter().flatten();
+        let is_live = servers.any(|server| server["name"] == name && server["state"] == "live");
+        is_live.then_some(()).ok_or(format!("{name} is unreachable: {all}"))
+    });
+    is_reachable.await.unwrap();
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn extend_against_expiry() {
@@ -87,6 +98,7 @@ async fn clock_jump() {
                 .ok();
         }
         // The home would have deleted the others before this one.
+        wait_until_reachable(&beta, "alpha").await;
         create(&beta, "brief", Some(1)).await;
         wait_for(&beta, "brief", "code", "not_found").await;
         assert_eq!(beta.get("/spaces/running").await.ok()["observed"], "running");
