@@ -350,7 +350,8 @@ fn failed(path: &RemotePath, response: Response) -> Error {
         Code::BAD_MESSAGE => "the name is too long or invalid".to_owned(),
         // OpenSSH has only this word for all other errors.
         Code::FAILURE if shown(&message) == "Failure" => {
-            "the SFTP server gives no reason; check whether the disk is full or read-only"
+            "the SFTP server gives no reason; check whether the directory is read-only, or the \
+             disk is full"
                 .to_owned()
         }
         _ => shown(&message),

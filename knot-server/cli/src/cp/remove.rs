@@ -37,7 +37,10 @@ pub(crate) struct Rm {
 /// Deletes an entry. It follows no link, and stops at the first failure.
 pub(crate) async fn run(context: &Context, Rm { path, recursive }: Rm) -> Result<(), Failure> {
     let CopyPath::Remote { space, path } = CopyPath::parse(&path) else {
-        return Err(Failure::usage("the path is local: write it as SPACE:PATH"));
+        return Err(Failure::usage(
+            "the path names no space: write SPACE:PATH to delete a file, or use `knot space delete` \
+             to delete a space",
+        ));
     };
     let mut path = path.bytes();
     while path.ends_with(b"/") {

@@ -301,8 +301,8 @@ pub(super) fn space_not_found(login: &str) -> String {
     let name = login.split_once('+').map_or(login, |(_, name)| name);
     let name: String = name.chars().filter(|c| !c.is_control()).take(80).collect();
     format!(
-        "there is no space `{name}` that you can use: connect with `ssh SPACE@…`; `knot space ls` \
-         lists your spaces"
+        "there is no space `{name}` that you can use: `knot space ls` lists your spaces; \
+         connect with `ssh SPACE.knot` or `ssh SPACE@SERVER`"
     )
 }
 

@@ -95,14 +95,17 @@ async fn open(
     }
 }
 
-/// Opens a nested connection to this gateway if `host` names a space that the user may use.
+/// Opens a nested connection to this gateway if `host` can only mean a space, or names one that the user may use.
+/// For an unknown space, the nested connection explains the problem.
 fn jump(connection: &Arc<Connection>, host: &str) -> Option<(AgentReader, AgentWriter)> {
     let login = connection.login.get()?;
     if connection.peer.depth >= MAX_JUMPS {
         return None;
     }
     let name = host.strip_suffix(".knot").unwrap_or(host);
-    login::find_space(&connection.app, &login.caller, name).ok()?;
+    if name == host && login.space.is_ok() {
+        login::find_space(&connection.app, &login.caller, name).ok()?;
+    }
     connection.has_jumps.store(true, Relaxed);
     let (ours, theirs) = tokio::io::duplex(BUFFER_SIZE);
     let peer = Peer {

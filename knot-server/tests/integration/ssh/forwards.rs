@@ -190,8 +190,14 @@ fn a_space_can_be_reached_through_a_jump_host() {
         client.ssh(&["-J", "dev@gate", "admin+other.knot", "echo $KNOT_SPACE; exit 4"]);
     let output = command_as_admin.output().unwrap();
     assert_eq!((output.status.code(), &*output.stdout), (Some(4), &b"other\n"[..]));
-    let unknown = client.ssh(&["-J", "gate", "nowhere", "true"]).output().unwrap();
-    assert_eq!(unknown.status.code(), Some(255));
+    for (gate, host) in
+        [("gate", "nowhere"), ("gate", "nowhere.knot"), ("dev@gate", "nowhere.knot")]
+    {
+        let unknown = client.ssh(&["-J", gate, host, "true"]).output().unwrap();
+        let message = String::from_utf8_lossy(&unknown.stderr);
+        assert_eq!(unknown.status.code(), Some(255));
+        assert!(message.contains("there is no space `nowhere`"), "{gate} {host}: {message}");
+    }
 }
 
 /// Sends a signal to all processes of a space, including its agent.

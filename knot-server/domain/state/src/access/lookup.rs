@@ -78,7 +78,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// Returns the space that a name or id refers to. The caller's own spaces come first, then
-    /// others that the caller may see.
+    /// others that the caller may see. `USER+NAME` selects among the spaces of one owner, as in SSH.
     pub fn find(
         &self,
         caller: &Caller,
@@ -89,13 +89,20 @@ impl<'a> Lookup<'a> {
             Ok(id) => id,
             Err(_) => {
                 let replica = &self.app.replica;
+                let (owner, name) = match key.split_once('+') {
+                    Some((owner, name)) => (Some(users::find(replica, owner)), name),
+                    None => (None, key),
+                };
                 // The other spaces of its owner do not exist for a confined token, not even in an error.
-                let own = (!caller.is_confined())
-                    .then(|| spaces::find(replica, caller.user, key, purpose));
+                let own = (owner.is_none() && !caller.is_confined())
+                    .then(|| spaces::find(replica, caller.user, name, purpose));
                 let found = match own {
                     None | Some(Err(LookupError::NotFound(_))) => {
-                        let may_see = |space: &model::Space| permissions::may_see(caller, space);
-                        spaces::find_among(replica, key, purpose, may_see)
+                        spaces::find_among(replica, name, purpose, |space| {
+                            let owns = |user: &Doc<User>| user.id() == space.owner();
+                            owner.as_ref().is_none_or(|user| user.as_ref().is_some_and(owns))
+                                && permissions::may_see(caller, space)
+                        })
                     }
                     Some(found) => found,
                 };
@@ -104,7 +111,7 @@ impl<'a> Lookup<'a> {
                     error => lookup_problem("space", &error),
                 })?;
                 if purpose == Purpose::Writing {
-                    spaces::rule_out_nameless(replica, key, id)?;
+                    spaces::rule_out_nameless(replica, name, id)?;
                 }
                 id
             }
