@@ -28,7 +28,7 @@ use crate::{
 
 crate::entity! {
     /// A user account.
-    pub struct User("user", 11) {
+    pub struct User("user", 12) {
         /// The name for signing in.
         name: Field<String>,
         /// The identity provider that the account belongs to; `None` if admins manage it.

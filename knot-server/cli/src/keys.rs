@@ -51,7 +51,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::Add { file, scopes, days, expires } => {
             let restriction = KeyRestriction { scopes, days, expires };
-            let request = |key| AddKey { key, restriction: restriction.clone() };
+            let request =
+                |key| AddKey { key, restriction: restriction.clone(), ends_with_token: false };
             add_all(context, &file, &routes::ADD_KEY.at([]), "key", request).await
         }
         Command::Ls => list(context).await,

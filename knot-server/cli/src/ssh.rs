@@ -8,7 +8,7 @@ use std::{
 };
 
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
-use knot_api::{AddKey, Gateways, KeyRestriction, MAX_COPIES, Space, SshKeys, User, routes};
+use knot_api::{AddKey, Gateways, KeyRestriction, MAX_COPIES, Space, SshKeys, routes};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
@@ -23,7 +23,7 @@ use crate::{
     text::clean,
 };
 
-/// The directory, within that of the configuration, with a key for each account.
+/// The directory, within that of the configuration, with a key for each API token.
 const KEYS: &str = "ssh-keys";
 
 /// Replaces this process by `ssh`, so it returns only a failure. `words` follow the host's name.
@@ -58,15 +58,14 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
 /// Writes the host key to a file of its own, so that commands for several clusters can run at once.
 fn pin(directory: &ConfigDir, gateways: &Gateways) -> Result<PathBuf, Failure> {
     let line = ssh_config::known_hosts(&gateways.host_key);
-    let digest: String = Sha256::digest(&line).iter().take(8).map(|n| format!("{n:02x}")).collect();
-    let name = format!("ssh-host-{digest}");
+    let name = format!("ssh-host-{}", short_digest(&line));
     let file = directory.file(&name);
     directory.write(&name, &line).map_err(|error| cannot_use(&file, &error))?;
     Ok(file)
 }
 
-/// Returns the private key of this machine for the user's account, and adds it there if necessary. It
-/// gets the scopes and the expiry of the token.
+/// Returns this machine's private key for the API token, and adds it to the account if necessary. The key
+/// gets the scopes of the token, and ends with it.
 async fn own_key(
     context: &Context,
     client: &Client,
@@ -74,23 +73,25 @@ async fn own_key(
     gateways: usize,
 ) -> Result<PathBuf, Failure> {
     let known = client.get::<SshKeys>(&routes::LIST_KEYS.at([])).await?.value.keys;
-    let user = client.get::<User>(&routes::GET_ACCOUNT.at([])).await?.value.id;
-    let user = Uuid::parse_str(&user).map_err(|_| Failure::not_knot("the user has no valid id"))?;
-    let pair = directory.file(KEYS).join(user.to_string());
+    let pair = directory.file(KEYS).join(short_digest(client.token()));
     if !pair.exists() {
         generate(&pair)?;
     }
     let public = pair.join("key.pub");
     let key = fs::read_to_string(&public).map_err(|error| cannot_use(&public, &error))?;
     let own = fingerprint(&key);
-    if !known.iter().any(|key| Some(&key.fingerprint) == own.as_ref() && !key.expired) {
+    let added = known.iter().find(|key| Some(&key.fingerprint) == own.as_ref());
+    // A server that is not upgraded yet adds the key without its token.
+    if added.is_none_or(|key| key.token.is_none()) {
         // ssh may reach any of the gateways next.
         let copies = Copies::new(Some((gateways as u64).min(MAX_COPIES)));
-        let request = AddKey { key, restriction: KeyRestriction::default() };
+        let request = AddKey { key, restriction: KeyRestriction::default(), ends_with_token: true };
         let target = routes::ADD_KEY.at([]);
         context.client()?.with_copies(copies).execute(&target, Body::Json(&request)).await?;
+    }
+    if added.is_none() {
         let public = clean(&public.display().to_string());
-        eprintln!("knot: added the SSH key {public} to your account; see `knot key ls`");
+        eprintln!("knot: added the SSH key {public} to your account; it ends with your API token");
     }
     Ok(pair.join("key"))
 }
@@ -125,6 +126,11 @@ pub(crate) fn delete_keys(directory: &ConfigDir) -> Result<(), Failure> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot_use(&keys, &error)),
         _ => Ok(()),
     }
+}
+
+/// Returns a file name that stands for a text.
+fn short_digest(text: &str) -> String {
+    Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns the fingerprint of a public key, as `ssh-keygen -l` prints it.

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
-use super::Basis;
-use crate::{clock::Timestamp, schema::by_text};
+use super::{Basis, Token};
+use crate::{clock::Timestamp, id::Id, schema::by_text};
 
 /// The limits of an SSH key or a passkey. The default has none.
 ///
@@ -14,6 +14,8 @@ pub struct Restriction {
     pub scopes: Option<BTreeSet<String>>,
     /// When the key expires; `None` for never.
     pub expires: Option<Timestamp>,
+    /// The API token whose deletion ends the key too.
+    pub token: Option<Id<Token>>,
 }
 
 impl Restriction {
@@ -31,7 +33,8 @@ impl Restriction {
         };
         let scopes = take("scopes=").map(|list| list.split(',').map(str::to_owned).collect());
         let expires = take("expires=").map(str::parse).transpose().map_err(drop)?.map(Timestamp);
-        Ok((Self { scopes, expires }, text))
+        let token = take("token=").map(str::parse).transpose().map_err(drop)?;
+        Ok((Self { scopes, expires, token }, text))
     }
 }
 
@@ -40,7 +43,10 @@ impl fmt::Display for Restriction {
         if let Some(scopes) = &self.scopes {
             write!(f, "scopes={} ", Vec::from_iter(scopes.clone()).join(","))?;
         }
-        self.expires.map_or(Ok(()), |at| write!(f, "expires={} ", at.0))
+        if let Some(at) = self.expires {
+            write!(f, "expires={} ", at.0)?;
+        }
+        self.token.map_or(Ok(()), |token| write!(f, "token={token} "))
     }
 }
 
@@ -137,8 +143,11 @@ mod tests {
     fn keys_round_trip_with_their_restrictions() {
         let basis = Basis::of(&["a".to_owned()].into());
         for scopes in [None, Some(["account".to_owned(), "own-spaces".to_owned()].into())] {
-            for expires in [None, Some(Timestamp(1_800_000_000_000))] {
-                let restriction = Restriction { scopes: scopes.clone(), expires };
+            let (time, id) = (Timestamp(1_800_000_000_000), Id::from_uuid(uuid::Uuid::max()));
+            for (expires, token) in
+                [(None, None), (Some(time), None), (None, Some(id)), (Some(time), Some(id))]
+            {
+                let restriction = Restriction { scopes: scopes.clone(), expires, token };
                 let passkey = Passkey {
                     basis,
                     created: Timestamp(1_700_000_000_000),

@@ -248,7 +248,12 @@ impl Credential {
                 };
                 valid(expires.is_none_or(|at| now <= at.plus(LEEWAY)))?;
             }
-            Self::Key { .. } => valid(has_key)?,
+            Self::Key { .. } => {
+                valid(has_key)?;
+                if let Some(token) = self.restriction(&user).and_then(|key| key.token) {
+                    known(replica, token)?;
+                }
+            }
             Self::Certificate { authority, .. } => drop(known(replica, authority)?),
         }
         Ok(user)

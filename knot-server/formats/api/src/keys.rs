@@ -36,6 +36,9 @@ pub struct SshKey {
     /// Whether it has expired.
     #[serde(default)]
     pub expired: bool,
+    /// The id of the API token with which it ends, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
 }
 
 /// SSH keys.
@@ -53,6 +56,9 @@ pub struct AddKey {
     /// The scopes and the expiry.
     #[serde(flatten)]
     pub restriction: KeyRestriction,
+    /// Whether the key ends when the API token of this request expires or is deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_with_token: bool,
 }
 
 /// An SSH certificate authority to add.

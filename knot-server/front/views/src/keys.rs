@@ -17,6 +17,7 @@ pub fn show(key: &AuthorizedKey, restriction: &Restriction) -> SshKey {
         scopes: restriction::scopes(restriction),
         expires: restriction.expires.map(|at| at.to_string()),
         expired: restriction.has_expired(Timestamp::now()),
+        token: restriction.token.map(|token| token.to_string()),
     }
 }
 

@@ -1,10 +1,13 @@
 //! SSH keys of users, and certificate authorities.
 
-use knot_core::model::User;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use knot_core::{clock::Timestamp, model::User};
+use knot_server::auth::Credential;
 use reqwest::StatusCode;
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 
-use crate::api::fixture::{Cluster, Server, start_server};
+use crate::api::fixture::{Client, Cluster, Server, start_server};
 
 const KEY: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFG9GJA5ZIS1UXnJFjlmaDKRrRvJEEKjlpXYVSOeVw2x one@laptop";
@@ -99,4 +102,45 @@ async fn a_removed_key_stays_removed_despite_a_concurrent_relabel() {
         assert_eq!(lines(server), Vec::<String>::new());
         assert_eq!(client.get("/me/keys").await.ok()["keys"], json!([]));
     }
+}
+
+/// Returns whether [`KEY`] signs in the user `anna` on a server.
+fn signs_in(server: &Server) -> bool {
+    let user = server.replica.list::<User>().iter().find(|user| user.name == "anna").unwrap().id();
+    let key =
+        Sha256::digest(BASE64_STANDARD.decode(KEY.split(' ').nth(1).unwrap()).unwrap()).into();
+    Credential::Key { user, key }.check(&server.replica, Timestamp::now()).is_ok()
+}
+
+#[tokio::test]
+async fn a_key_ends_with_its_token_even_if_another_partition_deletes_that() {
+    let mut cluster = Cluster::start().await;
+    let anna = cluster.a.create_user("anna").await;
+    let wanted = json!({"name": "laptop", "scopes": ["all"], "days": 3});
+    let token = anna.post("/me/tokens", wanted).await.ok();
+    let [at_alpha, at_beta] = cluster.clients(&anna).await;
+    let laptop = Client { token: token["secret"].as_str().map(str::to_owned), ..at_beta };
+    cluster.partition().await;
+
+    at_alpha.delete(&format!("/me/tokens/{}", token["id"].as_str().unwrap())).await.ok();
+    let added = laptop.post("/me/keys", json!({"key": KEY, "ends_with_token": true})).await.ok();
+    assert_eq!((&added["token"], &added["expires"]), (&token["id"], &token["expires"]));
+    assert!(signs_in(&cluster.b));
+    cluster.heal().await;
+    assert!(!signs_in(&cluster.a) && !signs_in(&cluster.b));
+
+    // Without the request, a key outlives the token that has added it.
+    assert!(at_alpha.post("/me/keys", json!({"key": KEY})).await.ok()["token"].is_null());
+    assert!(signs_in(&cluster.a));
+}
+
+#[tokio::test]
+async fn a_key_cannot_end_with_a_session() {
+    let server = start_server().await;
+    let browser = server.sign_in_browser("root").await;
+    let wanted = json!({"key": KEY, "ends_with_token": true});
+    assert_eq!(
+        browser.post("/me/keys", wanted).await.problem("invalid_value")["field"],
+        "ends_with_token"
+    );
 }

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use crate::e2e::fixture::DevCluster;
-use crate::ssh::client::{have_ssh, stdout};
+use crate::ssh::client::{Piped, have_ssh, stdout};
 
 #[test]
 fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
@@ -32,6 +32,16 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
     let mistyped = knot(&["ssh", "dve"]);
     assert_eq!(mistyped.status.code(), Some(125));
     assert!(String::from_utf8_lossy(&mistyped.stderr).contains("did you mean `dev`?"));
+
+    // The key of another token ends with that token, also in an open connection.
+    let token = cluster.json(2, &["token", "create", "laptop", "--scope", "all"]);
+    let mut with_token = cluster.client(2);
+    with_token.env("HOME", &home).env("KNOT_TOKEN", token["secret"].as_str().unwrap());
+    with_token.env_remove("SSH_AUTH_SOCK").args(["ssh", "admin+dev", "echo up; exec cat"]);
+    let mut session = Piped::start(&mut with_token);
+    assert_eq!((session.line().as_str(), keys().len()), ("up", 2));
+    cluster.json(2, &["token", "delete", "laptop"]);
+    assert_eq!((session.line().as_str(), keys().len()), ("", 1));
 
     let own_keys = home.join(".config/knot/ssh-keys");
     assert!(own_keys.exists() && knot(&["logout"]).status.success() && !own_keys.exists());

@@ -3,8 +3,9 @@
 //!
 //! An authority can become every user. So only those who may do everything can change their list.
 
-use knot_api::KeyRestriction;
+use knot_api::AddKey;
 use knot_core::{
+    clock::Timestamp,
     id::Id,
     model::{Authority, Restriction, User, UserKey},
     replica::{Committed, Doc, Replica},
@@ -33,11 +34,13 @@ pub async fn add(
     caller: &Caller,
     line: String,
     fingerprint: String,
-    wanted: KeyRestriction,
+    wanted: &AddKey,
 ) -> Result<(Restriction, Committed<User>), Problem> {
     let _guard = app.names.lock().await;
     let user = own_account(app, caller)?;
-    if user.valid_keys().count() >= MAX_KEYS && user.key(&fingerprint).is_none() {
+    let ended = of_ended_tokens(&app.replica, &user);
+    let kept = user.valid_keys().count().saturating_sub(ended.len());
+    if kept >= MAX_KEYS && user.key(&fingerprint).is_none() {
         let detail = format!("you have reached the limit of {MAX_KEYS} keys: remove one first");
         return Err(Problem::new(Code::InvalidValue, detail));
     }
@@ -48,10 +51,15 @@ pub async fn add(
         ));
     }
     let strong = caller.credential.has_second_factor(&user);
-    let restriction = restriction::of_new_key(app, caller, &user, wanted, "add this SSH key")?;
+    let limits = wanted.restriction.clone();
+    let mut restriction = restriction::of_new_key(app, caller, &user, limits, "add this SSH key")?;
+    if wanted.ends_with_token {
+        restriction = restriction::until_token_ends(app, caller, restriction)?;
+    }
     let (added, basis) = ((fingerprint.clone(), restriction.clone()), user.basis());
     let edit = app.replica.edit(caller.user, caller.author(), move |user| {
         users::check_basis(user, basis)?;
+        user.retain_keys(User::keys, |fingerprint| !ended.contains(fingerprint));
         // A password alone must not widen a key that was added with a second factor.
         let unchanged = user.key(&fingerprint).filter(|key| key.restriction == restriction);
         let second_factor = strong || unchanged.is_some_and(|key| key.second_factor);
@@ -78,6 +86,32 @@ pub async fn remove(
     let committed: Committed<User> = edit.await?;
     tracing::info!(user = %user.id(), by = %caller.user, "SSH key removed");
     Ok(committed)
+}
+
+/// Removes the SSH keys of a user whose API tokens have ended. They sign nobody in, so this only tidies the list.
+pub(super) async fn remove_ended(app: &App, caller: &Caller, user: &Doc<User>) {
+    let ended = of_ended_tokens(&app.replica, user);
+    if ended.is_empty() {
+        return;
+    }
+    let edit = app.replica.edit::<User, _>(user.id(), caller.author(), move |user| {
+        user.retain_keys(User::keys, |fingerprint| !ended.contains(fingerprint));
+        Ok(())
+    });
+    if let Err(error) = edit.await {
+        tracing::warn!(user = %user.id(), %error, "cannot remove the SSH keys of a deleted token");
+    }
+}
+
+/// Returns the fingerprints of a user's keys whose API tokens are deleted or have expired.
+fn of_ended_tokens(replica: &Replica, user: &User) -> Vec<String> {
+    let has_ended = |key: &UserKey| {
+        key.restriction.token.is_some_and(|token| {
+            key.restriction.has_expired(Timestamp::now()) || replica.tombstone(token).is_some()
+        })
+    };
+    let ended = user.keys.keys().filter(|fingerprint| user.key(fingerprint).is_some_and(has_ended));
+    ended.cloned().collect()
 }
 
 /// Returns the users who have a key. There are several only after concurrent edits in two partitions.

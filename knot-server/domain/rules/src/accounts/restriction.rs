@@ -1,7 +1,7 @@
 //! Checks the scopes and the expiry of new API tokens, SSH keys and passkeys. No credential can create
 //! another one that may do more.
 //!
-//! An expired key stays in its user's list until the user removes it.
+//! An expired key stays in its user's list until the user removes it, unless it has ended with an API token.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,7 +14,10 @@ use knot_core::{
 use knot_server_state::{
     access::{Caller, Rights, permissions},
     app::App,
-    auth::roles::{ALL_SCOPES, Permission, Permissions},
+    auth::{
+        Credential,
+        roles::{ALL_SCOPES, Permission, Permissions},
+    },
     problem::{Code, Problem},
 };
 
@@ -48,7 +51,25 @@ pub(crate) fn of_new_key(
     Ok(Restriction {
         scopes,
         expires: after_days.into_iter().chain(at_time).chain(inherited).min(),
+        token: None,
     })
+}
+
+/// Returns a restriction that also ends with the caller's API token.
+pub(super) fn until_token_ends(
+    app: &App,
+    caller: &Caller,
+    restriction: Restriction,
+) -> Result<Restriction, Problem> {
+    let Credential::Token { token, .. } = caller.credential else {
+        let detail = "this request has no API token that the key could end with: send one";
+        return Err(Problem::new(Code::InvalidValue, detail).of_field("ends_with_token"));
+    };
+    let document = app.replica.get(token).ok_or_else(|| {
+        Problem::behind("this server has not received your API token yet: try again in a moment")
+    })?;
+    let expires = restriction.expires.into_iter().chain(document.expires).min();
+    Ok(Restriction { expires, token: Some(token), ..restriction })
 }
 
 /// Returns scopes as they are stored, in lower case.

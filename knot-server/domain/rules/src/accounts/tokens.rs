@@ -17,7 +17,7 @@ use knot_server_state::{
 };
 
 use super::{
-    confined_tokens,
+    confined_tokens, keys,
     restriction::{check_scopes, expiry, normal_scopes},
     sessions::Proven,
 };
@@ -114,7 +114,7 @@ pub fn valid(app: &App, user: &Doc<User>) -> Vec<Doc<Token>> {
     tokens
 }
 
-/// Deletes an API token of a user. Servers reject it as soon as they learn of it.
+/// Deletes an API token of a user. Servers reject it, and the SSH keys that end with it, as soon as they learn of it.
 pub async fn delete(
     app: &App,
     caller: &Caller,
@@ -126,6 +126,7 @@ pub async fn delete(
     let token = token.ok_or_else(|| Problem::not_found("API token", id))?;
     app.replica.delete(token.id(), caller.author()).await?;
     tracing::info!(token = %token.id(), user = %user.id(), by = %caller.user, "API token deleted");
+    Box::pin(keys::remove_ended(app, caller, user)).await;
     if token.confined {
         Box::pin(end_commands(app, caller, &token)).await?;
     }

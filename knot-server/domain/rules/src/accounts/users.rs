@@ -219,7 +219,9 @@ impl Reset {
         }
         edit.retain_keys(User::passwords, |basis| *basis == after);
         let kept = edit.keys.clone().into_iter().filter(|(_, key)| key.basis == before);
-        for (fingerprint, key) in kept.filter(|_| self.keep_keys) {
+        // A reset ends all API tokens.
+        let kept = kept.filter(|(_, key)| self.keep_keys && key.restriction.token.is_none());
+        for (fingerprint, key) in kept {
             edit.put(User::keys, &fingerprint, UserKey { basis: after, ..key });
         }
         let kept = edit.passkeys.clone().into_iter().filter(|(_, key)| key.basis == before);

@@ -64,9 +64,8 @@ async fn add(
     }
     let mut last = None;
     for key in all {
-        let wanted = wanted.restriction.clone();
         let (restriction, committed) =
-            keys::add(&app, &caller, key.line(), key.fingerprint(), wanted).await?;
+            keys::add(&app, &caller, key.line(), key.fingerprint(), &wanted).await?;
         last = Some((show(&key, &restriction), committed));
     }
     let (shown, committed) = last.ok_or_else(Problem::internal)?;

@@ -52,6 +52,7 @@ fn credentials() -> Credentials {
             scopes: vec![text()],
             expires: Some(text()),
             expired: true,
+            token: None,
         }],
         passkeys: vec![Passkey {
             id: text(),
