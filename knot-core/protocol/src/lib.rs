@@ -1,4 +1,4 @@
-//! What servers and agents share: frames, keys, TLS, and the protocol between them.
+//! Code shared by servers and agents: frames, keys, TLS, and the protocol between them.
 //!
 //! The agent links this crate and nothing else of the workspace. So it is built again only if something that it uses
 //! changes. [knot-core](https://docs.rs/knot-core) exports these modules as its own.

@@ -1,4 +1,4 @@
-//! Whose code runs in a space. Trust between spaces follows from that, and never from a common owner alone.
+//! The party whose code runs in a space. Trust between spaces depends on it, never on a common owner alone.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the tests of several crates share: waiting with a limit, reserved ports, terminals, container engines, and stand-ins
+//! Code shared by several crates' tests: waiting with a limit, reserved ports, terminals, container engines, and stand-ins
 //! for what cannot run here.
 
 #![allow(

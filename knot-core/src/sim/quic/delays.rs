@@ -24,11 +24,11 @@ use crate::net::scheduler::{Scheduler, Task};
 const BUDGET: u32 = 128;
 /// The maximum number of operations before an interruption.
 const MAX_OPERATIONS: u32 = 8;
-/// One in so many turns of a task is interrupted.
+/// A turn of a task is interrupted with a chance of 1 in this number.
 const INTERRUPTED: u32 = 4;
-/// One in so many turns is delayed, if the task is new or was interrupted.
+/// A turn of a new or interrupted task is delayed with a chance of 1 in this number.
 const DELAYED_IF_READY: u32 = 2;
-/// One in so many turns is delayed, if the task was woken.
+/// A turn of a woken task is delayed with a chance of 1 in this number.
 const DELAYED_IF_WOKEN: u32 = 16;
 /// How often the longest delay may be halved, so that short delays are frequent too.
 const MAX_HALVINGS: u32 = 6;

@@ -1,5 +1,4 @@
-//! What requests to identity providers, webhooks and trace collectors share: the client's settings, and
-//! messages about failures.
+//! Client settings and error messages for requests to identity providers, webhooks and trace collectors.
 
 use std::error::Error;
 

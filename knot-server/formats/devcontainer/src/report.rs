@@ -1,4 +1,4 @@
-//! What users read about a configuration: errors and omissions. Each is one line of bounded length.
+//! Messages for users about errors and omissions in a configuration. Each is one line of bounded length.
 
 use knot_input::{lookalike, text};
 use serde::{Deserialize, Serialize};

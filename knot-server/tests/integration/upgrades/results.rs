@@ -143,7 +143,7 @@ fn the_archives_of_31251c1_stay_until_an_admin_deletes_them() {
     leave_archives(&cluster, "old", 1);
     (0..2).for_each(|n| upgrade(&mut cluster, n));
     cluster.wait_for_doctor(1, "20 MiB");
-    // A further start is no upgrade, and later archives end with their spaces.
+    // A further start is not an upgrade, and later archives end with their spaces.
     upgrade(&mut cluster, 0);
     leave_archives(&cluster, "new", 2);
     eventually("the new archives to go", || (held() == [1; 2]).then_some(()));

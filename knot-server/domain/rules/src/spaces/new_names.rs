@@ -1,7 +1,7 @@
 //! The names that a caller may give to a new space.
 //!
 //! A name is an address. Scripts use it for `ssh`, and browsers store data for the hosts of its ports. So a confined
-//! token gets no name by which its owner knows or knew a space that is not confined.
+//! token cannot take a name that its owner uses or used for a space that is not confined.
 
 use std::collections::BTreeSet;
 

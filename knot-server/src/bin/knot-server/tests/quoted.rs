@@ -86,7 +86,7 @@ fn each_command_line_in_the_manual_parses() {
     let (mut programs, mut faults, mut count) = (programs(), Vec::new(), 0);
     for file in files {
         let page = read(&file);
-        // Their lines of usage are no command lines.
+        // The usage lines of generated pages are not commands to run.
         if page.lines().next().unwrap().contains("generated") {
             continue;
         }

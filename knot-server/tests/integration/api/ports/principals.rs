@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use super::*;
 use crate::e2e::browser::Browser;
 
-/// What one space, or whoever controls it, can do to a space of anna.
+/// An action that one space, or the party that controls it, can take against a space of anna.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Deed {
     /// Its page posts with her sign-in.
@@ -24,7 +24,7 @@ enum Deed {
     BeDependency,
     /// It gets her files.
     Copy,
-    /// A new space answers to a name by which she has known hers.
+    /// A new space takes a name that she has used for hers.
     TakeName,
 }
 

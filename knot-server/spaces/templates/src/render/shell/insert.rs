@@ -11,8 +11,8 @@ const SYNTAX: [char; 12] = ['$', '`', '\\', '\'', '"', ';', '&', '|', '<', '>', 
 
 /// Returns the code for a value.
 ///
-/// Without quotes, a value is no argument if it is empty, one for each word if it is a list, and
-/// otherwise one. The shell expands `~/` and patterns with a dot or slash, except in a secret. In
+/// Without quotes, an empty value yields no argument, and a list yields one for each word. Any other
+/// value yields one. The shell expands `~/` and patterns with a dot or slash, except in a secret. In
 /// an assignment, after `>`, in `case` and in `[[ ]]`, a value is always one word. Calculations
 /// take only numbers. Names, subscripts, the delimiters of here-documents and the `#!` line take
 /// only letters, digits and `_-./`.
