@@ -1,5 +1,5 @@
-//! Code shared by several crates' tests: waiting with a limit, reserved ports, terminals, container engines, and stand-ins
-//! for what cannot run here.
+//! Code shared by the tests of several crates: waiting with a limit, reserved ports, terminals, container engines,
+//! and stand-ins for what cannot run here.
 
 #![allow(
     missing_docs,
