@@ -20,7 +20,7 @@ use crate::{
 /// How long the list may delay an error message.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What servers call a resource, its list, and the field with the items.
+/// The servers' name for each kind of resource, the route that lists it, and the field with the items.
 const LISTS: [(&str, Entry<0>, &str); 11] = [
     ("space", routes::LIST_SPACES, "spaces"),
     ("template", routes::LIST_TEMPLATES, "templates"),

@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Fai
         .show(&result, |_| "Wrote ~/.ssh/knot_config; connect with `ssh SPACE.knot`\n".to_owned())
 }
 
-/// Returns the cluster's gateways, of which there is at least one.
+/// Returns the cluster's gateways. Fails if there is none.
 pub(crate) async fn gateways(client: &Client) -> Result<Gateways, Failure> {
     let all = client.get::<Gateways>(&routes::GET_GATEWAYS.at([])).await?.value;
     match all.gateways.is_empty() {
