@@ -1,22 +1,22 @@
-"""The suites of the slow tier, and the choice of those that a change needs."""
+"""The suites of the slow tier, and the choice of those that a run has."""
 
 import os
 import subprocess
 import tomllib
 from dataclasses import dataclass, field
-from fnmatch import fnmatch
 from pathlib import Path
 
 RECENT_SECONDS = 3 * 60 * 60
-# No program is built from these. They select a suite only if its `code` names them.
-PROSE = ("*.md", "*.png", "*LICENSE")
+# How long the suites of a run may take together. A longer suite runs alone.
+TURN_SECONDS = 600
 
 
 @dataclass(frozen=True)
-class Program:
-    """A test program, and the directory of its package."""
+class Test:
+    """A slow test, with its program and the directory of its package."""
 
-    file: str
+    name: str
+    program: str
     directory: Path
 
 
@@ -25,25 +25,23 @@ class Suite:
     """An entry of suites.toml, which explains the fields."""
 
     name: str
-    turn: int
-    of: int
     seconds: int
-    code: list[str]
-    fallback: bool = False
+    driver: str | None = None
     tests: str | None = None
     command: str | None = None
-    members: dict[Program, list[str]] = field(default_factory=dict)
-    # The files that have its tests.
-    sources: set[str] = field(default_factory=set)
+    members: list[Test] = field(default_factory=list)
 
-    def has_code(self, file: str) -> bool:
-        return file in self.sources or any(fnmatch(file, f"{pattern}*") for pattern in self.code)
+    def drives(self, files: list[str]) -> bool:
+        return self.driver is not None and any(file.startswith(self.driver) for file in files)
+
+    def fits(self, turn: list["Suite"]) -> bool:
+        return not turn or sum(suite.seconds for suite in [self, *turn]) <= TURN_SECONDS
 
 
-def read() -> list[Suite]:
-    """Returns the suites, without their tests."""
+def read() -> tuple[list[str], list[Suite]]:
+    """Returns the names of the gate's tests, and the suites without their tests."""
     table = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
-    return [Suite(name, **fields) for name, fields in table.items()]
+    return table["gate"], [Suite(name, **fields) for name, fields in table["suites"].items()]
 
 
 def git(*arguments: str) -> list[str]:
@@ -67,16 +65,22 @@ def changed_files() -> list[str]:
     return git("diff", "--name-only", "--no-renames", *base, "--") + git("ls-files", "--others", "--exclude-standard")
 
 
-def due(suites: list[Suite], files: list[str], turn: int) -> list[tuple[Suite, str]]:
-    """Returns the suites to run, each with the reason. Changed ones come first, and among them the main ones."""
-    code = (file for file in files if not any(fnmatch(file, pattern) for pattern in PROSE))
-    unclaimed = next((file for file in code if not any(suite.has_code(file) for suite in suites)), None)
-    changed, in_turn = [], []
-    for suite in sorted(suites, key=lambda suite: (not suite.fallback, suite.of)):
-        if file := next(filter(suite.has_code, files), None):
-            changed.append((suite, f"{file} has changed"))
-        elif suite.fallback and unclaimed:
-            changed.append((suite, f"{unclaimed} has changed, and no suite names it"))
-        elif turn % suite.of == suite.turn:
-            in_turn.append((suite, "has its turn"))
-    return changed + in_turn
+def turns(suites: list[Suite]) -> list[list[Suite]]:
+    """Puts each suite into the first turn that has room for it."""
+    found: list[list[Suite]] = []
+    for suite in suites:
+        if turn := next(filter(suite.fits, found), None):
+            turn.append(suite)
+        else:
+            found.append([suite])
+    return found
+
+
+def due(suites: list[Suite], files: list[str], number: int) -> list[Suite]:
+    """Returns the suites of a run. Those of changed drivers come first, and can take the time of its turn."""
+    all_turns = turns(suites)
+    chosen: list[Suite] = []
+    for suite in [one for one in suites if one.drives(files)] + all_turns[number % len(all_turns)]:
+        if suite not in chosen and suite.fits(chosen):
+            chosen.append(suite)
+    return chosen

@@ -9,11 +9,12 @@ from unittest.mock import patch
 
 import suites
 
-SUITES = suites.read()
+_, SUITES = suites.read()
+NUMBERS = range(len(suites.turns(SUITES)))
 
 
-def selected(*files: str) -> list[str]:
-    return [suite.name for suite, reason in suites.due(SUITES, [*files], 0) if reason != "has its turn"]
+def due(number: int, *files: str) -> list[str]:
+    return [suite.name for suite in suites.due(SUITES, [*files], number)]
 
 
 def commit(file: str, hour: int) -> None:
@@ -24,22 +25,23 @@ def commit(file: str, hour: int) -> None:
 
 
 class Choice(unittest.TestCase):
-    def test_only_prose_selects_nothing(self) -> None:
-        untested = [file for file in suites.all_files() if not selected(file)]
-        self.assertIn("README.md", untested)
-        self.assertEqual([file for file in untested if not file.endswith((".md", ".png", "LICENSE"))], [])
+    def test_each_suite_has_one_turn(self) -> None:
+        chosen = [name for number in NUMBERS for name in due(number, "README.md")]
+        self.assertCountEqual(chosen, [suite.name for suite in SUITES])
 
-    def test_a_file_without_a_pattern_adds_suites(self) -> None:
-        self.assertEqual(selected("docs/src/runbook.md", "new/file.rs"), ["recovery", "repositories", "availability"])
+    def test_no_change_makes_a_run_longer_than_a_turn(self) -> None:
+        for files in [[], suites.all_files()]:
+            for number in NUMBERS:
+                chosen = suites.due(SUITES, files, number)
+                self.assertTrue(len(chosen) == 1 or sum(suite.seconds for suite in chosen) <= suites.TURN_SECONDS)
 
-    def test_the_start_selects_each_kind_of_space(self) -> None:
-        wanted = {"nomad", "recovery", "repositories", "sandboxes", "systems"}
-        self.assertLessEqual(wanted, {*selected("knot-server/spaces/reconciler/src/worker/start.rs")})
+    def test_a_changed_driver_comes_first(self) -> None:
+        for number in NUMBERS:
+            self.assertEqual(due(number, "knot-server/spaces/drivers/src/nomad/job.rs")[0], "nomad")
 
-    def test_changed_suites_come_first(self) -> None:
-        for turn in range(6):
-            (first, _), *others = suites.due(SUITES, [".ci/docker-28"], turn)
-            self.assertEqual((first.name, {reason for _, reason in others}), ("docker-28", {"has its turn"}))
+    def test_each_driver_has_files(self) -> None:
+        files = suites.all_files()
+        self.assertEqual([suite.name for suite in SUITES if suite.driver and not suite.drives(files)], [])
 
     @patch.dict(os.environ, KNOT_BASE="", GIT_CONFIG_GLOBAL="/dev/null")
     def test_without_its_base_everything_has_changed(self) -> None:
