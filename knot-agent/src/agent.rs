@@ -269,6 +269,8 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
 }
 
 /// Returns the editor. Its settings are in the home directory if that outlasts a stop, and otherwise in a volume.
+///
+/// That volume is the checkout, where they are in `.git`, or else the first one. Without a volume, a stop loses them.
 fn editor_of(
     launch: &Launch,
     shell: &Shell,

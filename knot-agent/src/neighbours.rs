@@ -75,6 +75,7 @@ impl Neighbour {
 pub(crate) struct Neighbours {
     services: Vec<(Neighbour, mpsc::Sender<Request>)>,
     /// A port keeps its owner, so that it never leads to another database while one restarts.
+    /// If no container has declared a port, its owner is the first service that is found listening on it.
     owners: Mutex<BTreeMap<u16, String>>,
 }
 

@@ -1,4 +1,6 @@
 //! An SSH agent whose keys are on the servers. It lists keys and signs, and refuses all else.
+//!
+//! To add keys, users start their own `ssh-agent`. An agent that `ssh -A` forwards takes precedence over this one.
 
 use std::{io, time::Duration};
 

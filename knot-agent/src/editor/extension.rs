@@ -1,4 +1,6 @@
 //! Adds knot's extension to those that come with the editor.
+//!
+//! The extension needs code-server 4.89 or later. With an older one, an open tab can keep an idle space running.
 
 use std::{fs, io, os::unix::fs::symlink, path::Path};
 

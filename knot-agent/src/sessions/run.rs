@@ -328,6 +328,7 @@ async fn receive_frames(
         }
     }
     // The server has finished its half, which ends the command's stdin, but not the command.
+    // On a terminal, the end of the input types Ctrl-D. Otherwise `ssh -tt app.knot < script` would never end.
     drop(chunks);
     pending().await
 }

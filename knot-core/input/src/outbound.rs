@@ -92,6 +92,7 @@ impl Outbound {
     }
 
     /// Returns the proxy for a URL, with the name of its setting or variable.
+    /// `NO_PROXY` adds to the exceptions of `outbound.no_proxy`, even if `outbound.proxy` is set.
     fn route(&self, url: &str) -> Option<(&'static str, &Proxy)> {
         let (scheme, host) = scheme_and_host(url)?;
         let variable = match scheme {

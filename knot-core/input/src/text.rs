@@ -98,6 +98,8 @@ pub fn value(text: &str) -> &str {
 
 /// Decodes UTF-8, UTF-16 or UTF-32, and [normalises](normalise) the result.
 ///
+/// Only UTF-32 needs a byte order mark.
+///
 /// # Errors
 /// There are too many bytes, or they are not text.
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {

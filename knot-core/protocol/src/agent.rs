@@ -233,6 +233,9 @@ impl ServerAddress {
     /// Replaces loopback addresses, which lead to the space itself, by that of its machine.
     ///
     /// `host` is [`Launch::host`]. The agent must call this for each list of servers that it gets.
+    ///
+    /// On a rootless engine, the network's gateway is not the machine. So servers must advertise an address that
+    /// containers can reach there.
     pub fn replace_loopback(servers: &mut [Self], host: Option<IpAddr>) {
         let Some(host) = host else { return };
         for server in servers.iter_mut().filter(|server| server.address.ip().is_loopback()) {

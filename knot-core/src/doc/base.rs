@@ -4,6 +4,7 @@
 //! Every change above the cold layers builds on all of them. So a key that was written above has
 //! its value there, and any other key has its value here. The cold layers themselves are needed
 //! only for a late change, or for history.
+//! A peer that is far behind also makes the server load them again.
 
 use std::collections::BTreeMap;
 

@@ -15,6 +15,7 @@ crate::entity! {
         enabled: Field<bool>,
         /// The passwords of the repositories on keepers. New backups use the one with the largest
         /// name. None is ever removed, because older repositories need it.
+        /// Every server can read them, and no recovery kit has them.
         keys: Map<String, Sealed>,
     }
 }

@@ -3,6 +3,8 @@
 //! An invitation is a `Server` document that contains the invitation's key. The join token contains
 //! the secret that this key is derived from, and the fingerprint of the cluster CA. So the TLS
 //! handshake authenticates both the joining server and the server that it contacts.
+//!
+//! A connection without an accepted key costs a server only one handshake, which has a time limit.
 
 mod admit;
 mod applicant;

@@ -301,6 +301,7 @@ impl Net {
     /// Finishes a key rotation, and returns the new key. The old key is removed from the data
     /// directory, and no longer accepted. With `force`, this does not require that every member has
     /// confirmed the new key.
+    /// The members that lack it then reject this server, until they learn of the key from another member.
     ///
     /// # Errors
     /// No rotation is in progress, or a member has not confirmed the new key yet.

@@ -120,6 +120,7 @@ impl NodeBuilder {
     ///
     /// With a [reusable ticket](Node::invite_reusable), a node can call this at each start. A member that
     /// reaches none of the members that it knows also trusts those that the ticket names.
+    /// For that, a ticket from `invite` works too, and the member keeps its data.
     ///
     /// It asks the members at the addresses of the ticket and of `peer`, and those that still dial
     /// this node's address. It fails after 20 seconds without progress, and the next `join`

@@ -52,6 +52,7 @@ pub enum ChangeKind {
 impl Replica {
     /// Returns what a server wrote on its own behalf: its deletions, and its changes to all
     /// documents whose content is still readable. Returns at most the `limit` newest.
+    /// Changes that users made through that server carry the users' names, and are left out.
     ///
     /// Reads one document at a time, which takes some milliseconds for a long history. Documents
     /// that cannot be read are listed in [`ServerChanges::unread`].

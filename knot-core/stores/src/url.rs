@@ -78,6 +78,7 @@ const OPTION: ParseUrlError = ParseUrlError(
 
 impl StoreUrl {
     /// Returns the password. Each call reads the password file, so a rotation needs no restart.
+    /// The file is safer than a password in the URL, because other users of the machine can see a process's flags.
     pub(crate) fn password(&self) -> Result<Option<String>, Failure> {
         Ok(read(self.options.password_file.as_deref())?.or_else(|| self.password.clone()))
     }

@@ -320,6 +320,8 @@ impl State {
     }
 
     /// Queues a snapshot of the screen, after which the viewer continues with the log.
+    ///
+    /// Only a viewer's first snapshot has scrollback. A viewer that has missed more than the log holds gets none.
     fn queue_snapshot(&mut self, viewer: &mut Viewer, is_first: bool) {
         viewer.position = self.log.end_position();
         let scrollback = if is_first { self.scrollback() } else { VecDeque::new() };

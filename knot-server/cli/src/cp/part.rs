@@ -3,6 +3,8 @@
 //! A file is written next to its target and renamed once it is complete. The temporary name
 //! contains a hash over the name, length and modification time of the source. So an interrupted
 //! copy resumes if the source is unchanged by these, and starts over otherwise.
+//!
+//! Inside a directory, a copy skips a file whose target already has that length and time. It never compares contents.
 
 use std::ffi::OsStr;
 

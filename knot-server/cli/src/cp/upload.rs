@@ -212,6 +212,7 @@ impl Upload<'_> {
 
     /// Replaces a partial file by a new one with as much of its content as possible. The session through
     /// the silent server still has the old one open, and delivers its writes when that server wakes up.
+    /// An `sftp-server` before OpenSSH 9 cannot copy files, so the upload then sends the whole file again.
     async fn replace_by_copy(
         &mut self,
         part: &RemotePath,

@@ -180,6 +180,7 @@ impl Credential {
 
     /// Returns the latest expiry of the credentials that this one creates. A token without limited
     /// scopes sets none, like a session: `knot login` uses such a token.
+    /// So a user's keys outlast that sign-in.
     #[doc(hidden)]
     pub fn inherited_expiry(
         &self,

@@ -229,6 +229,9 @@ impl RemoteForward {
 
     /// Accepts connections for the client. If the route to the space breaks, listens again over
     /// another one. If it is only silent, the listener stays until another route has replaced it.
+    ///
+    /// Connections over the broken route are lost. If this gateway itself fails, the port stays in use until the agent
+    /// or a relay gives the connection up, after 30 s.
     async fn accept_loop(&self, connection: &Arc<Connection>, listener: Uuid, opened: Session) {
         let (mut listener, mut opened) = (listener, opened);
         loop {

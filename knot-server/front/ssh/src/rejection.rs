@@ -2,6 +2,7 @@
 //!
 //! The library sends a banner only before the first key, so every user would see it. Instead, a rejection offers the
 //! method `keyboard-interactive`, which clients try after their last key. It shows the note, asks nothing, and fails.
+//! With `BatchMode`, `ssh` skips that method, and so does not show the note.
 
 use russh::{MethodKind, MethodSet, server::Auth};
 

@@ -46,6 +46,8 @@ pub(crate) async fn listeners(app: &App, space: &Doc<Space>) -> Vec<Listener> {
 }
 
 /// Returns the work in the checkout: as it was recently, or at the stop.
+///
+/// After a crash, a move, a restore or an undelete, the work is unknown until the space has run again.
 pub async fn work(app: &App, space: &Doc<Space>) -> Work {
     count_work(app, space, Query::Work).await
 }

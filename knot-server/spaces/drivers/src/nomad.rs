@@ -5,6 +5,9 @@
 //! holds that change. Every change is a registration with `EnforceIndex`, which is a
 //! compare-and-set: if two servers want different things, the slower one gets an error.
 //!
+//! A server that lacks the change keeps the request that it has received. After the partition, the job follows the
+//! change that wins on both sides.
+//!
 //! Nomad's own way to stop a job has no compare-and-set. So a stop is a registration too, with
 //! `Stop` set. The stopped job stays until its space is removed or Nomad collects it.
 //!

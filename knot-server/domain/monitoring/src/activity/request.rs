@@ -5,6 +5,9 @@
 //! next start writes the entries that are missing.
 //!
 //! The entries of up to a second are written together.
+//!
+//! Without a memo, an entry can be missing if the server is killed before it responds. The history of the object
+//! still shows the change.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},

@@ -3,6 +3,7 @@
 //! Indexing costs more than storing, and each commit rewrites a page for every object that its entries
 //! name. So large batches wait until they fill a step, their burst is over, or a query needs them. The table
 //! `unindexed` lists them.
+//! So a crash loses none of them from the index.
 
 use rusqlite::{Connection, OptionalExtension as _, params_from_iter};
 

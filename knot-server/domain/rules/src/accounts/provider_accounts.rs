@@ -234,6 +234,8 @@ pub async fn create(
 
 /// Updates what the provider says about a user, unless SCIM does that. Documents keep their history
 /// forever, so this writes only changes.
+///
+/// While the database fails, a sign-in that must change the account or its groups fails too.
 async fn update(
     app: &App,
     provider: &Doc<Provider>,

@@ -1,6 +1,8 @@
 //! Withholds the archives of a space's former owners.
 //!
 //! An archive records no owner. So histories tell which volumes the space has used since it changed hands.
+//! Once a deleted space is purged, its history is gone. Then only an admin can use the archives from before its
+//! undelete.
 
 use knot_backups::volumes::lineage;
 use knot_core::{

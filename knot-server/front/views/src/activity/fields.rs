@@ -1,5 +1,7 @@
 //! The fields that the changes in the activity log wrote, from the history of each document. Internal
 //! fields are left out, and a new document shows only what tells it apart.
+//!
+//! Values name other objects by their current names, whereas an entry has the names of its own time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

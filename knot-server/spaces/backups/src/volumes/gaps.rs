@@ -176,6 +176,7 @@ pub fn describe(snapshot: &Snapshot, all: &[Snapshot]) -> String {
 }
 
 /// Notes a missing path in the tree at `root`. Those that do not fit share one partial directory.
+/// Below that directory, each absent file counts as missing, so a restore can bring back deleted ones.
 pub(super) fn note(gaps: &mut SnapshotGaps, root: &str, path: &[u8]) {
     let root = Bytes::from(root.to_owned());
     if path.is_empty() {

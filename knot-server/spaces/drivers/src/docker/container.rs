@@ -37,6 +37,9 @@ const GATE_RESTARTS: i64 = 100;
 const PER_START: [&str; 3] = ["knot.generation", "knot.config-hash", labels::DESCRIPTION];
 /// The capabilities that an engine inside a container needs: for mounts and namespaces, for networks, and for
 /// `docker exec` in a container of another user.
+///
+/// Unlike `privileged`, they prevent accidents: a container cannot open the host's disks, load a module or set the
+/// clock. They do not stop an attacker, because root with `SYS_ADMIN` can take over the machine.
 const ENGINE_CAPABILITIES: [&str; 3] = ["SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE"];
 /// The default profiles forbid an engine `keyctl` and `pivot_root`, and all mounts.
 const ENGINE_OPTIONS: [&str; 3] = ["seccomp=unconfined", "apparmor=unconfined", "label=disable"];

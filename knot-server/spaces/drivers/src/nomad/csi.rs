@@ -2,6 +2,7 @@
 //!
 //! Nomad returns neither the secrets nor the mount flags of a volume, and each registration replaces
 //! both. So they always come from these settings.
+//! Nomad stores the secrets with the volume.
 
 use std::{collections::BTreeMap, path::PathBuf};
 

@@ -107,6 +107,8 @@ impl Target {
 }
 
 /// Returns what to record about a response, if anything.
+///
+/// A request has no entry if it fails because the caller may not know that an object exists.
 fn outcome(
     response: &Response,
     notes: &Notes,

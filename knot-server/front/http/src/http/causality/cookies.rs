@@ -4,6 +4,8 @@
 //! which it sent before a write, and whose token lacks this write. So the latest writes are also in a
 //! second cookie, which reads leave alone. Two writes at the same time would still replace each other
 //! there, so each write also gets one of several small cookies.
+//!
+//! Release `0fe145f` used the cookie `knot_seen`. Servers ignore it, and give its browsers the current cookies.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

@@ -2,6 +2,8 @@
 //!
 //! Nomad does not ask a plugin to detach a volume from a purged node. The next allocation then tries to
 //! attach it for up to a day. Until then it reports nothing, and cannot be stopped.
+//!
+//! Once an admin has detached the volume or deleted the machine, Nomad tries again within a minute.
 
 use std::time::Duration;
 
