@@ -40,9 +40,9 @@ use knot_core::{
     store,
 };
 use knot_drivers::{Isolation, IsolationError};
+use knot_engine::{Driver, Owner};
 use knot_reconciler::{
     desired_changes::HeldDesiredChanges,
-    drivers::{Driver, Owner},
     freshness::{DataFreshness, Freshness},
 };
 use knot_server_monitoring::{activity, health::Health};
@@ -57,7 +57,6 @@ use tokio::{sync::watch, task::block_in_place};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{drain::Drain, services::Services};
-
 pub use drain::Stop;
 pub use drill::drill;
 pub use kit::check_passwords;

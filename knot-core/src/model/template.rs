@@ -25,7 +25,7 @@
 //! - belongs in the API's summary of a template, extend `templates.rs` of `knot-api` and of
 //!   `knot-server-views`.
 //! - asks something of the host, add a variant to `Power`. The compiler leads you to each rule;
-//!   never answer it with a wildcard. Return the variant in the reconciler's `drivers/powers.rs`
+//!   never answer it with a wildcard. Return the variant in `powers.rs` of `knot-engine`
 //!   too, and add a row to `knot-server/tests/integration/api/powers.rs`.
 
 mod overwrite;

@@ -14,7 +14,7 @@ pub mod drivers {
         NomadCsi, NomadSettings, NomadTls, ParseIsolationError, ParseUserRangeError,
         RequiredIsolation, UserRange,
     };
-    pub use knot_reconciler::drivers::{
+    pub use knot_engine::{
         BindMount, BuildSpec, Check, DesiredChanges, Driver, Ended, Engine, Error, FailedCheck,
         FailedService, FoundVolume, HomeDirectory, INSTANCE_VARIABLE, ImageDetails, Images,
         Instance, InstanceId, InstanceSpec, InvalidSpec, Inventory, Job, Kept, Labels,

@@ -17,9 +17,9 @@ use knot_core::{
     net::{AgentRoute, AgentSession, OpenError, OpenStreamError},
     replica::CausalityToken,
 };
+use knot_engine::Platform;
 use knot_reconciler::{
     Engines,
-    drivers::{self, Platform},
     home_queries::{HomeQuery, HomeQueryServer},
     journal::Line,
     placement::roll_call::{self, Question},
@@ -260,14 +260,14 @@ impl ClusterControl for Cluster {
         Box::pin(self.engines.check_job(platform, job))
     }
 
-    fn troubled_nodes(&self) -> BoxFuture<'_, Result<Vec<EngineNode>, drivers::Error>> {
+    fn troubled_nodes(&self) -> BoxFuture<'_, Result<Vec<EngineNode>, knot_engine::Error>> {
         Box::pin(self.engines.troubled_nodes())
     }
 
     fn give_up_node<'a>(
         &'a self,
         node: &'a EngineNode,
-    ) -> BoxFuture<'a, Result<(), drivers::Error>> {
+    ) -> BoxFuture<'a, Result<(), knot_engine::Error>> {
         Box::pin(self.engines.give_up_node(node))
     }
 

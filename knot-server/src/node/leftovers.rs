@@ -10,10 +10,8 @@ use knot_core::{
     replica::Replica,
 };
 use knot_drivers::Isolation;
-use knot_reconciler::{
-    drivers::{Driver, Instance, Platform},
-    record,
-};
+use knot_engine::{Driver, Instance, Platform};
+use knot_reconciler::record;
 use knot_server_operations::{config::Config, data};
 use tokio::time::timeout;
 

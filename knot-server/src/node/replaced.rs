@@ -10,7 +10,7 @@ use knot_core::{
     net::{ClusterStatus, Terms},
 };
 use knot_drivers::Isolation;
-use knot_reconciler::drivers::{Driver, Instance};
+use knot_engine::{Driver, Instance};
 use knot_server_operations::data::removal_marker;
 use tokio::time::timeout;
 

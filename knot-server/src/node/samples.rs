@@ -5,7 +5,7 @@ use knot_core::{
     model::{Persist, Template},
     replica::{EditError, Replica},
 };
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 
 /// Creates `shell`. It runs on the server's own machine, so it is only for template authors.
 pub(super) async fn create_shell(replica: &Replica, author: Author) -> Result<(), EditError> {

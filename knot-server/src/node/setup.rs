@@ -20,7 +20,7 @@ use knot_core::{
     replica::{EditError, Replica},
     secrets::{Keyring, SessionKeys},
 };
-use knot_reconciler::drivers::{Driver as _, Owner};
+use knot_engine::{Driver as _, Owner};
 use knot_server_monitoring::health::{SetUp, Step};
 use knot_server_operations::{
     config::{self, Config, NewConfig},

@@ -22,7 +22,7 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates with several modules, and their directories.
-const CRATES: [(&str, &str); 23] = [
+const CRATES: [(&str, &str); 24] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
@@ -32,6 +32,7 @@ const CRATES: [(&str, &str); 23] = [
     ("knot-backups", "knot-server/spaces/backups"),
     ("knot-devcontainer", "knot-server/formats/devcontainer"),
     ("knot-templates", "knot-server/spaces/templates"),
+    ("knot-engine", "knot-server/spaces/engine"),
     ("knot-reconciler", "knot-server/spaces/reconciler"),
     ("knot-drivers", "knot-server/spaces/drivers"),
     ("knot-server-monitoring", "knot-server/domain/monitoring"),

@@ -2,8 +2,8 @@
 
 use std::error::Error;
 
+use knot_engine::http_client::{self, with_advice};
 use knot_input::outbound::{advice_on_authority, current};
-use knot_reconciler::http_client::{self, with_advice};
 use reqwest::{ClientBuilder, Response, StatusCode, Url, header::CONTENT_TYPE, redirect};
 
 /// Maximum number of characters to quote from another system.

@@ -22,7 +22,8 @@ use knot_core::{
     schema::Edit,
     secrets::{Sealed, SecretLocation},
 };
-use knot_reconciler::{drivers::Platform, host_policy, indexes::Among, secrets::Holder};
+use knot_engine::Platform;
+use knot_reconciler::{host_policy, indexes::Among, secrets::Holder};
 use knot_server_state::{
     access::{
         Caller, check_author,

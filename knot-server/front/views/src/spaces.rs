@@ -19,7 +19,7 @@ use knot_core::{
     net::AgentRoute,
     replica::Doc,
 };
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 use knot_server_rules::spaces::{copies, lifecycle::awaits_removal};
 use knot_server_state::{
     access::{

@@ -2,15 +2,14 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use knot_engine::{DesiredChanges, Driver, Owner, Platform};
 use knot_input::keyword;
-use knot_reconciler::drivers::{DesiredChanges, Driver, Owner, Platform};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
     Docker, Isolation, IsolationError, IsolationSettings, Local, Manual, RequiredIsolation,
     UserRange, launcher, nomad, outbound_settings::OutboundSettings, setting,
 };
-
 pub use crate::setting::InvalidSetting;
 
 /// How long Docker and Podman keep a user's network after the last container. Creating it takes a

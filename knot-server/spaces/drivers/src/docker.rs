@@ -58,7 +58,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{ADDRESSES_PATH, Launch, system::START_LINE};
-use knot_reconciler::drivers::{
+use knot_engine::{
     Disk, Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
     Systems, VolumeError, VolumeSpec,
@@ -249,7 +249,7 @@ impl Driver for Docker {
         Some(self)
     }
 
-    fn rescue(&self) -> Option<&dyn knot_reconciler::drivers::rescue::Rescue> {
+    fn rescue(&self) -> Option<&dyn knot_engine::rescue::Rescue> {
         Some(self)
     }
 

@@ -1,6 +1,6 @@
 //! Decides what a start may do, given what is already on the engine. All drivers use this check.
 
-use knot_reconciler::drivers::{Instance, Labels, StartError, State};
+use knot_engine::{Instance, Labels, StartError, State};
 
 /// Checks a start against everything that any server of the cluster has created for the space on
 /// this engine.
@@ -62,10 +62,10 @@ fn in_the_way(wanted: &Labels, found: Instance) -> StartError {
 #[cfg(test)]
 mod tests {
     use knot_core::generation::Generation;
+    use knot_engine::{Ended, InstanceId, Owner};
     use uuid::Uuid;
 
     use super::*;
-    use knot_reconciler::drivers::{Ended, InstanceId, Owner};
 
     fn labels(home: u128, term: u64, n: u64) -> Labels {
         Labels {

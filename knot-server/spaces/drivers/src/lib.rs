@@ -1,4 +1,4 @@
-//! A [driver](knot_reconciler::drivers) for each platform, and their settings.
+//! A [driver](knot_engine) for each platform, and their settings.
 //!
 //! The drivers install the agent, so this crate embeds it.
 //!

@@ -24,7 +24,7 @@
 //! start time and boot id together. Image, network and limits have no effect here.
 //!
 //! The server finds all other processes of a space by their parents, by their Unix user if the
-//! space has its own, and by [`INSTANCE_VARIABLE`](knot_reconciler::drivers::INSTANCE_VARIABLE). Without isolation, it
+//! space has its own, and by [`INSTANCE_VARIABLE`](knot_engine::INSTANCE_VARIABLE). Without isolation, it
 //! cannot find a process that has left its process tree and also cleared its environment.
 
 mod agent;
@@ -58,7 +58,7 @@ use std::{
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::agent::gate::Rules;
 use knot_core::model::LocalIsolation;
-use knot_reconciler::drivers::{
+use knot_engine::{
     Disk, Driver, Ended, Engine, Error, FoundVolume, Gates, HomeDirectory, Instance, InstanceSpec,
     Labels, LeftoversError, MAX_LOG, MAX_PAUSE, Owner, Platform, Progress, StartError, State,
     StopError, Stopped, VolumeError, VolumeSpec, error::EngineErrorExt as _, run::mark,
@@ -73,8 +73,6 @@ use self::{
     process::{Process, Traits},
     reaper::Reaper,
 };
-use super::{fence::check, locks::Locks};
-
 pub use self::{
     isolation::{
         Isolation, IsolationError, IsolationSettings, ParseIsolationError, RequiredIsolation,
@@ -82,6 +80,7 @@ pub use self::{
     level::Level,
     users::{ParseUserRangeError, UserRange},
 };
+use super::{fence::check, locks::Locks};
 
 /// How long a killed process may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -20,7 +20,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use knot_reconciler::drivers::{
+use knot_engine::{
     Driver, Ended, Engine, Error, Instance, InstanceSpec, Labels, LeftoversError, Owner, Platform,
     Progress, StartError, State, StopError, Stopped, VolumeError, VolumeSpec,
     error::EngineErrorExt as _,

@@ -40,7 +40,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::model::EngineNode;
-use knot_reconciler::drivers::{
+use knot_engine::{
     DesiredChanges, Driver, Engine, Error, FoundVolume, Instance, InstanceSpec, Inventory, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, StartError, StopError, Stopped,
     VolumeError, VolumeSpec,
@@ -54,10 +54,9 @@ use self::{
     placement::RecentChoices,
     volume::Kind,
 };
+pub use self::{csi::Csi, tls::Tls};
 use super::locks::Locks;
 use crate::archive::Archive;
-
-pub use self::{csi::Csi, tls::Tls};
 
 /// Settings of the Nomad driver.
 #[derive(Clone)]

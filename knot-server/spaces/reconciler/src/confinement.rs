@@ -1,12 +1,11 @@
 //! Checks whether a template can confine a space.
 
 use knot_core::model::Template;
+use knot_engine::Platform;
 use knot_templates::{
     powers::{self, Power, Request},
     rules::Violation,
 };
-
-use crate::drivers::Platform;
 
 /// Returns the field with which the spaces of a template could reach other spaces of their owner.
 pub(crate) fn violation(template: &Template) -> Option<Violation> {

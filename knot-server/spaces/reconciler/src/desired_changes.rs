@@ -13,9 +13,8 @@ use knot_core::{
     model::Space,
     replica::Replica,
 };
+use knot_engine::DesiredChanges;
 use uuid::Uuid;
-
-use super::drivers::DesiredChanges;
 
 /// The changes that a replica holds.
 pub struct HeldDesiredChanges(pub Replica);

@@ -16,6 +16,7 @@ use knot_core::{
     model::{EngineNode, ServerStatus},
     replica::Replica,
 };
+use knot_engine::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError};
 use knot_input::outbound::Outbound;
 use parking_lot::Mutex;
 use tokio::{
@@ -26,10 +27,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::faults::Faults;
-use super::{
-    drivers::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError},
-    port_variables::PortUrls,
-};
+use super::port_variables::PortUrls;
 
 /// How often to query each engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,8 +1,7 @@
 //! The error type of operations whose failure users read in a record.
 
 use knot_core::{model::CauseKind, replica::EditError, with_causes};
-
-use crate::drivers::{Error, StartError, VolumeError};
+use knot_engine::{Error, StartError, VolumeError};
 
 /// A failed operation, with a message for the user.
 pub(super) struct Failure(pub(super) String);

@@ -11,15 +11,13 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use knot_core::model::HostPolicy;
 use knot_devcontainer::Source;
+use knot_engine::{Progress, RegistryAuth};
 use knot_input::outbound::{self, Mirrors};
 use reqwest::Url;
 
 pub(crate) use self::archive::unpack;
 use self::{http::Http, registry::Registries};
-use crate::{
-    drivers::{Progress, RegistryAuth},
-    failure::Failure,
-};
+use crate::failure::Failure;
 
 /// Maximum size of the archive of one Feature, in bytes.
 const MAX_ARCHIVE: usize = 64 << 20;

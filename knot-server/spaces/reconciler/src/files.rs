@@ -14,6 +14,7 @@ use knot_core::{
     model::{ObservedState, Placement, Space, SpaceStatus, SystemVolume, Tree},
     net::Agents,
 };
+use knot_engine::Driver;
 use quinn::{RecvStream, SendStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
@@ -25,7 +26,6 @@ pub(crate) use self::{
 };
 use crate::{
     context::Context,
-    drivers::Driver,
     failure::Failure,
     helpers::{Helper, Reservation},
     volumes,

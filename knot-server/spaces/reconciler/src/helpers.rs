@@ -25,6 +25,7 @@ use knot_core::{
     model::Space,
     net::{ExpectedHelper, KeyPair, Net, server_addresses},
 };
+use knot_engine::{Driver, Instance, InstanceSpec, Progress};
 use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::{
@@ -38,7 +39,6 @@ use tokio_util::{
 use uuid::Uuid;
 
 use crate::{
-    drivers::{Driver, Instance, InstanceSpec, Progress},
     engines::Engines,
     failure::Failure,
     freshness::DataFreshness,

@@ -4,12 +4,11 @@ use knot_core::{
     model::{EngineAccess, HostAccess, HostPolicy, Template},
     replica::Replica,
 };
+use knot_engine::Platform;
 use knot_templates::{
     powers::{self, Power, Request},
     rules::Violation,
 };
-
-use crate::drivers::Platform;
 
 /// An element of the policy.
 enum Element {

@@ -3,15 +3,12 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_engine::{Driver, Images, InstanceSpec, OwnImage, Progress};
 use knot_rights::principal::Principal;
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
-use crate::{
-    context::Context,
-    drivers::{Driver, Images, InstanceSpec, OwnImage, Progress},
-    failure::Failure,
-};
+use crate::{context::Context, failure::Failure};
 
 /// The beginning of the short names of a space's images.
 const SPACE: &str = "space-";

@@ -4,9 +4,10 @@ use knot_core::{
     model::{Persist, Space, SpaceStatus},
     replica::{Doc, Replica},
 };
+use knot_engine::Platform;
 use knot_templates::render;
 
-use crate::{drivers::Platform, indexes::volumes_of, resolved_template::public_values};
+use crate::{indexes::volumes_of, resolved_template::public_values};
 
 /// Returns the sorted paths whose files survive a stop, by the current template and attached volumes.
 /// `~` is the home directory, and `/` the whole system. Returns `None` if knot does not manage the space's files.

@@ -7,16 +7,13 @@ use knot_core::{
     model::{CauseKind, SpaceNotice},
     net::{KeyPair, Net, server_addresses},
 };
-
-use crate::{
-    drivers::{
-        Driver, Error, InstanceSpec,
-        error::EngineErrorExt as _,
-        trial::{Protection, Scrutiny, Trial, Verdict},
-    },
-    failure::StartFailure,
-    record::notices,
+use knot_engine::{
+    Driver, Error, InstanceSpec,
+    error::EngineErrorExt as _,
+    trial::{Protection, Scrutiny, Trial, Verdict},
 };
+
+use crate::{failure::StartFailure, record::notices};
 
 /// Runs a new trial, whose container dials this server. Returns `None` if the platform has no trial.
 ///

@@ -13,6 +13,7 @@ use knot_core::{
     replica::{CausalityToken, Doc, Replica},
     secrets::{Keyring, Sealed, SecretLocation},
 };
+use knot_engine::{Platform, RegistryAuth};
 use knot_rights::may_use_template;
 use knot_templates::{
     render::{self, Named, Names},
@@ -21,12 +22,7 @@ use knot_templates::{
 };
 
 use super::{
-    confinement,
-    drivers::{Platform, RegistryAuth},
-    host_policy,
-    indexes::volumes_of,
-    reserved,
-    secrets::parameters::CLEARED,
+    confinement, host_policy, indexes::volumes_of, reserved, secrets::parameters::CLEARED,
 };
 
 /// Maximum number of variables that a start waits for.

@@ -18,6 +18,7 @@ use knot_core::{
     replica::Doc,
     secrets::{Keyring, Plaintext},
 };
+use knot_engine::RegistryAuth;
 use knot_rights::principal::token_of;
 
 pub use self::{
@@ -26,7 +27,6 @@ pub use self::{
     scope::{Holder, Reach, in_scope, is_void},
 };
 pub(crate) use self::{requests::serve_builder, scope::ever_given};
-use crate::drivers::RegistryAuth;
 
 /// Maximum size of all variables of a space together, in bytes. With more, it might not start.
 pub const MAX_VARIABLES_SIZE: usize = 48 << 10;

@@ -18,6 +18,7 @@ use knot_core::{
     replica::{Changed, Doc, Replica},
     schema::Entity as _,
 };
+use knot_engine::{Kept, Platform};
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
     task::JoinSet,
@@ -29,7 +30,6 @@ use super::{
     Options, affected, backups,
     builds::Builds,
     context::Context,
-    drivers::{Kept, Platform},
     editor, editor_copies,
     engines::{EngineSnapshot, Engines},
     failure::Failure,

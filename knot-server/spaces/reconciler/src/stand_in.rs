@@ -16,8 +16,7 @@ use knot_core::{
     clock::Timestamp,
     model::{DesiredState, ObservedState, SpaceStatus, StandInStatus},
 };
-
-use super::drivers::{Instance, Job, State};
+use knot_engine::{Instance, Job, State};
 
 /// Maximum time to stop an instance, including all retries.
 const STOP_DEADLINE: Duration = Duration::from_secs(5 * 60);

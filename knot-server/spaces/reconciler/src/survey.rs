@@ -22,11 +22,11 @@ use knot_core::{
     replica::{Doc, Replica},
     schema::Edit,
 };
+use knot_engine::{Driver, HomeDirectory, Instance, Platform, State};
 use tokio::time::sleep;
 
 use crate::{
     context::Context,
-    drivers::{Driver, HomeDirectory, Instance, Platform, State},
     failure::Failure,
     freshness::Unsurveyed,
     plan::copying_move,

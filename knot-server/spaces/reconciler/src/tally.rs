@@ -14,11 +14,11 @@ use knot_core::{
     schema::Entity as _,
     version::Protocols,
 };
+use knot_engine::Platform;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::{
-    drivers::Platform,
     indexes::Among,
     stored::{self, Stored},
 };

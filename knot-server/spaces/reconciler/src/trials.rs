@@ -16,6 +16,10 @@ use knot_core::{
     replica::{EditError, Replica},
     with_causes,
 };
+use knot_engine::{
+    Platform,
+    trial::{Protection, Trial, Verdict},
+};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
@@ -23,15 +27,7 @@ use tokio::{
 };
 
 use self::schedule::Schedule;
-use crate::{
-    drivers::{
-        Platform,
-        trial::{Protection, Trial, Verdict},
-    },
-    engines::Engines,
-    freshness::DataFreshness,
-    protections::try_engine,
-};
+use crate::{engines::Engines, freshness::DataFreshness, protections::try_engine};
 
 /// How often to check whether a trial is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -21,12 +21,14 @@ use std::{
     time::Duration,
 };
 
+use knot_core::with_causes;
 use knot_core::{
     id::{Author, Id, ServerId},
     model::{ObservedState, Server, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
     replica::{Doc, EditError, Replica},
     schema::Entity as _,
 };
+use knot_engine::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec};
 use uuid::Uuid;
 
 pub use self::old_archives::OldArchives;
@@ -37,12 +39,7 @@ pub(super) use self::{
         note_image_path, replace, spec_of,
     },
 };
-use super::{
-    context::Context,
-    drivers::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec},
-    indexes::volumes_of,
-};
-use knot_core::with_causes;
+use super::{context::Context, indexes::volumes_of};
 
 /// The name of the volume with the home directory of a development container's user.
 pub(crate) const HOME_VOLUME: &str = "user-home";

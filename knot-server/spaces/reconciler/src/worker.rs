@@ -26,6 +26,7 @@ use knot_core::{
     },
     replica::{Doc, EditError},
 };
+use knot_engine::{Instance, Platform};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -38,7 +39,6 @@ use self::{
 };
 use super::{
     context::Context,
-    drivers::{Instance, Platform},
     expiry,
     failure::Failure,
     plan::Step,

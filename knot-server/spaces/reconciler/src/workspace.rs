@@ -44,6 +44,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_devcontainer::Place;
+use knot_engine::{Driver, Images, InstanceSpec, Platform};
 use knot_input::repository::{Prefix, Url};
 use knot_templates::powers::{self, Power};
 use parking_lot::Mutex;
@@ -59,7 +60,6 @@ pub(crate) use self::{
 use crate::{
     builds::Turn,
     context::Context,
-    drivers::{Driver, Images, InstanceSpec, Platform},
     failure::Failure,
     host_policy,
     resolved_template::ResolvedTemplate,

@@ -9,7 +9,7 @@ use knot_core::{
     model::{Editor, Notifications, Server, ServerStatus, Template},
     replica::Replica,
 };
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 use serde::{Deserialize, Serialize};
 
 use super::{BackupHealth, keepers::needed_bytes};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::{counted, size};
 use knot_core::model::{EngineNode, NodeTrouble, Outage, Template};
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 
 use super::{
     Overview, ServerOverview,

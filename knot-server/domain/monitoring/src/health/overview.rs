@@ -14,9 +14,9 @@ use knot_core::{
     replica::{Doc, Replica},
     version::Protocols,
 };
+use knot_engine::Platform;
 use knot_reconciler::{
     OldArchives,
-    drivers::Platform,
     placement::reservation,
     tally::{Class, Tally},
     trials::Report,

@@ -3,8 +3,8 @@
 use std::{error::Error, io::Write as _, time::Duration};
 
 use flate2::{Compression, write::GzEncoder};
+use knot_engine::http_client;
 use knot_input::{outbound::current, pem};
-use knot_reconciler::http_client;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use parking_lot::Mutex;
 use reqwest::{

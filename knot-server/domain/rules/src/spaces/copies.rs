@@ -20,7 +20,8 @@ use knot_core::{
     model::{Placement, Server, ServerStatus, Space, SpaceStatus, Template, Volume, VolumeStatus},
     replica::{Committed, Doc},
 };
-use knot_reconciler::{drivers::Platform, engines::share_engine, indexes::volumes_of};
+use knot_engine::Platform;
+use knot_reconciler::{engines::share_engine, indexes::volumes_of};
 use knot_server_state::{
     access::{Caller, check_isolation, lookup::find_server, permissions::SpaceAction},
     app::{

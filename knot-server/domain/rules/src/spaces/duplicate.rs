@@ -9,7 +9,8 @@ use knot_core::{
     replica::Doc,
     secrets::SecretLocation,
 };
-use knot_reconciler::{drivers::Platform, secrets::parameters::usable};
+use knot_engine::Platform;
+use knot_reconciler::secrets::parameters::usable;
 use knot_server_state::{
     access::{Caller, Lookup},
     app::{App, Reachability, cluster::server_name},

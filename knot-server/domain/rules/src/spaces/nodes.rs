@@ -10,7 +10,7 @@ use knot_core::{
     net::AgentRoute,
     replica::{CausalityToken, Doc},
 };
-use knot_reconciler::{drivers, indexes::volumes_of};
+use knot_reconciler::indexes::volumes_of;
 use knot_server_state::{
     access::{
         Caller,
@@ -98,7 +98,7 @@ async fn find_dead(
     Ok((node, spaces))
 }
 
-fn engine_failed(error: drivers::Error) -> Problem {
+fn engine_failed(error: knot_engine::Error) -> Problem {
     Problem::new(Code::NoEngine, error.to_string())
 }
 

@@ -13,10 +13,8 @@ use knot_core::{
     model::{DesiredState, Fill, Server, Space, SpaceStatus, Template, Volume},
     replica::{Batch, CausalityToken, Committed, Doc},
 };
-use knot_reconciler::{
-    drivers::Platform,
-    indexes::{Among, volumes_of},
-};
+use knot_engine::Platform;
+use knot_reconciler::indexes::{Among, volumes_of};
 use knot_server_state::{
     access::{
         Caller, Lookup,

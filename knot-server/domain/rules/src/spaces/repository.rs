@@ -9,11 +9,12 @@ use knot_core::{
     names::MAX_NAME_LEN,
     replica::Doc,
 };
+use knot_engine::Platform;
 use knot_input::{
     Invalid,
     repository::{self as input, Url},
 };
-use knot_reconciler::{drivers::Platform, secrets::git::specificity};
+use knot_reconciler::secrets::git::specificity;
 use knot_server_state::{
     access::{Caller, permissions},
     app::App,

@@ -12,9 +12,9 @@ use knot_core::{
     },
     replica::{CausalityToken, Committed, Doc},
 };
+use knot_engine::Platform;
 use knot_reconciler::{
     current::{NoValidRevision, current},
-    drivers::Platform,
     indexes::volumes_of,
     resolved_template,
 };

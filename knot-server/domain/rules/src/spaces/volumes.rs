@@ -12,8 +12,8 @@ use knot_core::{
     replica::{CausalityToken, Committed, Doc},
     schema::Edit,
 };
+use knot_engine::Platform;
 use knot_reconciler::{
-    drivers::Platform,
     engine_id,
     indexes::{created_volumes, volumes_naming, volumes_of},
 };

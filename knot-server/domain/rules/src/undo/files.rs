@@ -14,8 +14,8 @@ use knot_core::{
     },
     replica::{Doc, Replica},
 };
+use knot_engine::Platform;
 use knot_reconciler::{
-    drivers::Platform,
     engine_id,
     indexes::{released_volumes, volumes_of},
     last_backup,

@@ -7,7 +7,7 @@ use knot_core::{
     model::{LocalIsolation, Server, ServerStatus, Space, Template},
     replica::Replica,
 };
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 
 use super::{
     caller::Caller,

@@ -10,8 +10,8 @@ use knot_core::{
     model::{EngineNode, Server, Space},
     replica::{CausalityToken, Doc, Replica},
 };
+use knot_engine::Platform;
 use knot_reconciler::{
-    drivers::{self, Platform},
     indexes::{Among, volumes_on},
     journal::Line,
     placement::roll_call::Question,
@@ -94,7 +94,7 @@ pub trait ClusterControl: Send + Sync {
     }
 
     /// Asks this server's engines for their nodes that are silent or being drained.
-    fn troubled_nodes(&self) -> BoxFuture<'_, Result<Vec<EngineNode>, drivers::Error>> {
+    fn troubled_nodes(&self) -> BoxFuture<'_, Result<Vec<EngineNode>, knot_engine::Error>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
@@ -102,7 +102,7 @@ pub trait ClusterControl: Send + Sync {
     fn give_up_node<'a>(
         &'a self,
         _node: &'a EngineNode,
-    ) -> BoxFuture<'a, Result<(), drivers::Error>> {
+    ) -> BoxFuture<'a, Result<(), knot_engine::Error>> {
         Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{extract::State, response::Response};
 use knot_api::{Desired, Observed};
 use knot_core::{clock::Timestamp, id::Id, model::Space};
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 use knot_server_http::{http::extract::QueryParams, ports::enter};
 use knot_server_state::{
     access::{Lookup, may_see, permissions::SpaceAction},

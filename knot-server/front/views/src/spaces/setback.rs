@@ -4,7 +4,8 @@ use knot_core::{
     model::{ObservedState, ServerStatus, Space, SpaceStatus},
     replica::Doc,
 };
-use knot_reconciler::{drivers::Platform, setbacks};
+use knot_engine::Platform;
+use knot_reconciler::setbacks;
 use knot_server_state::app::{App, Reachability};
 
 /// Returns the setback of a space. The records are those of its home.

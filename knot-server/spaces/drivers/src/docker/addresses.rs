@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use bollard::models::ContainerSummary;
-use knot_reconciler::drivers::{Error, ServiceSpec};
+use knot_engine::{Error, ServiceSpec};
 
 use super::{Docker, container::Container};
 

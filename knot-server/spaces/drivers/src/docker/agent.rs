@@ -6,7 +6,7 @@
 
 use bollard::models::{ContainerInspectResponse, Mount, MountType, MountVolumeOptions};
 use knot_core::agent::gate;
-use knot_reconciler::drivers::{
+use knot_engine::{
     InstanceSpec, Owner,
     instance::CLUSTER,
     powers::{self, Power},

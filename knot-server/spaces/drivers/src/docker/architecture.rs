@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use knot_agent_binary::Architecture;
-use knot_reconciler::drivers::{Instance, Progress, StartError, State};
+use knot_engine::{Instance, Progress, StartError, State};
 
 use super::{
     Docker,

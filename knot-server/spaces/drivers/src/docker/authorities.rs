@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use knot_core::agent::outbound::{self, ADDED, CA_VARIABLE, STORES, USUAL_BUNDLE};
-use knot_reconciler::drivers::{InstanceSpec, Progress};
+use knot_engine::{InstanceSpec, Progress};
 
 use super::engine::{Client, EngineResult, Entry, Kind, failure::engine_message};
 

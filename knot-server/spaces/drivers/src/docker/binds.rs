@@ -12,7 +12,7 @@
 use std::path::Path;
 
 use bollard::models::Mount;
-use knot_reconciler::drivers::{Progress, ServiceSpec};
+use knot_engine::{Progress, ServiceSpec};
 
 use super::{
     Docker,

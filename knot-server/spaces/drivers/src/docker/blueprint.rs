@@ -1,7 +1,7 @@
 //! Converts the specification of an instance or a service into a [`Container`].
 
 use bollard::models::{Mount, MountType};
-use knot_reconciler::drivers::{Instance, InstanceSpec, ServiceSpec};
+use knot_engine::{Instance, InstanceSpec, ServiceSpec};
 
 use super::{
     Docker,

@@ -16,7 +16,7 @@ use knot_core::{
     agent::{trial::Limits, workspace::Restart},
     model::{Port, Protocol},
 };
-use knot_reconciler::drivers::{
+use knot_engine::{
     Instance, InstanceSpec, MilliCpus, Owner, ServiceSpec,
     instance::{CLUSTER, USER},
 };

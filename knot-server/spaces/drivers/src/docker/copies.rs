@@ -6,7 +6,7 @@ use std::{
 };
 
 use bollard::models::{Mount, MountType, MountVolumeOptions};
-use knot_reconciler::drivers::Progress;
+use knot_engine::Progress;
 
 use super::engine::{Client, EngineResult, Kind};
 

@@ -11,7 +11,7 @@ use std::{
 use bollard::models::{ContainerSummary, Mount, MountType};
 use futures_util::future::BoxFuture;
 use knot_core::agent::{DISK_USAGE, excerpt};
-use knot_reconciler::drivers::{Capacity, Disk, Error, instance::CLUSTER};
+use knot_engine::{Capacity, Disk, Error, instance::CLUSTER};
 use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::Instant};
 use uuid::Uuid;

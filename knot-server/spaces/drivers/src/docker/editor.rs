@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bollard::models::Mount;
 use knot_core::agent::query::{EDITOR_PATH, EDITOR_SLOTS};
-use knot_reconciler::drivers::{InstanceSpec, Owner};
+use knot_engine::{InstanceSpec, Owner};
 
 use super::{
     Docker,

@@ -6,7 +6,7 @@ use knot_core::agent::{
     excerpt,
     trial::{ARGUMENT, Task},
 };
-use knot_reconciler::drivers::State;
+use knot_engine::State;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 

@@ -3,7 +3,7 @@
 use bollard::models::{
     ContainerInspectResponse, ContainerSummary, ContainerSummaryStateEnum as Summary,
 };
-use knot_reconciler::drivers::{Ended, Instance, InstanceId, Labels, State};
+use knot_engine::{Ended, Instance, InstanceId, Labels, State};
 use tracing::warn;
 
 use super::{

@@ -12,7 +12,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use knot_core::agent::gate::{ARGUMENT, RULES_PATH, Rules};
-use knot_reconciler::drivers::{Error, Gates, Instance, InstanceSpec, StartError};
+use knot_engine::{Error, Gates, Instance, InstanceSpec, StartError};
 
 use super::{
     Docker,

@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 
 use futures_util::future::join_all;
 use knot_core::agent::workspace::SET_HOSTS;
-use knot_reconciler::drivers::{Error, Instance, Neighbour, Service};
+use knot_engine::{Error, Instance, Neighbour, Service};
 
 use super::{
     Docker,

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bollard::models::ImageInspect;
 use knot_core::model::PullPolicy;
-use knot_reconciler::drivers::{
-    Error, InstanceSpec, Progress, RegistryAuth, ServiceSpec, StartError,
-};
+use knot_engine::{Error, InstanceSpec, Progress, RegistryAuth, ServiceSpec, StartError};
 use tokio::time::Instant;
 
 use super::{

@@ -6,7 +6,7 @@ use bollard::models::ImageInspect;
 use bytes::Bytes;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use knot_core::clock::Timestamp;
-use knot_reconciler::drivers::{
+use knot_engine::{
     BuildSpec, Error, ImageDetails, Images, InstanceSpec, Labels, OwnImage, Progress, RegistryAuth,
     Shipping, StartError, State, error::is_rate_limit,
 };

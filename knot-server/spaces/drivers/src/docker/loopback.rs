@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use knot_reconciler::drivers::StartError;
+use knot_engine::StartError;
 
 use super::engine::Flavour;
 

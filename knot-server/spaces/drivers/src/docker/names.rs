@@ -4,7 +4,7 @@ use std::fmt;
 
 use bollard::models::ContainerSummary;
 use knot_core::generation::Generation;
-use knot_reconciler::drivers::{InstanceSpec, Labels};
+use knot_engine::{InstanceSpec, Labels};
 use uuid::Uuid;
 
 /// Stands before the id in the name of a system.

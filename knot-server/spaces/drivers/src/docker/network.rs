@@ -15,7 +15,7 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
-use knot_reconciler::drivers::{
+use knot_engine::{
     InstanceSpec, Owner, StartError,
     instance::{CLUSTER, USER},
     powers::{self, Power},

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::agent::profile;
-use knot_reconciler::drivers::InstanceSpec;
+use knot_engine::InstanceSpec;
 
 use super::{
     Docker,

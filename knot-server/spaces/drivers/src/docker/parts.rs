@@ -9,7 +9,7 @@
 use std::path::Path;
 
 use bollard::models::Mount;
-use knot_reconciler::drivers::{InstanceSpec, Progress, ServiceSpec};
+use knot_engine::{InstanceSpec, Progress, ServiceSpec};
 use uuid::Uuid;
 
 use super::{

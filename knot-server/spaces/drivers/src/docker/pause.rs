@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use knot_reconciler::drivers::{Labels, MAX_PAUSE, State};
+use knot_engine::{Labels, MAX_PAUSE, State};
 use tokio::{
     sync::{oneshot, watch},
     time::timeout,

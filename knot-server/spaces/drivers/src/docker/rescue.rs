@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use futures_util::future::BoxFuture;
-use knot_reconciler::drivers::{
+use knot_engine::{
     Error,
     rescue::{ImageUser, Rescue},
 };

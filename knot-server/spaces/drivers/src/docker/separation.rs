@@ -11,7 +11,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use bollard::models::ContainerInspectResponse;
 use knot_core::agent::trial::Task;
-use knot_reconciler::drivers::{InstanceSpec, StartError};
+use knot_engine::{InstanceSpec, StartError};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! Finds the containers of services by their labels.
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
-use knot_reconciler::drivers::Instance;
+use knot_engine::Instance;
 use uuid::Uuid;
 
 use super::{

@@ -12,7 +12,7 @@ use knot_core::agent::{
     system::MEASURE,
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts},
 };
-use knot_reconciler::drivers::{
+use knot_engine::{
     Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount, Neighbour,
     Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services, StartError, State,
 };

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use knot_core::agent::{LAUNCH_VARIABLE, workspace::SETTINGS_PATH};
-use knot_reconciler::drivers::{Error, InstanceSpec, Labels};
+use knot_engine::{Error, InstanceSpec, Labels};
 
 use super::{
     engine::{Client, EngineResult, Entry, Flavour},

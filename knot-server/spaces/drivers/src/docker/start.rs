@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use knot_reconciler::drivers::{
+use knot_engine::{
     Error, Instance, InstanceId, InstanceSpec, Labels, Progress, StartError, State, VolumeError,
 };
 use tracing::warn;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_core::agent::gate;
-use knot_reconciler::drivers::{Error, Instance, StartError, State, StopError, Stopped};
+use knot_engine::{Error, Instance, StartError, State, StopError, Stopped};
 
 use super::{
     Docker,

@@ -1,7 +1,7 @@
 //! Services that start again when they end. The agent's program is the first process of their containers.
 
 use knot_core::agent::workspace::{KEEPS_ENDING_LINE, RECOVERED_LINE, Restart, SUPERVISE};
-use knot_reconciler::drivers::ServiceSpec;
+use knot_engine::ServiceSpec;
 
 use super::{agent::AGENT_PATH, image::Image};
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bollard::models::{ContainerSummary, Network, Volume};
-use knot_reconciler::drivers::{
+use knot_engine::{
     Owner,
     instance::{CLUSTER, USER},
 };

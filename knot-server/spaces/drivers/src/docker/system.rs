@@ -30,7 +30,7 @@ use std::{
 use bollard::models::ExecConfig;
 use futures_util::future::BoxFuture;
 use knot_core::model::SystemVolume;
-use knot_reconciler::drivers::{
+use knot_engine::{
     Error, Fit, FoundVolume, InstanceSpec, Progress, Room, StartError, Systems, VolumeError,
     VolumeSpec, instance::CLUSTER,
 };

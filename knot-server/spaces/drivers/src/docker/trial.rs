@@ -10,7 +10,7 @@ use knot_core::agent::{
     Launch,
     trial::{Limits, Observations, Task},
 };
-use knot_reconciler::drivers::{
+use knot_engine::{
     Error, InstanceSpec, StartError, State,
     trial::{Protection, Scrutiny, Trial, Verdict},
 };

@@ -1,7 +1,7 @@
 //! Volumes of the engine, identified by their labels.
 
 use bollard::models::{Mount, MountType, Volume};
-use knot_reconciler::drivers::{FoundVolume, Owner, VolumeError, VolumeSpec, volumes};
+use knot_engine::{FoundVolume, Owner, VolumeError, VolumeSpec, volumes};
 use uuid::Uuid;
 
 use super::engine::{

@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command},
 };
 
-use knot_reconciler::drivers::{StartError, error::agent_failed};
+use knot_engine::{StartError, error::agent_failed};
 use parking_lot::Mutex;
 
 use super::{

@@ -9,7 +9,7 @@ use std::{
 };
 
 use knot_core::agent::{ADDRESSES_VARIABLE, TREES_VARIABLE, files::HOME};
-use knot_reconciler::drivers::{InstanceSpec, Owner};
+use knot_engine::{InstanceSpec, Owner};
 use serde::{Deserialize, Serialize};
 
 use super::{files::SpaceDirectory, homes, level::Level, volumes};

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf};
 
 use futures_util::future::BoxFuture;
-use knot_reconciler::drivers::{Disk, Error, HomeDirectory};
+use knot_engine::{Disk, Error, HomeDirectory};
 use uuid::Uuid;
 
 use super::{Local, failed, homes, removal, volumes};

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_reconciler::drivers::HomeDirectory;
+use knot_engine::HomeDirectory;
 use uuid::{Uuid, fmt::Hyphenated};
 
 use super::{

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_reconciler::drivers::{Mount, StartError};
+use knot_engine::{Mount, StartError};
 use rustix::{
     fs::{
         AtFlags, CWD, Dir, FileType, Mode, OFlags, fchown, fstat, mkdirat, openat, readlinkat,
@@ -140,10 +140,10 @@ fn open_or_create(directory: &OwnedFd, part: &str) -> rustix::io::Result<OwnedFd
 mod tests {
     use std::{fs, os::unix::fs::symlink};
 
+    use knot_engine::VolumeSpec;
     use uuid::Uuid;
 
     use super::*;
-    use knot_reconciler::drivers::VolumeSpec;
 
     fn mount(path: &str) -> Mount {
         let volume = VolumeSpec { id: Uuid::from_u128(1), ..VolumeSpec::default() };

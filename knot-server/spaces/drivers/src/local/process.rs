@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use knot_reconciler::drivers::INSTANCE_VARIABLE;
+use knot_engine::INSTANCE_VARIABLE;
 use rustix::{
     io::Errno,
     process::{Pid, PidfdFlags, Signal, getuid, pidfd_open, pidfd_send_signal},

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use knot_reconciler::drivers::{Ended, Labels};
+use knot_engine::{Ended, Labels};
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
 use tracing::{error, warn};

@@ -1,6 +1,6 @@
 //! Starts a space: prepares its directories, then starts its agent or launcher.
 
-use knot_reconciler::drivers::{
+use knot_engine::{
     Instance, InstanceSpec, Labels, Platform, Progress, StartError, State,
     error::EngineErrorExt as _, run::mark,
 };

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_reconciler::drivers::{FoundVolume, Owner, VolumeError};
+use knot_engine::{FoundVolume, Owner, VolumeError};
 use uuid::Uuid;
 
 use super::{failed, files, removal, with_path};

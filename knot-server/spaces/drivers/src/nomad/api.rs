@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use knot_reconciler::drivers::{Error, Platform};
+use knot_engine::{Error, Platform};
 use reqwest::{Method, StatusCode, Url};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Finds out why Nomad could not run a job, from the messages of its scheduler and its tasks.
 
-use knot_reconciler::drivers::{
+use knot_engine::{
     Ended, Error, InstanceSpec, Platform, StartError, State, VolumeError,
     error::{agent_failed, mount_failed, no_room},
 };

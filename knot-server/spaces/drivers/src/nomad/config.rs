@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
+use knot_engine::{DesiredChanges, Error, Owner, Platform};
 use knot_input::address::normal_url;
-use knot_reconciler::drivers::{DesiredChanges, Error, Owner, Platform};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use knot_reconciler::drivers::{Instance, InstanceId, Job, Labels, Platform, State};
+use knot_engine::{Instance, InstanceId, Job, Labels, Platform, State};
 use serde_json::Value;
 use uuid::Uuid;
 

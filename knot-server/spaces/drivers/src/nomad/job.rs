@@ -38,10 +38,14 @@ use knot_core::{
     agent::{ADDRESSES_VARIABLE, COMMAND_VARIABLE},
     generation::Generation,
 };
-use knot_reconciler::drivers::{InstanceSpec, Owner, StartError};
+use knot_engine::{InstanceSpec, Owner, StartError};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
+pub(super) use self::{
+    meta::{Meta, stop},
+    ownership::{give_volumes, is_own_task, runs_container},
+};
 use super::{
     Settings,
     node::Node,
@@ -50,11 +54,6 @@ use super::{
     volume::{self, Kind},
 };
 use crate::archive::Archive;
-
-pub(super) use self::{
-    meta::{Meta, stop},
-    ownership::{give_volumes, is_own_task, runs_container},
-};
 
 /// The attribute with which a job names its node.
 pub(super) const NODE_ID: &str = "${node.unique.id}";

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use knot_reconciler::drivers::{Ended, State};
+use knot_engine::{Ended, State};
 use serde::Deserialize;
 
 /// A job in a list.

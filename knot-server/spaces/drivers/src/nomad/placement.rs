@@ -12,9 +12,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use knot_reconciler::drivers::{
-    InstanceSpec, Mount, Platform, StartError, error::EngineErrorExt as _,
-};
+use knot_engine::{InstanceSpec, Mount, Platform, StartError, error::EngineErrorExt as _};
 use serde_json::Value;
 use tokio::time::Instant;
 

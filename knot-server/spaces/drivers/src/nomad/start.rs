@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use knot_reconciler::drivers::{
+use knot_engine::{
     Ended, Error, Instance, InstanceId, InstanceSpec, Labels, Platform, Progress, StartError,
     State, StopError, error::EngineErrorExt as _,
 };

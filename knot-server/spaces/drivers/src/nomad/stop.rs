@@ -7,9 +7,7 @@
 
 use std::time::Duration;
 
-use knot_reconciler::drivers::{
-    Instance, Platform, State, StopError, Stopped, error::EngineErrorExt as _,
-};
+use knot_engine::{Instance, Platform, State, StopError, Stopped, error::EngineErrorExt as _};
 use tokio::time::Instant;
 
 use super::{

@@ -3,14 +3,11 @@
 
 use std::{path::Path, sync::Arc};
 
+use knot_engine::{Error, Platform, error::EngineErrorExt as _, http_client};
 use knot_input::{
     Invalid,
     outbound::{self, Outbound},
     pem,
-};
-use knot_reconciler::{
-    drivers::{Error, Platform, error::EngineErrorExt as _},
-    http_client,
 };
 use reqwest::{
     Certificate, Client, Identity, Url,

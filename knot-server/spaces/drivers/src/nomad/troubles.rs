@@ -6,7 +6,7 @@ use knot_core::{
     clock::Timestamp,
     model::{EngineNode, NodeTrouble},
 };
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 
 use super::{
     Nomad,

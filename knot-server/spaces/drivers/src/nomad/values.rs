@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use knot_core::agent::{COMMAND_VARIABLE, LAUNCH_VARIABLE, TREES_VARIABLE};
-use knot_reconciler::drivers::StartError;
+use knot_engine::StartError;
 use serde_json::{Map, Value, json};
 
 /// Environment variable with further variables as a JSON object, which the agent unpacks.

@@ -18,9 +18,7 @@ mod registration;
 use std::time::Duration;
 
 use knot_core::backoff::Backoff;
-use knot_reconciler::drivers::{
-    Owner, Platform, VolumeError, VolumeSpec, error::EngineErrorExt as _,
-};
+use knot_engine::{Owner, Platform, VolumeError, VolumeSpec, error::EngineErrorExt as _};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -5,8 +5,9 @@ use knot_core::{
     model::{Persist, Server, Space, Template},
     replica::{Doc, Replica},
 };
+use knot_engine::Platform;
 
-use crate::{drivers::Platform, indexes::volumes_of};
+use crate::indexes::volumes_of;
 
 /// A space gets no backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

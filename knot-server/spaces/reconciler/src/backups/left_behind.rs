@@ -7,12 +7,12 @@ use knot_core::{
     generation::Generation,
     model::{BackupReason, Fill, Placement, Snapshot, Source, Tree},
 };
+use knot_engine::HomeDirectory;
 use tokio::time::timeout;
 
 use super::due::Facts;
 use crate::{
     context::Context,
-    drivers::HomeDirectory,
     failure::Failure,
     files::{self, Archived},
 };

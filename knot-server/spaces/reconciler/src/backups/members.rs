@@ -8,9 +8,9 @@ use knot_core::{
     model::{Server, ServerStatus, Space, Template},
     replica::{Doc, EditError, Replica},
 };
+use knot_engine::Platform;
 
 use super::coverage::template_of;
-use crate::drivers::Platform;
 
 /// The kind of the presence of a draining server. No document has this kind.
 const DRAINING: Kind = Kind::new("keeper-draining");

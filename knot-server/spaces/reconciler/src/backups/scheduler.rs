@@ -19,6 +19,7 @@ use knot_core::{
     replica::Changed,
     schema::Entity as _,
 };
+use knot_engine::Platform;
 use tokio::{
     task::{self, JoinSet},
     time::{Instant, MissedTickBehavior, interval, sleep},
@@ -35,7 +36,7 @@ use super::{
     pace::{Class, Found, Pace},
     pulse::{self, Pulses},
 };
-use crate::{context::Context, drivers::Platform, failure::Failure};
+use crate::{context::Context, failure::Failure};
 
 /// The job of a check that finds changed files.
 const CHECK: Job = Job::BackUp(BackupReason::Changed);

@@ -12,6 +12,7 @@ use std::{
 
 use futures_util::stream;
 use knot_core::with_causes;
+use knot_engine::http_client;
 use knot_input::outbound;
 use sha2::{Digest as _, Sha256};
 use tokio::{
@@ -24,7 +25,6 @@ use tokio_util::io::StreamReader;
 use uuid::Uuid;
 
 use super::inspect::{Contents, inspect};
-use crate::http_client;
 
 /// Maximum size of an archive, in bytes.
 pub const MAX_SIZE: u64 = 512 << 20;

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use knot_engine::{Capacity, Error};
 use tokio::time::sleep;
 
 use super::Engines;
-use crate::drivers::{Capacity, Error};
 
 /// How often to ask the drivers.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);

@@ -5,9 +5,8 @@ use std::{
     time::Duration,
 };
 
+use knot_engine::{Error, Platform};
 use tokio::time::Instant;
-
-use crate::drivers::{Error, Platform};
 
 /// How long an error stays before another one replaces it. Each one is logged, and sent to all servers.
 const MIN_AGE: Duration = Duration::from_secs(60);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use knot_core::model::EngineNode;
+use knot_engine::{Error, Platform};
 use tokio::time::{Instant, sleep};
 
 use super::Engines;
-use crate::drivers::{Error, Platform};
 
 /// How often to ask the engines for their nodes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

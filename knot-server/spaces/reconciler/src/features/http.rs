@@ -8,6 +8,10 @@ use knot_core::{
     model::{EngineAccess, HostPolicy},
     with_causes,
 };
+use knot_engine::{
+    Progress,
+    http_client::{self, is_loopback, is_public, resolve},
+};
 use knot_input::outbound;
 use reqwest::{
     Client, Response, Url,
@@ -15,11 +19,7 @@ use reqwest::{
     redirect,
 };
 
-use crate::{
-    drivers::Progress,
-    failure::Failure,
-    http_client::{self, is_loopback, is_public, resolve},
-};
+use crate::failure::Failure;
 
 /// Manifests of Features, and whatever else a URL has.
 const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, */*;q=0.5";

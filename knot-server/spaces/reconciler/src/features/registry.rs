@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+use knot_engine::RegistryAuth;
 use reqwest::{StatusCode, Url, header};
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ use super::{
     archive::digest,
     http::{self, Http, quote},
 };
-use crate::{drivers::RegistryAuth, failure::Failure};
+use crate::failure::Failure;
 
 /// Maximum size of a manifest, and of the response with a token, in bytes.
 const MAX_DOCUMENT: usize = 1 << 20;
@@ -79,7 +80,7 @@ impl Registries {
         }
         let name = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let mut base = Url::parse(&format!("https://{name}/v2/"))?;
-        if crate::http_client::is_loopback(&base) {
+        if knot_engine::http_client::is_loopback(&base) {
             // A server that expects TLS closes the connection, or answers 400.
             let plain = Url::parse(&format!("http://{name}/v2/"))?;
             match http.get(&plain, &plain, None).await {

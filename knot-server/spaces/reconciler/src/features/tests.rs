@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, io::Read as _, sync::Arc};
 
 use knot_core::model::{EngineAccess, HostAccess, HostPolicy};
 use knot_devcontainer::Source;
+use knot_engine::{RegistryAuth, http_client::is_public};
 use knot_input::outbound::Mirrors;
 use parking_lot::Mutex;
 use tokio::{
@@ -12,7 +13,6 @@ use tokio::{
 };
 
 use super::{Fetcher, Package, archive::digest, unpack};
-use crate::{drivers::RegistryAuth, http_client::is_public};
 
 const METADATA: &str = r#"{"id": "tool"}"#;
 /// The login `anna:secret`.

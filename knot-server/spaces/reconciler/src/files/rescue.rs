@@ -20,6 +20,7 @@ use knot_core::{
     schema::Entity as _,
     wire::{MAX_AGENT_FRAME, write_frame},
 };
+use knot_engine::rescue::ImageUser;
 use knot_templates::render;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy_bidirectional_with_sizes, join},
@@ -33,7 +34,6 @@ use super::{
 };
 use crate::{
     context::Context,
-    drivers::rescue::ImageUser,
     failure::Failure,
     helpers::{Helper, Reservation},
     host_policy,

@@ -11,6 +11,9 @@ use knot_core::{
     },
     replica::Doc,
 };
+use knot_engine::{
+    Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, Platform, SystemSpec, VolumeSpec,
+};
 use knot_rights::principal::Principal;
 use uuid::Uuid;
 
@@ -18,9 +21,6 @@ use super::last_run;
 use crate::{
     context::Context,
     current::{current, last_valid},
-    drivers::{
-        Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, Platform, SystemSpec, VolumeSpec,
-    },
     failure::Failure,
     helpers::{Helper, Reservation},
     host_policy, record,

@@ -6,8 +6,9 @@
 
 use std::fmt;
 
+use knot_engine::{Ended, Platform, State};
+
 use super::{Cause, Inputs, Step, instance_state};
-use crate::drivers::{Ended, Platform, State};
 
 /// The exit statuses of an agent that SIGKILL or SIGTERM has ended.
 const SIGNALLED: [i32; 2] = [137, 143];

@@ -3,10 +3,10 @@ use knot_core::{
     generation::Generation,
     model::{MovedVolumes, SpaceHealth},
 };
+use knot_engine::{Ended, InstanceId, Labels, Owner};
 use uuid::Uuid;
 
 use super::*;
-use crate::drivers::{Ended, InstanceId, Labels, Owner};
 
 const ME: ServerId = ServerId(Uuid::from_u128(1));
 const OTHER: ServerId = ServerId(Uuid::from_u128(2));

@@ -9,13 +9,14 @@ use knot_core::{
         SpaceStatus, WorkspaceStatus,
     },
 };
+use knot_engine::Platform;
 
 use super::{
     compat,
     event::{Event, FilesEvent, Start},
     notices,
 };
-use crate::{drivers::Platform, plan::Cause, policy::MAX_LEAD};
+use crate::{plan::Cause, policy::MAX_LEAD};
 
 /// Maximum number of notices with one topic. One further notice then refers to the log.
 pub(super) const MAX_PER_TOPIC: usize = 12;

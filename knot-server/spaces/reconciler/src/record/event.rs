@@ -10,8 +10,9 @@ use knot_core::{
     },
     net::KeyFingerprint,
 };
+use knot_engine::Platform;
 
-use crate::{drivers::Platform, plan::Cause};
+use crate::plan::Cause;
 
 /// Something that this server has done or seen.
 #[derive(Clone, Debug, PartialEq, Eq)]

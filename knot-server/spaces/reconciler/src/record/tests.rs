@@ -11,9 +11,10 @@ use knot_core::{
         Placement, SystemVolume, Tree, WorkspaceStatus,
     },
 };
+use knot_engine::Platform;
 
 use super::{apply::MAX_PER_TOPIC, *};
-use crate::{drivers::Platform, plan::Cause};
+use crate::plan::Cause;
 
 fn after(status: SpaceStatus, events: &[Event]) -> SpaceStatus {
     events.iter().fold(status, |status, event| apply(status, event.clone(), Moment::default()))

@@ -1,8 +1,8 @@
 use knot_core::{generation::Generation, id::ChangeHash};
+use knot_engine::{InstanceId, Labels, Owner, Platform};
 use uuid::Uuid;
 
 use super::*;
-use crate::drivers::{InstanceId, Labels, Owner, Platform};
 
 struct Case {
     actor: Actor,

@@ -14,17 +14,12 @@ use knot_core::{
     replica::Doc,
     schema::Entity as _,
 };
+use knot_engine::{Disk, HomeDirectory, Platform};
 use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{Stored, has_run};
-use crate::{
-    context::Context,
-    drivers::{Disk, HomeDirectory, Platform},
-    failure::Failure,
-    indexes::volumes_of,
-    volumes,
-};
+use crate::{context::Context, failure::Failure, indexes::volumes_of, volumes};
 
 /// The time between two rounds, which examine the spaces that have changed.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -19,6 +19,9 @@ use knot_core::{
     model::{PullPolicy, Space, SystemVolume},
     replica::Doc,
 };
+use knot_engine::{
+    Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec,
+};
 
 pub(super) use self::arrival::Arrival;
 pub use self::stream::ImageRequest;
@@ -30,11 +33,7 @@ pub(crate) use self::{
     stream::serve,
 };
 use crate::{
-    context::Context,
-    drivers::{Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec},
-    failure::Failure,
-    images::registry_of,
-    resolved_template::ResolvedTemplate,
+    context::Context, failure::Failure, images::registry_of, resolved_template::ResolvedTemplate,
     systems::key_of,
 };
 

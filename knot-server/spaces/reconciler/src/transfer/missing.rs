@@ -6,6 +6,7 @@ use knot_core::{
     model::{BackupReason, Placement, Snapshot, Space, Tree},
     replica::Doc,
 };
+use knot_engine::Driver;
 use uuid::Uuid;
 
 use super::{
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::{
     context::Context,
-    drivers::Driver,
     failure::Failure,
     files::Storage,
     record::{self, notices},

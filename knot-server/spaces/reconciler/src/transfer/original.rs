@@ -12,6 +12,7 @@ use knot_core::{
     model::{Space, SpaceStatus, Stage, Tree},
     replica::{Changed, Doc, EditError},
 };
+use knot_engine::{Driver, MAX_PAUSE};
 use knot_rights::principal::reaches;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -19,7 +20,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::progress::Transfer;
 use crate::{
     context::Context,
-    drivers::{Driver, MAX_PAUSE},
     failure::Failure,
     files::{self, Files, Storage, WriteError, shorten},
     plan::MOVE_DEADLINE,

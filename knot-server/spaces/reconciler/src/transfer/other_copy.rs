@@ -7,11 +7,11 @@ use knot_core::{
     model::{Placement, Space, Stage, Tree, Volume},
     replica::Doc,
 };
+use knot_engine::HomeDirectory;
 
 use super::{install, progress::Transfer};
 use crate::{
     context::Context,
-    drivers::HomeDirectory,
     failure::Failure,
     files::{self, Archived, Files, WriteError, shorten},
     record::{self, notices},

@@ -11,12 +11,12 @@ use knot_core::{
     replica::Doc,
     with_causes,
 };
+use knot_engine::Platform;
 use tokio::sync::mpsc;
 
 use super::{belongs_to, copy_original, install, other_copy, progress::Transfer};
 use crate::{
     context::Context,
-    drivers::Platform,
     failure::Failure,
     files::{Files, Storage, WriteError},
     record::{self, notices},

@@ -6,9 +6,8 @@ use std::{
 };
 
 use knot_core::backoff::Backoff;
+use knot_engine::Platform;
 use tokio::time::Instant;
-
-use crate::drivers::Platform;
 
 /// The delays after trials that have found a flaw.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(10 * 60));

@@ -6,10 +6,11 @@ use knot_core::{
     model::{Volume, VolumeStatus},
     replica::{Doc, EditError},
 };
+use knot_engine::Platform;
 use uuid::Uuid;
 
 use super::{EngineVolumes, archive_unless, change, earlier_ids, is_reattached, status};
-use crate::{context::Context, drivers::Platform};
+use crate::context::Context;
 
 /// Compares the archives of a volume with the engines. `current` is the id that its document leads to.
 pub(super) async fn compare(

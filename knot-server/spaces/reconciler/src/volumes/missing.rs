@@ -7,16 +7,11 @@ use knot_core::{
     model::{Space, SpaceStatus, SystemVolume, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
 };
+use knot_engine::{Driver, HomeDirectory, Platform};
 use uuid::Uuid;
 
 use super::{change, engine_id, status, trees::is_recorded};
-use crate::{
-    context::Context,
-    drivers::{Driver, HomeDirectory, Platform},
-    engines::share_engine,
-    failure::Failure,
-    indexes::volumes_of,
-};
+use crate::{context::Context, engines::share_engine, failure::Failure, indexes::volumes_of};
 
 /// A tree that a start cannot find.
 pub(crate) struct Missing {

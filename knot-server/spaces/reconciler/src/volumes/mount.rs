@@ -6,6 +6,7 @@ use knot_core::{
     model::{Space, SpaceStatus, SystemVolume, Template, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
 };
+use knot_engine::{Driver, InstanceSpec, Mount, VolumeSpec};
 
 use super::{
     engine_id,
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::{
     context::Context,
-    drivers::{Driver, InstanceSpec, Mount, VolumeSpec},
     engines,
     failure::{Failure, StartFailure},
     indexes::volumes_of,

@@ -15,15 +15,12 @@ use knot_core::{
     model::{Server, ServerStatus, Space, Volume},
     replica::{EditError, Replica},
 };
+use knot_engine::{HomeDirectory, Platform};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{EngineVolumes, engine_id};
-use crate::{
-    context::Context,
-    drivers::{HomeDirectory, Platform},
-    failure::Failure,
-};
+use crate::{context::Context, failure::Failure};
 
 /// The kind of the subjects of all records. No document has this kind.
 const KIND: Kind = Kind::new("old-archives");

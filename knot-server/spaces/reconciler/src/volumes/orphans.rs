@@ -7,10 +7,11 @@ use knot_core::{
     model::{Server, Space, SpaceStatus, Volume},
     replica::Doc,
 };
+use knot_engine::FoundVolume;
 use uuid::Uuid;
 
 use super::{EngineVolumes, engine_id, names};
-use crate::{context::Context, drivers::FoundVolume, engines};
+use crate::{context::Context, engines};
 
 /// Maximum number of orphaned volumes to report.
 const MAX_REPORTED: usize = 64;

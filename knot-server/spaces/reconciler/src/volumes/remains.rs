@@ -19,6 +19,7 @@ use knot_core::{
     replica::{Doc, EditError},
     schema::Entity as _,
 };
+use knot_engine::{HomeDirectory, Platform};
 use uuid::Uuid;
 
 use super::{
@@ -27,13 +28,7 @@ use super::{
     orphans::drop_claimed,
     pass_to_undeleted, status, turn,
 };
-use crate::{
-    context::Context,
-    drivers::{HomeDirectory, Platform},
-    failure::Failure,
-    images,
-    indexes::volumes_of,
-};
+use crate::{context::Context, failure::Failure, images, indexes::volumes_of};
 
 /// How long catching up with a peer may take.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,10 +7,11 @@ use knot_core::{
     model::{Placement, Reattach, Space, Template, Tree, Volume, VolumeStatus},
     replica::{Doc, EditError},
 };
+use knot_engine::VolumeSpec;
 use uuid::Uuid;
 
 use super::{change, record_volume, spec};
-use crate::{context::Context, drivers::VolumeSpec};
+use crate::context::Context;
 
 /// Returns the specification of a tree's volume, with this id on the engine.
 pub(crate) fn spec_of(

@@ -19,13 +19,13 @@ use knot_core::{
         DesiredState, NoticeTopic, ObservedState, ScheduleCursor, Space, SpaceStatus, Template,
     },
 };
+use knot_engine::Instance;
 
 pub(super) use self::{
     observation::{Home, Memory, Observation, ServiceCheck, ServiceStates, Verdict},
     restarts::Request,
 };
 use crate::{
-    drivers::Instance,
     plan::{self, Interruption, Step},
     policy,
     record::{Event, notices},

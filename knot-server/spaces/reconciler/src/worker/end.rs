@@ -9,6 +9,7 @@ use knot_core::{
     model::{ObservedState, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
+use knot_engine::{Driver, Instance, Platform};
 use tokio::time::timeout;
 
 use super::{
@@ -18,7 +19,6 @@ use super::{
 };
 use crate::{
     backups,
-    drivers::{Driver, Instance, Platform},
     failure::Failure,
     images,
     logs::Kind,

@@ -11,6 +11,7 @@ use knot_core::{
     replica::{Changed, Replica},
     schema::Entity as _,
 };
+use knot_engine::{Gates, Instance};
 use knot_input::{outbound::Outbound, outgoing::destination};
 use tokio::{
     sync::{Notify, watch},
@@ -19,7 +20,6 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{RETRY_DELAY, Worker, decide::Observation};
-use crate::drivers::{Gates, Instance};
 
 /// The number of refusals that a record names.
 const MAX_RECORDED: usize = 10;

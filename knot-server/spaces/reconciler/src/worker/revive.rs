@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use knot_core::{model::SpaceStatus, replica::EditError};
+use knot_engine::{Instance, Platform, State};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Worker;
 use crate::{
-    drivers::{Instance, Platform, State},
     failure::Failure,
     plan::Interruption,
     record::Event,

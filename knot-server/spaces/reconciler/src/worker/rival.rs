@@ -9,12 +9,10 @@ use knot_core::{
     model::{DesiredState, Space, SpaceStatus},
     replica::{Doc, EditError},
 };
+use knot_engine::{Instance, Platform};
 
 use super::Worker;
-use crate::{
-    drivers::{Instance, Platform},
-    engines::share_engine,
-};
+use crate::engines::share_engine;
 
 impl Worker {
     /// Returns whether a space of this home should run, has no instance of this server, and was

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use knot_core::backoff::Backoff;
+use knot_engine::{Driver, Instance};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -13,10 +14,7 @@ use super::{
     Worker,
     decide::{Observation, ServiceCheck, ServiceStates},
 };
-use crate::{
-    drivers::{Driver, Instance},
-    workspace::{self, ServiceNews},
-};
+use crate::workspace::{self, ServiceNews};
 
 /// The waits between checks for failed services. Most services fail at their start.
 const SERVICE_CHECKS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));

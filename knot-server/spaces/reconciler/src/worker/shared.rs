@@ -6,15 +6,10 @@ use knot_core::{
     model::{Server, ServerStatus, Space, SpaceStatus},
     replica::Replica,
 };
+use knot_engine::{Instance, Job, Platform};
 
 use super::{Next, Worker, decide::Home};
-use crate::{
-    desired_changes,
-    drivers::{Instance, Job, Platform},
-    failure::Failure,
-    rendezvous,
-    stand_in::Actor,
-};
+use crate::{desired_changes, failure::Failure, rendezvous, stand_in::Actor};
 
 impl Worker {
     /// Returns whether another partition manages the space: the engine's job serves a change that

@@ -19,12 +19,12 @@ use knot_core::{
     net::KeyPair,
     replica::{Doc, EditError},
 };
+use knot_engine::{Driver, Instance, Platform};
 
 pub(super) use self::check::RestartCheck;
 use super::{Worker, platform};
 use crate::{
     confinement,
-    drivers::{Driver, Instance, Platform},
     failure::{Failure, StartFailure},
     logs::Kind,
     masks,

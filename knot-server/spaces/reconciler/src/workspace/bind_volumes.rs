@@ -17,11 +17,11 @@ use knot_core::{
     model::{Omission, Repository, Template},
 };
 use knot_devcontainer::{Service, volume_for_bind};
+use knot_engine::{Images, Progress};
 use tokio::time::timeout;
 
 use super::{BUILD_DEADLINE, Setup, builder::Builder, saved::Saved};
 use crate::{
-    drivers::{Images, Progress},
     failure::Failure,
     images,
     volumes::{self, OTHER_VOLUMES},

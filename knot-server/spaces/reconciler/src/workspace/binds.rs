@@ -6,13 +6,10 @@ use std::{
 };
 
 use knot_core::model::Omission;
+use knot_engine::{InstanceSpec, Mount};
 
 use super::{Origin, Setup, services::Wanted};
-use crate::{
-    drivers::{InstanceSpec, Mount},
-    failure::Failure,
-    volumes::OTHER_VOLUMES,
-};
+use crate::{failure::Failure, volumes::OTHER_VOLUMES};
 
 impl Setup<'_> {
     /// Completes the binds of an instance and its services, which have their volumes already.
@@ -100,8 +97,9 @@ fn mount_again(spec: &mut InstanceSpec, mount: &Mount) -> Mount {
 
 #[cfg(test)]
 mod tests {
+    use knot_engine::VolumeSpec;
+
     use super::*;
-    use crate::drivers::VolumeSpec;
 
     #[test]
     fn a_volume_that_has_a_bind_in_it_or_is_read_only_is_mounted_again() {

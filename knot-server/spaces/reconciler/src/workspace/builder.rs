@@ -12,15 +12,11 @@ use knot_core::{
     },
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
+use knot_engine::{InstanceSpec, Progress};
 use quinn::RecvStream;
 
 use super::Setup;
-use crate::{
-    drivers::{InstanceSpec, Progress},
-    failure::Failure,
-    helpers::Helper,
-    outbound,
-};
+use crate::{failure::Failure, helpers::Helper, outbound};
 
 /// Maximum length of the name of a branch or a commit, in characters.
 const MAX_NAME_LEN: usize = 250;

@@ -6,17 +6,11 @@ use knot_core::{
     agent::workspace::digest,
     model::{Persist, SetupProblemKind, SpaceStatus, StartBasis, SystemVolume},
 };
+use knot_engine::{Images, InstanceSpec, Progress, Systems};
 use serde_json::json;
 
 use super::{Setup, saved::Saved, systems::RETENTION};
-use crate::{
-    basis,
-    drivers::{Images, InstanceSpec, Progress, Systems},
-    failure::Failure,
-    images::check_image,
-    indexes::volumes_of,
-    systems::key_of,
-};
+use crate::{basis, failure::Failure, images::check_image, indexes::volumes_of, systems::key_of};
 
 /// One mebibyte, in bytes.
 const MIB: u64 = 1 << 20;

@@ -10,6 +10,7 @@ use knot_core::{
     model::{EngineAccess, PullPolicy, Repository, SetupProblemKind, Template},
 };
 use knot_devcontainer::{Config, Files, ImageConfig, Project, Reading, Recipe};
+use knot_engine::{ImageDetails, Images, InstanceSpec, Progress};
 use knot_input::{
     address::HostPort,
     outgoing::{Entry, destination},
@@ -20,11 +21,7 @@ use tokio::task::spawn_blocking;
 use super::{
     Origin, Setup, Watched, builder::Builder, notices::Notices, old_services, saved::Saved,
 };
-use crate::{
-    drivers::{ImageDetails, Images, InstanceSpec, Progress},
-    failure::Failure,
-    host_policy, images, secrets, volumes,
-};
+use crate::{failure::Failure, host_policy, images, secrets, volumes};
 
 /// Maximum number of files that one configuration may need.
 const MAX_FILES: usize = 64;

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use futures_util::FutureExt as _;
 use knot_core::model::{EngineAccess, Omission, PullPolicy, SetupProblemKind};
 use knot_devcontainer::{Base, ImageName, ImageStep, Project};
+use knot_engine::{ImageDetails, Progress};
 
 use super::{
     construct::{Construction, Provided},
     saved::Saved,
 };
-use crate::{
-    drivers::{ImageDetails, Progress},
-    failure::Failure,
-};
+use crate::failure::Failure;
 
 impl Construction<'_> {
     /// Returns the ids of the services' images. The space starts without a service whose image fails, unless

@@ -3,15 +3,12 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use knot_core::agent::workspace::ServicePorts;
+use knot_engine::{
+    Error, Instance, Neighbour, Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services,
+};
 
 use super::addresses::{Addresses, NOWHERE, PENDING, Place};
-use crate::{
-    drivers::{
-        Error, Instance, Neighbour, Neighbourhood, Progress, Readiness, Service, ServiceSpec,
-        Services,
-    },
-    failure::Failure,
-};
+use crate::failure::Failure;
 
 /// The addresses that the services of an instance have got so far.
 pub(super) struct Directory<'a> {

@@ -7,11 +7,11 @@ use knot_core::{
     model::Omission,
 };
 use knot_devcontainer::{Build, Preparation};
+use knot_engine::{ImageDetails, Images, InstanceSpec, Platform};
 use knot_input::outbound::{Outbound, Proxy};
 
 use super::{Setup, services::Wanted};
 use crate::{
-    drivers::{ImageDetails, Images, InstanceSpec, Platform},
     failure::Failure,
     outbound::{self, Disclosure, NODE_SWITCH, is_proxy},
 };

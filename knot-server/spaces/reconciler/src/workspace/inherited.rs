@@ -6,10 +6,11 @@
 use futures_util::FutureExt as _;
 use knot_backups::volumes::catalogue;
 use knot_core::model::{Persist, Source};
+use knot_engine::Images;
 use tokio::time::timeout;
 
 use super::{Origin, Setup, saved::Saved};
-use crate::{drivers::Images, failure::Failure, transfer::images::Supply};
+use crate::{failure::Failure, transfer::images::Supply};
 
 /// The name of the step in the log.
 const STEP: &str = "pull";

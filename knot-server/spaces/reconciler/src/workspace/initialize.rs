@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use knot_core::{agent::builder::Request, model::Omission};
 use knot_devcontainer::Config;
+use knot_engine::{Images, Progress};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{Setup, builder::Builder, saved::Saved};
-use crate::{
-    drivers::{Images, Progress},
-    failure::Failure,
-};
+use crate::failure::Failure;
 
 const STEP: &str = "initializeCommand";
 /// How long it may take at a start that builds nothing.

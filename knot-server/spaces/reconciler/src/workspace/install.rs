@@ -9,11 +9,11 @@ use knot_core::{
     model::{EngineAccess, Omission, PullPolicy},
 };
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
+use knot_engine::{InstanceSpec, Progress};
 use tokio::task::spawn_blocking;
 
 use super::{builder::Builder, construct::Construction, downloads::advise, notices::Notices};
 use crate::{
-    drivers::{InstanceSpec, Progress},
     failure::Failure,
     features::{self, Fetcher, Package},
     host_policy, images,

@@ -10,12 +10,12 @@ use knot_core::{
     model::{Omission, SetupProblem, SetupProblemKind, Space, WorkspaceStatus},
 };
 use knot_devcontainer::as_harmless;
+use knot_engine::Progress;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
     context::Context,
-    drivers::Progress,
     failure::Failure,
     logs::{Kind, Log},
     mask::Mask,

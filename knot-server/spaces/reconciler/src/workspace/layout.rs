@@ -12,6 +12,7 @@ use knot_core::{
     model::{NoticeTopic, Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
 use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
+use knot_engine::{InstanceSpec, Progress};
 
 use super::{
     Origin, Setup, Watched,
@@ -22,7 +23,6 @@ use super::{
     starter::{Dependencies, Startup},
 };
 use crate::{
-    drivers::{InstanceSpec, Progress},
     failure::{Failure, StartFailure},
     indexes::volumes_of,
     record::{self, notices},

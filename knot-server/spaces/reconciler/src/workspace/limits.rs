@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 
 use knot_core::{agent::workspace::EXITED_PREFIX, model::Omission};
 use knot_devcontainer::{Limits, harmless};
-
-use crate::drivers::{InstanceSpec, MilliCpus, ServiceSpec, Services};
+use knot_engine::{InstanceSpec, MilliCpus, ServiceSpec, Services};
 
 /// The minimum memory that engines accept, in bytes.
 const MIN_MEMORY: u64 = 6 << 20;

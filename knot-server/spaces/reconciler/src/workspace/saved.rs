@@ -12,10 +12,11 @@ use knot_core::{
     replica::Doc,
 };
 use knot_devcontainer::{Networking, Recipe};
+use knot_engine::Images;
 use serde::{Deserialize, Serialize};
 
 use super::{Watched, addresses::as_released};
-use crate::{drivers::Images, failure::Failure, images};
+use crate::{failure::Failure, images};
 
 /// Maximum size of a description, in bytes. The engine sends it with each list of containers.
 const MAX_LEN: usize = 512 << 10;

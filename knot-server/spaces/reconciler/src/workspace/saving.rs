@@ -7,9 +7,10 @@ use knot_core::{
     id::Id,
     model::{SetupProblemKind, Space, SpaceStatus},
 };
+use knot_engine::Driver;
 
 use super::journal::Journal;
-use crate::{context::Context, drivers::Driver, failure::Failure, images::of_space};
+use crate::{context::Context, failure::Failure, images::of_space};
 
 /// Saves the running instance of a space, and records the result.
 pub(crate) async fn save(

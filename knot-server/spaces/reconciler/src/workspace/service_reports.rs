@@ -8,12 +8,10 @@ use knot_core::{
     id::Id,
     model::SetupProblemKind,
 };
+use knot_engine::{FailedService, Instance, Progress, Services};
 
 use super::{addresses::NOWHERE, journal::Journal, limits::memory_advice};
-use crate::{
-    context::Context,
-    drivers::{FailedService, Instance, Progress, Services},
-};
+use crate::context::Context;
 
 /// The name of the step that starts services.
 pub(super) const STEP: &str = "services";

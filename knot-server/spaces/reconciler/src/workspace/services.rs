@@ -9,6 +9,7 @@ use knot_core::{
     model::{self, Omission, Persist, PullPolicy, WorkspaceStatus},
 };
 use knot_devcontainer::{Conduct, Health, Networking};
+use knot_engine::{Check, InstanceSpec, Mount, ServiceSpec};
 
 use super::{
     Setup,
@@ -18,10 +19,7 @@ use super::{
     service_reports::STEP,
     starter::Dependencies,
 };
-use crate::{
-    drivers::{Check, InstanceSpec, Mount, ServiceSpec},
-    images::{self, registry_of},
-};
+use crate::images::{self, registry_of};
 
 /// Maximum number of further names of a service in a record.
 const MAX_ALIASES: usize = 16;

@@ -4,12 +4,10 @@
 //! no program and no mount point gets there first. knot creates a service later, once it knows the addresses of others.
 
 use knot_core::model::{Omission, Repository};
+use knot_engine::{InstanceSpec, Mount};
 
 use super::Setup;
-use crate::{
-    drivers::{InstanceSpec, Mount},
-    volumes::OTHER_VOLUMES,
-};
+use crate::volumes::OTHER_VOLUMES;
 
 impl Setup<'_> {
     /// Offers the `new` volumes the files of each container's image, in this order.

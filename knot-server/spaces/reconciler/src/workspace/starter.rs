@@ -13,6 +13,9 @@ use knot_core::{
     agent::{excerpt, workspace::ServicePorts},
     model::{Omission, SetupProblemKind},
 };
+use knot_engine::{
+    Check, FailedCheck, Instance, Neighbour, Progress, Readiness, Service, ServiceSpec, Services,
+};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -26,13 +29,7 @@ use super::{
         STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,
     },
 };
-use crate::{
-    drivers::{
-        Check, FailedCheck, Instance, Neighbour, Progress, Readiness, Service, ServiceSpec,
-        Services,
-    },
-    failure::Failure,
-};
+use crate::failure::Failure;
 
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);

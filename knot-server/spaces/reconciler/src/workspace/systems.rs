@@ -18,10 +18,10 @@ use knot_core::{
     },
     replica::Doc,
 };
+use knot_engine::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec};
 
 use super::{Origin, Setup, services::Wanted};
 use crate::{
-    drivers::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec},
     failure::{Failure, StartFailure},
     indexes::volumes_of,
     record::{self, notices},

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use knot_core::agent::builder::Pack;
 use knot_devcontainer::{Build, Prepared};
+use knot_engine::Progress;
 
 use super::builder::Builder;
-use crate::drivers::Progress;
 
 /// Maximum number of wildcards to check in one build.
 const MAX_WILDCARDS: usize = 32;

@@ -6,7 +6,7 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListNetworksOptionsBuilder, ListVolumesOptionsBuilder,
 };
 use futures_util::FutureExt as _;
-use knot_reconciler::drivers::trial::{Protection, Scrutiny, Verdict};
+use knot_engine::trial::{Protection, Scrutiny, Verdict};
 use knot_spaces::drivers::{Docker, Driver, Kept, Platform};
 use knot_test_support::{engine::have_privileges, podman};
 

@@ -5,7 +5,8 @@ use knot_core::{
     id::Id,
     model::{self, NodeTrouble, ServerStatus, SpaceStatus},
 };
-use knot_reconciler::{drivers::Platform, record};
+use knot_engine::Platform;
+use knot_reconciler::record;
 use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
 
 use super::SpaceContext;

@@ -1,6 +1,6 @@
 //! The requests of all roles. Names are spelt out, because engines store them.
 
-use knot_reconciler::drivers::{self, BindMount, InstanceId, State};
+use knot_engine::{BindMount, InstanceId, State};
 use serde_json::{Value, json};
 
 use super::*;
@@ -14,7 +14,7 @@ fn spec() -> InstanceSpec {
     let mut spec = InstanceSpec::default();
     (spec.launch.space, spec.launch.name) = (SPACE, "lab".to_owned());
     (spec.memory, spec.cpus) = (Some(1 << 30), Some(MilliCpus(500)));
-    spec.mounts.push(drivers::Mount { volume: Default::default(), path: "/work".to_owned() });
+    spec.mounts.push(knot_engine::Mount { volume: Default::default(), path: "/work".to_owned() });
     spec
 }
 

@@ -6,7 +6,7 @@ use bollard::query_parameters::{BuildImageOptionsBuilder, BuilderVersion};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use knot_core::{agent::workspace::Lines, clock::Timestamp};
-use knot_reconciler::drivers::{BuildSpec, MilliCpus, Progress};
+use knot_engine::{BuildSpec, MilliCpus, Progress};
 
 use super::{Client, EngineResult, Failure, flavour::Flavour, protocol};
 

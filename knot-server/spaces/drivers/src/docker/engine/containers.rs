@@ -17,7 +17,7 @@ use bollard::{
     },
 };
 use futures_util::{StreamExt as _, future::ready, stream::BoxStream};
-use knot_reconciler::drivers::{Ended, State, Stopped};
+use knot_engine::{Ended, State, Stopped};
 use tracing::warn;
 
 use super::{

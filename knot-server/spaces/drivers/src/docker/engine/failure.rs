@@ -2,7 +2,7 @@
 //! matched here.
 
 use knot_core::with_causes;
-use knot_reconciler::drivers::{
+use knot_engine::{
     Error, StartError,
     error::{EngineErrorExt as _, agent_failed, mount_failed},
 };

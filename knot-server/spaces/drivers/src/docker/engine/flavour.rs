@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use knot_reconciler::drivers::Platform;
+use knot_engine::Platform;
 
 use super::EngineResult;
 

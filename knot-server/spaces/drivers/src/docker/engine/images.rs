@@ -13,7 +13,7 @@ use bollard::{
     },
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
-use knot_reconciler::drivers::RegistryAuth;
+use knot_engine::RegistryAuth;
 use tokio::time::Instant;
 
 use super::{

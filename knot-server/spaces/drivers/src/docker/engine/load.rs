@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use bollard::query_parameters::ImportImageOptionsBuilder;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use knot_reconciler::drivers::ImageArchive;
+use knot_engine::ImageArchive;
 
 use super::{Client, EngineResult, failure::refusal, within};
 

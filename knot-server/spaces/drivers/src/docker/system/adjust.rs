@@ -2,7 +2,7 @@
 
 use bollard::models::{ContainerUpdateBody, NetworkInspect};
 use knot_core::agent::workspace::digest;
-use knot_reconciler::drivers::Systems as _;
+use knot_engine::Systems as _;
 use tracing::info;
 
 use super::kept::Kept;

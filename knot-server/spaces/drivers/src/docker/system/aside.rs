@@ -1,6 +1,6 @@
 //! Resets systems, and keeps their previous changes together with their image.
 
-use knot_reconciler::drivers::{Fit, InstanceSpec, Progress, StartError, VolumeSpec};
+use knot_engine::{Fit, InstanceSpec, Progress, StartError, VolumeSpec};
 use uuid::Uuid;
 
 use super::{

@@ -1,7 +1,7 @@
 //! Finds the image that a system is based on.
 
 use knot_core::agent::system::{ORIGIN_PATH, Origin};
-use knot_reconciler::drivers::{Error, Fit, InstanceSpec, Progress, SystemSpec};
+use knot_engine::{Error, Fit, InstanceSpec, Progress, SystemSpec};
 use uuid::Uuid;
 
 use super::{

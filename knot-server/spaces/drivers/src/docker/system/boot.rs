@@ -8,7 +8,7 @@ use knot_core::agent::{
     system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SETTINGS_PATH},
 };
-use knot_reconciler::drivers::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError};
+use knot_engine::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError};
 use tracing::warn;
 
 use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};

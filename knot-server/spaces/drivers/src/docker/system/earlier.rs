@@ -1,7 +1,7 @@
 //! Finds the version of an image that a system is based on, after its tag has moved.
 
 use knot_core::agent::system::Origin;
-use knot_reconciler::drivers::{Error, InstanceSpec, Progress, SystemSpec};
+use knot_engine::{Error, InstanceSpec, Progress, SystemSpec};
 
 use super::{
     base::MAX_DIGESTS,

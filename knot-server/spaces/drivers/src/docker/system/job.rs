@@ -9,7 +9,7 @@ use knot_core::agent::{
         ASIDE_PATH, JOB, Job, Layout, MOUNTED_ROOT, NEXT_ROOT, PACKED_PATH, Report, volume_path,
     },
 };
-use knot_reconciler::drivers::Room;
+use knot_engine::Room;
 use tracing::info;
 use uuid::Uuid;
 

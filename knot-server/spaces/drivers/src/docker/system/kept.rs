@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
 use futures_util::future::BoxFuture;
 use knot_core::agent::system::{ENTER, Layout, Origin};
-use knot_reconciler::drivers::instance::CLUSTER;
+use knot_engine::instance::CLUSTER;
 use uuid::Uuid;
 
 use super::{hold, job::Source};

@@ -2,7 +2,7 @@
 
 use bollard::models::MountType;
 use knot_core::agent::system::{ENTER, Layout, NEW_PATH, Origin, Report};
-use knot_reconciler::drivers::{
+use knot_engine::{
     Fit, InstanceSpec, Progress, StartError, SystemSpec, VolumeSpec, instance::USER,
 };
 use tokio::sync::OwnedMutexGuard;

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::system::Origin;
-use knot_reconciler::drivers::{
+use knot_engine::{
     Cargo, Error, ImageArchive, Images as _, InstanceSpec, Progress, Shipping, SystemSpec,
 };
 use uuid::Uuid;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use knot_core::agent::system::{COVERED_VARIABLE, MOUNTED_ROOT};
-use knot_reconciler::drivers::{Error, State};
+use knot_engine::{Error, State};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use knot_core::agent::trial::{Contact, Limits, Observations};
-use knot_reconciler::drivers::trial::{Protection, Scrutiny, Trial, Verdict};
+use knot_engine::trial::{Protection, Scrutiny, Trial, Verdict};
 
 /// Unusual values, so that neither a default nor the limit of the engine's own group is taken for them.
 const ALL: Limits = Limits { memory: Some(123 << 20), millicpus: Some(870), processes: Some(61) };

@@ -1,7 +1,7 @@
 //! Turns the fields of a template into a job with one task of Nomad's `docker` driver.
 
 use knot_core::model::{Port, PullPolicy};
-use knot_reconciler::drivers::{InstanceSpec, MilliCpus, Platform, StartError};
+use knot_engine::{InstanceSpec, MilliCpus, Platform, StartError};
 use serde_json::{Value, json};
 
 use super::Site;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use knot_core::id::ChangeHash;
-use knot_reconciler::drivers::Labels;
+use knot_engine::Labels;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use knot_reconciler::drivers::InstanceSpec;
+use knot_engine::InstanceSpec;
 use serde_json::{Value, json};
 
 use super::{Meta, group};

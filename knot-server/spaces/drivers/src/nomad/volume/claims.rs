@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use knot_reconciler::drivers::VolumeError;
+use knot_engine::VolumeError;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};

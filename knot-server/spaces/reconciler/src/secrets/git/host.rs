@@ -10,6 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use knot_core::{model::Template, with_causes};
+use knot_engine::http_client::{self, is_loopback, is_public, resolve, with_advice};
 use knot_gate::is_reserved;
 use knot_input::{outbound, repository};
 use parking_lot::Mutex;
@@ -20,7 +21,6 @@ use reqwest::{
 };
 
 use super::access::{Access, specificity};
-use crate::http_client::{self, is_loopback, is_public, resolve, with_advice};
 
 /// Some hosts speak git's protocol only with clients whose name begins like this.
 const USER_AGENT: &str = concat!("git/2 (knot-server/", env!("CARGO_PKG_VERSION"), ")");

@@ -4,11 +4,11 @@ use knot_core::{
     generation::Generation,
     model::{Persist, Placement, PullPolicy, SpaceStatus, SystemVolume, Tree},
 };
+use knot_engine::{Fit, InstanceSpec, Progress, SystemSpec};
 
 use super::{Found, Supply, named_in};
 use crate::{
     context::Context,
-    drivers::{Fit, InstanceSpec, Progress, SystemSpec},
     failure::Failure,
     files::Storage,
     host_policy,

@@ -11,6 +11,7 @@ use knot_core::{
     id::Id,
     model::{Space, SpaceBackups},
 };
+use knot_engine::OwnImage;
 
 use super::{
     duty::Duty,
@@ -18,7 +19,7 @@ use super::{
     rounds::Rounds,
     stock::{Held, KEPT, Needed},
 };
-use crate::{context::Context, drivers::OwnImage, failure::Failure, files::shorten};
+use crate::{context::Context, failure::Failure, files::shorten};
 
 /// Fetches and releases images, one at a time, until the server stops.
 pub(crate) async fn keep_images(context: Arc<Context>) {

@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 
 use knot_core::id::ServerId;
+use knot_engine::{Cargo, Progress};
 
 use super::{
     Supply, holders,
     stock::{self, Role},
 };
-use crate::{
-    drivers::{Cargo, Progress},
-    failure::Failure,
-};
+use crate::failure::Failure;
 
 impl Supply<'_> {
     /// Gives this server the images that a former home has built for the space's repository, under the same short

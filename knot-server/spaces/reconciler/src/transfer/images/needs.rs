@@ -8,6 +8,7 @@ use knot_core::{
     id::Id,
     model::{ObservedState, Space, SystemVolume},
 };
+use knot_engine::{Cargo, Platform};
 
 use super::{
     Supply, named_in, needs_image,
@@ -16,7 +17,6 @@ use super::{
 };
 use crate::{
     context::Context,
-    drivers::{Cargo, Platform},
     failure::Failure,
     files::Storage,
     images::is_built_for,

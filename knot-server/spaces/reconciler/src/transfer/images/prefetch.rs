@@ -2,6 +2,7 @@
 
 use knot_backups::keepers;
 use knot_core::{id::Id, model::Space};
+use knot_engine::{Capacity, Cargo, Progress};
 use tokio::time::timeout;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
 };
 use crate::{
     context::Context,
-    drivers::{Capacity, Cargo, Progress},
     failure::Failure,
     files::Storage,
     host_policy,

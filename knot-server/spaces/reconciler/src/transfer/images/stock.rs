@@ -9,9 +9,8 @@ use knot_core::{
     model::Space,
     replica::Replica,
 };
+use knot_engine::Cargo;
 use serde::{Deserialize, Serialize};
-
-use crate::drivers::Cargo;
 
 /// The beginning of the short names under which a keeper holds images.
 pub(super) const KEPT: &str = "kept-";

@@ -8,13 +8,13 @@ use knot_core::{
     net::Net,
     wire::{MAX_UNAUTHENTICATED_FRAME, read_frame, write_frame},
 };
+use knot_engine::{Cargo, ImageArchive};
 use quinn::SendStream;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::{
     context::Context,
-    drivers::{Cargo, ImageArchive},
     failure::Failure,
     files::{BUFFER, shorten},
 };

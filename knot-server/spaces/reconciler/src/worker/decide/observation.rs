@@ -10,15 +10,11 @@ use knot_core::{
     model::{ObservedState, Placement, Space, SpaceStatus, StartBasis, Template},
     replica::Doc,
 };
+use knot_engine::{FailedService, Instance, Job, Platform, State};
 use tokio::time::Instant;
 
 use super::absence::AgentWatch;
-use crate::{
-    drivers::{FailedService, Instance, Job, Platform, State},
-    freshness::Freshness,
-    plan,
-    stand_in::Actor,
-};
+use crate::{freshness::Freshness, plan, stand_in::Actor};
 
 /// Everything that the next action depends on.
 ///

@@ -8,12 +8,12 @@ use knot_core::{
     generation::Generation,
     model::{Move, ObservedState, Placement, StandInStatus, WorkspaceStatus},
 };
+use knot_engine::{InstanceId, Job, Labels, Owner, Platform, State};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::*;
 use crate::{
-    drivers::{InstanceId, Job, Labels, Owner, Platform, State},
     freshness::Freshness,
     record::{Moment, apply},
 };

@@ -11,6 +11,7 @@ use knot_core::{
     net::KeyPair,
     replica::{Doc, EditError},
 };
+use knot_engine::{Driver, InstanceSpec, Progress};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -18,7 +19,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::check_limits;
 use crate::{
     context::Context,
-    drivers::{Driver, InstanceSpec, Progress},
     failure::Failure,
     logs::Kind,
     masks,

@@ -1,10 +1,10 @@
 //! Starts the instance of a generation and its services on the engine.
 
 use knot_core::{clock::Timestamp, model::Space, replica::Doc};
+use knot_engine::{Driver, Error, Instance, InstanceSpec, Platform, Progress, StartError};
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
-    drivers::{Driver, Error, Instance, InstanceSpec, Platform, Progress, StartError},
     failure::{Failure, StartFailure},
     logs::Kind,
     record::{self, notices},

@@ -9,12 +9,11 @@ use knot_core::{
     net::{KeyPair, server_addresses},
     replica::Doc,
 };
+use knot_engine::{BindMount, InstanceSpec, MilliCpus, Platform};
 use knot_rights::principal::Principal;
 
 use crate::{
-    desired_changes,
-    drivers::{BindMount, InstanceSpec, MilliCpus, Platform},
-    port_variables,
+    desired_changes, port_variables,
     resolved_template::ResolvedTemplate,
     worker::{Worker, gate, platform},
 };

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use knot_devcontainer::Networking;
+use knot_engine::ServiceSpec;
 
 use super::Member;
-use crate::drivers::ServiceSpec;
 
 /// Takes the group from a container that keeps the address of the space, whose own group is `of_space`. `old` names the
 /// containers that the space has had since 0.2.0.

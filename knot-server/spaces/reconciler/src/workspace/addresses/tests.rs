@@ -1,7 +1,8 @@
 //! Tests of the addresses of services.
 
+use knot_engine::ServiceSpec;
+
 use super::*;
-use crate::drivers::ServiceSpec;
 
 fn member(name: &str, group: Option<&str>, exposed: u16) -> Member {
     let mut one = Member { name: name.to_owned(), exposed: [exposed].into(), ..Member::default() };

@@ -10,10 +10,10 @@ use knot_core::{
     generation::Generation,
     model::{DormantSystem, SpaceStatus, SystemVolume, SystemsStatus, Volume},
 };
+use knot_engine::{Fit, InstanceSpec, Progress, SystemSpec, Systems};
 
 use super::{Setup, number_of};
 use crate::{
-    drivers::{Fit, InstanceSpec, Progress, SystemSpec, Systems},
     failure::{Failure, StartFailure},
     record::{self, FilesEvent, notices},
     volumes,

@@ -5,9 +5,9 @@ use knot_core::{
         SetupProblemKind::{self, ServiceFailed, ServiceRestarting},
     },
 };
+use knot_engine::{Ended, FailedService};
 
 use super::*;
-use crate::drivers::{Ended, FailedService};
 
 #[test]
 fn missing_volumes_are_recorded_once_and_only_by_a_server_that_may_act() {

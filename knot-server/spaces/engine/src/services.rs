@@ -264,7 +264,8 @@ pub enum Check {
 
 impl Check {
     /// Returns the check for the `health` of a template's service: a [`Probe`], or a plain shell command.
-    pub(crate) fn of_template(health: String) -> Self {
+    #[doc(hidden)]
+    pub fn of_template(health: String) -> Self {
         let (program, argument) = match health.parse() {
             _ if health.is_empty() => return Self::OfImage,
             Ok(Probe::Exec(command)) => (["/bin/sh", "-c"], command),

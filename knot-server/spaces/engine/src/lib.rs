@@ -13,6 +13,7 @@ mod checks;
 mod disk;
 pub mod error;
 mod gates;
+pub mod http_client;
 mod images;
 pub mod instance;
 pub mod powers;
@@ -468,7 +469,8 @@ impl Progress {
     }
 
     /// Passes shortfalls to `receive`, and not as lines.
-    pub(crate) fn with_shortfalls(self, receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
+    #[doc(hidden)]
+    pub fn with_shortfalls(self, receive: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { shortfalls: Arc::new(receive), ..self }
     }
 
@@ -479,10 +481,8 @@ impl Progress {
     }
 
     /// Lets `create` provide the results of [`Self::setback`].
-    pub(crate) fn with_setbacks(
-        self,
-        create: impl Fn() -> Setback + Send + Sync + 'static,
-    ) -> Self {
+    #[doc(hidden)]
+    pub fn with_setbacks(self, create: impl Fn() -> Setback + Send + Sync + 'static) -> Self {
         Self { setbacks: Arc::new(create), ..self }
     }
 

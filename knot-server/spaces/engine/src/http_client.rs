@@ -50,13 +50,14 @@ fn literal_address(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
-pub(crate) fn is_loopback(url: &Url) -> bool {
+/// Returns whether a URL names `localhost` or a loopback address.
+pub fn is_loopback(url: &Url) -> bool {
     url.host_str() == Some("localhost")
         || literal_address(url).is_some_and(|address| address.is_loopback())
 }
 
 /// Returns the addresses of a URL's host; none if the look-up fails.
-pub(crate) async fn resolve(url: &Url) -> Vec<SocketAddr> {
+pub async fn resolve(url: &Url) -> Vec<SocketAddr> {
     if let Some(address) = literal_address(url) {
         return vec![(address, 0).into()];
     }
@@ -65,7 +66,7 @@ pub(crate) async fn resolve(url: &Url) -> Vec<SocketAddr> {
 }
 
 /// Returns whether an address belongs to the internet, and not to a machine or its own networks.
-pub(crate) fn is_public(address: IpAddr) -> bool {
+pub fn is_public(address: IpAddr) -> bool {
     let embedded = |high: u16, low: u16| {
         is_public(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into())
     };
