@@ -3,9 +3,10 @@
 //! This crate exports names of `knot-reconciler`, `knot-drivers` and `knot-templates`, one by one. Other programs can rely
 //! on these names, and on no others of those crates.
 
-pub use knot_reconciler::{
-    CopyRequest, Engines, Options, Service, engine_id, last_backup, persistent_paths,
+pub use knot_facts::{
+    Options, backups::last_backup, persistence::persistent_paths, volumes::engine_id,
 };
+pub use knot_reconciler::{CopyRequest, Engines, Service};
 
 /// Drivers, which start and stop instances of spaces on one kind of engine.
 pub mod drivers {
@@ -41,12 +42,12 @@ pub mod drivers {
 
 /// Which files of spaces the backups cover.
 pub mod backups {
-    pub use knot_reconciler::backups::{Coverage, NotCovered, Trouble, troubles};
+    pub use knot_facts::backups::{Coverage, NotCovered, Trouble, troubles};
 }
 
 /// The revision of a template that a start uses.
 pub mod current {
-    pub use knot_reconciler::current::{Current, Invalid, NoValidRevision, current};
+    pub use knot_facts::current::{Current, Invalid, NoValidRevision, current};
 }
 
 /// The changes of desired states that a server holds.
@@ -56,27 +57,29 @@ pub mod desired_changes {
 
 /// The engines of a server.
 pub mod engines {
-    pub use knot_reconciler::engines::{Engines, share_engine};
+    pub use knot_facts::servers::share_engine;
+    pub use knot_reconciler::engines::Engines;
 }
 
 /// Whether a server's data is fresh enough to act on.
 pub mod freshness {
-    pub use knot_reconciler::freshness::{DataFreshness, Freshness, mark_restored};
+    pub use knot_facts::freshness::{DataFreshness, Freshness, mark_restored};
 }
 
 /// The questions that only the home of a space can answer.
 pub mod home_queries {
-    pub use knot_reconciler::home_queries::{HomeQuery, HomeQueryServer, HomeReply, Start};
+    pub use knot_facts::home_queries::{HomeQuery, HomeReply, Start};
+    pub use knot_reconciler::home_queries::HomeQueryServer;
 }
 
 /// The limits on what templates may ask of the host.
 pub mod host_policy {
-    pub use knot_reconciler::host_policy::{current, violations, violations_when_saved};
+    pub use knot_facts::host_policy::{current, violations, violations_when_saved};
 }
 
 /// Finding spaces and volumes.
 pub mod indexes {
-    pub use knot_reconciler::indexes::{
+    pub use knot_facts::indexes::{
         Among, Sorted, created_volumes, placed_with, released_volumes, repositories_of,
         volumes_naming, volumes_of, volumes_on, with_alt_name,
     };
@@ -84,12 +87,13 @@ pub mod indexes {
 
 /// The logs of spaces.
 pub mod logs {
-    pub use knot_reconciler::logs::{Kind, Log, Logs};
+    pub use knot_facts::logs::Kind;
+    pub use knot_reconciler::logs::{Log, Logs};
 }
 
 /// The choice of a home.
 pub mod placement {
-    pub use knot_reconciler::placement::{Candidate, choose, choose_by_key, rank, reservation};
+    pub use knot_facts::placement::{Candidate, choose, choose_by_key, rank, reservation};
 }
 
 /// The next step of a space.
@@ -108,7 +112,7 @@ pub mod policy {
 
 /// The addresses of ports, as variables in a space.
 pub mod port_variables {
-    pub use knot_reconciler::port_variables::{PLACEHOLDER, PortUrls};
+    pub use knot_facts::port_variables::{PLACEHOLDER, PortUrls};
 }
 
 /// The expressions in templates.
@@ -121,17 +125,17 @@ pub mod render {
 
 /// Choosing a server without coordination.
 pub mod rendezvous {
-    pub use knot_reconciler::rendezvous::{choose, rank};
+    pub use knot_facts::rendezvous::{choose, rank};
 }
 
 /// A template's values for one start.
 pub mod resolved_template {
-    pub use knot_reconciler::resolved_template::{
+    pub use knot_facts::resolved_template::{
         ResolvedTemplate, accepts, resolve, variable, variables_token,
     };
 
     #[doc(hidden)]
-    pub use knot_reconciler::resolved_template::obstacle;
+    pub use knot_facts::resolved_template::obstacle;
 }
 
 /// The delays between restarts.
@@ -151,7 +155,7 @@ pub mod schedule {
 
 /// The secrets that a space gets.
 pub mod secrets {
-    pub use knot_reconciler::secrets::{
+    pub use knot_facts::secrets::{
         Grants, Holder, MAX_VARIABLES_SIZE, Reach, RequestRate, answer, grants, in_scope, is_void,
         remove_ended_consents, serve,
     };
@@ -159,7 +163,7 @@ pub mod secrets {
 
 /// Tracking what must be computed again.
 pub mod stale {
-    pub use knot_reconciler::stale::{AT_ONCE, Stale, Tracker};
+    pub use knot_facts::stale::{AT_ONCE, Stale, Tracker};
 }
 
 /// Acting for an unreachable home on a shared engine.
@@ -169,12 +173,13 @@ pub mod stand_in {
 
 /// Counting spaces.
 pub mod tally {
-    pub use knot_reconciler::tally::{Class, Owned, Tally};
+    pub use knot_facts::tally::{Class, Owned, Tally};
 }
 
 /// The resource usage of spaces.
 pub mod usage {
-    pub use knot_reconciler::usage::{Sample, Usages};
+    pub use knot_facts::usage::Sample;
+    pub use knot_reconciler::usage::Usages;
 }
 
 /// Whether a revision of a template is valid.

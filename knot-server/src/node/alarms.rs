@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use knot_core::{clock::Timestamp, model::Notifications};
-use knot_reconciler::rendezvous;
+use knot_facts::rendezvous;
 use knot_server_monitoring::{
     health::{Finding, ServerOverview, Service, Vitals},
     notifications::{

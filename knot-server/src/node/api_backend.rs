@@ -18,12 +18,12 @@ use knot_core::{
     replica::CausalityToken,
 };
 use knot_engine::Platform;
-use knot_reconciler::{
-    Engines,
-    home_queries::{HomeQuery, HomeQueryServer},
+use knot_facts::{
+    home_queries::HomeQuery,
     journal::Line,
     placement::roll_call::{self, Question},
 };
+use knot_reconciler::{Engines, home_queries::HomeQueryServer};
 use knot_server_operations::config::join_line::Newcomer;
 use knot_server_state::app::{
     AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,

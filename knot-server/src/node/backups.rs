@@ -26,7 +26,7 @@ use knot_core::{
     net::ClusterStatus,
     replica::{Cut, Doc, Replica},
 };
-use knot_reconciler::rendezvous;
+use knot_facts::rendezvous;
 use knot_server_operations::recovery::files;
 use tokio::{
     task::block_in_place,

@@ -1,7 +1,7 @@
 //! Answers an operator's requests about keepers.
 
 use knot_core::{id::Id, model::Server};
-use knot_reconciler::backups::set_draining;
+use knot_facts::backups::set_draining;
 use knot_server_monitoring::health::keepers::{
     drills::{self, RequestError, Round},
     leaving::{Outstanding, losses},

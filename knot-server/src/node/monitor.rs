@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_core::{id::ServerId, net::SecondRun};
-use knot_reconciler::freshness::Freshness;
+use knot_facts::freshness::Freshness;
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
     Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,

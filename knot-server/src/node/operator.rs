@@ -11,7 +11,7 @@ use knot_core::{
     replica::{Doc, Replica},
     secrets::{Removal, remove_server},
 };
-use knot_reconciler::backups::set_draining;
+use knot_facts::backups::set_draining;
 use knot_server_monitoring::{
     activity::notes::object,
     health::{SetUp, Step},

@@ -18,10 +18,11 @@ use knot_core::{
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
 };
-use knot_reconciler::{
-    home_queries::{HomeQuery, HomeQueryServer},
+use knot_facts::{
+    home_queries::HomeQuery,
     journal::{self, Line},
 };
+use knot_reconciler::home_queries::HomeQueryServer;
 use knot_server_http::html::assets;
 use knot_server_monitoring::{
     activity::{LogQuery, LogReply, Peers},
@@ -52,7 +53,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first frame of a stream between two servers.
 #[derive(Debug, Serialize, Deserialize)]
 enum PeerQuery {
-    /// Answered with a [`knot_reconciler::home_queries::HomeReply`].
+    /// Answered with a [`knot_facts::home_queries::HomeReply`].
     Home(HomeQuery),
     /// Answered with the files of a moving space. `knot_reconciler` sends this variant itself.
     Copy { request: knot_reconciler::CopyRequest },

@@ -12,7 +12,8 @@ use knot_core::{
     replica::{EditError, Replica},
     store::sqlite::{IncompleteDocument, Salvaged},
 };
-use knot_reconciler::{freshness::Freshness, record};
+use knot_facts::freshness::Freshness;
+use knot_reconciler::record;
 use knot_server_operations::data::{OpenError, members, rebuild::Rebuild};
 use tokio::time::sleep;
 

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use knot_spaces::drivers::NomadCsi;
+use knot_drivers::NomadCsi;
 use parking_lot::Mutex;
 use serde_json::Value;
 use uuid::Uuid;

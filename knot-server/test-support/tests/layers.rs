@@ -22,7 +22,7 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates with several modules, and their directories.
-const CRATES: [(&str, &str); 24] = [
+const CRATES: [(&str, &str); 25] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
@@ -33,6 +33,7 @@ const CRATES: [(&str, &str); 24] = [
     ("knot-devcontainer", "knot-server/formats/devcontainer"),
     ("knot-templates", "knot-server/spaces/templates"),
     ("knot-engine", "knot-server/spaces/engine"),
+    ("knot-facts", "knot-server/spaces/facts"),
     ("knot-reconciler", "knot-server/spaces/reconciler"),
     ("knot-drivers", "knot-server/spaces/drivers"),
     ("knot-server-monitoring", "knot-server/domain/monitoring"),

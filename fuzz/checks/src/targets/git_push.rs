@@ -1,7 +1,7 @@
 //! The commands of a push, as a space sends them to the git gate.
 
 #[allow(dead_code)]
-#[path = "../../../../knot-server/spaces/reconciler/src/secrets/git/commands.rs"]
+#[path = "../../../../knot-server/spaces/facts/src/secrets/git/commands.rs"]
 mod commands;
 
 use self::commands::Push;

@@ -199,7 +199,7 @@ pub struct Config {
     /// The syslog server that receives the activity log, `HOST:PORT`.
     pub syslog: Option<String>,
     /// Settings for running spaces.
-    pub spaces: knot_reconciler::Options,
+    pub spaces: knot_facts::Options,
 }
 
 impl Config {
@@ -214,7 +214,7 @@ impl Config {
         let http_listen = flags.http.or(file.http.listen).unwrap_or(values::HTTP);
         let quic_listen = flags.quic.or(file.quic.listen).unwrap_or(values::QUIC);
         let ssh_listen = flags.ssh.or(file.ssh.listen).unwrap_or(values::SSH);
-        let defaults = knot_reconciler::Options::default();
+        let defaults = knot_facts::Options::default();
         let seconds = |value: Option<u64>, default| value.map_or(default, Duration::from_secs);
         let https = https::load(flags, file.http.certificate, file.http.key)?;
         let scheme = if https.is_some() { "https" } else { "http" };
@@ -267,7 +267,7 @@ impl Config {
                 .unwrap_or_else(|| dialable_address(ssh_listen, public_host)),
             drivers,
             syslog: file.activity.syslog,
-            spaces: knot_reconciler::Options {
+            spaces: knot_facts::Options {
                 start_deadline: seconds(
                     file.spaces.start_deadline_seconds,
                     defaults.start_deadline,

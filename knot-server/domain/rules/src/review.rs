@@ -1,4 +1,4 @@
-//! The review of a confined space: who may read its [journal](knot_reconciler::journal), and how requests get there.
+//! The review of a confined space: who may read its [journal](knot_facts::journal), and how requests get there.
 //!
 //! The diff begins at the earliest starting commit that any server has recorded. The review of a
 //! copy, a restored backup or an undeleted space includes the original's entries, for as long as
@@ -21,7 +21,7 @@ use knot_core::{
     replica::Doc,
     schema::Entity as _,
 };
-use knot_reconciler::journal::{Kind, Line};
+use knot_facts::journal::{Kind, Line};
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
     access::{

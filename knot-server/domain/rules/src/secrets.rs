@@ -1,4 +1,4 @@
-//! The rules for the secrets of users, and for the deploy keys of templates. [`knot_reconciler::secrets`]
+//! The rules for the secrets of users, and for the deploy keys of templates. [`knot_facts::secrets`]
 //! decides which of them a space gets.
 
 pub mod consent;
@@ -12,8 +12,8 @@ use knot_core::{
     replica::{Batch, Doc, Replica},
     secrets::{Sealed, SshKey},
 };
+use knot_facts::secrets::{Holder, MAX_VARIABLES_SIZE, in_scope, is_void};
 use knot_input::repository::{self, Prefix, Url};
-use knot_reconciler::secrets::{Holder, MAX_VARIABLES_SIZE, in_scope, is_void};
 use knot_server_state::{
     access::{
         Caller, check_acts_in_spaces,

@@ -23,7 +23,7 @@ use knot_core::{
     secrets::{Sealed, SecretLocation},
 };
 use knot_engine::Platform;
-use knot_reconciler::{host_policy, indexes::Among, secrets::Holder};
+use knot_facts::{host_policy, indexes::Among, secrets::Holder};
 use knot_server_state::{
     access::{
         Caller, check_author,

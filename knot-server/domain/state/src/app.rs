@@ -116,10 +116,10 @@ pub struct Inner {
     pub open_backups: OpenBackups,
     /// The archives of the editor, if this server has a data directory.
     #[doc(hidden)]
-    pub editors: OnceLock<knot_reconciler::editor::Archives>,
+    pub editors: OnceLock<knot_facts::editor::Archives>,
     /// The journals of confined spaces, if this server has a data directory.
     #[doc(hidden)]
-    pub journals: OnceLock<knot_reconciler::journal::Journals>,
+    pub journals: OnceLock<knot_facts::journal::Journals>,
     /// Where ports of spaces are served, if this server exposes any.
     ports: OnceLock<PortSettings>,
     /// The terminals, commands and connections that run through this server.

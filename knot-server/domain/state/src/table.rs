@@ -12,7 +12,7 @@ use knot_core::{
     id::{DocId, Kind},
     replica::Changed,
 };
-use knot_reconciler::{
+use knot_facts::{
     stale::{Stale, Tracker},
     tally::Tally,
 };

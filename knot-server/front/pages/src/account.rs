@@ -7,7 +7,7 @@ use axum::{
 };
 use knot_api::{Credentials, ResourceUsage, User};
 use knot_core::model::Token;
-use knot_reconciler::confinement::obstacle;
+use knot_facts::confinement::obstacle;
 use knot_server_http::{
     html::html_with_values,
     http::causality::{document_token, recent},

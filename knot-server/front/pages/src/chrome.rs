@@ -1,7 +1,7 @@
 //! The frame around every page: the sidebar, and what it offers the signed-in user.
 
 use knot_core::id::ServerId;
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_server_monitoring::notifications::banner;
 use knot_server_rules::accounts::{passkeys, providers};
 use knot_server_state::{

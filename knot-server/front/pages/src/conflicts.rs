@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use knot_core::schema::Scalar;
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_server_rules::templates::texts;
 use knot_server_state::{
     access::{

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use knot_reconciler::host_policy;
+use knot_facts::host_policy;
 use knot_server_http::html::html;
 use knot_server_rules::templates::policy;
 use knot_server_state::{

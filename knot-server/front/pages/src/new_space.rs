@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_core::{model, names::Purpose, replica::Doc};
-use knot_reconciler::tally::Tally;
+use knot_facts::tally::Tally;
 use knot_server_http::{
     html::html_with_value,
     http::{causality::recent, extract::QueryParams},

@@ -4,8 +4,8 @@
 
 use knot_api::{NewRepository, Secret, SecretKind};
 use knot_core::{agent::workspace::digest, id::Id, model::Template};
+use knot_facts::indexes::Among;
 use knot_input::repository::{Url, is_foreign};
-use knot_reconciler::indexes::Among;
 use knot_server_http::html::in_query;
 use knot_server_rules::{secrets, spaces::repository::Source};
 use knot_server_state::{

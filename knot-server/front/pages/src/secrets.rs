@@ -12,7 +12,7 @@ use knot_core::{
     model::{Space, User},
     replica::Doc,
 };
-use knot_reconciler::{indexes::repositories_of, secrets::Holder};
+use knot_facts::{indexes::repositories_of, secrets::Holder};
 use knot_server_http::{html::html, http::causality::document_token};
 use knot_server_rules::secrets::{self, consent};
 use knot_server_state::{

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::{extract::State, response::Response};
 use knot_core::{id::ServerId, model::ObservedState};
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_server_http::{html::html_with_value, http::extract::PathParam};
 use knot_server_monitoring::health::{
     Contact, Finding, Overview, ServerOverview, Severity, Zone,

@@ -7,7 +7,7 @@ use knot_core::{
     model::{SpaceStatus, Template},
     replica::Doc,
 };
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_server_state::app::App;
 
 /// How many spaces of each template are looked at: the newest ones.

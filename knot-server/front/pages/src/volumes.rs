@@ -14,7 +14,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Platform;
-use knot_reconciler::indexes::{placed_with, volumes_of};
+use knot_facts::indexes::{placed_with, volumes_of};
 use knot_server_http::{html::html, http::extract::QueryParams};
 use knot_server_rules::spaces::volumes::{is_declared, may_change, may_see, sees_all};
 use knot_server_state::{

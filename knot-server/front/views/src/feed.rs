@@ -22,7 +22,7 @@ use knot_core::{
     replica::{Changed, Doc, Watch},
     schema::Entity as _,
 };
-use knot_reconciler::{indexes::Among, setbacks};
+use knot_facts::{indexes::Among, setbacks};
 use knot_server_state::{
     access::{
         Caller, Lookup,

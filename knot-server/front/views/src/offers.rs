@@ -1,7 +1,7 @@
 //! The spaces that other users want to give to a caller.
 
 use knot_api::Offer;
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_server_state::{
     access::{Caller, Lookup, lookup::user_name},
     app::App,

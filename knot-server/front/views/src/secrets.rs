@@ -1,7 +1,7 @@
 //! The causality token of a list of secrets.
 
 use knot_core::{model, replica::CausalityToken};
-use knot_reconciler::secrets::Holder;
+use knot_facts::secrets::Holder;
 use knot_server_http::http::causality::recent;
 use knot_server_state::app::App;
 

@@ -101,7 +101,7 @@ impl<'a> SpaceViews<'a> {
             resets: status.as_ref().zip(template.as_ref()).map_or_else(
                 Vec::new,
                 |(status, template)| {
-                    knot_reconciler::resets(self.app.keys.keyring(), doc, status, template)
+                    knot_facts::systems::resets(self.app.keys.keyring(), doc, status, template)
                 },
             ),
             config_hash: template

@@ -171,7 +171,6 @@ pub struct VolumeSpec {
 
 /// The system of an instance or a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SystemSpec {
     /// The volume that stands for it.
     pub volume: VolumeSpec,

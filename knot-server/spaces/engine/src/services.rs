@@ -312,6 +312,13 @@ pub struct Neighbourhood {
     pub owners: BTreeMap<u16, String>,
 }
 
+impl Neighbourhood {
+    #[doc(hidden)]
+    pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
+        Self { services, owners }
+    }
+}
+
 /// A service with an address of its own.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
@@ -324,6 +331,14 @@ pub struct Neighbour {
     pub names: Vec<String>,
     /// The port of its [attendant](Services::introduce_services).
     pub attendant: Option<u16>,
+}
+
+impl Neighbour {
+    /// Returns a neighbour without an attendant.
+    #[doc(hidden)]
+    pub fn new(name: String, address: IpAddr, names: Vec<String>) -> Self {
+        Self { name, address, names, attendant: None }
+    }
 }
 
 /// A service that has exited with a failure.

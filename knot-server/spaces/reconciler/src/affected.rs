@@ -8,8 +8,7 @@ use knot_core::{
     model::{DesiredState, Space, Template, User},
     replica::{Doc, Replica},
 };
-
-use crate::indexes::{Among, placed_with};
+use knot_facts::indexes::{Among, placed_with};
 
 pub(crate) fn by_template(replica: &Replica, template: Id<Template>) -> Vec<Doc<Space>> {
     if replica

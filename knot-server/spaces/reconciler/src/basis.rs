@@ -4,9 +4,8 @@ use knot_core::{
     model::{Space, StartBasis, Template},
     replica::Replica,
 };
+use knot_facts::secrets::Reach;
 use knot_rights::may_use_template;
-
-use crate::secrets::Reach;
 
 /// Returns a basis with the rights that a space has now, and without settings.
 pub(crate) fn rights(replica: &Replica, space: &Space, template: &Template) -> StartBasis {

@@ -9,13 +9,11 @@ use knot_core::{
     net::Net,
     replica::Replica,
 };
+use knot_facts::{Options, editor::Archives, freshness::DataFreshness, journal::Journals};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    Options, builds::Builds, editor::Archives, engines::Engines, freshness::DataFreshness,
-    helpers::Helpers, journal::Journals, logs::Logs, usage::Usages,
-};
+use super::{builds::Builds, engines::Engines, helpers::Helpers, logs::Logs, usage::Usages};
 
 /// The handles and settings of a server for its spaces.
 pub(super) struct Context {

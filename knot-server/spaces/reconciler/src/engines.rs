@@ -11,12 +11,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use knot_core::{
-    id::ServerId,
-    model::{EngineNode, ServerStatus},
-    replica::Replica,
-};
+use knot_core::model::EngineNode;
 use knot_engine::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError};
+use knot_facts::port_variables::PortUrls;
 use knot_input::outbound::Outbound;
 use parking_lot::Mutex;
 use tokio::{
@@ -27,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::faults::Faults;
-use super::port_variables::PortUrls;
 
 /// How often to query each engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,12 +37,6 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of stale spaces to report.
 const MAX_STALE_SPACES: usize = 1_000;
-
-/// Returns whether two servers use the same engine for a platform, according to their records.
-pub fn share_engine(replica: &Replica, platform: &str, a: ServerId, b: ServerId) -> bool {
-    let status = |server: ServerId| replica.record::<ServerStatus>(server.document(), server);
-    status(a).zip(status(b)).is_some_and(|(a, b)| a.shares_engine(&b, platform))
-}
 
 /// What the engines hold under this server's labels.
 #[derive(Clone, Debug, Default)]

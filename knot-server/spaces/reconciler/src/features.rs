@@ -12,12 +12,12 @@ use bytes::Bytes;
 use knot_core::model::HostPolicy;
 use knot_devcontainer::Source;
 use knot_engine::{Progress, RegistryAuth};
+use knot_facts::failure::Failure;
 use knot_input::outbound::{self, Mirrors};
 use reqwest::Url;
 
 pub(crate) use self::archive::unpack;
 use self::{http::Http, registry::Registries};
-use crate::failure::Failure;
 
 /// Maximum size of the archive of one Feature, in bytes.
 const MAX_ARCHIVE: usize = 64 << 20;

@@ -15,6 +15,7 @@ use knot_core::{
     net::Agents,
 };
 use knot_engine::Driver;
+use knot_facts::failure::Failure;
 use quinn::{RecvStream, SendStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
@@ -26,7 +27,6 @@ pub(crate) use self::{
 };
 use crate::{
     context::Context,
-    failure::Failure,
     helpers::{Helper, Reservation},
     volumes,
 };

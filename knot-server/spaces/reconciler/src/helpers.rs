@@ -26,6 +26,11 @@ use knot_core::{
     net::{ExpectedHelper, KeyPair, Net, server_addresses},
 };
 use knot_engine::{Driver, Instance, InstanceSpec, Progress};
+use knot_facts::{
+    failure::Failure,
+    freshness::DataFreshness,
+    setbacks::{self, Setback},
+};
 use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::{
@@ -38,13 +43,7 @@ use tokio_util::{
 };
 use uuid::Uuid;
 
-use crate::{
-    engines::Engines,
-    failure::Failure,
-    freshness::DataFreshness,
-    plan::LINK_DEADLINE,
-    setbacks::{self, Setback},
-};
+use crate::{engines::Engines, plan::LINK_DEADLINE};
 
 /// The label that tells a helper from a space, in place of a config hash.
 const CONFIG_HASH: &str = "helper";

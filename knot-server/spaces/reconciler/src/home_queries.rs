@@ -12,20 +12,22 @@ use knot_core::{
     schema::Entity as _,
     wire::{self, MAX_PEER_FRAME},
 };
+use knot_facts::{
+    editor::Archives,
+    home_queries::{HomeQuery, HomeReply, Start},
+    journal::Journals,
+    logs::Kind,
+};
 use quinn::{RecvStream, SendStream};
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use uuid::Uuid;
 
 use super::{
     context::Context,
-    editor::Archives,
     files::rescue,
-    journal::Journals,
-    logs::Kind,
     masks,
     transfer::{self, CopyRequest, ImageRequest},
-    usage::{Sample, usage_now},
+    usage::usage_now,
     worker::Worker,
 };
 
@@ -36,53 +38,6 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FETCHED_OUTPUT: usize = 256 << 10;
 /// How many of the last bytes sent are searched for in newly fetched output.
 const ANCHOR_LEN: usize = 1 << 10;
-
-/// A query to the home of a space.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HomeQuery {
-    /// A log, as [`HomeReply::Text`] and the bytes that follow it.
-    Logs {
-        /// The space.
-        space: Uuid,
-        /// The generation; `None` for the newest one.
-        generation: Option<Generation>,
-        /// Which log.
-        kind: Kind,
-        /// Whether to keep sending for as long as more may come.
-        follow: bool,
-    },
-    /// The resource usage of a space, as [`HomeReply::Usage`].
-    Usage(Uuid),
-    /// The generations of a space that have logs, as [`HomeReply::Starts`].
-    Starts(Uuid),
-    /// The shell command that downloads and starts the agent of a space on platform `manual`, as
-    /// [`HomeReply::Text`] and the bytes that follow it.
-    Launch(Uuid),
-}
-
-/// The first frame of a reply.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HomeReply {
-    /// The requested text follows, for this generation.
-    Text(Generation),
-    /// The current resource usage, and samples of the last day.
-    Usage(Option<agent::Usage>, Vec<Sample>),
-    /// The generations that have logs, newest first.
-    Starts(Vec<Start>),
-    /// What was requested does not exist; why.
-    Missing(String),
-}
-
-/// A generation and which logs it has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Start {
-    /// The generation.
-    pub generation: Generation,
-    /// Whether there is a log of its provisioning.
-    pub provision: bool,
-    /// Whether there is a log of its container's output.
-    pub container: bool,
-}
 
 /// Answers queries about the spaces of this server; clones share it.
 #[derive(Clone)]

@@ -4,11 +4,12 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use knot_core::{clock::Timestamp, id::Id, model::Space};
 use knot_engine::{Driver, Images, InstanceSpec, OwnImage, Progress};
+use knot_facts::failure::Failure;
 use knot_rights::principal::Principal;
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 /// The beginning of the short names of a space's images.
 const SPACE: &str = "space-";

@@ -14,7 +14,7 @@ use std::{
 };
 
 use knot_core::{generation::Generation, secrets::Sealed};
-use serde::{Deserialize, Serialize};
+use knot_facts::logs::Kind;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -24,15 +24,6 @@ const MAX_PART_SIZE: u64 = 64 << 10;
 const MAX_GENERATIONS: usize = 5;
 /// Marks where lines were omitted.
 const OMISSION_MARK: &[u8] = b"\n[... some lines were omitted ...]\n";
-
-/// The kind of a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    /// What the server did to start a generation.
-    Provision,
-    /// The output of the generation's container.
-    Container,
-}
 
 /// The logs of all spaces of a home; clones share them.
 #[derive(Clone, Debug)]

@@ -8,15 +8,14 @@ use knot_core::{
     replica::Doc,
     secrets::SecretLocation,
 };
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    context::Context,
+use knot_facts::{
     mask::Mask,
-    outbound,
     resolved_template::{ResolvedTemplate, secret_values},
     secrets::granted_values,
 };
+use serde::{Deserialize, Serialize};
+
+use crate::{context::Context, outbound};
 
 /// The values at the time of a start. They may be replaced or withheld later, while a log still has them.
 #[derive(Default, Serialize, Deserialize)]

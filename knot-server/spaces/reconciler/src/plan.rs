@@ -15,13 +15,13 @@ use knot_core::{
     model::{DesiredState, Move, ObservedState, Placement, Space, SpaceStatus},
 };
 use knot_engine::{Instance, Platform, State};
+use knot_facts::freshness::Freshness;
 
 pub use self::files::{FilesStep, MOVE_DEADLINE, Target};
 pub(crate) use self::{
     files::{awaits_kept_files, copying_move},
     interruption::Interruption,
 };
-use super::freshness::Freshness;
 
 /// How long an agent may take to connect after its container was started.
 pub const LINK_DEADLINE: Duration = Duration::from_secs(60);

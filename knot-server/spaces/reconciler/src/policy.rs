@@ -14,13 +14,12 @@ use knot_core::{
     clock::Timestamp,
     model::{DesiredState, ObservedState, ScheduleCursor, Space, SpaceStatus, Template},
 };
+use knot_facts::expiry::MAX_LEAD;
 
 use super::schedule::{Edge, Schedule};
 
 /// How often to ask whether the age of a space has become certain.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A stored time may be this far ahead of the clock. A later one is from a wrong clock.
-pub(crate) const MAX_LEAD: Duration = Duration::from_secs(10 * 60);
 
 /// How long users may postpone a stop if the template does not say, in seconds.
 const DEFAULT_POSTPONEMENT: u64 = 3_600;

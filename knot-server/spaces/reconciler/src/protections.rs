@@ -12,8 +12,9 @@ use knot_engine::{
     error::EngineErrorExt as _,
     trial::{Protection, Scrutiny, Trial, Verdict},
 };
+use knot_facts::failure::StartFailure;
 
-use crate::{failure::StartFailure, record::notices};
+use crate::record::notices;
 
 /// Runs a new trial, whose container dials this server. Returns `None` if the platform has no trial.
 ///

@@ -16,23 +16,22 @@
 //! - A reaction of the home: Collect its input in `worker/observe.rs`. Let `worker/decide.rs`
 //!   return an `Action`, or a `Chore` if the plan must not wait.
 //!
-//! Add new events and warnings to `record/tests/property.rs`. `record/compat.rs` derives the text
-//! that older servers read.
+//! Add new events and warnings to `record/tests/property.rs`. `notices/compat.rs` of `knot-facts` derives
+//! the text that older servers read.
 
 mod apply;
-mod compat;
 mod event;
 pub(crate) mod notices;
 
 use knot_core::{
     id::Id,
-    model::{NoticeLifetime, NoticeTopic, Space, SpaceNotice, SpaceStatus},
+    model::{NoticeTopic, Space, SpaceNotice, SpaceStatus},
     replica::{EditError, Replica},
 };
+use knot_facts::notices::compat::upgrade;
 
 pub(crate) use self::{
     apply::{Moment, apply},
-    compat::upgrade,
     event::{Event, FilesEvent, Start},
 };
 use crate::context::Context;
@@ -93,14 +92,6 @@ pub async fn skip_generations(
     count: u64,
 ) -> Result<(), EditError> {
     publish(replica, space, Event::GenerationsSkipped(count), None).await
-}
-
-/// Joins urgent news and the lasting notices of a record, which may be from an older release.
-pub fn with_warnings(news: Vec<String>, status: &SpaceStatus) -> Option<String> {
-    let mut lasting = upgrade(status.clone()).notices;
-    lasting.retain(|notice| notice.lifetime != NoticeLifetime::Transient);
-    let all = news.iter().chain(lasting.iter().map(|notice| &notice.message));
-    Some(notices::join(all.map(String::as_str))).filter(|text| !text.is_empty())
 }
 
 fn stored(replica: &Replica, space: Id<Space>) -> SpaceStatus {

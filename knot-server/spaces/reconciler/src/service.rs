@@ -19,6 +19,9 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_engine::{Kept, Platform};
+use knot_facts::{
+    Options, editor, failure::Failure, freshness::DataFreshness, journal::Journals, setbacks,
+};
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
     task::JoinSet,
@@ -27,19 +30,17 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    Options, affected, backups,
+    affected, backups,
     builds::Builds,
     context::Context,
-    editor, editor_copies,
+    editor_copies,
     engines::{EngineSnapshot, Engines},
-    failure::Failure,
-    freshness::DataFreshness,
     helpers::Helpers,
     home_queries::HomeQueryServer,
-    journal::Journals,
     logs::Logs,
+    measure::measure,
     record::Event,
-    setbacks, stored, survey,
+    survey,
     transfer::images,
     usage::Usages,
     volumes,
@@ -105,7 +106,7 @@ impl Service {
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context), data.to_owned()));
         tasks.spawn(workspace::find_old_services(Arc::clone(&context)));
-        tasks.spawn(stored::measure(Arc::clone(&context)));
+        tasks.spawn(measure(Arc::clone(&context)));
         tasks.spawn(crate::images::sweep(Arc::clone(&context)));
         tasks.spawn(images::publish_needs(Arc::clone(&context)));
         tasks.spawn(images::keep_images(Arc::clone(&context)));
@@ -334,7 +335,7 @@ async fn publish_status(context: Arc<Context>) {
         };
         let is_published = context.replica.record(this_server, context.me) == Some(status.clone());
         let publish = async {
-            volumes::OldArchives::note_upgrade(&context).await?;
+            volumes::old_archives::note_upgrade(&context).await?;
             context.replica.publish_record(this_server, &status).await
         };
         if !is_published && let Err(error) = publish.await {

@@ -12,23 +12,23 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream};
-use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, Id},
     model::{
         DesiredState, ObservedState, Repository, Server, Snapshot, Source, Space, SpaceStatus,
         Volume,
     },
-    replica::{Doc, Replica},
+    replica::Doc,
     schema::Edit,
 };
 use knot_engine::{Driver, HomeDirectory, Instance, Platform, State};
+use knot_facts::{
+    backups::last_backup, failure::Failure, freshness::Unsurveyed, volumes::engine_id,
+};
 use tokio::time::sleep;
 
 use crate::{
     context::Context,
-    failure::Failure,
-    freshness::Unsurveyed,
     plan::copying_move,
     record::{self, Event, notices},
     volumes,
@@ -38,15 +38,6 @@ use crate::{
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of spaces that are recovered at the same time. Their edits share commits.
 const MAX_CONCURRENT: usize = 64;
-
-/// Returns the snapshot that is closest to the current files of a space. It is that of another space
-/// if this one was restored from it, and has no backup since.
-pub fn last_backup(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
-    catalogue::latest(replica, space.id()).or_else(|| {
-        let Source::Snapshot(source) = &space.fill.source else { return None };
-        catalogue::all(replica).into_iter().find(|snapshot| snapshot.reference == *source)
-    })
-}
 
 /// Surveys all spaces of this server, if it was restored.
 pub(crate) async fn run(context: Arc<Context>) {
@@ -160,7 +151,7 @@ impl Engine<'_> {
                 let id = space.id().uuid();
                 let mut volumes = self.volumes(space).iter();
                 self.listed.is_none()
-                    || volumes.any(|one| has(volumes::engine_id(one.id(), one, Some(space))))
+                    || volumes.any(|one| has(engine_id(one.id(), one, Some(space))))
                     || self.has_new_volume(space, has)
                     || self.driver.homes(id).await?.contains(&HomeDirectory::Current(id))
             }

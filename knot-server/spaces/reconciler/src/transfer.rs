@@ -22,6 +22,7 @@ use knot_core::{
     model::{Incoming, Placement, Space, Stage, Tree},
     replica::EditError,
 };
+use knot_facts::failure::Failure;
 
 pub use self::{copy::CopyRequest, images::ImageRequest};
 pub(crate) use self::{
@@ -33,7 +34,6 @@ pub(crate) use self::{
 };
 use crate::{
     context::Context,
-    failure::Failure,
     files::Storage,
     record::{self, FilesEvent},
     volumes,

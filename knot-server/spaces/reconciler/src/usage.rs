@@ -19,8 +19,8 @@ use knot_core::{
     replica::Replica,
     wire,
 };
+use knot_facts::usage::Sample;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -30,15 +30,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_SAMPLES: usize = 24 * 60;
 /// Number of sample intervals between two saves to disk.
 const INTERVALS_PER_SAVE: u32 = 10;
-
-/// The resource usage of a space at one moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sample {
-    /// The time on the home's clock.
-    pub at: Timestamp,
-    /// What the agent reported.
-    pub usage: agent::Usage,
-}
 
 /// The usage samples of all spaces of a home; clones share them.
 #[derive(Clone, Debug)]

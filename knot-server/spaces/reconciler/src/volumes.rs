@@ -8,7 +8,7 @@ mod archives;
 mod copies;
 pub(crate) mod missing;
 mod mount;
-mod old_archives;
+pub(crate) mod old_archives;
 mod orphans;
 mod remains;
 mod trees;
@@ -24,14 +24,14 @@ use std::{
 use knot_core::with_causes;
 use knot_core::{
     id::{Author, Id, ServerId},
-    model::{ObservedState, Server, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
+    model::{ObservedState, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
     replica::{Doc, EditError, Replica},
     schema::Entity as _,
 };
 use knot_engine::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec};
+use knot_facts::{indexes::volumes_of, servers::is_removed, volumes::engine_id};
 use uuid::Uuid;
 
-pub use self::old_archives::OldArchives;
 pub(super) use self::{
     mount::{mark_dropped, mount},
     trees::{
@@ -39,7 +39,7 @@ pub(super) use self::{
         note_image_path, replace, spec_of,
     },
 };
-use super::{context::Context, indexes::volumes_of};
+use super::context::Context;
 
 /// The name of the volume with the home directory of a development container's user.
 pub(crate) const HOME_VOLUME: &str = "user-home";
@@ -54,14 +54,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
 const MAX_UNDELETES: usize = 64;
-
-/// Returns the id under which the engine knows a volume.
-pub fn engine_id(id: Id<Volume>, volume: &Volume, space: Option<&Space>) -> Uuid {
-    volume.engine.unwrap_or_else(|| match space {
-        Some(space) if volume.is_declared(id) => volume.engine_id_since(id, space.volumes_reset_at),
-        _ => id.uuid(),
-    })
-}
 
 fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
     let kind = Some(volume.volume_kind.clone()).filter(|kind| !kind.is_empty());
@@ -460,12 +452,6 @@ fn turn(name: &str) -> u8 {
         Some(SystemVolume::Current(service)) => u8::from(service.is_empty()),
         _ => 2,
     }
-}
-
-/// Returns whether a server is known to be no longer a member.
-pub(crate) fn is_removed(replica: &Replica, server: ServerId) -> bool {
-    let id = Id::<Server>::from_uuid(server.0);
-    replica.get(id).map_or_else(|| replica.tombstone(id).is_some(), |server| server.key.is_none())
 }
 
 /// Returns the ids that a volume had before its space was deleted and undeleted, the latest first.

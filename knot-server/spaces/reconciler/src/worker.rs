@@ -27,6 +27,7 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Instance, Platform};
+use knot_facts::{expiry, failure::Failure, resolved_template::variables_token};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -39,11 +40,8 @@ use self::{
 };
 use super::{
     context::Context,
-    expiry,
-    failure::Failure,
     plan::Step,
     record::{self, Event, notices},
-    resolved_template::variables_token,
 };
 
 /// Delay before repeating an action that failed or could not be recorded.
@@ -123,7 +121,8 @@ impl Worker {
                     Next::Wait => self.wake.notified().await,
                     Next::WaitAtMost(limit) => drop(timeout(limit, self.wake.notified()).await),
                     Next::Retry(why) => {
-                        let new = || crate::setbacks::channel(&self.context.replica, self.space);
+                        let new =
+                            || knot_facts::setbacks::channel(&self.context.replica, self.space);
                         setback.get_or_insert_with(new).send_replace(Some(why));
                         timeout(RETRY_DELAY, self.wake.notified()).await.ok();
                     }

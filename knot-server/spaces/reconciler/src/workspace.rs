@@ -45,6 +45,12 @@ use knot_core::{
 };
 use knot_devcontainer::Place;
 use knot_engine::{Driver, Images, InstanceSpec, Platform};
+use knot_facts::{
+    failure::Failure,
+    host_policy,
+    resolved_template::ResolvedTemplate,
+    secrets::{self, Grants},
+};
 use knot_input::repository::{Prefix, Url};
 use knot_templates::powers::{self, Power};
 use parking_lot::Mutex;
@@ -57,14 +63,7 @@ pub(crate) use self::{
     saving::save,
     service_reports::{ServiceNews, report_services},
 };
-use crate::{
-    builds::Turn,
-    context::Context,
-    failure::Failure,
-    host_policy,
-    resolved_template::ResolvedTemplate,
-    secrets::{self, Grants},
-};
+use crate::{builds::Turn, context::Context};
 
 /// How long the steps before the space's own container may take together.
 const BUILD_DEADLINE: Duration = Duration::from_secs(3_600);

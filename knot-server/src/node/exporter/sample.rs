@@ -5,7 +5,7 @@ use knot_core::{
     id::ServerId,
     replica::{Replica, Statistics},
 };
-use knot_reconciler::{
+use knot_facts::{
     backups::{SecondCopy, second_copy},
     indexes::Among,
     tally::Tally,

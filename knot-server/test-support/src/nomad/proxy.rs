@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::get,
 };
-use knot_spaces::drivers::Archive;
+use knot_drivers::Archive;
 use parking_lot::Mutex;
 use reqwest::{Certificate, Client, Identity};
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use knot_core::{
     id::Id,
     model::{self, ServerStatus},
 };
-use knot_reconciler::trials::{Flaws, Report};
+use knot_facts::trials::{Flaws, Report};
 use reqwest::{Method, StatusCode, header};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! The cause of a retry reaches the users who wait: in events, on the page and in the command.
 
 use knot_core::id::DocId;
-use knot_reconciler::setbacks;
+use knot_facts::setbacks;
 
 use super::{
     command::knot,

@@ -11,7 +11,7 @@ use knot_core::{
     model::Token,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_reconciler::journal::Journals;
+use knot_facts::journal::Journals;
 use knot_server::app::ReachError;
 use knot_server_rules::spaces::confined::lapsed;
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use knot_core::agent::{
     credentials::{Reply, Request, Wanted},
     gate_events::{Event, PushOutcome},
 };
-use knot_reconciler::secrets::{answer, git};
+use knot_facts::secrets::{answer, git};
 use knot_test_support::{commands::describe, engine::have_programs, forge::Forge};
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Batch,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use knot_reconciler::journal::{Journals, masked};
+use knot_facts::journal::{Journals, masked};
 use knot_test_support::{commands::describe, wait::eventually};
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;

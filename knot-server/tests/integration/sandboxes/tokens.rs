@@ -6,7 +6,7 @@ use knot_core::{
     id::Id,
     model::{self, ObservedState, Space, SpaceStatus},
 };
-use knot_reconciler::secrets::grants;
+use knot_facts::secrets::grants;
 use knot_server_rules::spaces::inside;
 use reqwest::Method;
 use serde_json::{Value, json};

@@ -14,7 +14,7 @@ use knot_core::{
     model::{BackupSettings, ObservedState, Server, Space, SpaceStatus},
     replica::Replica,
 };
-use knot_reconciler::tally::Tally;
+use knot_facts::tally::Tally;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -92,7 +92,7 @@ impl BackupHealth {
     #[doc(hidden)]
     pub fn collect(replica: &Replica, now: Timestamp) -> Option<Self> {
         let health = Self::of_cluster_data(replica, now)?;
-        let troubles = knot_reconciler::backups::troubles(replica, now).into_iter();
+        let troubles = knot_facts::backups::troubles(replica, now).into_iter();
         let spaces = troubles.map(|one| (one.name, one.why)).collect();
         let failure = |space: Id<Space>| {
             let space = replica.get(space)?;

@@ -13,7 +13,7 @@ use knot_core::{
     model::{Space, SpaceStatus},
     replica::{Doc, Replica},
 };
-use knot_reconciler::{
+use knot_facts::{
     backups::{SecondCopy, second_copy},
     stored,
 };

@@ -2,7 +2,7 @@
 
 use knot_api::{counted, size};
 use knot_core::model::Outage;
-use knot_reconciler::OldArchives;
+use knot_facts::old_archives::OldArchives;
 
 /// Describes the old archives of the server with this name and this prefix of its keys.
 pub(super) fn outage(archives: &OldArchives, name: &str, prefix: &str) -> Option<Outage> {

@@ -15,8 +15,8 @@ use knot_core::{
     version::Protocols,
 };
 use knot_engine::Platform;
-use knot_reconciler::{
-    OldArchives,
+use knot_facts::{
+    old_archives::OldArchives,
     placement::reservation,
     tally::{Class, Tally},
     trials::Report,

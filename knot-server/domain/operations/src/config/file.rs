@@ -8,8 +8,8 @@ use std::{
 
 use knot_drivers::{config::DriverConfig, setting};
 use knot_engine::Platform;
+use knot_facts::Options;
 use knot_input::{lookalike, text};
-use knot_reconciler::Options;
 use knot_server_state::auth::Network;
 use serde::{Deserialize, Serialize};
 use toml::{

@@ -11,7 +11,7 @@ use knot_core::{
     store::{self, Store, memory::MemoryStore},
     with_causes,
 };
-use knot_reconciler::freshness::{DataFreshness, Freshness, mark_restored};
+use knot_facts::freshness::{DataFreshness, Freshness, mark_restored};
 use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 

@@ -21,7 +21,7 @@ use knot_core::{
     replica::{Doc, Replica},
     secrets::{Keyring, SessionKeys},
 };
-use knot_reconciler::freshness::{DataFreshness, mark_restored};
+use knot_facts::freshness::{DataFreshness, mark_restored};
 use knot_server_rules::undo::{RewindOptions, Rewound};
 
 use super::{Error, Operator, Progress, as_of::AsOf, files, open_backups, scratch::Scratch};

@@ -8,11 +8,11 @@ use knot_core::{
     model::{Secret, Template, Token},
     names::Purpose,
 };
-use knot_input::repository::Url;
-use knot_reconciler::{
+use knot_facts::{
     confinement,
     secrets::{Holder, git, is_void},
 };
+use knot_input::repository::Url;
 use knot_server_state::{
     access::{
         Caller,

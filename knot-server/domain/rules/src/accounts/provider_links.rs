@@ -7,7 +7,7 @@ use knot_core::{
     model::{Group, Provider, User},
     replica::{Batch, Committed, Doc, Replica},
 };
-use knot_reconciler::secrets::Holder;
+use knot_facts::secrets::Holder;
 use knot_server_state::{
     access::{Caller, lookup::find_user},
     app::App,

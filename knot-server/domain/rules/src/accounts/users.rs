@@ -10,8 +10,9 @@ use knot_core::{
     replica::{Batch, Committed, Doc, EditError, Replica},
     schema::Edit,
 };
+use knot_facts::{indexes::Among, secrets::parameters};
 use knot_input::repository::Url;
-use knot_reconciler::{indexes::Among, secrets::parameters};
+pub use knot_server_state::names::users::find;
 use knot_server_state::{
     access::{
         Caller, check_acts_in_spaces,
@@ -27,8 +28,6 @@ use knot_server_state::{
 use sha2::{Digest as _, Sha256};
 
 use crate::secrets;
-
-pub use knot_server_state::names::users::find;
 
 /// The role that may do everything.
 pub const ADMIN: &str = "admin";

@@ -4,7 +4,7 @@ use knot_core::{
     agent::query::is_checksum,
     model::{Editor, EditorRelease},
 };
-use knot_reconciler::editor::{Archives, Contents, Error};
+use knot_facts::editor::{Archives, Contents, Error};
 use knot_server_state::{
     access::{
         Caller,

@@ -10,7 +10,7 @@ use knot_core::{
     replica::Doc,
     wire::{MAX_AGENT_FRAME, read_frame},
 };
-use knot_reconciler::journal::masked;
+use knot_facts::journal::masked;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup},
     app::{App, agent_stream},

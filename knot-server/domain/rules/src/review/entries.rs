@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::review::{Review, ReviewEntry};
-use knot_reconciler::journal::{Kind, Line};
+use knot_facts::journal::{Kind, Line};
 
 use super::COPIED;
 

@@ -9,7 +9,7 @@ use knot_core::{
     model::{Space, SpaceStatus},
     replica::Doc,
 };
-use knot_reconciler::journal::{Journals, Kind, Line, MAX_RAW_TEXT, quote};
+use knot_facts::journal::{Journals, Kind, Line, MAX_RAW_TEXT, quote};
 use knot_server_state::{
     access::Caller,
     app::{AgentReader, AgentWriter, App},

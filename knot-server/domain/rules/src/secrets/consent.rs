@@ -7,8 +7,8 @@ use knot_core::{
     replica::Doc,
     schema::Edit,
 };
+use knot_facts::secrets::{Reach, in_scope};
 use knot_input::repository::{self, Url};
-use knot_reconciler::secrets::{Reach, in_scope};
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
     app::App,

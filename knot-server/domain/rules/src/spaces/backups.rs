@@ -8,7 +8,7 @@ use knot_core::{
     model::{DesiredState, Snapshot, SnapshotRef, Space},
     replica::{Committed, Doc},
 };
-use knot_reconciler::backups::Coverage;
+use knot_facts::backups::Coverage;
 use knot_server_state::{
     access::{Caller, Feature, Lookup, lookup::find_with_feature, permissions::SpaceAction},
     app::{App, Reachability, cluster::server_name, open_backups::Slot},

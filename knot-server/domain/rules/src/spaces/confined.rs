@@ -19,13 +19,12 @@ use knot_core::{
     replica::{Committed, Doc},
     wire::{MAX_AGENT_FRAME, read_frame},
 };
-use knot_reconciler::confinement::obstacle;
+use knot_facts::confinement::obstacle;
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
     app::{App, agent_stream::open_ready},
     problem::{Code, Problem},
 };
-
 use tokio::time::timeout;
 
 use super::{change, lifetime, order};

@@ -21,7 +21,7 @@ use knot_core::{
     replica::{Committed, Doc},
 };
 use knot_engine::Platform;
-use knot_reconciler::{engines::share_engine, indexes::volumes_of};
+use knot_facts::{indexes::volumes_of, servers::share_engine};
 use knot_server_state::{
     access::{Caller, check_isolation, lookup::find_server, permissions::SpaceAction},
     app::{

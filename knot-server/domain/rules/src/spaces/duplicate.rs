@@ -10,7 +10,7 @@ use knot_core::{
     secrets::SecretLocation,
 };
 use knot_engine::Platform;
-use knot_reconciler::secrets::parameters::usable;
+use knot_facts::secrets::parameters::usable;
 use knot_server_state::{
     access::{Caller, Lookup},
     app::{App, Reachability, cluster::server_name},

@@ -7,7 +7,7 @@ use knot_core::{
     id::Id,
     model::Space,
 };
-use knot_reconciler::port_variables::PortUrls as _;
+use knot_facts::port_variables::PortUrls as _;
 use knot_server_state::{
     access::{Lookup, lookup::user_name},
     app::App,

@@ -12,8 +12,8 @@ use knot_core::{
     names::Purpose,
     replica::{Batch, Committed, Doc},
 };
+use knot_facts::{expiry, resolved_template};
 use knot_input::repository::Url;
-use knot_reconciler::{expiry, resolved_template};
 use knot_server_state::{
     access::{
         Caller, Lookup, check_isolation, confinement,
@@ -78,7 +78,7 @@ impl FirstFiles {
         let Self::Original(id) = self else { return 0 };
         app.replica.get(*id).map_or(0, |original| {
             let status = app.replica.record(*id, original.placement.server).unwrap_or_default();
-            knot_reconciler::stored::current(&app.replica, &original, &status)
+            knot_facts::stored::current(&app.replica, &original, &status)
         })
     }
 }

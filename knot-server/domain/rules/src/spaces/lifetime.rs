@@ -1,4 +1,4 @@
-//! The time to live of spaces: its limits, and extensions. The [home](knot_reconciler::expiry) acts on it.
+//! The time to live of spaces: its limits, and extensions. The [home](knot_facts::expiry) acts on it.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use knot_core::{
     model::{Space, SpaceStatus, Template},
     replica::{Committed, Doc},
 };
-use knot_reconciler::expiry::Deadline;
+use knot_facts::expiry::Deadline;
 use knot_server_monitoring::health::span;
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use knot_core::model::Space;
+use knot_facts::indexes::Among;
 use knot_input::repository::Url;
-use knot_reconciler::indexes::Among;
 use knot_rights::principal::Principal;
 use knot_server_state::{
     access::{Caller, Lookup},

@@ -10,7 +10,7 @@ use knot_core::{
     net::AgentRoute,
     replica::{CausalityToken, Doc},
 };
-use knot_reconciler::indexes::volumes_of;
+use knot_facts::indexes::volumes_of;
 use knot_server_state::{
     access::{
         Caller,

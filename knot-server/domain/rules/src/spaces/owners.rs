@@ -14,7 +14,7 @@ use knot_core::{
     replica::{Batch, Committed, Doc, EditError},
     schema::Edit,
 };
-use knot_reconciler::{
+use knot_facts::{
     indexes::{Among, volumes_naming},
     reserved::{self, Obstacle},
     secrets::{Holder, parameters},

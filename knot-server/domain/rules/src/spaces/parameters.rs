@@ -9,7 +9,7 @@ use knot_core::{
     replica::{Committed, Doc},
     secrets::SecretLocation,
 };
-use knot_reconciler::{
+use knot_facts::{
     current::{self, NoValidRevision},
     resolved_template,
     secrets::parameters::{CLEARED, usable},

@@ -10,7 +10,7 @@ use knot_core::{
     model::{self, Placement, Server, ServerStatus, Template},
     replica::Doc,
 };
-use knot_reconciler::placement::{
+use knot_facts::placement::{
     self, Candidate, reservation,
     roll_call::{self, Answers, Until},
 };

@@ -12,7 +12,7 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_engine::Platform;
-use knot_reconciler::{stored, tally::Tally};
+use knot_facts::{stored, tally::Tally};
 use knot_server_state::{
     access::{Caller, groups_of, lookup::Lookup},
     app::{App, locks::Held},

@@ -14,7 +14,7 @@ use knot_core::{
     replica::{Batch, CausalityToken, Committed, Doc},
 };
 use knot_engine::Platform;
-use knot_reconciler::indexes::{Among, volumes_of};
+use knot_facts::indexes::{Among, volumes_of};
 use knot_server_state::{
     access::{
         Caller, Lookup,

@@ -8,7 +8,7 @@ use knot_core::{
     model::{Move, MovedVolumes, Space},
     replica::Committed,
 };
-use knot_reconciler::engines::share_engine;
+use knot_facts::servers::share_engine;
 use knot_server_state::{
     access::{Caller, check_isolation, permissions::SpaceAction},
     app::{App, Reachability, cluster::server_name},

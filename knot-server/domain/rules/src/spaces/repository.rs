@@ -10,11 +10,11 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Platform;
+use knot_facts::secrets::git::specificity;
 use knot_input::{
     Invalid,
     repository::{self as input, Url},
 };
-use knot_reconciler::secrets::git::specificity;
 use knot_server_state::{
     access::{Caller, permissions},
     app::App,

@@ -13,7 +13,7 @@ use knot_core::{
     replica::{CausalityToken, Committed, Doc},
 };
 use knot_engine::Platform;
-use knot_reconciler::{
+use knot_facts::{
     current::{NoValidRevision, current},
     indexes::volumes_of,
     resolved_template,

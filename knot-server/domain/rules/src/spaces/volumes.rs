@@ -13,9 +13,9 @@ use knot_core::{
     schema::Edit,
 };
 use knot_engine::Platform;
-use knot_reconciler::{
-    engine_id,
+use knot_facts::{
     indexes::{created_volumes, volumes_naming, volumes_of},
+    volumes::engine_id,
 };
 use knot_server_state::{
     access::{

@@ -7,7 +7,7 @@ use knot_core::{
     names::Purpose,
     replica::Doc,
 };
-use knot_reconciler::tally::Tally;
+use knot_facts::tally::Tally;
 use knot_server_state::{
     access::{
         Caller,

@@ -6,12 +6,13 @@ use knot_core::{
     model::{Space, Template},
     replica::Doc,
 };
-use knot_input::duration;
-use knot_reconciler::{
+use knot_facts::{
     indexes::{Among, volumes_of},
-    reserved, resets,
+    reserved,
     resolved_template::obstacle,
+    systems::resets,
 };
+use knot_input::duration;
 use knot_rights::may_use_template;
 use knot_server_state::app::App;
 use knot_templates::render;

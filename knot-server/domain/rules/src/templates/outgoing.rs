@@ -7,8 +7,8 @@ use knot_core::{
     model::{DesiredState, ObservedState, SpaceStatus, Template},
     names::Purpose,
 };
+use knot_facts::{current::has_gate, indexes::Among};
 use knot_input::outgoing::Entry;
-use knot_reconciler::{current::has_gate, indexes::Among};
 use knot_server_state::{
     access::{
         Caller, check_author,

@@ -1,8 +1,8 @@
 //! Changes the host policy: what templates may ask of the machines that run containers.
 
 use knot_core::model::{self, EngineAccess, HostAccess};
+use knot_facts::host_policy;
 use knot_input::{keyword, path};
-use knot_reconciler::host_policy;
 use knot_server_state::{
     access::{
         Caller,

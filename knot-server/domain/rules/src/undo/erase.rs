@@ -12,7 +12,7 @@ use knot_core::{
     replica::{Batch, CausalityToken, Doc, Replica},
     schema::Entity,
 };
-use knot_reconciler::secrets::parameters;
+use knot_facts::secrets::parameters;
 use knot_server_state::{
     access::{
         Caller,

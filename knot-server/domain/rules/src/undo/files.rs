@@ -15,10 +15,10 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_engine::Platform;
-use knot_reconciler::{
-    engine_id,
+use knot_facts::{
+    backups::last_backup,
     indexes::{released_volumes, volumes_of},
-    last_backup,
+    volumes::engine_id,
 };
 use knot_server_monitoring::health::{keepers::leaving::is_online, minute};
 

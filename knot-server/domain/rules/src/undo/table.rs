@@ -8,7 +8,7 @@ use knot_core::{
     replica::{Changed, Replica},
     schema::Entity,
 };
-use knot_reconciler::stale::Stale;
+use knot_facts::stale::Stale;
 use knot_server_state::{
     app::App,
     names::deletions::Deletions,

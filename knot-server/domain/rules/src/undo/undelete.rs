@@ -11,7 +11,7 @@ use knot_core::{
     schema::{Entity, FieldValue as _, Fields, Scalar, UnknownRule},
     secrets::{Keyring, OpenError, SealError, Sealed, SecretLocation},
 };
-use knot_reconciler::secrets::parameters::{CLEARED, OwnValues};
+use knot_facts::secrets::parameters::{CLEARED, OwnValues};
 use knot_server_state::problem::{Code, Problem};
 
 use super::fields::{field_of, set};

@@ -5,7 +5,7 @@ use knot_core::{
     model::{Space, Template},
     replica::Replica,
 };
-use knot_reconciler::current;
+use knot_facts::current;
 
 /// A kind of access to a space that its template can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use knot_core::{
     names::{LookupError, Names, Purpose},
     replica::{Doc, Query},
 };
-use knot_reconciler::{
+use knot_facts::{
     indexes::{Among, with_alt_name},
     tally::Tally,
 };
@@ -259,7 +259,7 @@ impl<'a> Lookup<'a> {
         let replica = &self.app.replica;
         let placed = Tally::read(replica, |tally| Vec::from_iter(tally.templates_on(home)));
         let reserved = placed.into_iter().map(|(template, count)| {
-            knot_reconciler::placement::reservation(replica.get(template).as_deref())
+            knot_facts::placement::reservation(replica.get(template).as_deref())
                 .saturating_mul(count as u64)
         });
         reserved.fold(0, u64::saturating_add)

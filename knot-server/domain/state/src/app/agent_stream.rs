@@ -11,7 +11,7 @@ use knot_core::{
     replica::{CausalityToken, Doc},
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_reconciler::home_queries::HomeQuery;
+use knot_facts::home_queries::HomeQuery;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep, timeout},
@@ -89,7 +89,7 @@ pub trait AgentConnector: Send + Sync {
     fn route(&self, space: Id<Space>) -> AgentRoute;
 
     /// Sends a query to the home of a space. The reply begins with a
-    /// [`knot_reconciler::home_queries::HomeReply`]; drop the reader to cancel it.
+    /// [`knot_facts::home_queries::HomeReply`]; drop the reader to cancel it.
     fn ask(
         &self,
         home: ServerId,

@@ -11,7 +11,7 @@ use knot_core::{
     replica::{CausalityToken, Doc, Replica},
 };
 use knot_engine::Platform;
-use knot_reconciler::{
+use knot_facts::{
     indexes::{Among, volumes_on},
     journal::Line,
     placement::roll_call::Question,

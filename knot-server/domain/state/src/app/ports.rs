@@ -4,7 +4,7 @@ pub mod address;
 
 use axum::http::Uri;
 use knot_core::{id::Id, model::Space};
-use knot_reconciler::port_variables::{PLACEHOLDER, PortUrls};
+use knot_facts::port_variables::{PLACEHOLDER, PortUrls};
 
 use self::address::Address;
 use crate::app::PortSettings;

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use knot_core::{id::Id, model::User, replica::Replica};
-use knot_reconciler::freshness::{DataFreshness, Freshness};
+use knot_facts::freshness::{DataFreshness, Freshness};
 use parking_lot::Mutex;
 
 use crate::problem::{Code, Problem};

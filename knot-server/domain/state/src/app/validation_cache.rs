@@ -9,7 +9,7 @@ use knot_core::{
     replica::{Changed, Doc, Replica},
     schema::Entity as _,
 };
-use knot_reconciler::current;
+use knot_facts::current;
 use knot_templates::{rules::Violation, validity};
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::AbortHandle};

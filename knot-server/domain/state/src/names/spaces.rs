@@ -6,7 +6,7 @@ use knot_core::{
     names::{LookupError, Names, Purpose},
     replica::{Doc, Replica},
 };
-use knot_reconciler::indexes::{Among, with_alt_name};
+use knot_facts::indexes::{Among, with_alt_name};
 use uuid::Uuid;
 
 use super::deletions::{Deletions, may_be_meant};

@@ -101,7 +101,7 @@ impl Follower {
             Template::KIND,
             Server::KIND,
             User::KIND,
-            knot_reconciler::setbacks::KIND,
+            knot_facts::setbacks::KIND,
         ];
         // Watches learn of a change in the order of their creation. So the board, which this creates,
         // knows of every change that wakes the stream.

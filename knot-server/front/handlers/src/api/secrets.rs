@@ -7,7 +7,7 @@ use knot_core::{
     names::Purpose,
     replica::Doc,
 };
-use knot_reconciler::secrets::Holder;
+use knot_facts::secrets::Holder;
 use knot_server_http::http::{
     body::Body,
     causality::{WithToken, document_token, tombstone_token},

@@ -184,7 +184,8 @@ async fn get(
         return Ok(caller.answer((StatusCode::OK, Json(space)), &CausalityToken::new()));
     }
     let space = lookup.find(&caller, &key, Purpose::Reading)?;
-    let persistent_paths = paths.then(|| knot_reconciler::persistent_paths(&app.replica, &space));
+    let persistent_paths =
+        paths.then(|| knot_facts::persistence::persistent_paths(&app.replica, &space));
     let shown = Space {
         persistent_paths: persistent_paths.flatten(),
         files: files.then(|| second_copy::show(&app, &space)).flatten(),

@@ -1,7 +1,7 @@
 //! Forwards connections from one space to another. The first space's agent opens a stream, and this
 //! server connects it to the agent of the other space, if the owner may use both.
 //!
-//! An agent's requests for credentials and for the git gate arrive in the same way, and go to [`knot_reconciler::secrets`].
+//! An agent's requests for credentials and for the git gate arrive in the same way, and go to [`knot_facts::secrets`].
 //! Those about its own space go to [`inside`].
 
 use std::{iter::successors, sync::Arc, time::Duration};
@@ -13,7 +13,7 @@ use knot_core::{
     replica::Changed,
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_reconciler::secrets::{self, RequestRate};
+use knot_facts::secrets::{self, RequestRate};
 use knot_server_rules::spaces::inside;
 use knot_server_state::{
     access::Lookup,

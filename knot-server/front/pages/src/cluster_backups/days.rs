@@ -10,7 +10,7 @@ use knot_core::{
     model::{Snapshot, Space, SpaceBackups},
     replica::Replica,
 };
-use knot_reconciler::stale::{Stale, Tracker};
+use knot_facts::stale::{Stale, Tracker};
 use parking_lot::Mutex;
 
 use super::{PointKind, PointRow};

@@ -9,7 +9,7 @@ use knot_core::{
     model::{self, Template, User},
     replica::Doc,
 };
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_server_rules::spaces::recover;
 use knot_server_state::{
     access::{

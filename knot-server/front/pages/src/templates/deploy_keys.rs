@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_api::SecretKind;
-use knot_reconciler::secrets::Holder;
+use knot_facts::secrets::Holder;
 use knot_server_http::{html::html, http::causality::document_token};
 use knot_server_rules::secrets;
 use knot_server_state::{access::permissions, app::App};

@@ -10,7 +10,7 @@ use knot_core::{
     model::{self, Space},
     replica::Doc,
 };
-use knot_reconciler::{indexes::Among, tally::Tally};
+use knot_facts::{indexes::Among, tally::Tally};
 use knot_server_rules::templates::check::running_config;
 use knot_server_state::{
     access::{

@@ -7,7 +7,7 @@ use knot_core::{
     replica::Changed,
     schema::Entity as _,
 };
-use knot_reconciler::stale::{AT_ONCE, Stale};
+use knot_facts::stale::{AT_ONCE, Stale};
 use knot_server_state::{
     app::App,
     table::{Followed, Listed, Row, Table},

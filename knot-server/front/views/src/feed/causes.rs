@@ -6,7 +6,7 @@ use knot_core::{
     id::{Id, ServerId},
     model::{Space, Template, User},
 };
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 
 /// Documents that have changed in a way that the views of spaces may show.
 ///

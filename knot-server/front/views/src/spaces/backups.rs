@@ -8,7 +8,7 @@ use knot_core::{
     model::{self, BackupProgress, Snapshot},
     replica::Doc,
 };
-use knot_reconciler::setbacks;
+use knot_facts::setbacks;
 use knot_server_rules::spaces::backups;
 use knot_server_state::{
     access::{

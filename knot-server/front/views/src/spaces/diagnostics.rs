@@ -7,8 +7,8 @@ use knot_core::{
     replica::Doc,
     wire::{self, MAX_PEER_FRAME},
 };
-use knot_reconciler::{
-    home_queries::{self, HomeQuery, HomeReply},
+use knot_facts::{
+    home_queries::{HomeQuery, HomeReply},
     logs::Kind,
     usage::Sample,
 };
@@ -75,7 +75,7 @@ pub async fn generations_of(
 ) -> Result<Vec<GenerationLogs>, Problem> {
     let (reply, _) = query_home(app, space, HomeQuery::Starts(space.id().uuid())).await?;
     let HomeReply::Starts(starts) = reply else { return Err(Problem::internal()) };
-    let show = |start: home_queries::Start| GenerationLogs {
+    let show = |start: knot_facts::home_queries::Start| GenerationLogs {
         generation: start.generation.to_string(),
         provision: start.provision,
         container: start.container,

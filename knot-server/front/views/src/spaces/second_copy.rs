@@ -9,7 +9,7 @@ use knot_core::{
     model::{Source, Space},
     replica::Doc,
 };
-use knot_reconciler::backups::{SecondCopy, second_copy};
+use knot_facts::backups::{SecondCopy, second_copy};
 use knot_server_rules::spaces::continuation::age;
 use knot_server_state::app::{App, cluster::server_name};
 

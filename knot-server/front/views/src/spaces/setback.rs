@@ -5,7 +5,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Platform;
-use knot_reconciler::setbacks;
+use knot_facts::setbacks;
 use knot_server_state::app::{App, Reachability};
 
 /// Returns the setback of a space. The records are those of its home.

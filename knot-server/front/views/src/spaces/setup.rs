@@ -7,7 +7,7 @@ use knot_core::{
         NoticeTopic, ObservedState, Persist, Space, SpaceStatus, Stage, Template, WorkspaceStatus,
     },
 };
-use knot_reconciler::as_harmless;
+use knot_facts::as_harmless;
 use knot_server_rules::secrets::consent;
 
 /// Returns the repository of a space, if it has one.

@@ -12,7 +12,7 @@ use knot_core::{
     id::{ChangeHash, Id, ServerId},
     model::{self, ServerStatus, SpaceStatus, StandInStatus, Template},
 };
-use knot_reconciler::expiry;
+use knot_facts::expiry;
 use knot_server_rules::spaces::postpone::next_stop;
 use knot_server_state::app::Reachability;
 use knot_templates::template_file::notation::{SEALED, is_sealed};

@@ -7,7 +7,7 @@ use knot_core::{
     replica::{Changed, Doc},
     schema::Entity as _,
 };
-use knot_reconciler::{
+use knot_facts::{
     indexes::{Among, volumes_naming, volumes_of},
     stale::{AT_ONCE, Stale},
 };

@@ -1,15 +1,17 @@
 //! Queues archived volumes and home directories, so that those of one time share a snapshot.
 
 use knot_core::{clock::Timestamp, id::Id, model::Space};
-
-use super::{
-    coverage::Coverage,
-    due::{Facts, last_use},
-    left_behind, record,
+use knot_facts::{
+    backups::{
+        coverage::Coverage,
+        due::{Facts, last_use},
+    },
+    failure::Failure,
 };
+
+use super::{left_behind, record};
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, Archived, Files},
 };
 

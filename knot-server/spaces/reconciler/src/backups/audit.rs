@@ -15,10 +15,11 @@ use knot_core::{
     id::{Id, ServerId},
     model::{SnapshotRef, Space, SpaceBackups},
 };
+use knot_facts::{backups::members::document, failure::Failure};
 use tokio::time::Instant;
 
-use super::{members::document, pruning::Garbage, record, trimming::awaited};
-use crate::{context::Context, failure::Failure};
+use super::{pruning::Garbage, record, trimming::awaited};
+use crate::context::Context;
 
 /// How long a snapshot stays that no record names. A crash or a keeper's old disk leaves such strays, but each new
 /// snapshot is one for a moment too.
@@ -142,6 +143,7 @@ async fn list(
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::backups::samples::{A, on};
 

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use knot_facts::{
+    backups::due::{Facts, Job},
+    failure::Failure,
+};
 use tokio::time::timeout;
 
 use super::{
-    due::{Facts, Job},
     job::{self, Outcome},
     listing::{self, Listings},
     pace::Found,
 };
-use crate::{context::Context, failure::Failure, files};
+use crate::{context::Context, files};
 
 /// How long a comparison may take.
 const DEADLINE: Duration = Duration::from_secs(60 * 60);

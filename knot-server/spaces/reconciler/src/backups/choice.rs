@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use knot_core::id::ServerId;
+use knot_facts::{backups::due::Need, rendezvous};
 use uuid::Uuid;
-
-use crate::rendezvous;
 
 /// How long a keeper may be without a link while files wait for it. A restart takes less time.
 const AWAY_AFTER: Duration = Duration::from_secs(45);
@@ -33,17 +32,6 @@ impl Contact {
             _ => Self::Interrupted,
         }
     }
-}
-
-/// A space's demand on its present keeper.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
-    /// A copy now: the keeper has none, or a user waits for one.
-    Copy,
-    /// Further copies, as files change.
-    Updates,
-    /// Only the copy that the keeper has.
-    Storage,
 }
 
 /// A server that is allowed to keep the space.

@@ -7,14 +7,15 @@ use knot_core::{
     model::SpaceStatus,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
+use knot_facts::{backups::due::Facts, failure::Failure};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncRead, copy, sink},
     time::{sleep, timeout},
 };
 
-use super::{due::Facts, record};
-use crate::{context::Context, failure::Failure, masks};
+use super::record;
+use crate::{context::Context, masks};
 
 /// How long a command may run.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60 * 60);

@@ -15,17 +15,23 @@ use knot_core::{
     replica::{Changed, Doc},
     schema::Entity as _,
 };
+use knot_facts::{
+    backups::{
+        coverage::Coverage,
+        due::Facts,
+        members::{Member, document, share_engine},
+    },
+    failure::Failure,
+    placement::roll_call,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
     choice::{Candidate, Contact, choose},
-    coverage::Coverage,
-    due::Facts,
-    members::{Member, document, share_engine},
     record,
 };
-use crate::{context::Context, failure::Failure, placement::roll_call};
+use crate::context::Context;
 
 /// How often the other servers are compared with their last state.
 const TICK: Duration = Duration::from_secs(2);

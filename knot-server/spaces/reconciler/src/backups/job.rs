@@ -14,22 +14,22 @@ use knot_core::{
         Source, SpaceBackups,
     },
 };
+use knot_facts::{
+    backups::{
+        coverage::Coverage,
+        due::{Facts, Job, LASTING_FAILURES, last_use},
+    },
+    failure::Failure,
+};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    archives, commands,
-    coverage::Coverage,
-    due::{Facts, Job, LASTING_FAILURES, last_use},
-    healing, left_behind,
-    listing::Listings,
-    record, retention,
-    source::Counted,
+    archives, commands, healing, left_behind, listing::Listings, record, retention, source::Counted,
 };
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, Storage},
 };
 

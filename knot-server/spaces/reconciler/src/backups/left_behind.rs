@@ -8,12 +8,11 @@ use knot_core::{
     model::{BackupReason, Fill, Placement, Snapshot, Source, Tree},
 };
 use knot_engine::HomeDirectory;
+use knot_facts::{backups::due::Facts, failure::Failure};
 use tokio::time::timeout;
 
-use super::due::Facts;
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, Archived},
 };
 

@@ -9,8 +9,9 @@ use knot_core::{
     agent::files::{Item, Stamp},
     model::Tree,
 };
+use knot_facts::failure::Failure;
 
-use crate::{failure::Failure, files::Files};
+use crate::files::Files;
 
 /// Maximum number of files that a listing remembers, with 16 bytes each. A tree with more files
 /// always counts as changed.

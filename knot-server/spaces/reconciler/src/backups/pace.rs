@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use knot_core::{agent::files::Pulse, clock::Timestamp};
-
-use super::due::after;
+use knot_facts::backups::due::after;
 
 /// The shortest time between two checks. A snapshot then waits up to 30 s for the backup of cluster
 /// data that names it, and both must fit into a minute.

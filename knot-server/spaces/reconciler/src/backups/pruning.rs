@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use knot_backups::keepers::{self, Urgency};
 use knot_core::id::ServerId;
+use knot_facts::backups::members::document;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 
-use super::members::document;
 use crate::context::Context;
 
 const TICK: Duration = Duration::from_secs(5);

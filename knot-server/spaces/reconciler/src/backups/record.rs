@@ -5,33 +5,24 @@ use std::collections::BTreeSet;
 use knot_core::{
     clock::Timestamp,
     id::Id,
-    model::{BackupReason, SnapshotRef, Space, SpaceBackups},
+    model::{SnapshotRef, Space, SpaceBackups},
     replica::UnreadableRecord,
 };
+use knot_facts::{backups::due::remove_snapshots, failure::Failure};
 
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 pub(super) fn read(context: &Context, space: Id<Space>) -> SpaceBackups {
     context.replica.record(SpaceBackups::subject(space), context.me).unwrap_or_default()
 }
 
-/// Removes snapshots that keepers no longer have. Without the newest one, the files need another backup.
-pub(super) fn remove(record: &mut SpaceBackups, gone: &BTreeSet<SnapshotRef>, now: Timestamp) {
-    let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
-    if newest.is_some_and(|one| gone.contains(&one.reference)) {
-        (record.checked, record.ended) = Default::default();
-        record.keeper_since = now;
-    }
-    record.snapshots.retain(|one| !gone.contains(&one.reference));
-}
-
-/// Like [`remove`], for snapshots that should have stayed. Archives with newer work are queued again.
+/// Like [`remove_snapshots`], for snapshots that should have stayed. Archives with newer work are queued again.
 pub(super) fn lose(record: &mut SpaceBackups, lost: &BTreeSet<SnapshotRef>, now: Timestamp) {
     let newer = record.snapshots.iter().rfind(|one| one.newer_work);
     if newer.is_some_and(|one| lost.contains(&one.reference)) {
         record.queued.extend(record.newer_archives.take());
     }
-    remove(record, lost, now);
+    remove_snapshots(record, lost, now);
 }
 
 pub(super) async fn change<T>(

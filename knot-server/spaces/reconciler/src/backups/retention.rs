@@ -16,10 +16,11 @@ use knot_core::{
     model::{Snapshot, SnapshotRef, Source, Space, SpaceBackups},
     replica::Replica,
 };
+use knot_facts::failure::Failure;
 use tokio::time::{Instant, sleep};
 
 use super::record;
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 /// How often retention is applied to all spaces, in addition to each backup.
 const INTERVAL: Duration = Duration::from_secs(60 * 60);

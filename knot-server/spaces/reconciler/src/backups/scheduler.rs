@@ -20,6 +20,14 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_engine::Platform;
+use knot_facts::{
+    backups::{
+        coverage::Coverage,
+        currency::{self, Confirmed},
+        due::{Facts, Job},
+    },
+    failure::Failure,
+};
 use tokio::{
     task::{self, JoinSet},
     time::{Instant, MissedTickBehavior, interval, sleep},
@@ -27,16 +35,12 @@ use tokio::{
 
 use self::room::Lane;
 use super::{
-    check,
-    coverage::Coverage,
-    currency::{self, Confirmed},
-    due::{Facts, Job},
-    healing,
+    check, healing,
     listing::Listings,
     pace::{Class, Found, Pace},
     pulse::{self, Pulses},
 };
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 /// The job of a check that finds changed files.
 const CHECK: Job = Job::BackUp(BackupReason::Changed);

@@ -11,15 +11,13 @@ use knot_core::{
     agent::files::{Item, Kind, Stamp},
     model::{BackupProgress, Tree},
 };
+use knot_facts::failure::Failure;
 use parking_lot::Mutex;
 use tokio_util::sync::DropGuard;
 
 use self::pause::Paused;
 use super::listing::{Listing, Listings};
-use crate::{
-    failure::Failure,
-    files::{Files, Reader},
-};
+use crate::files::{Files, Reader};
 
 /// Files whose reading counts as progress, and leaves listings.
 pub(super) struct Counted<'a> {

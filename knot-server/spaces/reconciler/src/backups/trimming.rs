@@ -11,16 +11,18 @@ use knot_core::{
     model::{BackupReason, SnapshotRef, Source, Space, SpaceBackups},
     replica::Replica,
 };
+use knot_facts::{
+    backups::{coverage::template_of, due::remove_snapshots, members::document},
+    failure::Failure,
+};
 
 use super::{
-    coverage::template_of,
     history::{self, Situation},
-    members::document,
     pruning::Garbage,
     record,
     retention::is_recently_deleted,
 };
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 /// A keeper is short of room if it has less than one free byte for this number of kept bytes.
 const KEPT_PER_FREE: u64 = 10;
@@ -70,7 +72,7 @@ pub(super) async fn trim(
             }
         }
     }
-    record::change(context, space, |record| record::remove(record, &removed, replica.now())).await
+    record::change(context, space, |record| remove_snapshots(record, &removed, replica.now())).await
 }
 
 /// Returns the snapshots from which spaces have yet to get their files.

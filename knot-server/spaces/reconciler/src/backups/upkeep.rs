@@ -6,13 +6,11 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Id, ServerId},
     model::{KeeperStatus, Space, SpaceBackups},
-    replica::{Changed, Replica},
+    replica::Changed,
     schema::Entity as _,
 };
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep, sleep_until},
-};
+use knot_facts::{backups::AuditRequest, failure::Failure};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     audit::Audit,
@@ -21,7 +19,7 @@ use super::{
     retention,
     trimming::trim,
 };
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 /// How often all keepers are audited, in addition to each new link.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -29,14 +27,6 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long changes are collected for one round.
 const PAUSE: Duration = Duration::from_secs(2);
-
-#[derive(Default)]
-struct AuditRequest(Notify);
-
-/// Makes this server check soon which snapshots its keepers still have.
-pub fn request_audit(replica: &Replica) {
-    replica.shared(AuditRequest::default).0.notify_one();
-}
 
 /// Maintains this server's backups in the store and on keepers, until the server stops.
 pub(crate) async fn maintain(context: Arc<Context>) {

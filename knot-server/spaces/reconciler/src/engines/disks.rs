@@ -44,7 +44,7 @@ impl Engines {
 
 /// Returns an upper bound of the free bytes of a nearly full disk, and 0 for a full one. All servers receive each
 /// new value, so it is coarse.
-fn shortage(Capacity { used, free }: Capacity) -> Option<u64> {
+fn shortage(Capacity { used, free, .. }: Capacity) -> Option<u64> {
     let is_low = free < LOW || free <= used.saturating_add(free) / PARTS;
     is_low.then(|| if free < FULL { 0 } else { free.next_power_of_two() })
 }

@@ -9,10 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
+use knot_facts::failure::Failure;
 use sha2::{Digest as _, Sha256};
 
 use super::Package;
-use crate::failure::Failure;
 
 /// Maximum size of an archive without compression, in bytes.
 const MAX_UNPACKED: u64 = 256 << 20;

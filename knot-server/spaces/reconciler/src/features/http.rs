@@ -12,14 +12,13 @@ use knot_engine::{
     Progress,
     http_client::{self, is_loopback, is_public, resolve},
 };
+use knot_facts::failure::Failure;
 use knot_input::outbound;
 use reqwest::{
     Client, Response, Url,
     header::{self, HeaderMap},
     redirect,
 };
-
-use crate::failure::Failure;
 
 /// Manifests of Features, and whatever else a URL has.
 const ACCEPT: &str = "application/vnd.oci.image.manifest.v1+json, */*;q=0.5";

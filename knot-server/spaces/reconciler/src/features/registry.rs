@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use knot_engine::RegistryAuth;
+use knot_facts::failure::Failure;
 use reqwest::{StatusCode, Url, header};
 use serde_json::Value;
 
@@ -12,7 +13,6 @@ use super::{
     archive::digest,
     http::{self, Http, quote},
 };
-use crate::failure::Failure;
 
 /// Maximum size of a manifest, and of the response with a token, in bytes.
 const MAX_DOCUMENT: usize = 1 << 20;

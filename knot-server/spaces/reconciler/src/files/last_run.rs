@@ -5,8 +5,9 @@ use knot_core::{
     model::{Server, Space, SpaceStatus, Template},
     replica::{Doc, Replica},
 };
+use knot_facts::current::last_valid;
 
-use crate::{current::last_valid, record::ran_with};
+use crate::record::ran_with;
 
 /// Returns the newest record in which a space has run, on any member. For a copy that has never run, it is that of
 /// the original.

@@ -21,6 +21,7 @@ use knot_core::{
     wire::{MAX_AGENT_FRAME, write_frame},
 };
 use knot_engine::rescue::ImageUser;
+use knot_facts::{failure::Failure, host_policy, resolved_template::public_values};
 use knot_templates::render;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy_bidirectional_with_sizes, join},
@@ -34,10 +35,7 @@ use super::{
 };
 use crate::{
     context::Context,
-    failure::Failure,
     helpers::{Helper, Reservation},
-    host_policy,
-    resolved_template::public_values,
     volumes::{HOME_VOLUME, OTHER_VOLUMES, PREVIOUS_PATH},
 };
 

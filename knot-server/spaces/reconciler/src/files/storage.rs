@@ -14,18 +14,21 @@ use knot_core::{
 use knot_engine::{
     Driver, HomeDirectory, InstanceSpec, MilliCpus, Mount, Platform, SystemSpec, VolumeSpec,
 };
+use knot_facts::{
+    current::{current, last_valid},
+    failure::Failure,
+    host_policy,
+    resolved_template::{ResolvedTemplate, resolve_for_helper},
+    volumes::engine_id,
+};
 use knot_rights::principal::Principal;
 use uuid::Uuid;
 
 use super::last_run;
 use crate::{
     context::Context,
-    current::{current, last_valid},
-    failure::Failure,
     helpers::{Helper, Reservation},
-    host_policy, record,
-    resolved_template::{ResolvedTemplate, resolve_for_helper},
-    volumes,
+    record, volumes,
 };
 
 /// A space with the engine that has its files on this server.
@@ -70,7 +73,7 @@ impl<'a> Storage<'a> {
 
     /// Finds the engine that has the files of a space. Its template may name another platform by now.
     pub(super) async fn holding(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
-        let mut volumes = crate::indexes::volumes_of(&context.replica, id);
+        let mut volumes = knot_facts::indexes::volumes_of(&context.replica, id);
         volumes.retain(|volume| volume.is_declared(volume.id()) && !volume.dropped);
         let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
         let of_home = status.files.home_of.map(|_| Platform::Local.to_string());
@@ -142,7 +145,7 @@ impl<'a> Storage<'a> {
             lost.push("the home directory is not on the engine of the space's home".to_owned());
         }
         for (tree, volume) in self.volumes() {
-            let id = volumes::engine_id(volume.id(), &volume, Some(space));
+            let id = engine_id(volume.id(), &volume, Some(space));
             // Its owner has deleted it, but the space may still use it.
             if volume.dropped && volume.discard.contains(&id.to_string()) {
                 continue;
@@ -177,7 +180,7 @@ impl<'a> Storage<'a> {
             }
         }
         for (tree, volume) in self.volumes() {
-            let in_use = volumes::engine_id(volume.id(), &volume, Some(&self.space));
+            let in_use = engine_id(volume.id(), &volume, Some(&self.space));
             let names = volumes::status(self.context, volume.id()).archived;
             for name in names.difference(&volume.discard).cloned() {
                 if let Some(id) = name.parse().ok().filter(|id| *id != in_use) {
@@ -193,7 +196,7 @@ impl<'a> Storage<'a> {
     }
 
     fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
-        let mut volumes = crate::indexes::volumes_of(&self.context.replica, self.space.id());
+        let mut volumes = knot_facts::indexes::volumes_of(&self.context.replica, self.space.id());
         volumes
             .retain(|volume| volume.platform == self.driver.platform().as_str() && !volume.cache);
         volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
@@ -212,7 +215,7 @@ impl<'a> Storage<'a> {
         }
         // Attached volumes that are not replaced bind the space to their node.
         let kept = self.volumes().into_iter().filter_map(|(tree, volume)| {
-            let id = volumes::engine_id(volume.id(), &volume, Some(&self.space));
+            let id = engine_id(volume.id(), &volume, Some(&self.space));
             let stays = matches!(tree, Tree::Attached(_)) && !trees.contains_key(&tree);
             stays.then(|| self.locate(&tree, id))
         });

@@ -11,6 +11,7 @@ use knot_core::{
     net::liveness::PATIENCE,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
 };
+use knot_facts::failure::Failure;
 use quinn::{RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use tokio::{
@@ -18,8 +19,6 @@ use tokio::{
     time::timeout,
 };
 use uuid::Uuid;
-
-use crate::failure::Failure;
 
 /// Size of the buffer of a stream, in bytes. Many small files share one write.
 pub(crate) const BUFFER: usize = 128 << 10;

@@ -10,13 +10,13 @@ use knot_core::{
     },
 };
 use knot_engine::Platform;
+use knot_facts::{expiry::MAX_LEAD, notices::compat};
 
 use super::{
-    compat,
     event::{Event, FilesEvent, Start},
     notices,
 };
-use crate::{plan::Cause, policy::MAX_LEAD};
+use crate::plan::Cause;
 
 /// Maximum number of notices with one topic. One further notice then refers to the log.
 pub(super) const MAX_PER_TOPIC: usize = 12;

@@ -2,39 +2,13 @@
 
 use knot_core::{
     clock::Timestamp,
-    model::{NoticeLifetime, NoticeTopic, Snapshot, SpaceNotice, SpaceStatus, SystemVolume, Tree},
+    model::{NoticeTopic, Snapshot, SpaceNotice, SpaceStatus, SystemVolume, Tree},
 };
-
-/// The text between two messages. Releases up to 0.2 split at it.
-pub(super) const SEPARATOR: &str = "; ";
-
-/// Joins messages, and leaves out repeated ones.
-pub(super) fn join<'a>(messages: impl Iterator<Item = &'a str>) -> String {
-    let mut distinct = Vec::new();
-    for message in messages {
-        if !distinct.contains(&message) {
-            distinct.push(message);
-        }
-    }
-    distinct.join(SEPARATOR)
-}
+use knot_facts::notices::new;
 
 /// Returns the first notice with this topic.
 pub(crate) fn find(status: &SpaceStatus, topic: NoticeTopic) -> Option<&SpaceNotice> {
     status.notices.iter().find(|notice| notice.topic == topic)
-}
-
-pub(super) fn new(topic: NoticeTopic, subject: &str, message: String) -> SpaceNotice {
-    let mut notice = SpaceNotice::default();
-    (notice.topic, notice.subject, notice.message) = (topic, subject.to_owned(), message);
-    notice.lifetime = match topic {
-        NoticeTopic::Automatic | NoticeTopic::Waiting | NoticeTopic::ManagedElsewhere => {
-            NoticeLifetime::Transient
-        }
-        NoticeTopic::SystemReset => NoticeLifetime::UntilRestart,
-        _ => NoticeLifetime::UntilStop,
-    };
-    notice
 }
 
 /// Stands for the notices of a topic that do not fit into the record.

@@ -26,6 +26,7 @@ use knot_core::{
     schema::Entity as _,
     wire::{MAX_AGENT_FRAME, MAX_UNAUTHENTICATED_FRAME, write_frame},
 };
+use knot_facts::failure::Failure;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter},
@@ -36,7 +37,6 @@ use uuid::Uuid;
 use super::{images::Arrival, progress::Transfer, reply::Reply};
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, BUFFER, Files, OpenError, Reader, Storage, WriteError, buffered, shorten},
     plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
     record::{self, FilesEvent},

@@ -8,7 +8,6 @@ mod kept;
 mod needs;
 mod prefetch;
 mod rounds;
-mod stock;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,20 +21,15 @@ use knot_core::{
 use knot_engine::{
     Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec,
 };
+use knot_facts::{
+    failure::Failure, image_stock::Role, resolved_template::ResolvedTemplate, systems::key_of,
+};
 
 pub(super) use self::arrival::Arrival;
+use self::holders::Holder;
 pub use self::stream::ImageRequest;
-use self::{holders::Holder, stock::Role};
-pub(crate) use self::{
-    keep::keep_images,
-    needs::publish_needs,
-    stock::{awaits_images, missing_image},
-    stream::serve,
-};
-use crate::{
-    context::Context, failure::Failure, images::registry_of, resolved_template::ResolvedTemplate,
-    systems::key_of,
-};
+pub(crate) use self::{keep::keep_images, needs::publish_needs, stream::serve};
+use crate::{context::Context, images::registry_of};
 
 /// The sources of one space's images, for this server's engine.
 pub(crate) struct Supply<'a> {

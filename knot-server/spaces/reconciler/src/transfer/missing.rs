@@ -7,6 +7,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Driver;
+use knot_facts::failure::Failure;
 use uuid::Uuid;
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
 };
 use crate::{
     context::Context,
-    failure::Failure,
     files::Storage,
     record::{self, notices},
     volumes::{self, missing::Missing},

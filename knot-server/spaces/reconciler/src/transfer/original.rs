@@ -13,6 +13,7 @@ use knot_core::{
     replica::{Changed, Doc, EditError},
 };
 use knot_engine::{Driver, MAX_PAUSE};
+use knot_facts::{failure::Failure, setbacks};
 use knot_rights::principal::reaches;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -20,11 +21,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::progress::Transfer;
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, Files, Storage, WriteError, shorten},
     plan::MOVE_DEADLINE,
     record::{self, FilesEvent},
-    setbacks,
 };
 
 /// After a round that is this short, the original is paused.

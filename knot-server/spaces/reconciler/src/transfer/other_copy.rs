@@ -8,11 +8,11 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::HomeDirectory;
+use knot_facts::failure::Failure;
 
 use super::{install, progress::Transfer};
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, Archived, Files, WriteError, shorten},
     record::{self, notices},
 };

@@ -13,6 +13,10 @@ use knot_core::{
     model::{Incoming, Placement, Space, Stage, Tree},
     replica::EditError,
 };
+use knot_facts::{
+    failure::Failure,
+    setbacks::{self, Setback},
+};
 use parking_lot::Mutex;
 use tokio::{
     io::AsyncRead,
@@ -21,10 +25,8 @@ use tokio::{
 
 use crate::{
     context::Context,
-    failure::Failure,
     files::{self, Files, Reader, Storage, WriteError, Writer, shorten},
     record::{self, FilesEvent},
-    setbacks::{self, Setback},
 };
 
 /// How often to publish the number of bytes while it changes.

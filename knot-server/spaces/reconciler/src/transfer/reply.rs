@@ -1,10 +1,11 @@
 //! The home's reply to a request for one round of files.
 
 use knot_core::model::Tree;
+use knot_facts::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::compat;
-use crate::{failure::Failure, files::OpenError};
+use crate::files::OpenError;
 
 /// The trees that follow, or why there are none. Releases up to 0.2 send and expect a `Result`.
 #[derive(Serialize, Deserialize)]

@@ -12,15 +12,14 @@ use knot_core::{
     with_causes,
 };
 use knot_engine::Platform;
+use knot_facts::{failure::Failure, setbacks};
 use tokio::sync::mpsc;
 
 use super::{belongs_to, copy_original, install, other_copy, progress::Transfer};
 use crate::{
     context::Context,
-    failure::Failure,
     files::{Files, Storage, WriteError},
     record::{self, notices},
-    setbacks,
 };
 
 /// How often to try if the connection to the helper fails.

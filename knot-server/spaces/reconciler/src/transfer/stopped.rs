@@ -4,10 +4,11 @@ use knot_core::{
     model::{Space, Stage},
     replica::{Doc, EditError},
 };
+use knot_facts::failure::Failure;
 use tokio::sync::Mutex;
 
 use super::{progress::Transfer, restore::restore};
-use crate::{context::Context, failure::Failure, files::shorten};
+use crate::{context::Context, files::shorten};
 
 /// Held during such a restore, so that those for which users wait always have room.
 #[derive(Default)]

@@ -8,10 +8,13 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, HomeDirectory, Platform};
+use knot_facts::{
+    failure::Failure, indexes::volumes_of, servers::share_engine, volumes::engine_id,
+};
 use uuid::Uuid;
 
-use super::{change, engine_id, status, trees::is_recorded};
-use crate::{context::Context, engines::share_engine, failure::Failure, indexes::volumes_of};
+use super::{change, status, trees::is_recorded};
+use crate::context::Context;
 
 /// A tree that a start cannot find.
 pub(crate) struct Missing {

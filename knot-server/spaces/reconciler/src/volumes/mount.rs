@@ -7,19 +7,19 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, InstanceSpec, Mount, VolumeSpec};
+use knot_facts::{
+    failure::{Failure, StartFailure},
+    indexes::volumes_of,
+    servers::share_engine,
+    volumes::engine_id,
+};
 
 use super::{
-    engine_id,
     missing::{self, Missing},
     record_volume, spec, status,
     trees::{declare, spec_of},
 };
-use crate::{
-    context::Context,
-    engines,
-    failure::{Failure, StartFailure},
-    indexes::volumes_of,
-};
+use crate::context::Context;
 
 /// Adds to `spec` the volumes of a space that starts here, and creates those that have never existed. They
 /// are declared by the template, or attached by users.
@@ -73,8 +73,7 @@ fn attached(
 ) -> Result<VolumeSpec, Failure> {
     let name = &volume.name;
     let server = ServerId(volume.server.uuid());
-    if server != context.me
-        && !engines::share_engine(&context.replica, &volume.platform, server, context.me)
+    if server != context.me && !share_engine(&context.replica, &volume.platform, server, context.me)
     {
         let server = context.replica.get(volume.server);
         let server = server.map_or_else(|| volume.server.to_string(), |server| server.name.clone());

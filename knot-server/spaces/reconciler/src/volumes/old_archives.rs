@@ -5,75 +5,41 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
-    io,
+    fs,
     path::{Path, PathBuf},
 };
 
 use knot_core::{
-    id::{DocId, Id, Kind, ServerId},
+    id::{DocId, Id},
     model::{Server, ServerStatus, Space, Volume},
-    replica::{EditError, Replica},
+    replica::EditError,
 };
 use knot_engine::{HomeDirectory, Platform};
+use knot_facts::{
+    failure::Failure,
+    old_archives::{KIND, OldArchives, REQUEST, SUMMARY},
+    volumes::engine_id,
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{EngineVolumes, engine_id};
-use crate::{context::Context, failure::Failure};
+use super::EngineVolumes;
+use crate::context::Context;
 
-/// The kind of the subjects of all records. No document has this kind.
-const KIND: Kind = Kind::new("old-archives");
-/// The subject of [`OldArchives`]. A mark has the id of a volume on its engine, or that of a space for its home directories.
-const SUMMARY: DocId = DocId { kind: KIND, uuid: Uuid::nil() };
-/// The file in the data directory with which an admin gives the archives up.
-const REQUEST: &str = "delete-old-archives";
 /// The first release that deletes the archives of deleted spaces.
 const DELETING_RELEASE: [u64; 2] = [0, 3];
 /// Maximum number of archives to measure in one round, since other volumes wait for that.
 const MAX_MEASURED: usize = 4;
 
-/// One server's record of its old archives.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct OldArchives {
-    /// The number of those that belong to deleted spaces.
-    pub count: usize,
-    /// The number of these whose size is not known.
-    pub unmeasured: usize,
-    /// The size of the others, in bytes.
-    pub bytes: u64,
-    /// Whether the server keeps them.
-    are_kept: bool,
-    /// The platforms whose old archives have their marks.
-    marked: BTreeSet<String>,
-}
-
-impl OldArchives {
-    /// Returns the record of a server.
-    pub fn of(replica: &Replica, server: ServerId) -> Self {
-        replica.record(SUMMARY, server).unwrap_or_default()
+/// Begins to keep the archives if an old release has run this server last. It must precede the server's new record.
+pub(crate) async fn note_upgrade(context: &Context) -> Result<(), EditError> {
+    if !follows_old_release(context) {
+        return Ok(());
     }
-
-    /// Lets the server with this data directory delete its old archives like all others.
-    ///
-    /// # Errors
-    /// The directory is not writable.
-    pub fn give_up(data: &Path) -> io::Result<()> {
-        match File::create_new(data.join(REQUEST)) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Begins to keep them if an old release has run this server last. It must precede the server's new record.
-    pub(crate) async fn note_upgrade(context: &Context) -> Result<(), EditError> {
-        if !follows_old_release(context) {
-            return Ok(());
-        }
-        context.replica.publish_record(SUMMARY, &Self { are_kept: true, ..Self::default() }).await
-    }
+    context
+        .replica
+        .publish_record(SUMMARY, &OldArchives { are_kept: true, ..OldArchives::default() })
+        .await
 }
 
 /// The mark of an old archive.

@@ -8,10 +8,11 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::FoundVolume;
+use knot_facts::{servers::share_engine, volumes::engine_id};
 use uuid::Uuid;
 
-use super::{EngineVolumes, engine_id, names};
-use crate::{context::Context, engines};
+use super::{EngineVolumes, names};
+use crate::context::Context;
 
 /// Maximum number of orphaned volumes to report.
 const MAX_REPORTED: usize = 64;
@@ -22,7 +23,7 @@ pub(super) fn report(context: &Context, engine_volumes: &EngineVolumes) -> BTree
     let mut orphans = BTreeMap::new();
     for (platform, volumes) in &engine_volumes.listed {
         let shares = |other: &Uuid| {
-            engines::share_engine(&context.replica, platform.as_str(), ServerId(*other), context.me)
+            share_engine(&context.replica, platform.as_str(), ServerId(*other), context.me)
         };
         let is_first = !platform.is_shared() || !servers.range(..context.me.0).any(shares);
         // A member reports the volumes that it created itself. Nomad does not say who did.

@@ -20,15 +20,16 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_engine::{HomeDirectory, Platform};
+use knot_facts::{failure::Failure, indexes::volumes_of, servers::is_removed};
 use uuid::Uuid;
 
 use super::{
-    EngineVolumes, change, fail, has_retention_ended, is_removed, later_ids, names,
+    EngineVolumes, change, fail, has_retention_ended, later_ids, names,
     old_archives::{Custodian, Due},
     orphans::drop_claimed,
     pass_to_undeleted, status, turn,
 };
-use crate::{context::Context, failure::Failure, images, indexes::volumes_of};
+use crate::{context::Context, images};
 
 /// How long catching up with a peer may take.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,6 +20,7 @@ use knot_core::{
     },
 };
 use knot_engine::Instance;
+use knot_facts::expiry::MAX_LEAD;
 
 pub(super) use self::{
     observation::{Home, Memory, Observation, ServiceCheck, ServiceStates, Verdict},
@@ -281,7 +282,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     fn has_future_times(&self) -> bool {
         let SpaceStatus { since, started, retry, .. } = self.status;
         self.freshness.may_act()
-            && since.max(started).max(retry.unwrap_or_default()) > self.now.plus(policy::MAX_LEAD)
+            && since.max(started).max(retry.unwrap_or_default()) > self.now.plus(MAX_LEAD)
     }
 
     /// Returns how to correct the notice in this server's record, and what else the job on a shared

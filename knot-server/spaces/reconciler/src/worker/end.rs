@@ -10,6 +10,7 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, Instance, Platform};
+use knot_facts::{failure::Failure, logs::Kind};
 use tokio::time::timeout;
 
 use super::{
@@ -18,11 +19,7 @@ use super::{
     platform,
 };
 use crate::{
-    backups,
-    failure::Failure,
-    images,
-    logs::Kind,
-    masks,
+    backups, images, masks,
     plan::{self, Cause},
     record::{Event, FilesEvent, notices},
     restart, volumes,

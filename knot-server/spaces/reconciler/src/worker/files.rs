@@ -11,12 +11,11 @@ use knot_core::{
     },
     replica::{Doc, EditError},
 };
+use knot_facts::{failure::Failure, placement::roll_call};
 use tokio::time::Instant;
 
 use super::{Next, Worker};
 use crate::{
-    failure::Failure,
-    placement::roll_call,
     plan::{FilesStep, MOVE_DEADLINE, Step, Target, awaits_kept_files, copying_move},
     record::{Event, FilesEvent, notices},
     transfer,

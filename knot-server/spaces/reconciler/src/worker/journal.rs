@@ -5,11 +5,11 @@ use std::{collections::HashSet, sync::Arc};
 use futures_util::StreamExt as _;
 use knot_core::{id::Id, model::Space};
 use knot_engine::{Gates, Instance};
+use knot_facts::journal::{Journals, Kind, Line};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{RETRY_DELAY, Worker, decide::Observation};
-use crate::journal::{Journals, Kind, Line};
 
 /// A worker's progress with the journal.
 #[derive(Default)]

@@ -8,6 +8,12 @@ use knot_core::{
     model::{ObservedState, Space, SpaceStatus},
     replica::{Doc, UnreadableRecord},
 };
+use knot_facts::{
+    expiry::{self, Deadline},
+    freshness::Freshness,
+    mask,
+    notices::compat::upgrade,
+};
 use tokio::time::Instant;
 
 use super::{
@@ -15,14 +21,7 @@ use super::{
     decide::{Observation, Request},
     platform,
 };
-use crate::{
-    basis,
-    expiry::{self, Deadline},
-    freshness::Freshness,
-    mask, masks,
-    record::upgrade,
-    volumes,
-};
+use crate::{basis, masks, volumes};
 
 impl Worker {
     /// Collects everything that the next decision depends on.

@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use knot_core::{model::SpaceStatus, replica::EditError};
 use knot_engine::{Instance, Platform, State};
+use knot_facts::failure::Failure;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Worker;
 use crate::{
-    failure::Failure,
     plan::Interruption,
     record::Event,
     restart::{MAX_REVIVALS, revival_delay},

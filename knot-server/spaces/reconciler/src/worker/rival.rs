@@ -10,9 +10,9 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Instance, Platform};
+use knot_facts::servers::share_engine;
 
 use super::Worker;
-use crate::engines::share_engine;
 
 impl Worker {
     /// Returns whether a space of this home should run, has no instance of this server, and was

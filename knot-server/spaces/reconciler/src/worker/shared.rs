@@ -7,9 +7,10 @@ use knot_core::{
     replica::Replica,
 };
 use knot_engine::{Instance, Job, Platform};
+use knot_facts::{failure::Failure, rendezvous};
 
 use super::{Next, Worker, decide::Home};
-use crate::{desired_changes, failure::Failure, rendezvous, stand_in::Actor};
+use crate::{desired_changes, stand_in::Actor};
 
 impl Worker {
     /// Returns whether another partition manages the space: the engine's job serves a change that

@@ -20,19 +20,21 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, Instance, Platform};
+use knot_facts::{
+    confinement,
+    failure::{Failure, StartFailure},
+    logs::Kind,
+    resolved_template::ResolvedTemplate,
+    secrets::parameters,
+};
 
 pub(super) use self::check::RestartCheck;
 use super::{Worker, platform};
 use crate::{
-    confinement,
-    failure::{Failure, StartFailure},
-    logs::Kind,
     masks,
     plan::copying_move,
     protections,
     record::{self, Event, Start},
-    resolved_template::ResolvedTemplate,
-    secrets::parameters,
     transfer,
     workspace::{self, Setup},
 };

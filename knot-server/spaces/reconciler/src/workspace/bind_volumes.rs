@@ -18,11 +18,11 @@ use knot_core::{
 };
 use knot_devcontainer::{Service, volume_for_bind};
 use knot_engine::{Images, Progress};
+use knot_facts::failure::Failure;
 use tokio::time::timeout;
 
 use super::{BUILD_DEADLINE, Setup, builder::Builder, saved::Saved};
 use crate::{
-    failure::Failure,
     images,
     volumes::{self, OTHER_VOLUMES},
 };

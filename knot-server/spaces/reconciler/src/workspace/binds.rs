@@ -7,9 +7,10 @@ use std::{
 
 use knot_core::model::Omission;
 use knot_engine::{InstanceSpec, Mount};
+use knot_facts::failure::Failure;
 
 use super::{Origin, Setup, services::Wanted};
-use crate::{failure::Failure, volumes::OTHER_VOLUMES};
+use crate::volumes::OTHER_VOLUMES;
 
 impl Setup<'_> {
     /// Completes the binds of an instance and its services, which have their volumes already.

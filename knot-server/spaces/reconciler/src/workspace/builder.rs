@@ -13,10 +13,11 @@ use knot_core::{
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use knot_engine::{InstanceSpec, Progress};
+use knot_facts::failure::Failure;
 use quinn::RecvStream;
 
 use super::Setup;
-use crate::{failure::Failure, helpers::Helper, outbound};
+use crate::{helpers::Helper, outbound};
 
 /// Maximum length of the name of a branch or a commit, in characters.
 const MAX_NAME_LEN: usize = 250;

@@ -7,10 +7,11 @@ use knot_core::{
     model::{Persist, SetupProblemKind, SpaceStatus, StartBasis, SystemVolume},
 };
 use knot_engine::{Images, InstanceSpec, Progress, Systems};
+use knot_facts::{failure::Failure, indexes::volumes_of, systems::key_of};
 use serde_json::json;
 
 use super::{Setup, saved::Saved, systems::RETENTION};
-use crate::{basis, failure::Failure, images::check_image, indexes::volumes_of, systems::key_of};
+use crate::{basis, images::check_image};
 
 /// One mebibyte, in bytes.
 const MIB: u64 = 1 << 20;

@@ -11,6 +11,7 @@ use knot_core::{
 };
 use knot_devcontainer::{Config, Files, ImageConfig, Project, Reading, Recipe};
 use knot_engine::{ImageDetails, Images, InstanceSpec, Progress};
+use knot_facts::{failure::Failure, host_policy, secrets};
 use knot_input::{
     address::HostPort,
     outgoing::{Entry, destination},
@@ -21,7 +22,7 @@ use tokio::task::spawn_blocking;
 use super::{
     Origin, Setup, Watched, builder::Builder, notices::Notices, old_services, saved::Saved,
 };
-use crate::{failure::Failure, host_policy, images, secrets, volumes};
+use crate::{images, volumes};
 
 /// Maximum number of files that one configuration may need.
 const MAX_FILES: usize = 64;

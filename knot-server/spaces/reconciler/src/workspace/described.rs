@@ -6,12 +6,12 @@ use futures_util::FutureExt as _;
 use knot_core::model::{EngineAccess, Omission, PullPolicy, SetupProblemKind};
 use knot_devcontainer::{Base, ImageName, ImageStep, Project};
 use knot_engine::{ImageDetails, Progress};
+use knot_facts::failure::Failure;
 
 use super::{
     construct::{Construction, Provided},
     saved::Saved,
 };
-use crate::failure::Failure;
 
 impl Construction<'_> {
     /// Returns the ids of the services' images. The space starts without a service whose image fails, unless

@@ -6,9 +6,9 @@ use knot_core::agent::workspace::ServicePorts;
 use knot_engine::{
     Error, Instance, Neighbour, Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services,
 };
+use knot_facts::failure::Failure;
 
 use super::addresses::{Addresses, NOWHERE, PENDING, Place};
-use crate::failure::Failure;
 
 /// The addresses that the services of an instance have got so far.
 pub(super) struct Directory<'a> {
@@ -49,7 +49,7 @@ impl Directory<'_> {
                 spec.container.hosts.extend(names.iter().map(|name| (name.clone(), PENDING)));
                 let (service, address) =
                     engine.start_service_apart(instance, &spec, progress).await?;
-                let neighbour = Neighbour { name: spec.name, address, names, attendant: None };
+                let neighbour = Neighbour::new(spec.name, address, names);
                 Ok((service, (address != NOWHERE).then_some(neighbour)))
             }
             Some(Place::Beside(first)) => {
@@ -82,7 +82,9 @@ impl Directory<'_> {
         let attendants = engine.introduce_services(instance, new).await?;
         for ((one, service), attendant) in new.iter().zip(attendants) {
             self.note(&one.names, one.address);
-            self.neighbours.push((Neighbour { attendant, ..one.clone() }, service.clone()));
+            let mut neighbour = one.clone();
+            neighbour.attendant = attendant;
+            self.neighbours.push((neighbour, service.clone()));
             // Without an attendant, the agent would never learn of the end.
             if attendant.is_none()
                 && matches!(engine.check_service(service).await, Ok(Readiness::Ended(_)))
@@ -114,7 +116,7 @@ impl Directory<'_> {
             return self.engine.announce_services(self.instance, ports).await;
         }
         let services = self.neighbours.iter().map(|(one, _)| one.clone()).collect();
-        let all = Neighbourhood { services, owners: self.addresses.owners.clone() };
+        let all = Neighbourhood::new(services, self.addresses.owners.clone());
         self.engine.announce_neighbours(self.instance, ports, &all).await
     }
 }

@@ -10,12 +10,13 @@ use knot_core::{
 };
 use knot_devcontainer::{Attachment, BaseImage, Build, Dockerfile, ImageConfig};
 use knot_engine::{BuildSpec, ImageDetails, Progress};
+use knot_facts::failure::Failure;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::{builder::Builder, construct::Construction, downloads::advise, notices::converted};
-use crate::{failure::Failure, images};
+use crate::images;
 
 /// Maximum size of the archive of a context, in bytes.
 const MAX_CONTEXT: usize = 2 << 30;

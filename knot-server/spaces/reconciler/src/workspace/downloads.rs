@@ -8,13 +8,11 @@ use knot_core::{
 };
 use knot_devcontainer::{Build, Preparation};
 use knot_engine::{ImageDetails, Images, InstanceSpec, Platform};
+use knot_facts::failure::Failure;
 use knot_input::outbound::{Outbound, Proxy};
 
 use super::{Setup, services::Wanted};
-use crate::{
-    failure::Failure,
-    outbound::{self, Disclosure, NODE_SWITCH, is_proxy},
-};
+use crate::outbound::{self, Disclosure, NODE_SWITCH, is_proxy};
 
 type Variables = BTreeMap<String, String>;
 

@@ -10,10 +10,11 @@ use knot_core::{
     model::{Omission, PullPolicy, Volume},
 };
 use knot_engine::{InstanceSpec, Mount, Progress};
+use knot_facts::failure::Failure;
 use parking_lot::Mutex;
 
 use super::Setup;
-use crate::{failure::Failure, volumes::missing};
+use crate::volumes::missing;
 
 /// The directory in which the builder has the volumes. It hides nothing of the image.
 const VOLUMES: &str = "/.knot-volumes";

@@ -7,10 +7,11 @@ use futures_util::FutureExt as _;
 use knot_backups::volumes::catalogue;
 use knot_core::model::{Persist, Source};
 use knot_engine::Images;
+use knot_facts::failure::Failure;
 use tokio::time::timeout;
 
 use super::{Origin, Setup, saved::Saved};
-use crate::{failure::Failure, transfer::images::Supply};
+use crate::transfer::images::Supply;
 
 /// The name of the step in the log.
 const STEP: &str = "pull";

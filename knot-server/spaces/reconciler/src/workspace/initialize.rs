@@ -7,10 +7,10 @@ use std::time::Duration;
 use knot_core::{agent::builder::Request, model::Omission};
 use knot_devcontainer::Config;
 use knot_engine::{Images, Progress};
+use knot_facts::failure::Failure;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{Setup, builder::Builder, saved::Saved};
-use crate::failure::Failure;
 
 const STEP: &str = "initializeCommand";
 /// How long it may take at a start that builds nothing.

@@ -10,13 +10,13 @@ use knot_core::{
 };
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
 use knot_engine::{InstanceSpec, Progress};
+use knot_facts::{failure::Failure, host_policy};
 use tokio::task::spawn_blocking;
 
 use super::{builder::Builder, construct::Construction, downloads::advise, notices::Notices};
 use crate::{
-    failure::Failure,
     features::{self, Fetcher, Package},
-    host_policy, images,
+    images,
 };
 
 /// Maximum size of the archives of all Features in the repository itself, in bytes.

@@ -11,17 +11,15 @@ use knot_core::{
 };
 use knot_devcontainer::as_harmless;
 use knot_engine::Progress;
+use knot_facts::{failure::Failure, logs::Kind, mask::Mask, setbacks};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
     context::Context,
-    failure::Failure,
-    logs::{Kind, Log},
-    mask::Mask,
+    logs::Log,
     masks,
     record::{self, Event},
-    setbacks,
 };
 
 /// Maximum number of omissions in the record. The log has all.

@@ -13,6 +13,10 @@ use knot_core::{
 };
 use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 use knot_engine::{InstanceSpec, Progress};
+use knot_facts::{
+    failure::{Failure, StartFailure},
+    indexes::volumes_of,
+};
 
 use super::{
     Origin, Setup, Watched,
@@ -23,8 +27,6 @@ use super::{
     starter::{Dependencies, Startup},
 };
 use crate::{
-    failure::{Failure, StartFailure},
-    indexes::volumes_of,
     record::{self, notices},
     volumes::{self, HOME_VOLUME, OTHER_VOLUMES},
 };

@@ -14,11 +14,12 @@ use knot_core::{
     model::{Source, Space, SpaceStatus},
     replica::{Doc, EditError, Replica},
 };
+use knot_facts::failure::Failure;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::saved::Saved;
-use crate::{context::Context, failure::Failure};
+use crate::context::Context;
 
 /// The kind of the subjects of the records. No document has this kind.
 const KIND: Kind = Kind::new("old-services");

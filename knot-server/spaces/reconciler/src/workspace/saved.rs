@@ -13,10 +13,11 @@ use knot_core::{
 };
 use knot_devcontainer::{Networking, Recipe};
 use knot_engine::Images;
+use knot_facts::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::{Watched, addresses::as_released};
-use crate::{failure::Failure, images};
+use crate::images;
 
 /// Maximum size of a description, in bytes. The engine sends it with each list of containers.
 const MAX_LEN: usize = 512 << 10;

@@ -8,9 +8,10 @@ use knot_core::{
     model::{SetupProblemKind, Space, SpaceStatus},
 };
 use knot_engine::Driver;
+use knot_facts::failure::Failure;
 
 use super::journal::Journal;
-use crate::{context::Context, failure::Failure, images::of_space};
+use crate::{context::Context, images::of_space};
 
 /// Saves the running instance of a space, and records the result.
 pub(crate) async fn save(

@@ -16,6 +16,7 @@ use knot_core::{
 use knot_engine::{
     Check, FailedCheck, Instance, Neighbour, Progress, Readiness, Service, ServiceSpec, Services,
 };
+use knot_facts::failure::Failure;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +30,6 @@ use super::{
         STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,
     },
 };
-use crate::failure::Failure;
 
 /// How long a service may take to pass its health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(5 * 60);

@@ -19,13 +19,15 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec};
+use knot_facts::{
+    failure::{Failure, StartFailure},
+    indexes::volumes_of,
+    systems::{key_of, key_of_repository},
+};
 
 use super::{Origin, Setup, services::Wanted};
 use crate::{
-    failure::{Failure, StartFailure},
-    indexes::volumes_of,
     record::{self, notices},
-    systems::{key_of, key_of_repository},
     transfer::images::Supply,
     volumes::{self, PREVIOUS_PATH},
 };

@@ -5,7 +5,7 @@ use knot_core::{
     schema::Entity as _,
     secrets::SecretLocation,
 };
-use knot_reconciler::secrets::{parameters::usable, remove_ended_consents};
+use knot_facts::secrets::{parameters::usable, remove_ended_consents};
 use knot_server_rules::undo::{Extent, writes};
 use serde_json::{Value, json};
 

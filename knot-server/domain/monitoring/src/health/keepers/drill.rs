@@ -15,7 +15,7 @@ use knot_core::{
     replica::{EditError, Replica},
     with_causes,
 };
-use knot_reconciler::{
+use knot_facts::{
     backups::{SecondCopy, Unkept, request_audit, second_copy},
     indexes::Among,
 };

@@ -8,7 +8,7 @@ use knot_backups::{
     keepers::{self, Mode},
 };
 use knot_core::{clock::Timestamp, id::ServerId, model::Outage, replica::Replica};
-use knot_reconciler::backups::{Unkept, troubles};
+use knot_facts::backups::{Unkept, troubles};
 
 use super::{
     drills::Report,

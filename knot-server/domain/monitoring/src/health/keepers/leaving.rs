@@ -11,7 +11,7 @@ use knot_core::{
     model::{Space, SpaceBackups},
     replica::Replica,
 };
-use knot_reconciler::backups::{SecondCopy, Unkept, has_other_keeper, kept_on, second_copy};
+use knot_facts::backups::{SecondCopy, Unkept, has_other_keeper, kept_on, second_copy};
 use serde::{Deserialize, Serialize};
 
 use super::names::{full_name, members};

@@ -10,7 +10,7 @@ use knot_core::{
     replica::{Changed, Doc, Replica},
     schema::Entity as _,
 };
-use knot_reconciler::{
+use knot_facts::{
     backups::{SecondCopy, Unkept, second_copy},
     stale::{AT_ONCE, Stale, Tracker},
 };

@@ -8,7 +8,7 @@ use knot_core::{
     model::{Group, Role, Space, Token, User},
     schema::Entity as _,
 };
-use knot_reconciler::indexes::Among;
+use knot_facts::indexes::Among;
 use knot_rights::principal::Standing;
 use knot_server_state::app::App;
 use tokio::time::{Instant, timeout_at};

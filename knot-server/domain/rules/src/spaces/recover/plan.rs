@@ -17,10 +17,10 @@ use knot_core::{
     replica::Doc,
     schema::Edit,
 };
-use knot_reconciler::{
-    engines::share_engine,
-    last_backup,
+use knot_facts::{
+    backups::last_backup,
     placement::{Candidate, rank, reservation},
+    servers::share_engine,
     tally::Tally,
 };
 use knot_server_state::{

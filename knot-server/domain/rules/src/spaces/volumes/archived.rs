@@ -7,7 +7,7 @@ use knot_core::{
     replica::Changed,
     schema::Entity as _,
 };
-use knot_reconciler::stale::Stale;
+use knot_facts::stale::Stale;
 use knot_server_state::{
     access::Lookup,
     app::App,

@@ -8,7 +8,7 @@ use knot_core::{
     model::{Space, Template, Volume},
     replica::{Committed, Doc},
 };
-use knot_reconciler::{current, indexes::volumes_of};
+use knot_facts::{current, indexes::volumes_of};
 use knot_server_state::{
     access::{Caller, Lookup, lookup::volume_owner, permissions::SpaceAction},
     app::{App, cluster::server_name},

@@ -14,7 +14,7 @@ use axum::{
 use futures_util::{StreamExt as _, stream};
 use knot_api::{Generations, SpaceUsage};
 use knot_core::names::Purpose;
-use knot_reconciler::home_queries::{HomeQuery, HomeReply};
+use knot_facts::home_queries::{HomeQuery, HomeReply};
 use knot_server_http::http::{
     causality::{WithToken, document_token},
     extract::{PathParam, QueryParams},

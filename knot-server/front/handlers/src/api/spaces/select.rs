@@ -10,7 +10,7 @@ use knot_core::{
     names::Purpose,
     replica::Doc,
 };
-use knot_reconciler::{
+use knot_facts::{
     indexes::{Among, Sorted},
     tally::Tally,
 };

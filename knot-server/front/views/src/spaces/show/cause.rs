@@ -6,7 +6,6 @@ use knot_core::{
     model::{self, NodeTrouble, ServerStatus, SpaceStatus},
 };
 use knot_engine::Platform;
-use knot_reconciler::record;
 use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
 
 use super::SpaceContext;
@@ -51,7 +50,7 @@ fn with_warnings(news: Option<String>, status: Option<&SpaceStatus>) -> Option<S
     // A start that has failed to restore the volumes says so itself.
     let is_named = status.cause_kind == Some(model::CauseKind::Files) && news == status.cause;
     let missing = missing_volumes(status).filter(|_| !is_named);
-    record::with_warnings(news.into_iter().chain(missing).collect(), status)
+    knot_facts::notices::with_warnings(news.into_iter().chain(missing).collect(), status)
 }
 
 fn missing_volumes(status: &SpaceStatus) -> Option<String> {

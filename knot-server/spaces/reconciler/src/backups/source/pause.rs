@@ -13,13 +13,14 @@ use std::{
 
 use bytes::Bytes;
 use knot_core::agent::files::{Entry, Item, Kind, Problem};
+use knot_facts::failure::Failure;
 use tokio::time::sleep;
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::AbortOnDropHandle,
 };
 
-use crate::{failure::Failure, files::Reader};
+use crate::files::Reader;
 
 /// How long paused services wait for the repository in one reading, in total.
 const MAX_WAIT: Duration = Duration::from_secs(5);

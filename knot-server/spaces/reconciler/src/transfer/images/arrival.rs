@@ -5,19 +5,16 @@ use knot_core::{
     model::{Persist, Placement, PullPolicy, SpaceStatus, SystemVolume, Tree},
 };
 use knot_engine::{Fit, InstanceSpec, Progress, SystemSpec};
-
-use super::{Found, Supply, named_in};
-use crate::{
-    context::Context,
+use knot_facts::{
     failure::Failure,
-    files::Storage,
     host_policy,
-    images::check_image,
     mask::Mask,
     resolved_template::{ResolvedTemplate, resolve, secret_values},
     systems::{key_of, resets},
-    volumes,
 };
+
+use super::{Found, Supply, named_in};
+use crate::{context::Context, files::Storage, images::check_image, volumes};
 
 /// A move, as its target sees the images.
 pub(in crate::transfer) struct Arrival<'a> {

@@ -9,8 +9,7 @@ use knot_core::{
     model::{Space, SpaceBackups},
     replica::Replica,
 };
-
-use super::stock::{Held, Item, Needed};
+use knot_facts::image_stock::{Held, Item, Needed};
 
 /// This server's relation to a space.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,7 +59,9 @@ impl Duty {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::stock::Role, *};
+    use knot_facts::image_stock::Role;
+
+    use super::*;
 
     /// Returns the ids that stay of these, if the space needs the image `new`.
     fn retained(duty: Duty, held: &[&str]) -> Vec<String> {

@@ -8,9 +8,8 @@ use knot_core::{
     model::{Source, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
     replica::{Doc, Replica},
 };
+use knot_facts::indexes::volumes_of;
 use uuid::Uuid;
-
-use crate::indexes::volumes_of;
 
 /// Maximum number of spaces through which files are traced back.
 const MAX_ANCESTORS: usize = 16;

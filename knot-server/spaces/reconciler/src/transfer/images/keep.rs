@@ -12,14 +12,13 @@ use knot_core::{
     model::{Space, SpaceBackups},
 };
 use knot_engine::OwnImage;
-
-use super::{
-    duty::Duty,
-    prefetch,
-    rounds::Rounds,
-    stock::{Held, KEPT, Needed},
+use knot_facts::{
+    failure::Failure,
+    image_stock::{Held, KEPT, Needed},
 };
-use crate::{context::Context, failure::Failure, files::shorten};
+
+use super::{duty::Duty, prefetch, rounds::Rounds};
+use crate::{context::Context, files::shorten};
 
 /// Fetches and releases images, one at a time, until the server stops.
 pub(crate) async fn keep_images(context: Arc<Context>) {

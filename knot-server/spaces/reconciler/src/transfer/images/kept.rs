@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use knot_core::id::ServerId;
 use knot_engine::{Cargo, Progress};
-
-use super::{
-    Supply, holders,
-    stock::{self, Role},
+use knot_facts::{
+    failure::Failure,
+    image_stock::{self, Role},
 };
-use crate::failure::Failure;
+
+use super::{Supply, holders};
 
 impl Supply<'_> {
     /// Gives this server the images that a former home has built for the space's repository, under the same short
     /// names. Returns `false` if keepers hold none, or if one of them cannot be had.
     pub(crate) async fn provide_built(&self, progress: &Progress) -> Result<bool, Failure> {
-        let mut built = stock::all_held(&self.context.replica, self.space.id());
+        let mut built = image_stock::all_held(&self.context.replica, self.space.id());
         built.retain(|(_, item)| item.role == Role::Built);
         let names = BTreeSet::from_iter(built.into_iter().map(|(_, item)| item.key));
         for short in &names {
@@ -31,7 +31,7 @@ impl Supply<'_> {
     pub(super) fn kept(&self, role: Role, key: &str) -> Vec<(ServerId, Cargo)> {
         let (replica, mut copies) = (&self.context.replica, Vec::new());
         for space in holders::ancestors(replica, self.space) {
-            for (server, item) in stock::all_held(replica, space) {
+            for (server, item) in image_stock::all_held(replica, space) {
                 let answers = server == self.context.me || self.can_ask(server);
                 if item.role == role && item.key == key && answers {
                     copies.push((server, item.on_keeper(space)));

@@ -9,23 +9,17 @@ use knot_core::{
     model::{ObservedState, Space, SystemVolume},
 };
 use knot_engine::{Cargo, Platform};
-
-use super::{
-    Supply, named_in, needs_image,
-    rounds::Rounds,
-    stock::{Item, Needed, Role},
-};
-use crate::{
-    context::Context,
+use knot_facts::{
     failure::Failure,
-    files::Storage,
-    images::is_built_for,
+    image_stock::{Item, Needed, Role},
     indexes::volumes_of,
-    record,
     resolved_template::{ResolvedTemplate, resolve},
     systems::key_of,
-    volumes,
+    volumes::engine_id,
 };
+
+use super::{Supply, named_in, needs_image, rounds::Rounds};
+use crate::{context::Context, files::Storage, images::is_built_for, record};
 
 /// Maximum number of images in a record.
 const MAX_IMAGES: usize = 128;
@@ -116,7 +110,7 @@ impl Listing<'_> {
         for volume in volumes_of(&context.replica, space.id()) {
             let system = SystemVolume::parse(&volume.name).filter(|_| !volume.dropped);
             let Some(SystemVolume::Current(service)) = system else { continue };
-            let holder = volumes::engine_id(volume.id(), &volume, Some(space));
+            let holder = engine_id(volume.id(), &volume, Some(space));
             // Reading a packed system needs a container, which would be in the way of a start.
             let is_unpacked = systems.is_unpacked(holder).await?;
             let origin = if is_unpacked { shipping.origin(holder).await? } else { None };

@@ -3,21 +3,18 @@
 use knot_backups::keepers;
 use knot_core::{id::Id, model::Space};
 use knot_engine::{Capacity, Cargo, Progress};
-use tokio::time::timeout;
-
-use super::{
-    Supply, named_in,
-    stock::{self, Item, KEPT, Needed, Role},
-};
-use crate::{
-    context::Context,
+use knot_facts::{
     failure::Failure,
-    files::Storage,
     host_policy,
+    image_stock::{self, Item, KEPT, Needed, Role},
     mask::Mask,
     resolved_template::{ResolvedTemplate, resolve, secret_values},
     systems::key_of,
 };
+use tokio::time::timeout;
+
+use super::{Supply, named_in};
+use crate::{context::Context, files::Storage};
 
 /// One of this many parts of an engine's disk stays free for its own spaces.
 const RESERVED_PART: u64 = 10;
@@ -82,7 +79,7 @@ impl Supply<'_> {
         // The keepers come second: they may hold another version under a template's name.
         let mut sources =
             Vec::from_iter(self.former_homes().into_iter().map(|home| (home, item.on_home())));
-        for (server, held) in stock::all_held(&context.replica, space.id()) {
+        for (server, held) in image_stock::all_held(&context.replica, space.id()) {
             if held == *item && self.can_ask(server) {
                 sources.push((server, into.clone()));
             }
@@ -128,7 +125,7 @@ impl Supply<'_> {
 }
 
 /// Returns how many bytes of an engine's disk the images of other servers' spaces may still take.
-fn room(Capacity { used, free }: Capacity) -> u64 {
+fn room(Capacity { used, free, .. }: Capacity) -> u64 {
     free.saturating_sub((used.saturating_add(free) / RESERVED_PART).clamp(RESERVE.0, RESERVE.1))
 }
 

@@ -9,13 +9,13 @@ use knot_core::{
     wire::{MAX_UNAUTHENTICATED_FRAME, read_frame, write_frame},
 };
 use knot_engine::{Cargo, ImageArchive};
+use knot_facts::failure::Failure;
 use quinn::SendStream;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::{
     context::Context,
-    failure::Failure,
     files::{BUFFER, shorten},
 };
 

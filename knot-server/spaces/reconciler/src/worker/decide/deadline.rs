@@ -1,14 +1,12 @@
-//! Decides to stop a space whose [time has passed](crate::expiry), and to delete it after the grace period.
+//! Decides to stop a space whose [time has passed](knot_facts::expiry), and to delete it after the grace period.
 
 use std::{ops::Deref, time::Duration};
 
 use knot_core::model::{DesiredState, Space, Template};
+use knot_facts::expiry::{self, Deadline};
 
 use super::{Action, Decision, observation::Observation};
-use crate::{
-    expiry::{self, Deadline},
-    record::Event,
-};
+use crate::record::Event;
 
 /// How often to ask whether the age of a space, and the database, have become certain.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,10 +11,11 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::{FailedService, Instance, Job, Platform, State};
+use knot_facts::freshness::Freshness;
 use tokio::time::Instant;
 
 use super::absence::AgentWatch;
-use crate::{freshness::Freshness, plan, stand_in::Actor};
+use crate::{plan, stand_in::Actor};
 
 /// Everything that the next action depends on.
 ///
@@ -27,7 +28,7 @@ pub(crate) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(crate) now: Timestamp,
     /// The time on its monotonic clock.
     pub(crate) instant: Instant,
-    /// Whether the space's [deadline](crate::expiry::Deadline) has certainly passed.
+    /// Whether the space's [deadline](knot_facts::expiry::Deadline) has certainly passed.
     pub(crate) is_past_deadline: bool,
     /// Whether the space has certainly run for its template's maximum uptime.
     pub(crate) is_past_uptime: bool,

@@ -9,14 +9,12 @@ use knot_core::{
     model::{Move, ObservedState, Placement, StandInStatus, WorkspaceStatus},
 };
 use knot_engine::{InstanceId, Job, Labels, Owner, Platform, State};
+use knot_facts::freshness::Freshness;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::*;
-use crate::{
-    freshness::Freshness,
-    record::{Moment, apply},
-};
+use crate::record::{Moment, apply};
 
 type Seen = Observation<Box<Space>, Box<Template>>;
 

@@ -12,6 +12,11 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, InstanceSpec, Progress};
+use knot_facts::{
+    failure::Failure,
+    logs::Kind,
+    resolved_template::{ResolvedTemplate, resolve, secret_values},
+};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,11 +24,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::check_limits;
 use crate::{
     context::Context,
-    failure::Failure,
-    logs::Kind,
     masks,
     record::{Event, notices},
-    resolved_template::{ResolvedTemplate, resolve, secret_values},
     worker::{
         Worker,
         decide::{Request, Verdict},

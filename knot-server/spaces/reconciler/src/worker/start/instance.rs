@@ -2,14 +2,16 @@
 
 use knot_core::{clock::Timestamp, model::Space, replica::Doc};
 use knot_engine::{Driver, Error, Instance, InstanceSpec, Platform, Progress, StartError};
+use knot_facts::{
+    failure::{Failure, StartFailure},
+    logs::Kind,
+    resolved_template::ResolvedTemplate,
+    setbacks,
+};
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
-    failure::{Failure, StartFailure},
-    logs::Kind,
     record::{self, notices},
-    resolved_template::ResolvedTemplate,
-    setbacks,
     transfer::images::Supply,
     worker::Worker,
     workspace::{Layout, Origin, Setup},

@@ -10,11 +10,11 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::{BindMount, InstanceSpec, MilliCpus, Platform};
+use knot_facts::{port_variables, resolved_template::ResolvedTemplate};
 use knot_rights::principal::Principal;
 
 use crate::{
-    desired_changes, port_variables,
-    resolved_template::ResolvedTemplate,
+    desired_changes,
     worker::{Worker, gate, platform},
 };
 

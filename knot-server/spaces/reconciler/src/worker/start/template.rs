@@ -9,16 +9,18 @@ use knot_core::{
     replica::{CausalityToken, Doc},
     schema::Entity as _,
 };
-use tokio::time::timeout;
-
-use crate::{
+use knot_facts::{
     current::{Current, Invalid, current},
     failure::Failure,
     host_policy,
     logs::Kind,
-    record::{self, notices},
     resolved_template::{ResolvedTemplate, resolve},
     secrets::parameters,
+};
+use tokio::time::timeout;
+
+use crate::{
+    record::{self, notices},
     worker::Worker,
 };
 

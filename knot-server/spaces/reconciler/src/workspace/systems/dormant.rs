@@ -11,10 +11,10 @@ use knot_core::{
     model::{DormantSystem, SpaceStatus, SystemVolume, SystemsStatus, Volume},
 };
 use knot_engine::{Fit, InstanceSpec, Progress, SystemSpec, Systems};
+use knot_facts::failure::{Failure, StartFailure};
 
 use super::{Setup, number_of};
 use crate::{
-    failure::{Failure, StartFailure},
     record::{self, FilesEvent, notices},
     volumes,
 };

@@ -1,0 +1,21 @@
+//! Tells which spaces are backed up, where their copies are, and which backups are due.
+
+mod audit_request;
+pub mod coverage;
+pub mod currency;
+pub mod due;
+mod last;
+pub mod members;
+#[cfg(test)]
+mod samples;
+mod second_copy;
+mod troubles;
+
+pub use self::{
+    audit_request::{AuditRequest, request_audit},
+    coverage::{Coverage, NotCovered},
+    last::last_backup,
+    members::{has_other_keeper, may_keep, set_draining},
+    second_copy::{SecondCopy, Unkept, kept_on, second_copy},
+    troubles::{Trouble, troubles},
+};

@@ -1,0 +1,13 @@
+//! Lets any part of a server ask its home for an audit of the keepers.
+
+use knot_core::replica::Replica;
+use tokio::sync::Notify;
+
+/// The signal for which the audits of this server wait.
+#[derive(Default)]
+pub struct AuditRequest(pub Notify);
+
+/// Makes this server check soon which snapshots its keepers still have.
+pub fn request_audit(replica: &Replica) {
+    replica.shared(AuditRequest::default).0.notify_one();
+}

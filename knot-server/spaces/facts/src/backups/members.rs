@@ -1,0 +1,112 @@
+//! The servers that can keep the files of spaces.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use knot_backups::keepers;
+use knot_core::{
+    id::{DocId, Id, Kind, ServerId},
+    model::{Server, ServerStatus, Space, Template},
+    replica::{Doc, EditError, Replica},
+};
+use knot_engine::Platform;
+
+use super::coverage::template_of;
+
+/// The kind of the presence of a draining server. No document has this kind.
+const DRAINING: Kind = Kind::new("keeper-draining");
+
+/// A member of the cluster that is new enough to keep files.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The member's id.
+    pub id: ServerId,
+    /// The member's zone.
+    pub zone: String,
+    /// Whether the member has no room for further copies.
+    pub is_full: bool,
+    /// Whether homes must move their copies away from the member.
+    pub is_draining: bool,
+    platforms: Vec<String>,
+    features: BTreeSet<String>,
+}
+
+impl Member {
+    /// Returns all members that can keep files.
+    pub fn all(replica: &Replica) -> Vec<Self> {
+        replica.list::<Server>().iter().filter_map(|server| Self::read(replica, server)).collect()
+    }
+
+    fn read(replica: &Replica, server: &Doc<Server>) -> Option<Self> {
+        let id = ServerId(server.id().uuid());
+        let keeper = keepers::status(replica, id).filter(|_| !server.compromised)?;
+        let status = status(replica, id).unwrap_or_default();
+        Some(Self {
+            id,
+            zone: server.zone.clone(),
+            is_full: keeper.is_full,
+            is_draining: !replica.presence::<bool>(draining(id)).is_empty(),
+            platforms: status.platforms.clone(),
+            features: status.features.clone(),
+        })
+    }
+
+    /// Returns whether the files of a space on `home` are allowed to lie on this member.
+    pub fn is_allowed(&self, template: &Template, home: ServerId) -> bool {
+        self.id != home && template.allows_zone(&self.zone)
+    }
+
+    /// Returns whether the member has the platform and the features that a template needs.
+    pub fn can_run(&self, template: &Template) -> bool {
+        self.platforms.contains(&template.platform) && template.needs.is_subset(&self.features)
+    }
+}
+
+/// Returns whether a server would accept a new copy of a space, provided that the home can reach it.
+pub fn may_keep(replica: &Replica, space: &Doc<Space>, server: ServerId) -> bool {
+    let member = replica.get(document(server)).and_then(|server| Member::read(replica, &server));
+    member.zip(template_of(replica, space)).is_some_and(|(member, template)| {
+        member.is_allowed(&template, space.placement.server)
+            && !member.is_full
+            && !member.is_draining
+    })
+}
+
+/// Returns whether any server but `except` [may keep](may_keep) a space.
+pub fn has_other_keeper(replica: &Replica, space: &Doc<Space>, except: ServerId) -> bool {
+    let servers = replica.list::<Server>().into_iter().map(|one| ServerId(one.id().uuid()));
+    servers.filter(|server| *server != except).any(|server| may_keep(replica, space, server))
+}
+
+/// Publishes whether homes must move their copies away from this server.
+///
+/// # Errors
+/// The replica has stopped.
+pub async fn set_draining(replica: &Replica, is_draining: bool) -> Result<(), EditError> {
+    let subject = draining(replica.me());
+    if replica.presence::<bool>(subject).is_empty() != is_draining {
+        return Ok(());
+    }
+    replica.publish_presence(subject, is_draining.then_some(&true)).await
+}
+
+/// Returns whether two servers use the engine of one machine. An engine such as Nomad has machines of its own.
+pub fn share_engine(replica: &Replica, a: ServerId, b: ServerId) -> bool {
+    status(replica, a).zip(status(replica, b)).is_some_and(|(a, b)| {
+        a.engines.keys().any(|name| {
+            a.shares_engine(&b, name) && name.parse::<Platform>().is_ok_and(|on| !on.is_shared())
+        })
+    })
+}
+
+/// Returns the id of a server's document.
+pub fn document(server: ServerId) -> Id<Server> {
+    Id::from_uuid(server.0)
+}
+
+fn status(replica: &Replica, server: ServerId) -> Option<Arc<ServerStatus>> {
+    replica.shared_record(server.document(), server)
+}
+
+fn draining(server: ServerId) -> DocId {
+    DocId { kind: DRAINING, uuid: server.0 }
+}

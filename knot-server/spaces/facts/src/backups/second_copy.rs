@@ -1,0 +1,263 @@
+//! Tells where the files of a space are in addition to its home. Any server can do this, from records.
+
+use std::fmt;
+
+use knot_backups::{
+    keepers::{self, Mode, keeper_of},
+    volumes::{catalogue, gaps},
+};
+use knot_core::{
+    clock::Timestamp,
+    id::ServerId,
+    model::{
+        BackupReason, DesiredState, ObservedState, Snapshot, Source, Space, SpaceStatus, Stage,
+    },
+    replica::{Doc, Replica},
+};
+
+use super::{
+    coverage::{Coverage, has_files, template_of},
+    currency,
+    due::Facts,
+    members::{document, has_other_keeper, share_engine},
+};
+use crate::image_stock::{awaits_images, missing_image};
+
+/// The copy of a space's files that would survive the loss of its home.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecondCopy {
+    /// The space has no files that survive a stop, or none yet.
+    NoFiles,
+    /// The backup store has this snapshot.
+    InStore(Snapshot),
+    /// Another server has a snapshot.
+    Kept {
+        /// The server.
+        keeper: ServerId,
+        /// The newest snapshot.
+        snapshot: Snapshot,
+        /// The last time when the files are known to have been those of the snapshot.
+        files_time: Timestamp,
+        /// Whether the keeper uses the home's engine, so that one machine probably has both copies.
+        shares_engine: bool,
+        /// A problem despite the copy: newer copies fail, or the keeper lacks an image.
+        flaw: Option<String>,
+    },
+    /// There is only one copy.
+    Only(Unkept),
+}
+
+/// The reason why the files of a space have only one copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unkept {
+    /// The cluster was upgraded, and no admin has turned keepers on or off.
+    Undecided,
+    /// An admin has turned keepers off.
+    Off,
+    /// The template turns keepers or backups off.
+    Template,
+    /// The cluster has one server.
+    SingleServer,
+    /// No other server may keep the space.
+    NoServer,
+    /// The home has yet to write the copy.
+    UnderWay,
+    /// The home's version has no keepers.
+    OldHome,
+    /// The home could not restore the files from their keeper.
+    NotRestored,
+    /// The space has changed its home on a shared engine, and has been stopped ever since.
+    NotStarted,
+    /// The keeper with this name does not answer, and no other server has a copy yet.
+    KeeperAway(String),
+    /// Writing the copy fails, with this cause.
+    Failing(String),
+}
+
+impl Unkept {
+    /// Returns a stable name, for programs.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Undecided => "undecided",
+            Self::Off => "off",
+            Self::Template => "template",
+            Self::SingleServer => "single_server",
+            Self::NoServer => "no_server",
+            Self::UnderWay => "under_way",
+            Self::OldHome => "old_home",
+            Self::NotRestored => "not_restored",
+            Self::NotStarted => "not_started",
+            Self::KeeperAway(_) => "keeper_away",
+            Self::Failing(_) => "failing",
+        }
+    }
+
+    /// Returns what gives the space a second copy, unless waiting does.
+    pub fn remedy(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Undecided | Self::Off => "an admin can run `knot keepers on`",
+            Self::Template => "an admin can change the template's section `backup`",
+            Self::SingleServer => "an admin can add a server, or set up backups",
+            Self::NoServer => {
+                "an admin can free disk space, or add or upgrade a server in the template's zones"
+            }
+            Self::UnderWay => return None,
+            Self::OldHome => "an admin can upgrade that server",
+            Self::NotRestored => "start the space to try again",
+            Self::NotStarted => "start the space once",
+            Self::KeeperAway(_) => "an admin can start that server, or add another one",
+            Self::Failing(_) => "the home retries, and an admin can run `knot-server doctor`",
+        })
+    }
+
+    /// Returns whether the space should have a second copy by now.
+    pub fn is_problem(&self) -> bool {
+        !matches!(
+            self,
+            Self::Undecided | Self::Off | Self::Template | Self::SingleServer | Self::UnderWay
+        )
+    }
+}
+
+impl fmt::Display for Unkept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Undecided => "the cluster has not turned keepers on",
+            Self::Off => "keepers are turned off",
+            Self::Template => "the template turns copies off",
+            Self::SingleServer => "the cluster has only one server",
+            Self::NoServer => {
+                "all other servers are full, draining, too old, or outside the template's zones"
+            }
+            Self::UnderWay => "a copy is under way",
+            Self::OldHome => "the home's version is too old for keepers",
+            Self::NotRestored => "restoring the files from their keeper failed",
+            Self::NotStarted => "the space has not run on its new home",
+            Self::KeeperAway(name) => return write!(f, "the keeper {name} does not answer"),
+            Self::Failing(cause) => return write!(f, "copying the files failed: {cause}"),
+        })
+    }
+}
+
+/// Returns the second copy of a space's files, or why there is none.
+pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
+    let home = space.placement.server;
+    // A shared engine can have files that only an earlier home has used.
+    let statuses = replica.all_records::<SpaceStatus>(space.id());
+    let used = statuses.iter().filter_map(|(_, status)| status.files_term()).max();
+    let is_new = used.is_none_or(|term| term < space.volumes_reset_at.term)
+        && space.pending_fill().is_none()
+        && newest(replica, space).is_none();
+    if is_new || template_of(replica, space).is_some_and(|one| !has_files(replica, space, &one)) {
+        return SecondCopy::NoFiles;
+    }
+    let coverage = Coverage::read(replica);
+    let Some(facts) = Facts::read(&coverage, space.id(), home) else {
+        return SecondCopy::Only(match keepers::mode(replica) {
+            Mode::Undecided => Unkept::Undecided,
+            Mode::Off => Unkept::Off,
+            _ if coverage.is_on => Unkept::Template,
+            _ => Unkept::SingleServer,
+        });
+    };
+    let Some(snapshot) = newest(replica, space) else {
+        return match facts.record.found_no_files && space.pending_fill().is_none() {
+            true => SecondCopy::NoFiles,
+            false => SecondCopy::Only(why_none(replica, space, &facts)),
+        };
+    };
+    match keeper_of(&snapshot.reference) {
+        None => SecondCopy::InStore(snapshot),
+        Some(keeper) if keeper == home || space.pending_fill().is_some() => {
+            SecondCopy::Only(why_none(replica, space, &facts))
+        }
+        Some(keeper) if facts.record.away_keepers.contains(&keeper) => {
+            SecondCopy::Only(away(replica, keeper))
+        }
+        Some(keeper) if facts.uses_keepers && awaits_images(replica, space.id(), keeper) => {
+            SecondCopy::Only(Unkept::UnderWay)
+        }
+        Some(keeper) => kept(replica, space, &facts, keeper, snapshot),
+    }
+}
+
+/// Returns the spaces whose newest copy is on a server that is not their home.
+pub fn kept_on(replica: &Replica, server: ServerId) -> Vec<Doc<Space>> {
+    let mut spaces = replica.list::<Space>();
+    spaces.retain(|space| {
+        let keeper = newest(replica, space).and_then(|one| keeper_of(&one.reference));
+        keeper == Some(server) && space.placement.server != server
+    });
+    spaces
+}
+
+/// Returns the newest snapshot of a space's current files, or the one that they come from.
+fn newest(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
+    let own = catalogue::of_id(replica, space.id()).into_iter().find(|one| {
+        one.files_of == space.volumes_reset_at
+            && one.reason != BackupReason::Archived
+            && gaps::is_useful(one)
+    });
+    own.or_else(|| match &space.fill.source {
+        Source::Snapshot(source) if space.fill.placement == space.volumes_reset_at => {
+            let among = |all: Vec<Snapshot>| all.into_iter().find(|one| one.reference == *source);
+            let of_another = || space.pending_fill().and_then(|_| among(catalogue::all(replica)));
+            among(catalogue::of_space(replica, space.id())).or_else(of_another)
+        }
+        _ => None,
+    })
+}
+
+fn kept(
+    replica: &Replica,
+    space: &Doc<Space>,
+    facts: &Facts,
+    keeper: ServerId,
+    snapshot: Snapshot,
+) -> SecondCopy {
+    let home = space.placement.server;
+    let is_final = facts.status.state == ObservedState::Stopped
+        && facts.is_at_rest()
+        && facts.newest() == Some(&snapshot);
+    let files_time =
+        if is_final { replica.now() } else { currency::files_time(replica, space, &snapshot) };
+    let is_stuck = facts.lasting_failure().is_some() || facts.record.present_keeper().is_none();
+    let stuck = (is_stuck && !is_final && facts.has_current_files())
+        .then(|| why_none(replica, space, facts));
+    let flaw = stuck.filter(Unkept::is_problem).map(|why| why.to_string());
+    let flaw = flaw.or_else(|| missing_image(replica, space.id(), keeper));
+    let shares_engine = share_engine(replica, home, keeper);
+    SecondCopy::Kept { keeper, snapshot, files_time, shares_engine, flaw }
+}
+
+/// Returns what keeps the home from writing a copy.
+fn why_none(replica: &Replica, space: &Doc<Space>, facts: &Facts) -> Unkept {
+    let home = space.placement.server;
+    let incoming = space.pending_fill().and(facts.status.files.incoming(space.fill.placement));
+    let has_failed = facts.status.state == ObservedState::Failed
+        || incoming.is_some_and(|incoming| matches!(incoming.stage, Stage::Failed(_)));
+    if has_failed && matches!(space.pending_fill(), Some(Source::Snapshot(_))) {
+        return Unkept::NotRestored;
+    }
+    if facts.uses_keepers {
+        if keepers::status(replica, home).is_none() {
+            return Unkept::OldHome;
+        }
+        if !has_other_keeper(replica, space, home) {
+            return Unkept::NoServer;
+        }
+        if let (Some(keeper), None) = (facts.record.keeper, facts.record.present_keeper()) {
+            return away(replica, keeper);
+        }
+    }
+    let is_idle = space.desired == DesiredState::Stopped && space.pending_fill().is_none();
+    if is_idle && !facts.has_current_files() {
+        return Unkept::NotStarted;
+    }
+    facts.lasting_failure().map_or(Unkept::UnderWay, |last| Unkept::Failing(last.cause.clone()))
+}
+
+fn away(replica: &Replica, keeper: ServerId) -> Unkept {
+    let server = replica.get(document(keeper));
+    Unkept::KeeperAway(server.map_or_else(|| keeper.to_string(), |server| server.name.clone()))
+}

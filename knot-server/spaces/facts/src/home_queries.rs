@@ -1,0 +1,54 @@
+//! The queries that any server can send to the home of a space, and their replies.
+
+use knot_core::{agent, generation::Generation};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{logs::Kind, usage::Sample};
+
+/// A query to the home of a space.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HomeQuery {
+    /// A log, as [`HomeReply::Text`] and the bytes that follow it.
+    Logs {
+        /// The space.
+        space: Uuid,
+        /// The generation; `None` for the newest one.
+        generation: Option<Generation>,
+        /// Which log.
+        kind: Kind,
+        /// Whether to keep sending for as long as more may come.
+        follow: bool,
+    },
+    /// The resource usage of a space, as [`HomeReply::Usage`].
+    Usage(Uuid),
+    /// The generations of a space that have logs, as [`HomeReply::Starts`].
+    Starts(Uuid),
+    /// The shell command that downloads and starts the agent of a space on platform `manual`, as
+    /// [`HomeReply::Text`] and the bytes that follow it.
+    Launch(Uuid),
+}
+
+/// The first frame of a reply.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HomeReply {
+    /// The requested text follows, for this generation.
+    Text(Generation),
+    /// The current resource usage, and samples of the last day.
+    Usage(Option<agent::Usage>, Vec<Sample>),
+    /// The generations that have logs, newest first.
+    Starts(Vec<Start>),
+    /// What was requested does not exist; why.
+    Missing(String),
+}
+
+/// A generation and which logs it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// The generation.
+    pub generation: Generation,
+    /// Whether there is a log of its provisioning.
+    pub provision: bool,
+    /// Whether there is a log of its container's output.
+    pub container: bool,
+}

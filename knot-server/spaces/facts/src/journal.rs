@@ -1,0 +1,126 @@
+//! The journals of confined spaces: what their tokens have requested, and what their gates have seen.
+//!
+//! Each server stores only the lines that it has observed itself, and a reader asks all servers. No request waits for
+//! the disk: a line is queued, and another thread masks and appends it.
+//!
+//! So a crash can lose the last entries. A stop loses the hosts that the home has not yet read from
+//! the gate. The input of a command appears when its connection ends.
+
+mod line;
+mod mask;
+mod store;
+
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
+
+use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
+use parking_lot::Mutex;
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::store::Store;
+pub use self::{
+    line::{Kind, Line, MAX_RAW_TEXT, quote},
+    mask::masked,
+};
+use crate::secrets::git::Recorder;
+
+/// An upper bound for one server's lines about a space as JSON, in bytes.
+pub const MAX_SIZE: u64 = 8 << 20;
+/// Maximum number of lines about one space that wait for the disk. A gate's reports can arrive all at once.
+const MAX_QUEUED: usize = 2_500;
+/// How often to remove the journals of spaces that can no longer be undeleted.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// This server's part of all journals; clones share it.
+#[derive(Clone)]
+pub struct Journals(Arc<Inner>);
+
+struct Inner {
+    keyring: Keyring,
+    queue: Mutex<BTreeMap<Id<Space>, Vec<Line>>>,
+    store: Mutex<Store>,
+}
+
+impl Journals {
+    /// Uses the journals in this directory, which is created when it is first needed.
+    pub fn new(directory: PathBuf, keyring: Keyring) -> Self {
+        let store = Mutex::new(Store::new(directory));
+        Self(Arc::new(Inner { keyring, queue: Mutex::default(), store }))
+    }
+
+    /// Queues a line, and returns at once. If the queue is full, the journal gets a [gap](Kind::Gap) instead.
+    pub fn add(&self, space: Id<Space>, mut line: Line) {
+        line.shorten(MAX_RAW_TEXT);
+        let mut queue = self.0.queue.lock();
+        let is_first = queue.is_empty();
+        let lines = queue.entry(space).or_default();
+        if lines.len() <= MAX_QUEUED {
+            lines.push(if lines.len() < MAX_QUEUED { line } else { line.gap() });
+        }
+        drop(queue);
+        if is_first && let Ok(runtime) = Handle::try_current() {
+            let inner = Arc::clone(&self.0);
+            runtime.spawn_blocking(move || inner.flush());
+        }
+    }
+
+    /// Like [`Self::add`], for a fetch, push or refusal of this server's git gate. Ignores a space that is not confined.
+    pub fn add_event(&self, space: Id<Space>, event: Event) {
+        let replica = self.0.keyring.replica();
+        let found = replica.get(space).or_else(|| replica.deleted(space));
+        if let Some(about) = found.and_then(|found| Line::about(replica, &found)) {
+            self.add(space, about.with_event(event));
+        }
+    }
+
+    /// Returns the recorder for a space's connections to the git gate.
+    pub fn for_git(&self, space: Id<Space>) -> Recorder {
+        let journals = self.clone();
+        Recorder::new(move |event| journals.add_event(space, event))
+    }
+
+    /// Returns this server's lines about a space, including those that were queued.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub async fn read(&self, space: Id<Space>) -> io::Result<Vec<Line>> {
+        let inner = Arc::clone(&self.0);
+        let read = spawn_blocking(move || {
+            inner.flush();
+            inner.store.lock().read(space)
+        });
+        read.await?
+    }
+
+    /// Removes old journals until `stop` is cancelled, and then writes the queued lines.
+    #[doc(hidden)]
+    pub async fn maintain(self, stop: CancellationToken) {
+        while stop.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
+            let inner = Arc::clone(&self.0);
+            let swept = spawn_blocking(move || {
+                let replica = inner.keyring.replica();
+                inner.store.lock().remove_if(|space| {
+                    replica.tombstone(space).is_some() && replica.deleted(space).is_none()
+                });
+            });
+            swept.await.ok();
+        }
+        spawn_blocking(move || self.0.flush()).await.ok();
+    }
+}
+
+impl Inner {
+    fn flush(&self) {
+        let (mut store, replica) = (self.store.lock(), self.keyring.replica());
+        let queue = std::mem::take(&mut *self.queue.lock());
+        for (id, lines) in queue {
+            let Some(space) = replica.get(id).or_else(|| replica.deleted(id)) else { continue };
+            let mask = mask::of(&self.keyring, &space);
+            for mut line in lines {
+                (line.text, line.detail) = (mask.text(&line.text), mask.text(&line.detail));
+                line.shorten(line::MAX_TEXT);
+                store.append(id, &line);
+            }
+        }
+    }
+}

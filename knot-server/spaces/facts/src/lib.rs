@@ -1,0 +1,42 @@
+//! What any server can tell of a space, from documents, records and presence.
+//!
+//! Rules, views and pages use these facts, and so does the home of a space. Nothing here calls a driver, or knows the
+//! tasks of the home: those are in `knot-reconciler`.
+
+pub mod backups;
+pub mod confinement;
+pub mod current;
+pub mod editor;
+pub mod expiry;
+pub mod failure;
+pub mod freshness;
+pub mod home_queries;
+pub mod host_policy;
+pub mod image_stock;
+pub mod indexes;
+pub mod journal;
+pub mod logs;
+pub mod mask;
+pub mod notices;
+pub mod old_archives;
+mod options;
+pub mod persistence;
+pub mod placement;
+pub mod port_variables;
+pub mod rendezvous;
+pub mod reserved;
+pub mod resolved_template;
+pub mod secrets;
+pub mod servers;
+pub mod setbacks;
+pub mod stale;
+pub mod stored;
+pub mod systems;
+pub mod tally;
+pub mod trials;
+pub mod usage;
+pub mod volumes;
+
+pub use knot_devcontainer::as_harmless;
+
+pub use self::options::Options;

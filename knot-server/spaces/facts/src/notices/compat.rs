@@ -1,0 +1,83 @@
+//! The record as releases up to 0.2 read and write it: one joined notice, and problems as plain text.
+//!
+//! Such a release drops the typed lists when it writes a record. So a text without its list is from a release.
+
+use knot_core::model::{
+    CauseKind, Notice, NoticeKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind,
+    SpaceNotice, SpaceStatus,
+};
+
+use super::SEPARATOR;
+
+/// The released phrases of the outcomes that can end before a stop.
+const PHRASES: [(&str, NoticeTopic); 4] = [
+    ("was reset, because", NoticeTopic::SystemReset),
+    ("is no longer mounted, so its files are hidden", NoticeTopic::VolumeHidden),
+    ("so these secret variables are empty", NoticeTopic::SecretsWithheld),
+    ("volumes, so a stop empties some of them", NoticeTopic::TooManyVolumes),
+];
+
+/// Adds the kinds to a record that a release has written. Other records stay as they are.
+pub fn upgrade(mut status: SpaceStatus) -> SpaceStatus {
+    if let Some(notice) = status.notice.as_ref().filter(|_| status.notices.is_empty()) {
+        status.notices = split(notice);
+    }
+    if let Some(workspace) = status.workspace.as_mut().filter(|one| one.home_problems.is_empty()) {
+        workspace.home_problems = workspace.problems.iter().map(|text| problem(text)).collect();
+    }
+    if status.cause.is_some() {
+        status.cause_kind.get_or_insert(CauseKind::Unknown);
+    }
+    status
+}
+
+/// Sets the released fields from the typed lists.
+pub fn derive_texts(status: &mut SpaceStatus) {
+    status.notice = join(&status.notices);
+    if let Some(workspace) = &mut status.workspace {
+        workspace.problems =
+            workspace.home_problems.iter().map(|one| one.message.clone()).collect();
+    }
+}
+
+fn join(notices: &[SpaceNotice]) -> Option<Notice> {
+    // After a downgrade, the home keeps only outcomes.
+    let must_last = notices.iter().any(|one| one.lifetime != NoticeLifetime::Transient);
+    let kind = match notices.first()?.topic {
+        _ if must_last => NoticeKind::Outcome,
+        NoticeTopic::Automatic => NoticeKind::Automatic,
+        NoticeTopic::Waiting => NoticeKind::Waiting,
+        NoticeTopic::ManagedElsewhere => NoticeKind::ManagedElsewhere,
+        _ => NoticeKind::Unknown,
+    };
+    Some(Notice::new(kind, super::join(notices.iter().map(|one| one.message.as_str()))))
+}
+
+fn split(notice: &Notice) -> Vec<SpaceNotice> {
+    let topic = match notice.kind {
+        NoticeKind::Outcome => return notice.message.split(SEPARATOR).map(outcome).collect(),
+        NoticeKind::Automatic => NoticeTopic::Automatic,
+        NoticeKind::Waiting => NoticeTopic::Waiting,
+        NoticeKind::ManagedElsewhere => NoticeTopic::ManagedElsewhere,
+        NoticeKind::Unknown => NoticeTopic::Unknown,
+    };
+    vec![super::new(topic, "", notice.message.clone())]
+}
+
+fn outcome(text: &str) -> SpaceNotice {
+    let known = PHRASES.into_iter().find(|(phrase, _)| text.contains(phrase));
+    super::new(known.map_or(NoticeTopic::Unknown, |(_, topic)| topic), "", text.to_owned())
+}
+
+/// Only the problems of services still decide something once their start is over.
+fn problem(text: &str) -> SetupProblem {
+    let (kind, service) = match text.strip_prefix("service ").and_then(|rest| rest.split_once(' '))
+    {
+        Some((name, why)) if why.starts_with("keeps ending") => {
+            (SetupProblemKind::ServiceRestarting, name)
+        }
+        Some((name, _)) => (SetupProblemKind::ServiceFailed, name),
+        None => (SetupProblemKind::Unknown, ""),
+    };
+    SetupProblem::new(kind, service, text.to_owned())
+}
