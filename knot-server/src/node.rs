@@ -42,7 +42,7 @@ use knot_core::{
 use knot_drivers::{Isolation, IsolationError};
 use knot_engine::{Driver, Owner};
 use knot_facts::freshness::{DataFreshness, Freshness};
-use knot_reconciler::desired_changes::HeldDesiredChanges;
+use knot_reconciler::life::desired_changes::HeldDesiredChanges;
 use knot_server_monitoring::{activity, health::Health};
 use knot_server_operations::{
     config::Config,

@@ -52,13 +52,13 @@ pub mod current {
 
 /// The changes of desired states that a server holds.
 pub mod desired_changes {
-    pub use knot_reconciler::desired_changes::HeldDesiredChanges;
+    pub use knot_reconciler::life::desired_changes::HeldDesiredChanges;
 }
 
 /// The engines of a server.
 pub mod engines {
     pub use knot_facts::servers::share_engine;
-    pub use knot_reconciler::engines::Engines;
+    pub use knot_reconciler::context::engines::Engines;
 }
 
 /// Whether a server's data is fresh enough to act on.
@@ -88,7 +88,7 @@ pub mod indexes {
 /// The logs of spaces.
 pub mod logs {
     pub use knot_facts::logs::Kind;
-    pub use knot_reconciler::logs::{Log, Logs};
+    pub use knot_reconciler::context::logs::{Log, Logs};
 }
 
 /// The choice of a home.
@@ -107,7 +107,7 @@ pub mod plan {
 
 /// Starts and stops that no user has requested.
 pub mod policy {
-    pub use knot_reconciler::policy::{Action, Inputs, decide};
+    pub use knot_reconciler::plan::policy::{Action, Inputs, decide};
 }
 
 /// The addresses of ports, as variables in a space.
@@ -140,7 +140,7 @@ pub mod resolved_template {
 
 /// The delays between restarts.
 pub mod restart {
-    pub use knot_reconciler::restart::next_retry;
+    pub use knot_reconciler::plan::restart::next_retry;
 }
 
 /// The rules for the fields of templates.
@@ -150,7 +150,7 @@ pub mod rules {
 
 /// The hours in which spaces run.
 pub mod schedule {
-    pub use knot_reconciler::schedule::{Edge, Schedule};
+    pub use knot_reconciler::plan::schedule::{Edge, Schedule};
 }
 
 /// The secrets that a space gets.
@@ -168,7 +168,7 @@ pub mod stale {
 
 /// Acting for an unreachable home on a shared engine.
 pub mod stand_in {
-    pub use knot_reconciler::stand_in::{Actor, Inputs, Step, next_step};
+    pub use knot_reconciler::plan::stand_in::{Actor, Inputs, Step, next_step};
 }
 
 /// Counting spaces.
@@ -179,7 +179,7 @@ pub mod tally {
 /// The resource usage of spaces.
 pub mod usage {
     pub use knot_facts::usage::Sample;
-    pub use knot_reconciler::usage::Usages;
+    pub use knot_reconciler::context::usage::Usages;
 }
 
 /// Whether a revision of a template is valid.

@@ -164,7 +164,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
                 serde_json::to_vec(&lines).map(Bytes::from).map_err(io::Error::other)
             }
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
-            PeerQuery::Trial => frame_of(knot_reconciler::trials::request(&node.replica)),
+            PeerQuery::Trial => frame_of(knot_reconciler::life::trials::request(&node.replica)),
             PeerQuery::Asset { name } => frame_of(assets::asset(&name)),
             PeerQuery::SpaceHeads { space } => {
                 let deleted = node.replica.tombstone(space).map(|_| vec![ChangeHash::TOMBSTONE]);

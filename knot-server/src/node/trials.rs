@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use knot_core::id::ServerId;
 use knot_facts::trials::Report;
 use knot_input::keyword::boolean;
-use knot_reconciler::{Engines, trials};
+use knot_reconciler::{Engines, life::trials};
 use knot_server_monitoring::health::ServerOverview;
 use knot_server_operations::control::trials::{EngineTrial, TRIAL_TIMEOUT, TrialState};
 use tokio::time::{sleep, timeout};

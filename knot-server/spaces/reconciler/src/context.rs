@@ -1,4 +1,13 @@
-//! The handles that all background tasks of this crate share.
+//! The handles and helpers that all tasks of the home share.
+
+pub(crate) mod builds;
+pub mod engines;
+pub(crate) mod helpers;
+pub mod logs;
+pub(crate) mod masks;
+pub(crate) mod outbound;
+pub(crate) mod own_images;
+pub mod usage;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +22,7 @@ use knot_facts::{Options, editor::Archives, freshness::DataFreshness, journal::J
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{builds::Builds, engines::Engines, helpers::Helpers, logs::Logs, usage::Usages};
+use self::{builds::Builds, engines::Engines, helpers::Helpers, logs::Logs, usage::Usages};
 
 /// The handles and settings of a server for its spaces.
 pub(super) struct Context {

@@ -1,9 +1,11 @@
-//! Access to the files of a space: through its agent while it runs, and otherwise through a helper.
+//! The volumes of a space, and access to its files: through its agent while it runs, and otherwise through a helper.
 
 mod last_run;
+pub(crate) mod measure;
 pub(crate) mod rescue;
 mod storage;
 mod stream;
+pub(crate) mod volumes;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,10 +27,9 @@ pub(crate) use self::{
     storage::{Archived, Storage},
     stream::{BUFFER, Reader, WriteError, Writer, buffered, receive, shorten, write_item},
 };
-use crate::{
-    context::Context,
+use crate::context::{
+    Context,
     helpers::{Helper, Reservation},
-    volumes,
 };
 
 /// The files of a space cannot be opened.

@@ -22,13 +22,14 @@ use quinn::{RecvStream, SendStream};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use uuid::Uuid;
 
-use super::{
-    context::Context,
-    files::rescue,
-    masks,
-    transfer::{self, CopyRequest, ImageRequest},
-    usage::usage_now,
-    worker::Worker,
+use super::{context::Context, files::rescue};
+use crate::{
+    context::{masks, usage::usage_now},
+    images::ImageRequest,
+    life::{
+        transfer::{self, CopyRequest},
+        worker::Worker,
+    },
 };
 
 /// How often to fetch the output of a container that a client follows.
@@ -137,7 +138,7 @@ impl HomeQueryServer {
         request: &ImageRequest,
         send: &mut SendStream,
     ) -> io::Result<()> {
-        transfer::images::serve(&self.0, request, send).await
+        knot_reconciler::images::serve(&self.0, request, send).await
     }
 
     /// Adds a lane to the stream of [`Self::send_files`].

@@ -1,175 +1,252 @@
-//! The images that a home keeps: it names them, checks them, and removes those that nothing needs.
+//! Brings the images of a space to this server: from its engine, from a registry, or else from a keeper or a former home.
 
-use std::{path::Path, sync::Arc, time::Duration};
+mod arrival;
+mod duty;
+mod holders;
+mod keep;
+mod kept;
+mod needs;
+mod prefetch;
+mod rounds;
+mod stream;
 
-use knot_core::{clock::Timestamp, id::Id, model::Space};
-use knot_engine::{Driver, Images, InstanceSpec, OwnImage, Progress};
-use knot_facts::failure::Failure;
-use knot_rights::principal::Principal;
-use sha2::{Digest as _, Sha256};
-use tokio::time::sleep;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::context::Context;
+use knot_core::{
+    agent::system::Origin,
+    id::ServerId,
+    model::{PullPolicy, Space, SystemVolume},
+    replica::Doc,
+};
+use knot_engine::{
+    Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec,
+};
+use knot_facts::{
+    failure::Failure, image_stock::Role, resolved_template::ResolvedTemplate, systems::key_of,
+};
 
-/// The beginning of the short names of a space's images.
-const SPACE: &str = "space-";
-/// The beginning of the short names of results that several spaces of a principal can share.
-const CACHE: &str = "cache:";
-/// Maximum number of those on an engine.
-const MAX_CACHED: usize = 64;
-/// How long they are kept. A new build also brings the updates of packages.
-const MAX_CACHE_AGE: Duration = Duration::from_secs(14 * 24 * 3_600);
-/// How often to look for unused images.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
+pub(crate) use self::arrival::Arrival;
+use self::holders::Holder;
+pub use self::stream::ImageRequest;
+pub(crate) use self::{keep::keep_images, needs::publish_needs, stream::serve};
+use crate::context::{Context, own_images::registry_of};
 
-/// Returns the short name of the image in which a space's creation commands have run.
-pub(crate) fn of_space(space: Id<Space>) -> String {
-    format!("{SPACE}{}:saved", space.uuid().simple())
+/// The sources of one space's images, for this server's engine.
+pub(crate) struct Supply<'a> {
+    context: &'a Context,
+    space: &'a Doc<Space>,
+    driver: &'a dyn Driver,
+    images: &'a dyn Images,
+    shipping: &'a dyn Shipping,
 }
 
-pub(crate) fn of_service(space: Id<Space>, service: &str) -> String {
-    format!("{SPACE}{}:service-{service}", space.uuid().simple())
+/// The source of a system's image.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// The engine had it, or the system needs none.
+    Here,
+    /// It may have come over the network.
+    Elsewhere,
+    Nowhere,
 }
 
-/// Returns whether an image is the saved one of a space, or that of a service of its repository.
-pub(crate) fn is_built_for(image: &OwnImage, space: Id<Space>) -> bool {
-    space_of(image) == Some(space)
-}
-
-/// Returns the short name of the result of a build. Principals share none: each controls its own network.
-pub(crate) fn of_inputs(space: &Space, inputs: &[u8]) -> String {
-    let key = Principal::of(space).key();
-    let hash = Sha256::new().chain_update(key.as_bytes()).chain_update(inputs).finalize();
-    let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
-}
-
-/// Removes the images of a deleted space. If that fails, a later sweep does it.
-pub(crate) async fn remove_images(driver: &dyn Driver, space: Id<Space>) {
-    if let Some(images) = driver.images() {
-        remove(images, |own| {
-            Vec::from_iter(own.into_iter().filter(|one| is_built_for(one, space)))
-        })
-        .await;
+impl<'a> Supply<'a> {
+    /// Returns `None` if the engine exchanges no images.
+    pub(crate) fn new(
+        context: &'a Context,
+        space: &'a Doc<Space>,
+        driver: &'a dyn Driver,
+    ) -> Option<Self> {
+        let images = driver.images()?;
+        Some(Self { context, space, driver, images, shipping: images.shipping()? })
     }
-}
 
-/// Removes unused images regularly, until the server stops.
-pub(crate) async fn sweep(context: Arc<Context>) {
-    let has_left = |space: Id<Space>| match context.replica.get(space) {
-        Some(space) => space.placement.server != context.me,
-        None => context.replica.tombstone(space).is_some(),
-    };
-    let sweeps = async {
-        loop {
-            sleep(SWEEP_INTERVAL).await;
-            let engines = context.engines.drivers().filter_map(|(_, driver)| driver.images());
-            for images in Vec::from_iter(engines) {
-                if context.freshness.now().may_act() {
-                    let expired = context.replica.certainly_before(MAX_CACHE_AGE);
-                    remove(images, |own| unused(own, has_left, expired)).await;
+    /// Gets the images of a template for a space that has had other homes. The start reports one that stays missing.
+    pub(crate) async fn gather(&self, template: &ResolvedTemplate, progress: &Progress) {
+        for spec in named_in(template).values() {
+            let is_here = self.shipping.has(&Cargo::Named(spec.image.clone())).await;
+            if is_here.is_ok_and(|is_here| !is_here)
+                && !(self.former_homes().is_empty()
+                    && self.kept(Role::Named, &key_of(&spec.image)).is_empty())
+                && let Ok(_permit) = self.context.starts.acquire().await
+                && let Err(Failure(why)) = self.provide_named(spec, progress).await
+            {
+                progress.line(why);
+            }
+        }
+    }
+
+    /// Lets the system of a specification hold its image, if it is packed and has the specification's key.
+    /// Fails if a source may have the image at another time.
+    pub(crate) async fn provide_base(
+        &self,
+        spec: &InstanceSpec,
+        progress: &Progress,
+    ) -> Result<Found, Failure> {
+        let (Some(system), Some(systems)) = (&spec.system, self.driver.systems()) else {
+            return Ok(Found::Here);
+        };
+        let holder = system.volume.id;
+        if systems.is_unpacked(holder).await? {
+            return Ok(Found::Here);
+        }
+        let origin = self.shipping.origin(holder).await?;
+        let Some(origin) = origin.filter(|origin| origin.key == system.key && needs_image(origin))
+        else {
+            return Ok(Found::Here);
+        };
+        if self.share(&system.volume, &origin.layers).await? {
+            return Ok(Found::Here);
+        }
+        let held_by = |holder| Cargo::Held { holder, layers: origin.layers.clone() };
+        let mut sources = self.kept(Role::Base, &origin.layers);
+        if self.take_own(&sources, &held_by(holder)).await? {
+            return Ok(Found::Here);
+        }
+        let fetched = self.shipping.fetch_base(spec, system, &origin, progress).await;
+        if matches!(fetched, Ok(true)) {
+            return Ok(Found::Elsewhere);
+        }
+        let mut holders = self.holders(&system.volume);
+        holders.retain(|one| self.can_ask(one.server));
+        sources.extend(holders.iter().map(|one| (one.server, held_by(one.id))));
+        let Failure(why) = match (self.ship(sources, &held_by(holder), progress).await, fetched) {
+            (Ok(true), _) => return Ok(Found::Elsewhere),
+            (Ok(false), Ok(_)) => return Ok(Found::Nowhere),
+            (Ok(false), Err(error)) => error.into(),
+            (Err(failure), _) => failure,
+        };
+        Err(Failure(format!(
+            "{why}. Try again later, or continue with `knot space rebuild {}`, which resets the system",
+            self.space.name
+        )))
+    }
+
+    /// Lets a copy of a system or of previous changes hold the image that its source holds on this engine.
+    pub(crate) async fn inherit(&self, volume: &VolumeSpec) -> Result<(), Failure> {
+        if SystemVolume::parse(&volume.name).is_some()
+            && let Some(origin) = self.shipping.origin(volume.id).await?
+            && needs_image(&origin)
+        {
+            self.share(volume, &origin.layers).await?;
+        }
+        Ok(())
+    }
+
+    /// Provides the image that a specification names. Returns why it cannot be fetched, if no other server has it either.
+    async fn provide_named(
+        &self,
+        spec: &InstanceSpec,
+        progress: &Progress,
+    ) -> Result<Option<StartError>, Failure> {
+        let image = Cargo::Named(spec.image.clone());
+        if self.shipping.has(&image).await? {
+            return Ok(None);
+        }
+        let mut sources = self.kept(Role::Named, &key_of(&spec.image));
+        if self.take_own(&sources, &image).await? {
+            return Ok(None);
+        }
+        let Err(error) = self.images.provide(spec, progress).await else { return Ok(None) };
+        sources.extend(self.former_homes().into_iter().map(|server| (server, image.clone())));
+        Ok((!self.ship(sources, &image, progress).await?).then_some(error))
+    }
+
+    async fn share(&self, volume: &VolumeSpec, layers: &str) -> Result<bool, Failure> {
+        // The holders of other servers count too, since servers may share an engine.
+        let mut all = vec![volume.id];
+        all.extend(self.holders(volume).iter().map(|one| one.id));
+        for holder in all {
+            if self
+                .shipping
+                .share(&Cargo::Held { holder, layers: layers.to_owned() }, volume.id)
+                .await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Imports the first of these images that its server has. Returns `false` if all say that they lack theirs.
+    async fn ship(
+        &self,
+        sources: Vec<(ServerId, Cargo)>,
+        into: &Cargo,
+        progress: &Progress,
+    ) -> Result<bool, Failure> {
+        let (mut failed, mut outcome) = (BTreeSet::new(), Ok(false));
+        for (server, image) in sources {
+            if failed.contains(&server) {
+                continue;
+            }
+            match self.ship_from(server, image, into, progress).await {
+                Ok(true) => return Ok(true),
+                Ok(false) => {}
+                Err(Failure(why)) => {
+                    failed.insert(server);
+                    outcome = Err(Failure(format!(
+                        "copying the image from another server failed: {why}"
+                    )));
                 }
             }
         }
-    };
-    context.stop.run_until_cancelled(sweeps).await;
-}
+        outcome
+    }
 
-async fn remove(images: &dyn Images, choose: impl FnOnce(Vec<OwnImage>) -> Vec<OwnImage>) {
-    for OwnImage { short, .. } in choose(images.list_own().await.unwrap_or_default()) {
-        if let Err(error) = images.remove_own(&short).await {
-            tracing::warn!(image = short, %error, "removing an unused image failed");
+    async fn ship_from(
+        &self,
+        server: ServerId,
+        image: Cargo,
+        into: &Cargo,
+        progress: &Progress,
+    ) -> Result<bool, Failure> {
+        if server == self.context.me {
+            return Ok(self.shipping.alias(&image, into).await?);
         }
-    }
-}
-
-/// Returns the images of spaces that have left, and then the oldest results of builds: those from before
-/// `expired`, and any beyond the limit.
-fn unused(
-    mut own: Vec<OwnImage>,
-    has_left: impl Fn(Id<Space>) -> bool,
-    expired: Option<Timestamp>,
-) -> Vec<OwnImage> {
-    own.sort_by_key(|image| image.created);
-    let (cached, mut others): (Vec<_>, Vec<_>) =
-        own.into_iter().partition(|one| one.short.starts_with(CACHE));
-    others.retain(|image| space_of(image).is_some_and(&has_left));
-    let excess = cached.len().saturating_sub(MAX_CACHED);
-    let is_old =
-        |(index, image): &(usize, OwnImage)| *index < excess || Some(image.created) < expired;
-    others.extend(cached.into_iter().enumerate().filter(is_old).map(|(_, image)| image));
-    others
-}
-
-fn space_of(image: &OwnImage) -> Option<Id<Space>> {
-    let (id, _) = image.short.strip_prefix(SPACE)?.split_once(':')?;
-    id.parse().ok().map(Id::from_uuid)
-}
-
-/// Returns the host in the name of an image; `None` for the default registry.
-pub(crate) fn registry_of(image: &str) -> Option<&str> {
-    image
-        .split_once('/')
-        .map(|(host, _)| host)
-        .filter(|host| host.contains(['.', ':']) || *host == "localhost")
-}
-
-/// Provides the image of a container, and looks a `user` up in it. An empty one stands for the image's own.
-/// Returns the image's id.
-pub(crate) async fn check_image(
-    images: &dyn Images,
-    container: &InstanceSpec,
-    user: Option<&str>,
-    progress: &Progress,
-) -> Result<String, Failure> {
-    let image = images.provide(container, progress).await?;
-    let mounts_users = container.bind_mounts.iter().any(|mount| {
-        ["/etc/passwd", "/etc/group"].iter().any(|file| Path::new(file).starts_with(&mount.path))
-    });
-    let Some(user) = user.filter(|_| !mounts_users) else { return Ok(image.id) };
-    let user = if user.is_empty() { image.user.as_str() } else { user };
-    match images.has_user(&image.id, user).await? {
-        true => Ok(image.id),
-        false => Err(Failure(format!(
-            "the image {} has no user `{user}`; correct the image or the template",
-            container.image
-        ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    #[test]
-    fn the_images_of_spaces_that_left_and_the_oldest_results_are_unused() {
-        let [here, left] = [1, 2].map(|n| Id::from_uuid(Uuid::from_u128(n)));
-        let image = |short: String, created| OwnImage { short, created: Timestamp(created) };
-        let cached = |n: i64| image(format!("{CACHE}{n}"), n);
-        let spaces =
-            [of_space(here), of_space(left), of_service(left, "db")].map(|short| image(short, -5));
-        let unused = |caches: std::ops::Range<i64>| {
-            unused(
-                caches.rev().map(cached).chain(spaces.clone()).collect(),
-                |space| space == left,
-                Some(Timestamp(0)),
-            )
+        let (platform, architecture) =
+            (self.driver.platform().to_string(), self.shipping.architecture().await?);
+        let request = ImageRequest { platform, architecture, image };
+        let Some(archive) = stream::request(&self.context.net, server, request).await? else {
+            return Ok(false);
         };
-        assert_eq!(unused(-1..3), [&spaces[1..], &[cached(-1)]].concat());
-        assert_eq!(unused(0..66), [&spaces[1..], &[cached(0), cached(1)]].concat());
+        progress.line("copying the image from another server");
+        self.shipping.import(into, archive).await?;
+        Ok(true)
     }
 
-    #[test]
-    fn principals_share_no_result() {
-        let name = |user, token: Option<u128>| {
-            let confined_to = token.map(|n| Id::from_uuid(Uuid::from_u128(n)));
-            let mut space = Space { confined_to, ..Space::default() };
-            space.ownership.user = Id::from_uuid(Uuid::from_u128(user));
-            of_inputs(&space, b"same")
-        };
-        let names = [name(1, None), name(2, None), name(1, Some(3)), name(1, Some(4))];
-        assert_eq!(std::collections::BTreeSet::from(names).len(), 4);
+    fn holders(&self, volume: &VolumeSpec) -> Vec<Holder> {
+        holders::of(&self.context.replica, self.space, &volume.name)
     }
+
+    fn former_homes(&self) -> Vec<ServerId> {
+        let mut homes = holders::homes(&self.context.replica, self.space);
+        homes.retain(|server| self.can_ask(*server));
+        homes
+    }
+
+    fn can_ask(&self, server: ServerId) -> bool {
+        server != self.context.me && self.context.net.links().is_reachable(server)
+    }
+}
+
+/// Returns `false` for a tree that has all files of its system.
+fn needs_image(origin: &Origin) -> bool {
+    !origin.is_whole || origin.is_partial
+}
+
+/// Returns how to fetch each image of a filled-in template, by service. The empty name stands for the space.
+fn named_in(template: &ResolvedTemplate) -> BTreeMap<String, InstanceSpec> {
+    let spec = |image: String| InstanceSpec {
+        pull: template.pull.filter(|pull| *pull == PullPolicy::Never).or(Some(PullPolicy::Missing)),
+        registry: template
+            .registry
+            .clone()
+            .filter(|_| registry_of(&image) == registry_of(&template.image)),
+        image,
+        ..InstanceSpec::default()
+    };
+    let services =
+        template.declared_services().into_iter().map(|(name, one)| (name, spec(one.image)));
+    services.chain([(String::new(), spec(template.image.clone()))]).collect()
 }

@@ -3,40 +3,21 @@
 //! [`plan`] computes the next step as a pure function. A worker for each space carries the step out
 //! on a driver and reports the result to this server's [`record`]. Any server may change the desired
 //! state; only the home acts on it.
+//!
+//! Each directory uses only those before it: `plan`, `context`, `record`, `files`, `images`, `backups`, `setup` and `life`.
+//! [`Service`] runs them all. What any server can tell of a space is in `knot-facts`.
 
-mod affected;
-pub mod backups;
-mod basis;
-mod builds;
-mod context;
-pub mod desired_changes;
-mod editor_copies;
-pub mod engines;
-mod features;
+mod backups;
+pub mod context;
 mod files;
-mod helpers;
 pub mod home_queries;
 mod images;
-pub mod logs;
-mod masks;
-mod measure;
-mod outbound;
+pub mod life;
 pub mod plan;
-pub mod policy;
-pub mod protections;
 pub mod record;
-pub mod restart;
-pub mod schedule;
 mod service;
-pub mod stand_in;
-mod survey;
-mod transfer;
-pub mod trials;
-pub mod usage;
-mod volumes;
-pub mod worker;
-mod workspace;
+mod setup;
 
-pub use engines::Engines;
-pub use service::Service;
-pub use transfer::{CopyRequest, ImageRequest};
+pub use self::{
+    context::engines::Engines, images::ImageRequest, life::transfer::CopyRequest, service::Service,
+};

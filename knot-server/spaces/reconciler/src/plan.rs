@@ -1,9 +1,14 @@
 //! Plans what the home of a space does next, as a pure function of the desired and observed state.
 //!
 //! Each call returns one step. The worker carries it out, records the result, and calls again.
+//! [`policy`], [`restart`], [`schedule`] and [`stand_in`] have the further pure decisions.
 
 mod files;
 mod interruption;
+pub mod policy;
+pub mod restart;
+pub mod schedule;
+pub mod stand_in;
 
 use std::time::Duration;
 

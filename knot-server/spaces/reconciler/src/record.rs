@@ -13,8 +13,8 @@
 //!   or `record::renew_warnings` if each start checks again.
 //! - A problem of the set-up: Add a `SetupProblemKind`, and call `Journal::problem`. The problem
 //!   delays resets of systems unless `may_change_images` excludes it.
-//! - A reaction of the home: Collect its input in `worker/observe.rs`. Let `worker/decide.rs`
-//!   return an `Action`, or a `Chore` if the plan must not wait.
+//! - A reaction of the home: Collect its input in `life/worker/observe.rs`. Let
+//!   `life/worker/decide.rs` return an `Action`, or a `Chore` if the plan must not wait.
 //!
 //! Add new events and warnings to `record/tests/property.rs`. `notices/compat.rs` of `knot-facts` derives
 //! the text that older servers read.

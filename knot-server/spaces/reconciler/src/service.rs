@@ -29,23 +29,22 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{
-    affected, backups,
-    builds::Builds,
-    context::Context,
-    editor_copies,
-    engines::{EngineSnapshot, Engines},
-    helpers::Helpers,
-    home_queries::HomeQueryServer,
-    logs::Logs,
-    measure::measure,
-    record::Event,
-    survey,
-    transfer::images,
-    usage::Usages,
-    volumes,
-    worker::{Worker, has_files},
-    workspace,
+use super::{backups, context::Context, home_queries::HomeQueryServer, record::Event};
+use crate::{
+    context::{
+        builds::Builds,
+        engines::{EngineSnapshot, Engines},
+        helpers::Helpers,
+        logs::Logs,
+        usage::Usages,
+    },
+    files::{measure::measure, volumes},
+    images,
+    life::{
+        affected, survey,
+        worker::{Worker, has_files},
+    },
+    setup::{self, editor_copies},
 };
 
 /// Maximum number of spaces that are provisioned at the same time.
@@ -105,9 +104,9 @@ impl Service {
         tasks.spawn(context.journals.clone().maintain(context.stop.clone()));
         tasks.spawn(survey::run(Arc::clone(&context)));
         tasks.spawn(volumes::reconcile(Arc::clone(&context), data.to_owned()));
-        tasks.spawn(workspace::find_old_services(Arc::clone(&context)));
+        tasks.spawn(setup::find_old_services(Arc::clone(&context)));
         tasks.spawn(measure(Arc::clone(&context)));
-        tasks.spawn(crate::images::sweep(Arc::clone(&context)));
+        tasks.spawn(crate::context::own_images::sweep(Arc::clone(&context)));
         tasks.spawn(images::publish_needs(Arc::clone(&context)));
         tasks.spawn(images::keep_images(Arc::clone(&context)));
         tasks.spawn(editor_copies::spread(Arc::clone(&context)));

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::record;
-use crate::{context::Context, masks};
+use crate::context::{Context, masks};
 
 /// How long a command may run.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60 * 60);

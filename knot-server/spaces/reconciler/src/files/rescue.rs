@@ -32,11 +32,11 @@ use uuid::Uuid;
 use super::{
     BUFFER, last_run,
     storage::{Location, Storage},
-};
-use crate::{
-    context::Context,
-    helpers::{Helper, Reservation},
     volumes::{HOME_VOLUME, OTHER_VOLUMES, PREVIOUS_PATH},
+};
+use crate::context::{
+    Context,
+    helpers::{Helper, Reservation},
 };
 
 /// How long to wait until another session has ended.

@@ -24,11 +24,13 @@ use knot_facts::{
 use knot_rights::principal::Principal;
 use uuid::Uuid;
 
-use super::last_run;
+use super::{last_run, volumes};
 use crate::{
-    context::Context,
-    helpers::{Helper, Reservation},
-    record, volumes,
+    context::{
+        Context,
+        helpers::{Helper, Reservation},
+    },
+    record,
 };
 
 /// A space with the engine that has its files on this server.

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::restart;
+use crate::plan::restart;
 
 /// Every space must settle within this time. It covers the longest wait for dependencies, a start
 /// of up to 15 minutes, the startup script and the stop of the old generation, each after an engine

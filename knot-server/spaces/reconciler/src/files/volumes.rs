@@ -1,0 +1,507 @@
+//! Volumes on this server's engines. They are created for starting spaces and for users, archived
+//! when a space continues elsewhere without them, and removed when they are no longer needed.
+//!
+//! The server whose engine holds a volume removes it: the last home of a deleted space, or the
+//! server that a user chose. Archived volumes stay until a user discards them, or their document ends.
+
+mod archives;
+mod copies;
+pub(crate) mod missing;
+mod mount;
+pub(crate) mod old_archives;
+mod orphans;
+mod remains;
+mod trees;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::successors,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+
+use knot_core::with_causes;
+use knot_core::{
+    id::{Author, Id, ServerId},
+    model::{ObservedState, Space, SpaceStatus, SystemVolume, Volume, VolumeStatus},
+    replica::{Doc, EditError, Replica},
+    schema::Entity as _,
+};
+use knot_engine::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec};
+use knot_facts::{indexes::volumes_of, servers::is_removed, volumes::engine_id};
+use uuid::Uuid;
+
+pub(crate) use self::{
+    mount::{mark_dropped, mount},
+    trees::{
+        attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
+        note_image_path, replace, spec_of,
+    },
+};
+use crate::context::Context;
+
+/// The name of the volume with the home directory of a development container's user.
+pub(crate) const HOME_VOLUME: &str = "user-home";
+/// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
+pub(crate) const OTHER_VOLUMES: &str = "/.volumes";
+/// The mount point of the space's newest previous changes.
+pub(crate) const PREVIOUS_PATH: &str = "/.previous";
+
+/// How often to compare engines with documents, in addition to each change of a volume's document.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long to collect changes of volumes, so that they are handled together.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+/// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
+const MAX_UNDELETES: usize = 64;
+
+fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
+    let kind = Some(volume.volume_kind.clone()).filter(|kind| !kind.is_empty());
+    VolumeSpec { id, name: volume.name.clone(), size: volume.size, kind }
+}
+
+/// Records that a volume is on the engine. If it replaces another one, that one is recorded as
+/// archived.
+async fn record_volume(
+    context: &Context,
+    id: Id<Volume>,
+    spec: &VolumeSpec,
+) -> Result<(), EditError> {
+    let (engine, size) = (spec.id.to_string(), spec.size);
+    let there = move |status: &mut VolumeStatus| {
+        let before = status.engine_id.replace(engine.clone());
+        status.archived.extend(before.filter(|before| *before != engine));
+        status.archived.remove(&engine);
+        status.pruned.remove(&engine);
+        status.size = status.size.or(size);
+        status.cause = None;
+        status.lost = false;
+    };
+    change(context, id, there).await
+}
+
+/// Archives the volumes that a space left on this server's engines before its last volume reset.
+pub(crate) async fn archive(context: &Context, space: &Doc<Space>) -> Result<(), EditError> {
+    for volume in volumes_of(&context.replica, space.id()) {
+        if !volume.is_declared(volume.id()) {
+            continue;
+        }
+        archive_unless(context, volume.id(), engine_id(volume.id(), &volume, Some(space))).await?;
+    }
+    Ok(())
+}
+
+/// Archives the volume on this server's engine, unless it has the `current` id there.
+async fn archive_unless(context: &Context, id: Id<Volume>, current: Uuid) -> Result<(), EditError> {
+    let archive_previous = |status: &mut VolumeStatus| {
+        if let Some(before) = status.engine_id.take_if(|before| *before != current.to_string()) {
+            tracing::info!(volume = %id, name = before, "volume archived");
+            status.archived.insert(before);
+        }
+    };
+    change(context, id, archive_previous).await
+}
+
+/// Creates, resizes and removes volumes as their documents say, until the server stops.
+pub(crate) async fn reconcile(context: Arc<Context>, data: PathBuf) {
+    let mut changes = context.replica.watch(&[Volume::KIND]);
+    let mut sweeper = remains::Sweeper::new(&data);
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = context.stop.cancelled() => return,
+            _ = ticks.tick() => {}
+            _ = changes.next() => {}
+        }
+        let refresh = async {
+            tokio::time::sleep(DEBOUNCE).await;
+            while changes.try_next().is_some() {}
+            if !context.freshness.now().may_act() {
+                return Ok(());
+            }
+            pass_to_undeleted(&context).await?;
+            let volumes = EngineVolumes::refresh(&context).await;
+            apply_documents(&context, &volumes).await?;
+            let orphans = orphans::report(&context, &volumes);
+            remove_deleted(&context).await?;
+            // While this server was down, a space may have been undeleted.
+            if context.freshness.is_certain(&context.replica) {
+                clean_up_deleted_spaces(&context).await?;
+                sweeper.sweep(&context, &volumes, &orphans).await?;
+            }
+            let lost = missing::lost(&context);
+            context.lost.send_if_modified(|known| std::mem::replace(known, lost) != *known);
+            Ok::<_, EditError>(())
+        };
+        if let Some(Err(error)) = context.stop.run_until_cancelled(refresh).await {
+            tracing::error!(%error, "recording changes to volumes failed");
+        }
+    }
+}
+
+/// The volumes on this server's engines.
+struct EngineVolumes {
+    /// The engine ids that this server's records named before the engines were queried.
+    known: BTreeSet<String>,
+    /// The volumes on each engine that can list them.
+    listed: BTreeMap<Platform, BTreeMap<Uuid, FoundVolume>>,
+}
+
+impl EngineVolumes {
+    async fn refresh(context: &Context) -> Self {
+        let volumes = context.replica.list::<Volume>();
+        let known = volumes.iter().filter_map(|volume| status(context, volume.id()).engine_id);
+        let known = known.collect();
+        let mut listed = BTreeMap::new();
+        for (platform, driver) in context.engines.drivers() {
+            match driver.list_volumes().await {
+                Ok(Some(found)) => {
+                    listed.insert(*platform, found.into_iter().map(|one| (one.id, one)).collect());
+                }
+                Ok(None) => {}
+                Err(error) => tracing::debug!(%platform, %error, "listing volumes failed"),
+            }
+        }
+        Self { known, listed }
+    }
+
+    /// Returns the platform whose engine lists a volume.
+    fn find(&self, volume: Uuid) -> Option<Platform> {
+        self.listed.iter().find(|(_, all)| all.contains_key(&volume)).map(|(on, _)| *on)
+    }
+
+    /// Returns whether an engine lists a volume, or `None` if the engine cannot list volumes.
+    fn lists(&self, on: Platform, volume: Uuid) -> Option<bool> {
+        Some(self.listed.get(&on)?.contains_key(&volume))
+    }
+}
+
+/// Brings this server's volumes to the state that their documents describe.
+async fn apply_documents(
+    context: &Context,
+    engine_volumes: &EngineVolumes,
+) -> Result<(), EditError> {
+    for volume in context.replica.list::<Volume>() {
+        let id = volume.id();
+        let Ok(platform) = volume.platform.parse::<Platform>() else { continue };
+        let Some(driver) = context.engines.driver(platform) else { continue };
+        let space =
+            context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
+        let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
+        discard(context, &volume, spec.id, &**driver).await?;
+        if !context.freshness.of(volume.space).may_act() {
+            continue;
+        }
+        archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
+        if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
+            remove_dropped(context, id, spec.id, &**driver).await?;
+            continue;
+        }
+        if volume.server.uuid() != context.me.0 {
+            if volume.is_declared(id) {
+                copies::follow_home(context, &volume, spec.id).await?;
+            } else {
+                // The volume may have followed its space to another engine, as a copy.
+                archive_unless(context, id, spec.id).await?;
+            }
+            continue;
+        }
+        let (known, engine) = (status(context, id), spec.id.to_string());
+        let there = known.engine_id.as_ref() == Some(&engine);
+        let listed = engine_volumes.lists(platform, spec.id);
+        if there && listed == Some(false) && engine_volumes.known.contains(&engine) {
+            missing::mark_lost(context, id, spec.id).await?;
+        } else if !there && !volume.is_declared(id) {
+            if driver.defers_volume(&spec) && listed != Some(true) {
+                // The first start of its space creates the volume.
+                continue;
+            }
+            match driver.ensure_volume(&spec).await {
+                Ok(()) => record_volume(context, id, &spec).await?,
+                Err(error) => fail(context, id, &error).await?,
+            }
+        } else if !there && known.archived.contains(&engine) {
+            // An archived volume was reattached. The space uses it from its next start on.
+            let seen = context.engines.instances_of(volume.space.uuid(), Some(platform));
+            if listed != Some(false) && seen.is_some_and(|seen| seen.is_empty()) {
+                record_volume(context, id, &spec).await?;
+            }
+        } else if there && spec.size.is_some() && known.size != spec.size {
+            let resized = driver.resize_volume(&spec).await;
+            if let Err(error) = &resized {
+                fail(context, id, error).await?;
+            }
+            let record_result = |status: &mut VolumeStatus| {
+                status.lost = false;
+                if resized.is_ok() {
+                    status.size = spec.size;
+                    status.cause = None;
+                }
+            };
+            change(context, id, record_result).await?;
+        } else if there && known.lost && listed != Some(false) {
+            let mark_found = |status: &mut VolumeStatus| {
+                status.cause = None;
+                status.lost = false;
+            };
+            change(context, id, mark_found).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the archived volumes that a user has discarded, but never the current one.
+async fn discard(
+    context: &Context,
+    volume: &Doc<Volume>,
+    now: Uuid,
+    driver: &dyn Driver,
+) -> Result<(), EditError> {
+    let archived = status(context, volume.id()).archived;
+    for name in archived.intersection(&volume.discard) {
+        let Some(engine) = Uuid::parse_str(name).ok().filter(|engine| *engine != now) else {
+            continue;
+        };
+        match driver.remove_volume(engine).await {
+            Ok(()) => {
+                tracing::info!(volume = %volume.id(), name, "archived volume removed");
+                let forget = |status: &mut VolumeStatus| {
+                    status.archived.remove(name);
+                    status.cause = None;
+                };
+                change(context, volume.id(), forget).await?;
+            }
+            Err(error) => fail(context, volume.id(), &error).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Removes a volume that its template has dropped, and its owner has deleted. The document stays, because the
+/// template may declare the name again.
+async fn remove_dropped(
+    context: &Context,
+    id: Id<Volume>,
+    engine: Uuid,
+    driver: &dyn Driver,
+) -> Result<(), EditError> {
+    if status(context, id).engine_id != Some(engine.to_string()) {
+        return Ok(());
+    }
+    match driver.remove_volume(engine).await {
+        Ok(()) => change(context, id, clear_status).await,
+        Err(VolumeError::InUse { .. }) => {
+            let cause = "it is in use, and will be deleted when its space stops";
+            change(context, id, |status| status.cause = Some(cause.to_owned())).await
+        }
+        Err(error) => fail(context, id, &error).await,
+    }
+}
+
+/// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents
+/// are deleted, without removing anything from the engine.
+async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
+    let replica = &context.replica;
+    for new in replica.list::<Volume>() {
+        let Some(reattach) = new.reattach else { continue };
+        // While this server was away, the space may have been deleted and undeleted several times.
+        let earlier = earlier_ids(replica, &new);
+        let engine = Some(reattach.engine.to_string());
+        let Some(old) = earlier.iter().find(|old| status(context, **old).engine_id == engine)
+        else {
+            continue;
+        };
+        let held = status(context, *old);
+        let take_over = |status: &mut VolumeStatus| {
+            let own = std::mem::replace(status, held);
+            status.archived.extend(own.archived);
+            status.pruned.extend(own.pruned);
+        };
+        change(context, new.id(), take_over).await?;
+        let between = earlier.iter().take_while(|id| *id != old);
+        for id in between.filter(|id| replica.get(**id).is_some()).chain([old]) {
+            replica.delete(*id, Author::Server(context.me)).await?;
+        }
+        change(context, *old, |status| *status = VolumeStatus::default()).await?;
+    }
+    archives::inherit(context).await
+}
+
+/// Removes the volumes whose documents a user has deleted.
+async fn remove_deleted(context: &Context) -> Result<(), EditError> {
+    let mut deleted = context.replica.all_deleted::<Volume>();
+    deleted.sort_by_key(|volume| turn(&volume.name));
+    for volume in deleted {
+        let known = status(context, volume.id());
+        let Some(engine) = known.engine_id.as_ref().and_then(|id| Uuid::parse_str(id).ok()) else {
+            continue;
+        };
+        let driver =
+            volume.platform.parse().ok().and_then(|platform| context.engines.driver(platform));
+        let is_due = match copies::outlived_document(context, &volume, engine) {
+            true => has_retention_ended(context, volume.space),
+            false => volume.server.uuid() == context.me.0,
+        };
+        let Some(driver) = driver.filter(|_| is_due) else { continue };
+        match driver.remove_volume(engine).await {
+            Ok(()) => {
+                tracing::info!(volume = %volume.id(), "deleted volume removed");
+                change(context, volume.id(), clear_status).await?;
+            }
+            Err(error) => fail(context, volume.id(), &error).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Handles the volumes of spaces that were deleted longer ago than the retention. Volumes that a
+/// user created or wants to keep are detached from the space; the others are removed.
+async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
+    let mut volumes = context.replica.list::<Volume>();
+    volumes.retain(|volume| context.replica.tombstone(volume.space).is_some());
+    volumes.sort_by_key(|volume| turn(&volume.name));
+    for volume in volumes {
+        // An earlier state may name an earlier home, or earlier volumes.
+        let Ok(space) = context.replica.last_state(volume.space) else { continue };
+        let last = space.as_ref().map(|space| space.placement.server);
+        // If nothing is left of the space, the server that the volume names is responsible.
+        let last = last.unwrap_or(ServerId(volume.server.uuid()));
+        let stands_in = is_removed(&context.replica, last)
+            && names(status(context, volume.id())).next().is_some();
+        if last != context.me && !stands_in {
+            continue;
+        }
+        if !has_retention_ended(context, volume.space) {
+            continue;
+        }
+        let (id, engine) = (volume.id(), engine_id(volume.id(), &volume, space.as_deref()));
+        let is_here = volume.is_declared(id) && copies::is_here(context, id, engine);
+        let (me, mine) = (context.me, is_here || volume.server.uuid() == context.me.0);
+        if volume.keep || !volume.is_declared(id) {
+            context
+                .replica
+                .edit(id, Author::Server(me), move |edit| {
+                    if is_here {
+                        edit.set(Volume::server, Id::from_uuid(me.0));
+                    }
+                    edit.set(Volume::engine, Some(engine));
+                    edit.set(Volume::space, Id::default());
+                    Ok(())
+                })
+                .await?;
+            continue;
+        }
+        if is_reattached(context, &volume, engine) {
+            continue;
+        }
+        let platform = volume.platform.parse().ok();
+        let removed = match platform.and_then(|platform| context.engines.driver(platform)) {
+            Some(driver) if mine || context.engines.responds(platform) => {
+                driver.remove_volume(engine).await
+            }
+            None if mine => continue,
+            // The space has never used it here. Its server removes it once the document is gone.
+            _ => Ok(()),
+        };
+        match removed {
+            Ok(()) => {
+                archive_unless(context, id, engine).await?;
+                change(context, id, clear_status).await?;
+                context.replica.delete(id, Author::Server(context.me)).await?;
+                tracing::info!(volume = %id, "volume of a deleted space removed");
+            }
+            Err(error) => fail(context, id, &error).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether an undeleted space has taken over the files of a volume.
+fn is_reattached(context: &Context, volume: &Volume, engine: Uuid) -> bool {
+    let later = later_ids(&context.replica, volume.space);
+    let mut heirs =
+        later.filter_map(|space| context.replica.get(Volume::id_of(space, &volume.name)));
+    heirs.any(|heir| heir.reattach.is_some_and(|one| one.engine == engine))
+}
+
+/// Returns the ids that a deleted space has got by being undeleted, the latest last.
+fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Space>> {
+    let after = move |id: &Id<Space>| {
+        let next = Doc::<Space>::successor_id(*id);
+        (replica.get(next).is_some() || replica.tombstone(next).is_some()).then_some(next)
+    };
+    successors(after(&space), after)
+}
+
+/// Returns whether this server has kept the volumes of a deleted space for long enough.
+fn has_retention_ended(context: &Context, space: Id<Space>) -> bool {
+    let since = match context.replica.record::<SpaceStatus>(space, context.me) {
+        // The volumes may still wait for their last backup.
+        Some(SpaceStatus { state: ObservedState::Deleting, .. }) => return false,
+        Some(SpaceStatus { state: ObservedState::Gone, since, .. }) => since,
+        _ => context.replica.deletion_learned(space).unwrap_or_default(),
+    };
+    context.replica.has_passed(since, context.options.volume_retention)
+}
+
+/// Returns the turn of a volume with this name in a removal. Systems go first, and that of the space last of them:
+/// a stopped container holds on to what it uses.
+fn turn(name: &str) -> u8 {
+    match SystemVolume::parse(name) {
+        Some(SystemVolume::Current(service)) => u8::from(service.is_empty()),
+        _ => 2,
+    }
+}
+
+/// Returns the ids that a volume had before its space was deleted and undeleted, the latest first.
+fn earlier_ids(replica: &Replica, volume: &Volume) -> Vec<Id<Volume>> {
+    let before = |id: &Id<Space>| replica.get(*id).or_else(|| replica.deleted(*id))?.predecessor();
+    let earlier = successors(before(&volume.space), before).take(MAX_UNDELETES);
+    earlier.map(|space| Volume::id_of(space, &volume.name)).collect()
+}
+
+/// Returns all engine ids in a record.
+fn names(status: VolumeStatus) -> impl Iterator<Item = Uuid> {
+    let all = status.engine_id.into_iter().chain(status.archived).chain(status.pruned);
+    all.filter_map(|name| name.parse().ok())
+}
+
+/// Returns this server's record of a volume.
+pub(crate) fn status(context: &Context, id: Id<Volume>) -> VolumeStatus {
+    context.replica.record(id, context.me).unwrap_or_default()
+}
+
+fn clear_status(status: &mut VolumeStatus) {
+    status.engine_id = None;
+    status.lost = false;
+    status.cause = None;
+}
+
+async fn fail(context: &Context, id: Id<Volume>, error: &VolumeError) -> Result<(), EditError> {
+    let why = with_causes(error);
+    let record_cause = |status: &mut VolumeStatus| {
+        if status.cause.as_ref() != Some(&why) {
+            tracing::warn!(volume = %id, why, "operation on a volume failed");
+        }
+        status.cause = Some(why);
+    };
+    change(context, id, record_cause).await
+}
+
+/// Updates this server's record of a volume. Starts of spaces update it too, so this takes a lock.
+async fn change(
+    context: &Context,
+    id: Id<Volume>,
+    update: impl FnOnce(&mut VolumeStatus),
+) -> Result<(), EditError> {
+    // The lock is held until the write is committed, because only then can it be read back.
+    let _guard = context.volumes.lock().await;
+    let before = status(context, id);
+    let mut now = before.clone();
+    update(&mut now);
+    if now == before {
+        return Ok(());
+    }
+    context.replica.publish_record(id, &now).await
+}

@@ -1,0 +1,93 @@
+//! Restores single volumes that have disappeared from the engine, before their space starts.
+
+use knot_backups::volumes::{catalogue, gaps};
+use knot_core::{
+    id::{Id, ServerId},
+    model::{BackupReason, Placement, Snapshot, Space, Tree},
+    replica::Doc,
+};
+use knot_engine::Driver;
+use knot_facts::failure::Failure;
+use uuid::Uuid;
+
+use super::{
+    discard,
+    progress::Transfer,
+    restore::{open_filled, write_patiently},
+};
+use crate::{
+    context::Context,
+    files::{
+        Storage,
+        volumes::{self, missing::Missing},
+    },
+    record::{self, notices},
+};
+
+/// Restores each missing volume that a backup has, and tells the users. The start fails later if it needs
+/// another one.
+pub(crate) async fn restore_missing(
+    context: &Context,
+    space: &Doc<Space>,
+    driver: &dyn Driver,
+) -> Result<(), Failure> {
+    let status = record::read(context, space.id());
+    for missing in volumes::missing::find(context, space, driver).await? {
+        let Missing { tree, name, id, other_platform } = missing;
+        // At once, because a restart relies on the mark to refuse before it stops the space.
+        if let Some(engine) = id.filter(|_| other_platform.is_none()) {
+            volumes::missing::mark_lost(context, tree.volume(space.id()), engine).await?;
+        }
+        if status.files.empty_for == Some(status.generation) {
+            record::warn(context, space.id(), notices::volume_emptied(&tree, &name)).await?;
+            continue;
+        }
+        // The other platform has newer files than any backup may have.
+        let backup = newest_with(context, space.id(), &tree).filter(|_| other_platform.is_none());
+        let Some(snapshot) = backup else { continue };
+        Box::pin(restore(context, space, &tree, &snapshot)).await.map_err(|Failure(why)| {
+            Failure(format!(
+                "{name} has disappeared from the engine, and restoring it failed: {why}; start the space \
+                 again, or without these files: `knot space start {} --with-empty-volumes`",
+                space.name
+            ))
+        })?;
+        let notice = notices::volume_restored(&tree, &name, snapshot.time);
+        record::warn(context, space.id(), notice).await?;
+    }
+    Ok(())
+}
+
+/// Returns the newest backup that has a tree. One that could not read it to its end comes last.
+fn newest_with(context: &Context, space: Id<Space>, tree: &Tree) -> Option<Snapshot> {
+    let (replica, root) = (&context.replica, tree.to_string());
+    let mut all = catalogue::of_space(replica, space);
+    all.retain(|one| one.reason != BackupReason::Archived);
+    all.sort_by_key(|one| gaps::of(one).missing.contains(root.as_bytes()));
+    let mut all = catalogue::latest_at(replica, space, root.as_bytes()).into_iter().chain(all);
+    all.find(|one| one.roots.contains_key(&root))
+}
+
+/// Fills a volume under a new id, so that no start ever finds half of its files.
+async fn restore(
+    context: &Context,
+    space: &Doc<Space>,
+    tree: &Tree,
+    snapshot: &Snapshot,
+) -> Result<(), Failure> {
+    let _permit = context.restores.acquire().await?;
+    let id = space.id();
+    // No move has this placement. The plan discards its volume if the restore is interrupted.
+    let placement = Placement { term: 0, server: ServerId(Uuid::new_v4()) };
+    let reader = open_filled(context, id, snapshot).await?;
+    write_patiently(&Transfer::new(context, id, placement), &reader, std::slice::from_ref(tree))
+        .await?;
+    context.helpers.interrupt(id).await;
+    let Storage { template, driver, .. } = Storage::of(context, id).await?;
+    let volume = volumes::incoming(context, id, &template, tree, placement);
+    match tree {
+        Tree::Home => driver.install_home(id.uuid(), volume.id, space.placement.term).await?,
+        _ => volumes::replace(context, space, tree.volume(id), &volume).await?,
+    }
+    Ok(discard(context, id, placement).await?)
+}

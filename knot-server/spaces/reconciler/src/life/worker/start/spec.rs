@@ -1,0 +1,125 @@
+//! Describes the instance that a template asks for.
+
+use std::collections::BTreeMap;
+
+use knot_core::{
+    agent::{Launch, ServerAddress},
+    generation::Generation,
+    model::{Space, Template},
+    net::{KeyPair, server_addresses},
+    replica::Doc,
+};
+use knot_engine::{BindMount, InstanceSpec, MilliCpus, Platform};
+use knot_facts::{port_variables, resolved_template::ResolvedTemplate};
+use knot_rights::principal::Principal;
+
+use crate::life::{
+    desired_changes,
+    worker::{Worker, gate, platform},
+};
+
+impl Worker {
+    /// Returns the instance that a filled-in template describes, without volumes.
+    pub(super) async fn spec(
+        &self,
+        space: &Doc<Space>,
+        template: &ResolvedTemplate,
+        generation: Generation,
+        key: &KeyPair,
+    ) -> InstanceSpec {
+        let launch = Launch {
+            space: self.space.uuid(),
+            name: space.name.clone(),
+            generation,
+            key: key.to_base64(),
+            servers: self.servers().await,
+            host: None,
+            helper: false,
+            startup_script: template.startup_script.clone(),
+            shutdown_script: template.shutdown_script.clone(),
+            health_command: template.health_command.clone(),
+            startup_timeout: template.startup_timeout,
+            stop_grace: Some(self.context.options.stop_grace.as_secs()),
+            builder: false,
+            workspace: None,
+            keeps_system: false,
+            // A repository must ask for it.
+            runs_engine: template.allow_docker && !template.devcontainer,
+            has_host_network: template.network == "host",
+            has_gate: template.limits_outgoing()
+                && platform(&template.platform).is_some_and(Platform::runs_containers),
+        };
+        InstanceSpec {
+            launch,
+            config_hash: template.config_hash(),
+            image: template.image.clone(),
+            pull: template.pull,
+            entrypoint: template.entrypoint,
+            command: template.command.clone(),
+            environment: self.environment(space, template),
+            network: Some(template.network.clone()).filter(|network| !network.is_empty()),
+            allow_sudo: template.allow_sudo,
+            memory: template.memory,
+            shm_size: template.shm_size,
+            cpus: template.millicpus.map(|cpus| MilliCpus(u32::try_from(cpus).unwrap_or(u32::MAX))),
+            max_processes: template.max_processes,
+            mounts: Vec::new(),
+            bind_mounts: template
+                .mounts
+                .iter()
+                .map(|(path, source)| bind_mount(path, source))
+                .collect(),
+            published: template
+                .ports
+                .values()
+                .filter(|port| port.published.is_some())
+                .copied()
+                .collect(),
+            capabilities: template.capabilities.iter().cloned().collect(),
+            devices: template.devices.iter().cloned().collect(),
+            registry: template.registry.clone(),
+            job: Some(template.job.clone()).filter(|job| !job.is_empty()),
+            desired_change: desired_changes::newest(&self.context.replica, self.space).await,
+            user: Some(Principal::of(space).key()),
+            home: None,
+            hosts: BTreeMap::new(),
+            runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
+            privileged: template.privileged,
+            shares_editor: true,
+            outgoing: gate::rules(&self.context.replica, template, &self.context.engines.outbound)
+                .await,
+            ..InstanceSpec::default()
+        }
+    }
+
+    /// Returns the template's environment, with the addresses of the space's ports.
+    fn environment(&self, space: &Space, template: &Template) -> BTreeMap<String, String> {
+        let mut environment = template.environment.clone();
+        let owner = self.context.replica.get(space.owner());
+        if let (Some(urls), Some(owner)) = (&self.context.engines.port_urls, owner) {
+            let (name, owner) = (&space.name, &owner.name);
+            environment
+                .extend(port_variables::variables(&**urls, self.space, name, owner, template));
+        }
+        if space.confined_to.is_some() {
+            // The editor's extension reads it. No right depends on it.
+            environment.insert("KNOT_CONFINED".to_owned(), "1".to_owned());
+        }
+        environment
+    }
+
+    /// Returns the addresses that the agent may connect to, this server first.
+    async fn servers(&self) -> Vec<ServerAddress> {
+        let mut servers = server_addresses(&self.context.replica).await;
+        servers.sort_by_key(|server| server.id != self.context.me.0);
+        servers
+    }
+}
+
+fn bind_mount(path: &str, source: &str) -> BindMount {
+    let (source, read_only) = match source.strip_suffix(":ro") {
+        Some(source) => (source, true),
+        None => (source, false),
+    };
+    BindMount { source: source.to_owned(), path: path.to_owned(), read_only }
+}

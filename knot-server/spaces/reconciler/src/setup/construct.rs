@@ -1,0 +1,303 @@
+//! The steps from a repository to the image in which its creation commands run.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use knot_core::{
+    agent::workspace::digest,
+    model::{EngineAccess, PullPolicy, Repository, SetupProblemKind, Template},
+};
+use knot_devcontainer::{Config, Files, ImageConfig, Project, Reading, Recipe};
+use knot_engine::{ImageDetails, Images, InstanceSpec, Progress};
+use knot_facts::{failure::Failure, host_policy, secrets};
+use knot_input::{
+    address::HostPort,
+    outgoing::{Entry, destination},
+};
+use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
+
+use super::{
+    Origin, Setup, Watched, builder::Builder, notices::Notices, old_services, saved::Saved,
+};
+use crate::{context::own_images, files::volumes};
+
+/// Maximum number of files that one configuration may need.
+const MAX_FILES: usize = 64;
+
+/// The images so far, by service. A build runs once, however many services need it.
+pub(super) type Provided = BTreeMap<String, Result<ImageDetails, String>>;
+
+/// The state of one construction.
+pub(super) struct Construction<'a> {
+    pub(super) setup: &'a Setup<'a>,
+    pub(super) images: &'a dyn Images,
+    /// The builder with the checkout.
+    pub(super) builder: &'a Builder,
+    pub(super) repository: &'a Repository,
+    /// The containers that the space has had since release 0.2.0 or earlier.
+    pub(super) old_services: BTreeSet<String>,
+    /// The elements of the host policy that were granted so far.
+    access: Mutex<BTreeSet<String>>,
+}
+
+impl Setup<'_> {
+    /// Clones the repository, and provides the image that it describes. Adds each file that it reads to
+    /// `watched`.
+    pub(super) async fn construct(
+        &self,
+        images: &dyn Images,
+        repository: &Repository,
+        watched: &mut Watched,
+    ) -> Result<Origin, Failure> {
+        let previous = Saved::find_any(images, self.space).await.map(|(saved, _)| saved);
+        let old_services = old_services::of(&self.context.replica, self.space, previous.as_deref());
+        let step = self.journal.begin("clone").await;
+        let builder = match self.start_with_checkout(images, &step.progress).await {
+            Ok(builder) => builder,
+            Err(failure) => return step.with(Err(failure)),
+        };
+        let construction = Construction {
+            setup: self,
+            images,
+            builder: &builder,
+            repository,
+            old_services,
+            access: Mutex::default(),
+        };
+        let work = async {
+            let cloned = builder.clone_repository(&step.progress).await;
+            let (head, problem) = step.with(cloned)?;
+            // From the next record on, a pull request gets no more credentials.
+            self.journal.update(|status| status.head = Some(head));
+            if let Some(message) = problem {
+                self.journal.problem(SetupProblemKind::IncompleteCheckout, "", message);
+            }
+            construction.run(watched).await
+        };
+        let origin = self.with_credentials(&builder, work).await?;
+        *self.builder.lock() = Some(builder);
+        Ok(origin)
+    }
+
+    /// Answers the builder's requests for credentials during some work.
+    pub(super) async fn with_credentials<T>(
+        &self,
+        builder: &Builder,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let credentials = async {
+            let (keyring, connection) = (self.context.net.keyring(), &builder.helper.connection);
+            let record = self.context.journals.for_git(self.space.id());
+            secrets::serve_builder(keyring, self.space.id(), connection, &record).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            result = work => result,
+            never = credentials => never,
+        }
+    }
+
+    /// Returns a builder with the template's image. Certificates and proxies may be in its mounts and variables.
+    pub(super) fn template_builder(&self) -> InstanceSpec {
+        let InstanceSpec { image, pull, registry, environment, bind_mounts, .. } =
+            self.plain.clone();
+        let pull = pull.filter(|pull| *pull == PullPolicy::Never).or(Some(PullPolicy::Missing));
+        InstanceSpec { image, pull, registry, environment, bind_mounts, ..self.builder_spec() }
+    }
+
+    /// Starts such a builder with the checkout.
+    pub(super) async fn start_with_checkout(
+        &self,
+        images: &dyn Images,
+        progress: &Progress,
+    ) -> Result<Builder, Failure> {
+        let mut spec = self.template_builder();
+        images.provide(&spec, progress).await?;
+        let path = self.checkout_path();
+        let volumes = [(Repository::VOLUME.to_owned(), path.clone())].into();
+        let template = Template { volumes, ..self.template.template.clone() };
+        volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
+        spec.mounts.truncate(1);
+        spec.launch.workspace = Some(Box::new(self.workspace(path, true)));
+        self.start_builder(spec).await
+    }
+}
+
+impl Construction<'_> {
+    async fn run(&self, watched: &mut Watched) -> Result<Origin, Failure> {
+        let Self { setup, images, .. } = *self;
+        let step = setup.journal.begin("read").await;
+        let parsed = self.parse(watched, &step.progress).await;
+        let Some((path, config)) = step.with(parsed)? else {
+            setup
+                .journal
+                .update(|status| status.without_config = Some(setup.plain.launch.generation));
+            return Ok(Origin::unread(true));
+        };
+        let initialized = setup.initialize(self.builder, &path, &config).await;
+        let (initializes, mut notices) = (initialized == Ok(true), Notices::new(&setup.journal));
+        notices.own.extend(initialized.err());
+        let mut project = self.read(&path, config, watched).await?;
+        notices.add_of_files(project.omissions());
+        let provided = &mut Provided::new();
+        let described = self.image(&project, "", &path, provided, &mut notices.own).await?;
+        let template_image = described.is_none().then(|| setup.template.image.clone());
+        let (name, base) = match described {
+            Some(described) => described,
+            None => (
+                setup.template.image.clone(),
+                images.provide(&setup.plain, &Progress::ignored()).await?,
+            ),
+        };
+        let services = self.service_images(&project, &path, provided, &mut notices.own).await?;
+        project.services.retain(|name, _| services.contains_key(name));
+        let ImageDetails {
+            id, user, environment, entrypoint, command, directory, metadata, ..
+        } = base;
+        let config =
+            ImageConfig { name, user, environment, entrypoint, command, directory, metadata };
+        let (features, image) = self.add_features(&project, &config, id, &mut notices).await?;
+        for (name, image) in &services {
+            images.keep(image, &own_images::of_service(setup.space.id(), name)).await?;
+        }
+        let mut saved = Saved {
+            recipe: Recipe::new(&project, &config, &features),
+            config: path,
+            watched: watched.clone(),
+            generation: setup.plain.launch.generation,
+            volumes_reset_at: setup.space.volumes_reset_at,
+            template_image,
+            home: None,
+            omissions: notices.own.clone(),
+            initializes,
+            old_services: self.old_services.clone(),
+            access: std::mem::take(&mut self.access.lock()),
+        };
+        saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
+        saved.description()?;
+        Box::pin(setup.settle_binds(images, self.builder, &mut saved)).await?;
+        notices.discard();
+        Ok(Origin::Repository { saved: Box::new(saved), image, is_new: true })
+    }
+
+    /// Reads the files that a configuration names.
+    async fn read(
+        &self,
+        path: &str,
+        config: Config,
+        watched: &mut Watched,
+    ) -> Result<Project, Failure> {
+        let (mut files, inputs) = (Files::new(), Arc::new((config, self.setup.place())));
+        loop {
+            let (inputs, reading) = (Arc::clone(&inputs), files);
+            let read = spawn_blocking(move || (inputs.0.read(&inputs.1, &reading), reading));
+            let reading;
+            (reading, files) = read.await?;
+            let needed = match reading? {
+                Reading::Done(project) => return Ok(*project),
+                Reading::Needs(needed) => needed,
+            };
+            let is_new = needed.iter().any(|file| !files.contains_key(file));
+            if !is_new || files.len() + needed.len() > MAX_FILES {
+                return Err(Failure(format!(
+                    "{path} needs more than {MAX_FILES} files: name fewer"
+                )));
+            }
+            for file in needed {
+                files.insert(file.clone(), self.read_file(file, watched).await?);
+            }
+        }
+    }
+
+    /// Returns the configuration with its path; `None` if the repository has none.
+    async fn parse(
+        &self,
+        watched: &mut Watched,
+        progress: &Progress,
+    ) -> Result<Option<(String, Config)>, Failure> {
+        let found = self.builder.configurations().await?;
+        let Some(path) = knot_devcontainer::choose(&found, self.repository.config.as_deref())?
+        else {
+            progress.line(
+                "the repository has no devcontainer.json: the space runs the template's image",
+            );
+            return Ok(None);
+        };
+        let paths = knot_devcontainer::alternatives(&path);
+        for path in paths.clone() {
+            if let Some(content) = self.read_file(path.clone(), watched).await? {
+                progress.line(format!("reading {path}"));
+                let config = spawn_blocking({
+                    let path = path.clone();
+                    move || Config::parse(&path, &content)
+                });
+                return Ok(Some((path, config.await??)));
+            }
+        }
+        Err(Failure(format!(
+            "the checkout has no file {}: create it, or choose another with --config",
+            paths.join(" or ")
+        )))
+    }
+
+    async fn read_file(
+        &self,
+        path: String,
+        watched: &mut Watched,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let content = self.builder.read(&path).await?;
+        watched.insert(path, content.as_deref().map(digest));
+        Ok(content)
+    }
+
+    /// Returns a host that the engine or this server would dial for the repository, although the space may not.
+    fn unlisted(&self, wanted: &[EngineAccess]) -> Option<HostPort> {
+        let allowed = &self.setup.plain.outgoing.as_ref()?.allowed;
+        let entries: Vec<_> = allowed.iter().filter_map(|entry| Entry::parse(entry).ok()).collect();
+        let mut hosts = wanted.iter().filter_map(|access| match access {
+            EngineAccess::Registry(host) => Some(
+                destination(host, 443)
+                    .unwrap_or_else(|| HostPort { host: host.clone(), port: 443 }),
+            ),
+            _ => None,
+        });
+        hosts.find(|host| !entries.iter().any(|entry| entry.covers(host)))
+    }
+
+    /// Returns what an admin must do, if the template or the host policy does not grant all of this. `command`
+    /// applies the change to the space.
+    pub(super) fn denial(
+        &self,
+        wanted: impl IntoIterator<Item = EngineAccess>,
+        command: &str,
+    ) -> Option<String> {
+        let wanted = Vec::from_iter(wanted);
+        if let Some(host) = self.unlisted(&wanted) {
+            return Some(format!(
+                "the space may not connect to {host}: ask an admin to add it to `outgoing` of the template, \
+                 and {command} the space"
+            ));
+        }
+        let policy = host_policy::current(&self.setup.context.replica);
+        let (granted, denied): (Vec<_>, Vec<_>) =
+            wanted.into_iter().partition(|access| policy.grants(access));
+        if denied.is_empty() {
+            self.access.lock().extend(granted.iter().map(ToString::to_string));
+        }
+        // Admins paste the command into their shell.
+        let quoted =
+            |access: EngineAccess| Some(shlex::try_quote(&access.to_string()).ok()?.into_owned());
+        let mut elements: Vec<_> = denied.into_iter().filter_map(quoted).collect();
+        elements.dedup();
+        (!elements.is_empty()).then(|| {
+            format!(
+                "the host policy does not allow it: ask an admin to run `knot host-policy allow {}`, and \
+                 {command} the space",
+                elements.join(" ")
+            )
+        })
+    }
+}

@@ -1,0 +1,145 @@
+//! Gives the builders, builds, services and the instance of a start the server's proxy and further CAs.
+
+use std::collections::BTreeMap;
+
+use knot_core::{
+    agent::outbound::{ADDED, ADVICE, USUAL_BUNDLE, variables},
+    model::Omission,
+};
+use knot_devcontainer::{Build, Preparation};
+use knot_engine::{ImageDetails, Images, InstanceSpec, Platform};
+use knot_facts::failure::Failure;
+use knot_input::outbound::{Outbound, Proxy};
+
+use super::{Setup, services::Wanted};
+use crate::context::outbound::{self, Disclosure, NODE_SWITCH, is_proxy};
+
+type Variables = BTreeMap<String, String>;
+
+/// How many characters a long failure keeps at each end. An engine quotes the whole command, and records are short.
+const KEPT_LEN: usize = 300;
+
+/// Adds the advice for a failed step that may have downloaded something.
+pub(super) fn advise(why: &str) -> Failure {
+    let mut text = Vec::from_iter(why.chars());
+    if text.len() > 2 * KEPT_LEN {
+        let end = text.len() - KEPT_LEN;
+        text.splice(KEPT_LEN..end, ['…']);
+    }
+    let why = String::from_iter(text);
+    Failure(format!("{why}; if a download failed, {ADVICE}"))
+}
+
+impl Setup<'_> {
+    fn outbound(&self) -> &Outbound {
+        &self.context.engines.outbound
+    }
+
+    fn disclosure(&self) -> Disclosure {
+        match (&self.plain.outgoing, &self.space.confined_to) {
+            (Some(_), _) => Disclosure::Nothing,
+            (None, Some(_)) => Disclosure::Address,
+            (None, None) => Disclosure::Login,
+        }
+    }
+
+    /// Returns the further inputs of a cached image. It keeps the CAs, and a script may have stored the password.
+    pub(super) fn outbound_inputs(&self) -> Vec<u8> {
+        let password = self.outbound().proxy.as_ref().and_then(Proxy::password);
+        let has_login = password.is_some() && self.disclosure() == Disclosure::Login;
+        self.outbound().authorities.bytes().chain(has_login.then_some(1)).collect()
+    }
+
+    /// Completes the variables of a container. It reaches the `local` names directly.
+    pub(super) fn add_outbound(&self, own: &mut Variables, local: &[String]) {
+        outbound::add_proxy(
+            own,
+            &self.plain.environment,
+            self.outbound(),
+            self.disclosure(),
+            local,
+        );
+        outbound::add_authorities(own, self.outbound());
+    }
+
+    /// Completes the variables of an instance and its services.
+    pub(super) fn add_outbound_to_all(&self, spec: &mut InstanceSpec, services: &mut [Wanted]) {
+        // That machine is the user's own, and may be anywhere.
+        if self.driver.platform() == Platform::Manual {
+            return;
+        }
+        let proxy = self.outbound().proxy.as_ref();
+        if proxy.is_some() {
+            remove_empty(spec, services);
+        }
+        if proxy.and_then(Proxy::password).is_some() && self.disclosure() == Disclosure::Address {
+            self.journal.omit([Omission {
+                source: "the server".to_owned(),
+                what: "the password of the proxy".to_owned(),
+                why: "the space is confined; use a template with `outgoing`".to_owned(),
+            }]);
+        }
+        let own =
+            spec.hosts.iter().filter(|(_, ip)| ip.is_loopback()).map(|(name, _)| name.clone());
+        let names = own.chain(services.iter().flat_map(Wanted::names));
+        let local = Vec::from_iter(names.chain([spec.slug(63)]));
+        self.add_outbound(&mut spec.environment, &local);
+        for service in services {
+            self.add_outbound(&mut service.spec.container.environment, &local);
+        }
+    }
+
+    /// Returns what a build gets in addition to its own arguments. `bases` are the images that it names.
+    pub(super) async fn preparation(
+        &self,
+        images: &dyn Images,
+        build: &Build,
+        bases: &[ImageDetails],
+    ) -> Result<Preparation, Failure> {
+        let (setting, mut preparation) = (self.outbound(), Preparation::default());
+        if setting.proxy.is_some() {
+            preparation.proxies = self.proxies_of(build, Disclosure::Address);
+            preparation.variables.push((NODE_SWITCH.to_owned(), "1".to_owned()));
+        }
+        if !setting.authorities.is_empty() {
+            let paths = variables(USUAL_BUNDLE, ADDED).map(|(a, b)| (a.to_owned(), b.to_owned()));
+            preparation.variables.extend(paths);
+            preparation.scripts = outbound::scripts(&setting.authorities);
+            for (name, base) in build.images.iter().zip(bases) {
+                if images.has_file(&base.id, "/bin/sh").await? {
+                    preparation.shells.insert(name.clone());
+                }
+            }
+        }
+        Ok(preparation)
+    }
+
+    /// Returns the arguments that only the engine may get. They can have the password.
+    pub(super) fn secret_arguments(&self, build: &Build) -> Variables {
+        match self.outbound().proxy {
+            Some(_) => self.proxies_of(build, self.disclosure()),
+            None => Variables::new(),
+        }
+    }
+
+    fn proxies_of(&self, build: &Build, disclosure: Disclosure) -> Variables {
+        let mut own = build.arguments.clone();
+        own.retain(|_, value| !value.is_empty());
+        outbound::add_proxy(&mut own, &self.plain.environment, self.outbound(), disclosure, &[]);
+        own.retain(|name, _| is_proxy(name));
+        own
+    }
+}
+
+/// Removes a repository's empty proxy variables. Many pass on `${localEnv:HTTP_PROXY}`, which has no value here.
+fn remove_empty(spec: &mut InstanceSpec, services: &mut [Wanted]) {
+    let of_repository = services.iter_mut().filter(|service| service.is_of_repository);
+    let of_services = of_repository.map(|service| &mut service.spec.container.environment);
+    for all in of_services.chain([&mut spec.environment]) {
+        all.retain(|name, value| !is_proxy(name) || !value.is_empty());
+    }
+    if let Some(container) = spec.launch.workspace.as_mut().and_then(|one| one.container.as_mut()) {
+        let remote = &mut container.remote_environment;
+        remote.retain(|name, value| !is_proxy(name) || value.as_deref() != Some(""));
+    }
+}
