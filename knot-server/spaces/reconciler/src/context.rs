@@ -2,9 +2,9 @@
 
 pub(crate) mod builds;
 pub mod engines;
+pub(crate) mod given_secrets;
 pub(crate) mod helpers;
 pub mod logs;
-pub(crate) mod masks;
 pub(crate) mod outbound;
 pub(crate) mod own_images;
 pub mod usage;

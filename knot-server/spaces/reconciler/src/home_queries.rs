@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::{context::Context, files::rescue};
 use crate::{
-    context::{masks, usage::usage_now},
+    context::{given_secrets, usage::usage_now},
     images::ImageRequest,
     life::{
         transfer::{self, CopyRequest},
@@ -138,7 +138,7 @@ impl HomeQueryServer {
         request: &ImageRequest,
         send: &mut SendStream,
     ) -> io::Result<()> {
-        knot_reconciler::images::serve(&self.0, request, send).await
+        crate::images::serve(&self.0, request, send).await
     }
 
     /// Adds a lane to the stream of [`Self::send_files`].
@@ -261,13 +261,13 @@ impl HomeQueryServer {
         let output = driver.logs(&instance, MAX_FETCHED_OUTPUT).await.ok()?;
         let (output, _) = agent::Usage::split_off_disk(output);
         let (output, _) = agent::query::Work::split_off(output);
-        Some(masks::of(&self.0, Id::from_uuid(space), generation).bytes(output))
+        Some(given_secrets::mask(&self.0, Id::from_uuid(space), generation).bytes(output))
     }
 
     /// Reads a stored log. Older releases masked nothing.
     fn stored(&self, space: Uuid, generation: Generation, kind: Kind) -> io::Result<Vec<u8>> {
         let log = self.0.logs.read(space, generation, kind)?;
-        Ok(masks::of(&self.0, Id::from_uuid(space), generation).bytes(log))
+        Ok(given_secrets::mask(&self.0, Id::from_uuid(space), generation).bytes(log))
     }
 
     async fn follow_output(

@@ -11,7 +11,7 @@
 //!   `record/apply.rs`. A start resets the field unless `begin` keeps it.
 //! - A notice: Add a `NoticeTopic`, and its sentence to `record/notices.rs`. Call `record::warn`,
 //!   or `record::renew_warnings` if each start checks again.
-//! - A problem of the set-up: Add a `SetupProblemKind`, and call `Journal::problem`. The problem
+//! - A problem of the set-up: Add a `SetupProblemKind`, and call `Reporter::problem`. The problem
 //!   delays resets of systems unless `may_change_images` excludes it.
 //! - A reaction of the home: Collect its input in `life/worker/observe.rs`. Let
 //!   `life/worker/decide.rs` return an `Action`, or a `Chore` if the plan must not wait.

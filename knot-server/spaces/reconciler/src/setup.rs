@@ -21,11 +21,11 @@ mod image_volumes;
 mod inherited;
 mod initialize;
 mod install;
-mod journal;
 mod layout;
 mod limits;
 mod notices;
 mod old_services;
+mod reporter;
 mod saved;
 mod saving;
 mod service_reports;
@@ -59,7 +59,7 @@ use knot_templates::powers::{self, Power};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use self::{builder::Builder, journal::Journal, saved::Saved};
+use self::{builder::Builder, reporter::Reporter, saved::Saved};
 pub(crate) use self::{
     layout::Layout,
     old_services::find_old_services,
@@ -82,7 +82,7 @@ pub(crate) struct Setup<'a> {
     /// The instance that the template alone describes, without volumes.
     plain: InstanceSpec,
     grants: Grants,
-    journal: Journal<'a>,
+    reporter: Reporter<'a>,
     /// The builder that has done its work. Removing it would delay the start of the space's container.
     builder: Mutex<Option<Builder>>,
 }
@@ -133,8 +133,17 @@ impl<'a> Setup<'a> {
         let is_recorded = space.repository.is_some()
             || !template.services.is_empty()
             || grants.dotfiles.is_some();
-        let journal = Journal::new(context, space.id(), plain.launch.generation, is_recorded);
-        Self { context, space, template, driver, plain, grants, journal, builder: Mutex::default() }
+        let reporter = Reporter::new(context, space.id(), plain.launch.generation, is_recorded);
+        Self {
+            context,
+            space,
+            template,
+            driver,
+            plain,
+            grants,
+            reporter,
+            builder: Mutex::default(),
+        }
     }
 
     /// Finds the image of this start, or builds it. `crash` is the result of [`crash_of`].
@@ -150,7 +159,7 @@ impl<'a> Setup<'a> {
         }
         let Some(images) = self.images() else {
             if self.template.devcontainer {
-                self.journal.omit([Omission {
+                self.reporter.omit([Omission {
                     source: "the repository".to_owned(),
                     what: "its devcontainer.json, if it has one".to_owned(),
                     why: format!(
@@ -174,7 +183,7 @@ impl<'a> Setup<'a> {
             previous => previous,
         };
         if self
-            .journal
+            .reporter
             .read(|status| status.without_config)
             .is_some_and(|at| at > self.space.rebuild)
         {
@@ -219,7 +228,7 @@ impl<'a> Setup<'a> {
         let instead =
             if previous.is_some() { "its previous image" } else { "the template's image" };
         // Each start repeats a failed clone, and the agent's message says so.
-        let is_cloned = self.journal.read(|status| status.head.is_some());
+        let is_cloned = self.reporter.read(|status| status.head.is_some());
         let (name, retry) =
             (&self.space.name, if is_cloned { self.retry_command() } else { "restart" });
         self.lacks_image(format!(
@@ -249,7 +258,7 @@ impl<'a> Setup<'a> {
     }
 
     fn lacks_image(&self, message: String) {
-        self.journal.problem(SetupProblemKind::NoImage, "", message);
+        self.reporter.problem(SetupProblemKind::NoImage, "", message);
     }
 
     async fn wait_for_turn(&self) -> Turn {
@@ -257,7 +266,7 @@ impl<'a> Setup<'a> {
         if let Some(turn) = (&mut turn).now_or_never() {
             return turn;
         }
-        let step = self.journal.begin("waiting for other builds").await;
+        let step = self.reporter.begin("waiting for other builds").await;
         let turn = turn.await;
         step.end(true);
         turn

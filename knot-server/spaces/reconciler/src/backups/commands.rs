@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::record;
-use crate::context::{Context, masks};
+use crate::context::{Context, given_secrets};
 
 /// How long a command may run.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
@@ -89,7 +89,7 @@ async fn run(
             format!("did not end within {} min", COMMAND_TIMEOUT.as_secs() / 60)
         }
     };
-    let stderr = masks::of(context, facts.id, facts.status.generation).bytes(stderr);
+    let stderr = given_secrets::mask(context, facts.id, facts.status.generation).bytes(stderr);
     let stderr = String::from_utf8_lossy(&stderr).replace(char::is_control, " ");
     let problem = format!("the command `{name}` {how}: {stderr}");
     Ok(Some(problem.trim_end_matches([':', ' ']).to_owned()))

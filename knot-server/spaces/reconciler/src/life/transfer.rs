@@ -9,7 +9,7 @@
 mod compat;
 mod copy;
 mod missing;
-mod original;
+mod moving;
 mod other_copy;
 mod progress;
 mod reply;
@@ -23,11 +23,11 @@ use knot_core::{
 };
 use knot_facts::failure::Failure;
 
-pub use self::copy::CopyRequest;
+pub use self::moving::CopyRequest;
 pub(crate) use self::{
-    copy::{receive, serve},
+    copy::copy_original,
     missing::restore_missing,
-    original::copy_original,
+    moving::{receive, serve},
     restore::restore,
     stopped::restore_stopped,
 };

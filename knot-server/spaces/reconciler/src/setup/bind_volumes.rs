@@ -60,7 +60,7 @@ impl Setup<'_> {
         let all = self.substitutes(images, builder, saved).await?;
         let has_work = all.values().any(|one| one.has_source || !one.is_needed);
         let carrier = if has_work { Some(self.start_carrier(&all).await?) } else { None };
-        let log = self.journal.progress("binds");
+        let log = self.reporter.progress("binds");
         for (name, Substitute { source, has_source, is_needed, binds }) in &all {
             let mut tell = |what: &str, why: String| {
                 let (what, source) = (format!("{what} {source}"), saved.config.clone());
@@ -101,7 +101,7 @@ impl Setup<'_> {
             Ok(Err(Failure(why))) => why,
             Err(_) => "it took too long".to_owned(),
         };
-        self.journal.omit([Omission {
+        self.reporter.omit([Omission {
             source: saved.config.clone(),
             what: "files of services that a rebuild may have moved into the checkout".to_owned(),
             why: format!("looking for them failed: {why}; restart the space"),
@@ -114,7 +114,7 @@ impl Setup<'_> {
         if all.is_empty() {
             return Ok(());
         }
-        let (carrier, log) = (self.start_carrier(&all).await?, self.journal.progress("binds"));
+        let (carrier, log) = (self.start_carrier(&all).await?, self.reporter.progress("binds"));
         let (mut next, mut has_changed) = (saved.clone(), false);
         next.recipe.restore_binds();
         for (name, Substitute { source, is_needed, binds, .. }) in &all {

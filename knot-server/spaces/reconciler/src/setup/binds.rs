@@ -38,7 +38,7 @@ impl Setup<'_> {
             spec.read_only.extend(read_only.cloned());
             spec.binds = binds;
         } else {
-            self.journal.omit(read_only.map(|target| Omission {
+            self.reporter.omit(read_only.map(|target| Omission {
                 source: saved.config.clone(),
                 what: format!("the write protection of {target}"),
                 why: knot_devcontainer::harmless(

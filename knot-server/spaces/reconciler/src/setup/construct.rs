@@ -54,7 +54,7 @@ impl Setup<'_> {
     ) -> Result<Origin, Failure> {
         let previous = Saved::find_any(images, self.space).await.map(|(saved, _)| saved);
         let old_services = old_services::of(&self.context.replica, self.space, previous.as_deref());
-        let step = self.journal.begin("clone").await;
+        let step = self.reporter.begin("clone").await;
         let builder = match self.start_with_checkout(images, &step.progress).await {
             Ok(builder) => builder,
             Err(failure) => return step.with(Err(failure)),
@@ -71,9 +71,9 @@ impl Setup<'_> {
             let cloned = builder.clone_repository(&step.progress).await;
             let (head, problem) = step.with(cloned)?;
             // From the next record on, a pull request gets no more credentials.
-            self.journal.update(|status| status.head = Some(head));
+            self.reporter.update(|status| status.head = Some(head));
             if let Some(message) = problem {
-                self.journal.problem(SetupProblemKind::IncompleteCheckout, "", message);
+                self.reporter.problem(SetupProblemKind::IncompleteCheckout, "", message);
             }
             construction.run(watched).await
         };
@@ -129,16 +129,16 @@ impl Setup<'_> {
 impl Construction<'_> {
     async fn run(&self, watched: &mut Watched) -> Result<Origin, Failure> {
         let Self { setup, images, .. } = *self;
-        let step = setup.journal.begin("read").await;
+        let step = setup.reporter.begin("read").await;
         let parsed = self.parse(watched, &step.progress).await;
         let Some((path, config)) = step.with(parsed)? else {
             setup
-                .journal
+                .reporter
                 .update(|status| status.without_config = Some(setup.plain.launch.generation));
             return Ok(Origin::unread(true));
         };
         let initialized = setup.initialize(self.builder, &path, &config).await;
-        let (initializes, mut notices) = (initialized == Ok(true), Notices::new(&setup.journal));
+        let (initializes, mut notices) = (initialized == Ok(true), Notices::new(&setup.reporter));
         notices.own.extend(initialized.err());
         let mut project = self.read(&path, config, watched).await?;
         notices.add_of_files(project.omissions());

@@ -35,7 +35,7 @@ impl Construction<'_> {
                     }
                     let why = format!("{why}; then rebuild the space");
                     let message = format!("service {name} has no image: {why}");
-                    self.setup.journal.problem(SetupProblemKind::NoImage, name, message);
+                    self.setup.reporter.problem(SetupProblemKind::NoImage, name, message);
                     omissions.push(Omission {
                         source: path.to_owned(),
                         what: format!("service {name}"),
@@ -121,7 +121,7 @@ impl Construction<'_> {
         let (service, names) = (step.service.as_str(), of_registries(step));
         let mut pulled = BTreeMap::new();
         if !names.is_empty() {
-            let running = self.setup.journal.begin(format!("pull {service}").trim_end()).await;
+            let running = self.setup.reporter.begin(format!("pull {service}").trim_end()).await;
             for name in names {
                 let image = self.pull(&name, step, &running.progress).await;
                 let Ok(image) = image else { return running.with(image) };
@@ -143,7 +143,7 @@ impl Construction<'_> {
         let (Base::Build(build), Some(file)) = (&step.base, file) else {
             return bases.pop().ok_or_else(|| missing(service));
         };
-        let running = self.setup.journal.begin(format!("build {service}").trim_end()).await;
+        let running = self.setup.reporter.begin(format!("build {service}").trim_end()).await;
         let built = self
             .build((build, file), &bases, ids, service.is_empty(), omissions, &running.progress)
             .await;

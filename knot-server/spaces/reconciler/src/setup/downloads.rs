@@ -73,7 +73,7 @@ impl Setup<'_> {
             remove_empty(spec, services);
         }
         if proxy.and_then(Proxy::password).is_some() && self.disclosure() == Disclosure::Address {
-            self.journal.omit([Omission {
+            self.reporter.omit([Omission {
                 source: "the server".to_owned(),
                 what: "the password of the proxy".to_owned(),
                 why: "the space is confined; use a template with `outgoing`".to_owned(),

@@ -37,7 +37,7 @@ impl Setup<'_> {
         if volumes.is_empty() {
             return;
         }
-        let step = self.journal.begin("update volumes").await;
+        let step = self.reporter.begin("update volumes").await;
         let (kept, log) = (Arc::new(Mutex::new(Vec::new())), step.progress.clone());
         let shared = Arc::clone(&kept);
         let progress = Progress::new(move |text| {
@@ -65,7 +65,7 @@ impl Setup<'_> {
                 ("its new files in volumes".to_owned(), format!("{why}; a rebuild tries again"))
             }
         };
-        self.journal.omit([Omission { source: "the new image".to_owned(), what, why }]);
+        self.reporter.omit([Omission { source: "the new image".to_owned(), what, why }]);
     }
 
     async fn run_update(

@@ -50,7 +50,7 @@ impl Setup<'_> {
             return None;
         }
         let supply = Supply::new(self.context, self.space, &**self.driver)?;
-        let (limit, progress) = (self.context.options.start_deadline, self.journal.progress(STEP));
+        let (limit, progress) = (self.context.options.start_deadline, self.reporter.progress(STEP));
         let provided = timeout(limit, supply.provide_built(&progress)).await.ok()?;
         if !provided.map_err(|Failure(why)| progress.line(why)).ok()? {
             return None;

@@ -28,7 +28,7 @@ impl Setup<'_> {
         if config.initialize(&self.place(), &self.grants.variables).is_empty() {
             return Ok(false);
         }
-        let step = self.journal.begin(STEP).await;
+        let step = self.reporter.begin(STEP).await;
         let ran = self.run_initialize(builder, config, &step.progress).await;
         step.with(ran).map(|()| true).map_err(|failure| omission(path, failure))
     }
@@ -38,7 +38,7 @@ impl Setup<'_> {
         if !saved.initializes {
             return;
         }
-        let (step, path) = (self.journal.begin(STEP).await, saved.config.clone());
+        let (step, path) = (self.reporter.begin(STEP).await, saved.config.clone());
         let work = async {
             let builder = self.start_with_checkout(images, &step.progress).await?;
             // Another branch may lack the file.
@@ -49,7 +49,7 @@ impl Setup<'_> {
         };
         let late = |_| Err(Failure(format!("it took more than {} min", DEADLINE.as_secs() / 60)));
         let ran = timeout(DEADLINE, work).await.unwrap_or_else(late);
-        self.journal.omit(step.with(ran).err().map(|failure| omission(&saved.config, failure)));
+        self.reporter.omit(step.with(ran).err().map(|failure| omission(&saved.config, failure)));
     }
 
     async fn run_initialize(

@@ -55,7 +55,7 @@ impl Construction<'_> {
         if resolver.wanted().is_none() && own_engine(&Features::default()).is_none() {
             return Ok((resolver.finish()?, base));
         }
-        let step = self.setup.journal.begin("features").await;
+        let step = self.setup.reporter.begin("features").await;
         let install = async |(features, archives): (Features, Archives)| {
             let steps = features.installs(project, config).steps;
             let image = self.install_all(base.clone(), steps, &archives, &step.progress).await?;

@@ -131,7 +131,7 @@ impl Setup<'_> {
         workspace.dotfiles.clone_from(&self.grants.dotfiles);
         workspace.container = container;
         workspace.has_services = !services.is_empty();
-        workspace.notices = self.journal.problems().into_iter().map(|one| one.message).collect();
+        workspace.notices = self.reporter.problems().into_iter().map(|one| one.message).collect();
         workspace.notices.extend(systems.notices);
         workspace.remarks = systems.remarks;
         spec.launch.workspace = Some(Box::new(workspace));
@@ -175,9 +175,9 @@ impl Setup<'_> {
         if let Origin::Repository { saved, .. } = origin {
             let (mut old, of_template) = (saved.old_services(), self.template.declared_services());
             old.retain(|name| !of_template.contains_key(name));
-            self.journal.omit(limits::spare(&spec, &mut services, &old));
+            self.reporter.omit(limits::spare(&spec, &mut services, &old));
         }
-        self.journal.omit(limits::divide(&mut spec, &mut services, self.template.shm_size));
+        self.reporter.omit(limits::divide(&mut spec, &mut services, self.template.shm_size));
         for service in services.iter_mut().filter(|_| spec.outgoing.is_some()) {
             gate::add_variables(&mut service.container.environment, spec.hosts.keys());
         }
@@ -278,7 +278,7 @@ impl Setup<'_> {
         draft: &mut Draft,
         watched: &Watched,
     ) -> Result<(), Failure> {
-        self.journal.update(|status| (status.config, status.unsaved) = (None, false));
+        self.reporter.update(|status| (status.config, status.unsaved) = (None, false));
         let Some(images) = self.images() else { return Ok(()) };
         let user = images.provide(&self.plain, &Progress::ignored()).await?.user;
         draft.spec.pull = Some(PullPolicy::Never);
@@ -371,11 +371,11 @@ impl Setup<'_> {
         let omission =
             |knot_devcontainer::Omission { source, what, why }| Omission { source, what, why };
         let planned = std::mem::take(&mut plan.omissions).into_iter().map(omission);
-        self.journal.omit(saved.omissions.iter().cloned().chain(planned));
+        self.reporter.omit(saved.omissions.iter().cloned().chain(planned));
         let ports =
             plan.ports.iter().take(MAX_NAMES).map(|(port, label)| (*port, line(label, MAX_NAMES)));
         let missing = plan.missing_secrets.iter().take(MAX_NAMES).map(|name| line(name, MAX_NAMES));
-        self.journal.update(|status| {
+        self.reporter.update(|status| {
             status.config = Some(line(&saved.config, 250));
             status.without_config = None;
             status.unsaved = is_new;
@@ -418,7 +418,7 @@ impl Setup<'_> {
             let path = format!("{OTHER_VOLUMES}/{name}");
             volumes.entry(name).or_insert(path);
         }
-        self.journal.update(|status| {
+        self.reporter.update(|status| {
             status.services = services.iter().map(|service| service.spec.name.clone()).collect();
             let aliases = services.iter().map(|one| (one.spec.name.clone(), one.aliases()));
             status.aliases = aliases.filter(|(_, names)| !names.is_empty()).collect();

@@ -2,11 +2,11 @@
 
 use knot_core::model::Omission;
 
-use super::journal::Journal;
+use super::reporter::Reporter;
 
 /// Omissions that no saved image holds yet. Dropping this records them.
 pub(super) struct Notices<'a> {
-    journal: &'a Journal<'a>,
+    reporter: &'a Reporter<'a>,
     /// The omissions of the home's own steps.
     pub(super) own: Vec<Omission>,
     /// The omissions that a recipe stores by itself.
@@ -14,8 +14,8 @@ pub(super) struct Notices<'a> {
 }
 
 impl<'a> Notices<'a> {
-    pub(super) fn new(journal: &'a Journal<'a>) -> Self {
-        Self { journal, own: Vec::new(), of_files: Vec::new() }
+    pub(super) fn new(reporter: &'a Reporter<'a>) -> Self {
+        Self { reporter, own: Vec::new(), of_files: Vec::new() }
     }
 
     pub(super) fn add_of_files(&mut self, omissions: &[knot_devcontainer::Omission]) {
@@ -31,7 +31,7 @@ impl<'a> Notices<'a> {
 
 impl Drop for Notices<'_> {
     fn drop(&mut self) {
-        self.journal.omit(self.own.drain(..).chain(self.of_files.drain(..)));
+        self.reporter.omit(self.own.drain(..).chain(self.of_files.drain(..)));
     }
 }
 

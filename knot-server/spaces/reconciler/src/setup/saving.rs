@@ -10,7 +10,7 @@ use knot_core::{
 use knot_engine::Driver;
 use knot_facts::failure::Failure;
 
-use super::journal::Journal;
+use super::reporter::Reporter;
 use crate::context::{Context, own_images::of_space};
 
 /// Saves the running instance of a space, and records the result.
@@ -20,21 +20,21 @@ pub(crate) async fn save(
     space: Id<Space>,
     status: &SpaceStatus,
 ) {
-    let journal = Journal::new(context, space, status.generation, true);
-    let step = journal.begin("save").await;
+    let reporter = Reporter::new(context, space, status.generation, true);
+    let step = reporter.begin("save").await;
     let saved = match driver.and_then(Driver::images) {
         Some(images) => images.save(space.uuid(), &of_space(space)).await.map_err(Failure::from),
         None => Err(Failure("this server no longer has the engine".to_owned())),
     };
     match step.with(saved) {
-        Ok(size) => journal.update(|status| status.image_size = size),
+        Ok(size) => reporter.update(|status| status.image_size = size),
         Err(Failure(why)) => {
             let message = format!(
                 "saving the result of the creation commands failed, so the next start runs them again: {why}"
             );
-            journal.problem(SetupProblemKind::NotSaved, "", message);
+            reporter.problem(SetupProblemKind::NotSaved, "", message);
         }
     }
-    journal.update(|status| status.unsaved = false);
-    journal.publish().await;
+    reporter.update(|status| status.unsaved = false);
+    reporter.publish().await;
 }

@@ -10,7 +10,7 @@ use knot_core::{
 };
 use knot_engine::{FailedService, Instance, Progress, Services};
 
-use super::{addresses::NOWHERE, journal::Journal, limits::memory_advice};
+use super::{addresses::NOWHERE, limits::memory_advice, reporter::Reporter};
 use crate::context::Context;
 
 /// The name of the step that starts services.
@@ -33,7 +33,7 @@ pub(crate) async fn report_services(
     instance: &Instance,
     news: Vec<ServiceNews>,
 ) {
-    let journal = Journal::new(
+    let reporter = Reporter::new(
         context,
         Id::from_uuid(instance.labels.space),
         instance.labels.generation,
@@ -42,56 +42,61 @@ pub(crate) async fn report_services(
     for one in news {
         match one {
             ServiceNews::Failed(FailedService { name, id, ended }) => {
-                withdraw_names(&journal, engine, instance, &name).await;
-                let output = log_output(engine, &name, &id, &journal.progress(STEP)).await;
+                withdraw_names(&reporter, engine, instance, &name).await;
+                let output = log_output(engine, &name, &id, &reporter.progress(STEP)).await;
                 let advice = memory_advice(engine, &id, ended.status).await;
-                record_failure(&journal, &name, &format!("{ended}{output}"), advice);
+                record_failure(&reporter, &name, &format!("{ended}{output}"), advice);
             }
             ServiceNews::Restarting(FailedService { name, id, .. }) => {
-                record_restarts(&journal, engine, &name, &id).await;
+                record_restarts(&reporter, engine, &name, &id).await;
             }
-            ServiceNews::Settled(name) => journal.update(|status| {
+            ServiceNews::Settled(name) => reporter.update(|status| {
                 let kind = SetupProblemKind::ServiceRestarting;
                 status.home_problems.retain(|one| one.kind != kind || one.subject != name);
             }),
         }
     }
-    journal.publish().await;
+    reporter.publish().await;
 }
 
-pub(super) fn record_failure(journal: &Journal<'_>, name: &str, why: &str, advice: Option<String>) {
+pub(super) fn record_failure(
+    reporter: &Reporter<'_>,
+    name: &str,
+    why: &str,
+    advice: Option<String>,
+) {
     let advice = advice.as_deref().unwrap_or("a restart of the space tries again");
     let message = format!("service {name} {why}; {advice}");
-    journal.problem(SetupProblemKind::ServiceFailed, name, message);
+    reporter.problem(SetupProblemKind::ServiceFailed, name, message);
 }
 
 pub(super) async fn record_restarts(
-    journal: &Journal<'_>,
+    reporter: &Reporter<'_>,
     engine: &dyn Services,
     name: &str,
     id: &str,
 ) {
-    let output = log_output(engine, name, id, &journal.progress(STEP)).await;
+    let output = log_output(engine, name, id, &reporter.progress(STEP)).await;
     let advice = memory_advice(engine, id, None).await;
     let advice = advice.as_deref().unwrap_or("it starts again for half an hour");
     let message = format!("service {name} keeps ending{output}; {advice}");
-    journal.problem(SetupProblemKind::ServiceRestarting, name, message);
+    reporter.problem(SetupProblemKind::ServiceRestarting, name, message);
 }
 
-pub(super) fn names_of(journal: &Journal<'_>, service: &str) -> Vec<String> {
-    let aliases = journal.read(|status| status.aliases.get(service).cloned().unwrap_or_default());
+pub(super) fn names_of(reporter: &Reporter<'_>, service: &str) -> Vec<String> {
+    let aliases = reporter.read(|status| status.aliases.get(service).cloned().unwrap_or_default());
     [service.to_owned()].into_iter().chain(aliases).collect()
 }
 
 /// Makes the names of a failed service reach nothing. Another service may listen on its port.
 pub(super) async fn withdraw_names(
-    journal: &Journal<'_>,
+    reporter: &Reporter<'_>,
     engine: &dyn Services,
     instance: &Instance,
     service: &str,
 ) {
-    if let Err(error) = engine.set_hosts(instance, &names_of(journal, service), NOWHERE).await {
-        journal
+    if let Err(error) = engine.set_hosts(instance, &names_of(reporter, service), NOWHERE).await {
+        reporter
             .progress(STEP)
             .line(format!("the name {service} may reach another service: {error}"));
     }

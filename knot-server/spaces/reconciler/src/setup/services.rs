@@ -207,7 +207,7 @@ impl Setup<'_> {
         caches: &mut BTreeSet<String>,
     ) {
         let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else { return };
-        let progress = self.journal.progress(STEP);
+        let progress = self.reporter.progress(STEP);
         for service in services {
             // The start of the service reports a failure.
             let Ok(image) = images.provide(&service.spec.container, &progress).await else {
@@ -234,7 +234,7 @@ impl Setup<'_> {
                 || (keeps_nothing
                     && (service.is_of_repository || self.template.persist == Persist::All))
             {
-                self.journal.omit([Omission {
+                self.reporter.omit([Omission {
                     source: format!("service {name}"),
                     what: "keeping its files over a stop".to_owned(),
                     why: "a stop keeps only volumes and binds; give other data a volume".to_owned(),
@@ -262,9 +262,9 @@ impl Setup<'_> {
         }));
         let has_network = self.driver.services().is_some_and(|one| one.gives_addresses(spec));
         let addresses = Addresses::of(space, &members, has_network);
-        self.journal.omit(addresses.omissions.iter().cloned());
+        self.reporter.omit(addresses.omissions.iter().cloned());
         // A port must not have the name of a service that it does not lead to.
-        self.journal.update(|status| {
+        self.reporter.update(|status| {
             for (port, label) in &mut status.ports {
                 if addresses.is_apart(label)
                     && addresses.owners.get(port).is_some_and(String::is_empty)
@@ -283,7 +283,7 @@ impl Setup<'_> {
 
     /// Returns the workspace's part of the record.
     pub(crate) fn status(&self) -> Option<Box<WorkspaceStatus>> {
-        self.journal.status()
+        self.reporter.status()
     }
 }
 

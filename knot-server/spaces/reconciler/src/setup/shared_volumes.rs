@@ -19,7 +19,7 @@ impl Setup<'_> {
             if !mounts.is_empty()
                 && let Err(error) = engine.fill_volumes(&container.image, &mounts).await
             {
-                self.journal.omit(mounts.iter().map(|mount| Omission {
+                self.reporter.omit(mounts.iter().map(|mount| Omission {
                     source: format!("volume {}", mount.volume.name),
                     what: format!("the image's files at {}", mount.path),
                     why: error.to_string(),

@@ -24,8 +24,8 @@ use super::{
     Setup,
     addresses::{Addresses, NOWHERE},
     directory::Directory,
-    journal::Journal,
     limits::memory_advice,
+    reporter::Reporter,
     service_reports::{
         STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,
     },
@@ -82,7 +82,7 @@ impl Setup<'_> {
         let Some(engine) = self.driver.services().filter(|_| !startup.services.is_empty()) else {
             return Ok(());
         };
-        let step = self.journal.begin(STEP).await;
+        let step = self.reporter.begin(STEP).await;
         // The names also work with their pending address, so a failure stops nothing.
         if let names @ [_, ..] = startup.addresses.of_space.as_slice()
             && let Err(error) = engine.name_instance(instance, names).await
@@ -90,7 +90,7 @@ impl Setup<'_> {
             step.progress.line(error.to_string());
         }
         let mut starter = Starter {
-            journal: &self.journal,
+            reporter: &self.reporter,
             start_deadline: self.context.options.start_deadline,
             instance,
             startup,
@@ -169,7 +169,7 @@ enum Outcome {
 }
 
 struct Starter<'a> {
-    journal: &'a Journal<'a>,
+    reporter: &'a Reporter<'a>,
     start_deadline: Duration,
     instance: &'a Instance,
     startup: &'a Startup,
@@ -221,7 +221,7 @@ impl Starter<'_> {
         let launched = timeout(limit, self.directory.launch(spec, &progress)).await;
         let omission =
             |why| Omission { source: format!("service {name}"), what: "a bind".to_owned(), why };
-        self.journal.omit(take(&mut *shortfalls.lock()).into_iter().map(omission));
+        self.reporter.omit(take(&mut *shortfalls.lock()).into_iter().map(omission));
         match launched {
             Ok(result) => result.map_err(|Failure(why)| format!("could not start: {why}")),
             Err(_) => Err(format!("did not start within {} s", limit.as_secs())),
@@ -263,7 +263,7 @@ impl Starter<'_> {
             }
             // These still run and may recover, so they keep their names.
             Outcome::KeepsEnding => {
-                record_restarts(self.journal, self.engine, name, &service.id).await;
+                record_restarts(self.reporter, self.engine, name, &service.id).await;
                 State::Failed
             }
             Outcome::CheckNotFound(printed) => {
@@ -271,7 +271,7 @@ impl Starter<'_> {
                 let why = format!("lacks the program of its health check{check}");
                 let message =
                     format!("service {name} {why}; correct the check, or use an image that has it");
-                self.journal.problem(SetupProblemKind::ServiceFailed, name, message);
+                self.reporter.problem(SetupProblemKind::ServiceFailed, name, message);
                 State::Failed
             }
             Outcome::Late(limit, printed) => {
@@ -280,7 +280,7 @@ impl Starter<'_> {
                 let check = printed.map(|printed| self.log_check(name, &service, &printed));
                 let (minutes, check) = (limit.as_secs() / 60, check.unwrap_or_default());
                 let why = format!("did not {goal} within {minutes} min{check}{output}");
-                record_failure(self.journal, name, &why, None);
+                record_failure(self.reporter, name, &why, None);
                 State::Failed
             }
         };
@@ -338,10 +338,10 @@ impl Starter<'_> {
         if self.directory.neighbours.iter().any(|(one, _)| one.name == name) {
             self.directory.release(name).await;
         } else {
-            self.directory.note(&names_of(self.journal, name), NOWHERE);
-            withdraw_names(self.journal, self.engine, self.instance, name).await;
+            self.directory.note(&names_of(self.reporter, name), NOWHERE);
+            withdraw_names(self.reporter, self.engine, self.instance, name).await;
         }
-        record_failure(self.journal, name, why, advice);
+        record_failure(self.reporter, name, why, advice);
     }
 
     /// Returns the ports of all services that have not failed.

@@ -63,7 +63,7 @@ impl Setup<'_> {
         }
         let has_config = matches!(origin, Origin::Repository { .. });
         let is_makeshift =
-            self.journal.problems().iter().any(|one| may_change_images(one.kind, has_config));
+            self.reporter.problems().iter().any(|one| may_change_images(one.kind, has_config));
         let is_rebuild = self.space.rebuild > self.space.rebuilt && !is_makeshift;
         let (mut record, mut additions) = (self.systems_record(), Additions::default());
         if is_rebuild {

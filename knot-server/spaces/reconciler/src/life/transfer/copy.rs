@@ -1,277 +1,235 @@
-//! Copies the files of a moving space from its home to the target, in rounds.
+//! Gives a new space the files that its original has at one moment. Both have the same home.
 //!
-//! Each round is one stream between the two servers. The target sends a [`CopyRequest`], and the
-//! home replies with the list of trees. For each tree, the target then sends the stamps of the
-//! files that it has, and the home sends the items.
+//! As in a move, the first rounds run while programs use the files. Only the last one needs them to stand still.
 //!
-//! The home commits the move by writing `placement`, `volumes_reset_at`, `fill` and `move_ended` in
-//! one change. Once it has recorded the stop, it starts the space only if the move has ended or was
-//! superseded. The next move has a higher term, so a late report of the target matches no later
-//! move. A restored home ends its moves, because it may have forgotten a start.
-//!
-//! The target removes a complete copy only after `move_ended` or the deletion of the space. Until
-//! then, the home may have handed the space over, or may be lost with the originals.
+//! The home pauses the original for the last round of a copy, for at most 60 seconds.
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use knot_core::{
-    agent::files::{Item, Stamp, read_stamps},
-    id::{Id, ServerId},
-    model::{Placement, Space, SpaceStatus, Stage, Tree},
-    net::{
-        Net,
-        lanes::{self, Lane, Streams},
-    },
-    replica::EditError,
-    schema::Entity as _,
-    wire::{MAX_AGENT_FRAME, MAX_UNAUTHENTICATED_FRAME, write_frame},
+    agent::files::Stamp,
+    id::Id,
+    model::{Space, SpaceStatus, Stage, Tree},
+    replica::{Changed, Doc, EditError},
 };
-use knot_facts::failure::Failure;
-use serde::{Deserialize, Serialize};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter},
-    time::{Instant, sleep, timeout},
-};
-use uuid::Uuid;
+use knot_engine::{Driver, MAX_PAUSE};
+use knot_facts::{failure::Failure, setbacks};
+use knot_rights::principal::reaches;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{progress::Transfer, reply::Reply};
+use super::progress::Transfer;
 use crate::{
     context::Context,
-    files::{self, BUFFER, Files, OpenError, Reader, Storage, WriteError, buffered, shorten},
-    images::Arrival,
-    plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
+    files::{self, Files, Storage, WriteError, shorten},
+    plan::MOVE_DEADLINE,
     record::{self, FilesEvent},
 };
 
-/// After a round that is this short, the home may stop the space.
-const SHORT_ROUND: Duration = Duration::from_secs(10);
-/// Maximum number of rounds while the space runs.
-const MAX_ROUNDS: usize = 5;
-/// Maximum time for all rounds while the space runs. Its agent could send files forever.
-const ROUNDS_DEADLINE: Duration = Duration::from_secs(12 * 3600);
-/// Delay before an interrupted round is repeated.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// After a round that is this short, the original is paused.
+const SHORT_ROUND: Duration = Duration::from_secs(2);
+/// Maximum number of rounds while the original runs.
+const MAX_ROUNDS: usize = 4;
+/// How long a copy may take. An agent could send files forever.
+const DEADLINE: Duration = Duration::from_secs(12 * 3_600);
+/// Delay before an interrupted copy begins again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a changed file counts as changed in each round.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
 
-/// The request of a move's target for one round of files.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CopyRequest {
-    space: Id<Space>,
-    placement: Placement,
-    /// Whether the space must be stopped for this move.
-    last: bool,
-    /// The id of the stream for its lanes.
-    #[serde(default)]
-    lanes: Option<Uuid>,
-    /// Whether the target understands [`Reply::Missing`].
-    #[serde(default)]
-    knows_missing: bool,
-}
-
-impl CopyRequest {
-    pub(crate) fn lanes(&self) -> Option<Uuid> {
-        self.lanes
-    }
-}
-
-/// The first frame of the stream. The server's own type for queries of peers has the same variants.
-#[derive(Serialize)]
-enum PeerQuery {
-    Copy { request: CopyRequest },
-    Lane(Lane),
-}
-
-async fn open(net: Net, home: ServerId, query: PeerQuery) -> io::Result<Streams> {
-    let (mut send, receive) = net.open_app_stream(home).await.map_err(io::Error::other)?;
-    write_frame(&mut send, &query, MAX_UNAUTHENTICATED_FRAME).await.map_err(io::Error::other)?;
-    Ok((send, receive))
-}
-
-/// Answers a request on the home.
-pub(crate) async fn serve(
+/// Fills the first volumes of a space, and records that they are ready or why they are not.
+pub(crate) async fn copy_original(
     context: &Context,
-    request: CopyRequest,
-    send: &mut (impl AsyncWrite + Unpin),
-    receive: impl AsyncRead + Unpin,
-) -> Result<(), String> {
-    send_round(context, request, send, receive).await.map_err(|Failure(why)| {
-        tracing::info!(?request, why, "sending files failed");
-        why
-    })
-}
-
-async fn send_round(
-    context: &Context,
-    CopyRequest { space, placement, last, knows_missing, .. }: CopyRequest,
-    send: &mut (impl AsyncWrite + Unpin),
-    receive: impl AsyncRead + Unpin,
-) -> Result<(), Failure> {
-    let requested = context.replica.get(space).and_then(|space| copying_move(&space));
-    let is_current = requested.is_some_and(|requested| requested.placement == placement)
-        && (!last || has_stopped(context, space, context.me, placement));
-    let files = match is_current {
-        true => files::open(context, space).await,
-        false => {
-            Err(OpenError::Unavailable(Failure("the home does not know this move".to_owned())))
-        }
-    };
-    let reply = Reply::new(files.as_ref().map(Files::trees), knows_missing);
-    write_frame(send, &reply, MAX_AGENT_FRAME).await?;
-    let files = files?;
-    let (mut send, mut receive) = (BufWriter::with_capacity(BUFFER, send), buffered(receive));
-    for tree in files.trees() {
-        let mut reader = files.read(&tree, &read_stamps(&mut receive).await?).await?;
-        while let Some(item) = reader.next().await? {
-            files::write_item(&mut send, &item).await?;
-        }
-        write_frame(&mut send, &Item::End, MAX_AGENT_FRAME).await?;
-        send.flush().await?;
-    }
-    Ok(())
-}
-
-fn has_stopped(context: &Context, space: Id<Space>, home: ServerId, placement: Placement) -> bool {
-    let status: SpaceStatus = context.replica.record(space, home).unwrap_or_default();
-    status.files.stopped_for.is_some_and(|(stopped_for, _)| stopped_for == placement)
-}
-
-/// Copies all files to this server, and records that it is ready or has failed.
-pub(crate) async fn receive(
-    context: &Context,
-    space: Id<Space>,
-    placement: Placement,
-) -> Result<(), EditError> {
-    let transfer = Transfer::new(context, space, placement);
+    space: &Doc<Space>,
+) -> Result<Stage, EditError> {
+    let transfer = Transfer::new(context, space.id(), space.fill.placement);
     transfer.set_stage(Stage::Copying).await?;
-    let mut copy = Receiver { transfer: &transfer, files: None, known: BTreeMap::new() };
     // Boxed, because the futures of all workers would otherwise have room for it.
-    let copied = transfer.report(Box::pin(copy.run())).await;
-    transfer
-        .set_stage(
-            copied.map_or_else(|Failure(why)| Stage::Failed(shorten(&why)), |()| Stage::Ready),
-        )
-        .await
+    let copied =
+        transfer.report(Box::pin(timeout(DEADLINE, copy_patiently(&transfer, space)))).await;
+    let stage = match copied {
+        Ok(Ok(())) => Stage::Ready,
+        Ok(Err(Failure(why))) => Stage::Failed(shorten(&why)),
+        Err(_) => Stage::Failed("it took too long; remove files from the original".to_owned()),
+    };
+    transfer.set_stage(stage.clone()).await.map(|()| stage)
 }
 
-struct Receiver<'a> {
+/// Repeats a copy that the original interrupts, for example by starting or stopping.
+async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Failure> {
+    let (_permit, mut first_failure) = (transfer.context.moves.acquire().await?, None);
+    loop {
+        let original = check_original(transfer.context, space)?;
+        let copied = tokio::select! {
+            biased;
+            refusal = right_ended(transfer.context, space, original) => return Err(refusal),
+            copied = copy(transfer, original) => copied,
+            // The helper that reads the files reports to the original.
+            never = setbacks::relay(&transfer.context.replica, original, transfer.space) => match never {},
+        };
+        let why = match copied {
+            Ok(()) => return Ok(()),
+            Err(WriteError::Failed(why)) => return Err(Failure(why)),
+            Err(WriteError::Interrupted(why)) => why,
+        };
+        if first_failure.get_or_insert_with(Instant::now).elapsed() > MOVE_DEADLINE {
+            return Err(Failure(why));
+        }
+        tracing::info!(space = %transfer.space, why, "copying the original was interrupted");
+        transfer.retry_after(&why);
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Returns the original, if the copy may have its files now.
+fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure> {
+    let refuse = |why: &str| Err(Failure(format!("the original {why}")));
+    match space.original.and_then(|id| context.replica.get(id)) {
+        None => refuse("no longer exists"),
+        Some(original) if !reaches(space, &original) => Err(lost_right(space)),
+        Some(original) if original.placement.server != context.me => refuse("is on another server"),
+        Some(original) => Ok(original.id()),
+    }
+}
+
+/// Returns as soon as the original is taken over or given away. What is written from then on is not for the copy.
+async fn right_ended(context: &Context, space: &Space, original: Id<Space>) -> Failure {
+    let mut changes = context.replica.watch_where(
+        move |changed| matches!(changed, Changed::Document(doc) if doc.uuid == original.uuid()),
+    );
+    while context.replica.get(original).is_none_or(|original| reaches(space, &original)) {
+        changes.next().await;
+    }
+    lost_right(space)
+}
+
+fn lost_right(space: &Space) -> Failure {
+    let why = match space.confined_to {
+        Some(_) => "the original no longer belongs to the same confined token",
+        None => "the original has another owner",
+    };
+    Failure(why.to_owned())
+}
+
+async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteError> {
+    let context = transfer.context;
+    let driver = Storage::of(context, original).await?.driver;
+    let before = record::read(context, original);
+    let from = match driver.can_pause() {
+        true => {
+            // A server that was killed during a copy has left the original paused.
+            drop(pause(&*driver, original, &before).await?);
+            files::open_beside(context, original).await?
+        }
+        false => files::open(context, original).await?,
+    };
+    let mut trees = from.trees();
+    // An attached volume is not the space's own.
+    trees.retain(|tree| !matches!(tree, Tree::Attached(_)));
+    let to = transfer.open(&trees).await?;
+    let mut rounds = Rounds {
+        transfer,
+        from,
+        to,
+        known: trees.into_iter().map(|tree| (tree, Vec::new())).collect(),
+    };
+    match (before.is_usable(), driver.can_pause()) {
+        (false, _) => drop(rounds.round(true, None).await?),
+        (true, true) => rounds.end_paused(&*driver, original, &before).await?,
+        (true, false) => rounds.end_quiet().await?,
+    }
+    let now = record::read(context, original);
+    if now.generation != before.generation && before.is_usable() {
+        return Err(WriteError::Interrupted("the original was restarted".to_owned()));
+    }
+    tokio::join!(rounds.from.close(), rounds.to.close());
+    let noted =
+        record::write(context, transfer.space, FilesEvent::Systems(now.files.systems).into());
+    Ok(noted.await.map_err(Failure::from)?)
+}
+
+/// Pauses a space that runs, until the result is dropped.
+async fn pause(
+    driver: &dyn Driver,
+    space: Id<Space>,
+    status: &SpaceStatus,
+) -> Result<DropGuard, WriteError> {
+    let thaw = CancellationToken::new();
+    let guard = thaw.clone().drop_guard();
+    if status.is_usable() {
+        driver
+            .pause(space.uuid(), thaw)
+            .await
+            .map_err(|error| WriteError::Failed(knot_core::with_causes(&error)))?;
+    }
+    Ok(guard)
+}
+
+struct Rounds<'a> {
     transfer: &'a Transfer<'a>,
-    /// The new volumes. They stay open between rounds, which shortens the stop.
-    files: Option<Files>,
-    /// The files that earlier rounds have written.
+    from: Files,
+    to: Files,
+    /// The files that earlier rounds have written, for each tree.
     known: BTreeMap<Tree, Vec<Stamp>>,
 }
 
-impl Receiver<'_> {
-    async fn run(&mut self) -> Result<(), Failure> {
-        let _permit = self.transfer.context.moves.acquire().await?;
-        let late =
-            |_| Failure("copying took too long; remove files, and move the space again".to_owned());
-        timeout(ROUNDS_DEADLINE, self.prepare()).await.map_err(late)??;
-        self.transfer.set_stage(Stage::CaughtUp).await?;
-        let mut changes = self.transfer.context.replica.watch(&[Space::KIND]);
-        let stopped = timeout(STOP_DEADLINE, async {
-            while !self.home_has_stopped() {
-                changes.next().await;
-            }
-        });
-        stopped.await.map_err(|_| Failure("the home did not stop the space in time".to_owned()))?;
-        self.complete_round(true).await?;
-        // With these, the new home announces a reset even before its first start.
-        let Transfer { context, space, .. } = *self.transfer;
-        let home: SpaceStatus = context.replica.record(space, self.home()).unwrap_or_default();
-        Ok(record::write(context, space, FilesEvent::Systems(home.files.systems).into()).await?)
-    }
-
-    /// Gets the images and most files, while the space runs.
-    async fn prepare(&mut self) -> Result<(), Failure> {
-        let Transfer { context, space, placement, .. } = *self.transfer;
-        let storage = Storage::of(context, space).await?;
-        let Some(arrival) = Arrival::new(context, &storage, placement)? else {
-            return self.catch_up().await;
-        };
-        arrival.provide_named().await?;
-        self.catch_up().await?;
-        // Only its files tell which image a system has.
-        let trees = Vec::from_iter(self.known.keys().cloned());
-        if arrival.provide_bases(&trees).await? {
-            self.catch_up().await?;
-        }
-        arrival.check_room(&trees).await
-    }
-
-    async fn catch_up(&mut self) -> Result<(), Failure> {
+impl Rounds<'_> {
+    async fn end_paused(
+        &mut self,
+        driver: &dyn Driver,
+        original: Id<Space>,
+        status: &SpaceStatus,
+    ) -> Result<(), WriteError> {
+        let mut previous = Duration::MAX;
         for _ in 0..MAX_ROUNDS {
-            if self.home_has_stopped() || self.complete_round(false).await? < SHORT_ROUND {
+            let began = Instant::now();
+            let (has_news, _) = self.round(false, None).await?;
+            let took = began.elapsed();
+            if !has_news || took < SHORT_ROUND || took > previous / 2 {
                 break;
             }
+            previous = took;
         }
-        Ok(())
+        let began = Instant::now();
+        let paused = pause(driver, original, status).await?;
+        let (_, read) = self.round(true, Some(paused)).await?;
+        tracing::info!(space = %original, paused = ?(read - began), "space paused for a copy");
+        match read - began < MAX_PAUSE {
+            true => Ok(()),
+            false => Err(WriteError::Failed(
+                "the original changes too many files; stop it first".to_owned(),
+            )),
+        }
     }
 
-    /// Returns the home. An earlier move may still change it.
-    fn home(&self) -> ServerId {
-        let space = self.transfer.context.replica.get(self.transfer.space);
-        space.map(|space| space.placement).unwrap_or_default().server
-    }
-
-    fn home_has_stopped(&self) -> bool {
-        let Transfer { context, space, placement, .. } = *self.transfer;
-        has_stopped(context, space, self.home(), placement)
-    }
-
-    /// Repeats a round until it succeeds, for a limited time. Returns how long it then took.
-    async fn complete_round(&mut self, last: bool) -> Result<Duration, Failure> {
-        let mut first_failure = None;
-        loop {
-            let began = Instant::now();
-            let why = match self.round(last).await {
-                Ok(()) => return Ok(began.elapsed()),
-                Err(WriteError::Failed(why)) => return Err(Failure(why)),
-                Err(WriteError::Interrupted(why)) => why,
-            };
-            let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
-            if failing > MOVE_DEADLINE {
-                return Err(Failure(why));
+    /// If a round finds no file changed, the files of the previous one are from one moment.
+    async fn end_quiet(&mut self) -> Result<(), WriteError> {
+        for _ in 0..MAX_ROUNDS {
+            if !self.round(false, None).await?.0 {
+                return Ok(());
             }
-            tracing::info!(space = %self.transfer.space, why, "copying files was interrupted");
-            self.transfer.retry_after(&why);
-            sleep(RETRY_DELAY + failing / 10).await;
+            sleep(SETTLING_TIME).await;
         }
+        let why = "the original keeps changing its files, and its platform cannot pause it; stop it first";
+        Err(WriteError::Failed(why.to_owned()))
     }
 
-    async fn round(&mut self, last: bool) -> Result<(), WriteError> {
-        let (mut send, mut receive, reply) = self.request(last).await?;
-        let trees = reply.trees()?;
-        let files = match self.files.take().filter(|files| files.trees() == trees) {
-            Some(files) => files,
-            None => self.transfer.open(&trees).await?,
-        };
-        for tree in trees {
-            // An interrupted stream may have replaced any file, so its stamps are not put back.
-            let known = self.known.remove(&tree).unwrap_or_default();
-            let reader = Reader::start(&mut send, &mut receive, &known).await?;
-            let mut writer = files.write(&tree).await?;
-            let sent = self.transfer.pass_on(&tree, reader, &mut writer, last).await?;
-            self.transfer.note(&tree, writer.finish().await?);
-            self.known.insert(tree, sent.stamps);
-        }
-        self.files = Some(files);
-        self.transfer.end_setback();
-        Ok(())
-    }
-
-    async fn request(
-        &self,
+    /// Copies all trees, and drops `paused` once they are read. Returns whether a file had changed, and that time.
+    async fn round(
+        &mut self,
         last: bool,
-    ) -> Result<(lanes::Sender, BufReader<lanes::Receiver>, Reply), Failure> {
-        let Transfer { context, space, placement, .. } = *self.transfer;
-        let (net, home, id) = (context.net.clone(), self.home(), Uuid::new_v4());
-        let request = CopyRequest { space, placement, last, lanes: Some(id), knows_missing: true };
-        let (send, receive) =
-            lanes::wrap(open(net.clone(), home, PeerQuery::Copy { request }).await?);
-        let open_lane = move |lane| open(net.clone(), home, PeerQuery::Lane(lane));
-        lanes::steer(&send, id, context.net.agents().budget(), open_lane);
-        let mut receive = buffered(receive);
-        let reply = files::receive(&mut receive).await?;
-        Ok((send, receive, reply))
+        mut paused: Option<DropGuard>,
+    ) -> Result<(bool, Instant), WriteError> {
+        let (mut has_news, mut read, mut left) = (false, Instant::now(), self.known.len());
+        for (tree, known) in &mut self.known {
+            let (reader, mut writer) =
+                (self.from.read(tree, known).await?, self.to.write(tree).await?);
+            let sent = self.transfer.pass_on(tree, reader, &mut writer, last).await?;
+            (*known, has_news, read, left) =
+                (sent.stamps, has_news || sent.has_news, Instant::now(), left - 1);
+            paused.take_if(|_| left == 0);
+            self.transfer.note(tree, writer.finish().await?);
+        }
+        Ok((has_news, read))
     }
 }

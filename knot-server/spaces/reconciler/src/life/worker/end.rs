@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     backups,
-    context::{masks, own_images},
+    context::{given_secrets, own_images},
     files::volumes,
     plan::{self, Cause, restart},
     record::{Event, FilesEvent, notices},
@@ -61,7 +61,7 @@ impl Worker {
             Err(failure) => return StopOutcome { last_line: None, result: Err(failure) },
         };
         self.context.helpers.abandon(self.space, instance.labels.generation);
-        let mask = masks::of(&self.context, self.space, instance.labels.generation);
+        let mask = given_secrets::mask(&self.context, self.space, instance.labels.generation);
         let (output, disk) = Usage::split_off_disk(output);
         let (output, changes) = Usage::split_off_changes(output);
         let (output, work) = Work::split_off(output);

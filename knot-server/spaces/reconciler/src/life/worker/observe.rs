@@ -21,7 +21,7 @@ use super::{
     decide::{Observation, Request},
     platform,
 };
-use crate::{context::masks, files::volumes, setup::basis};
+use crate::{context::given_secrets, files::volumes, setup::basis};
 
 impl Worker {
     /// Collects everything that the next decision depends on.
@@ -124,7 +124,7 @@ impl Worker {
 
     fn masked_report(&self, generation: Generation) -> Option<Report> {
         let mut report = self.context.net.agents().report(self.space, generation)?;
-        let mask = LazyCell::new(|| masks::of(&self.context, self.space, generation));
+        let mask = LazyCell::new(|| given_secrets::mask(&self.context, self.space, generation));
         for quote in mask::quotes(&mut report) {
             *quote = mask.text(quote);
         }

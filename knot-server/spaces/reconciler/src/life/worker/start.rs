@@ -31,7 +31,7 @@ use knot_facts::{
 pub(super) use self::check::RestartCheck;
 use super::{Worker, platform};
 use crate::{
-    context::masks,
+    context::given_secrets,
     life::{protections, transfer},
     plan::copying_move,
     record::{self, Event, Start},
@@ -126,7 +126,7 @@ impl Worker {
         let [of_files, of_template] = [CauseKind::Files, CauseKind::Template].map(Failure::of);
         transfer::restore(&self.context, space).await.map_err(of_files)?;
         let settled = parameters::settle(&self.context.replica, space).await?;
-        masks::remember(&self.context, &settled, template, generation);
+        given_secrets::remember(&self.context, &settled, template, generation);
         let template = self.resolve(&settled, template, generation).await.map_err(of_template)?;
         let mut spec = self.spec(space, &template, generation, &attempt.key).await;
         let driver = self.driver(&template.platform).map_err(of_template)?;
@@ -200,7 +200,7 @@ impl Worker {
             }
             Outcome::Cancelled => return Ok(()),
             Outcome::Failed(StartFailure { kind, why }) => {
-                let why = masks::of(&self.context, self.space, generation).text(&why);
+                let why = given_secrets::mask(&self.context, self.space, generation).text(&why);
                 tracing::warn!(space = %self.space, %generation, why, "start failed");
                 let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
                 log.line(&format!("{} ERROR {why}", Timestamp::now()));

@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::check_limits;
 use crate::{
-    context::{Context, masks},
+    context::{Context, given_secrets},
     life::worker::{
         Worker,
         decide::{Request, Verdict},
@@ -143,7 +143,7 @@ impl Worker {
     ) -> Result<(), Failure> {
         let template = self.template(space).await?;
         let (id, generation) = (self.space, self.status().generation);
-        let mut mask = masks::of(&self.context, id, generation);
+        let mut mask = given_secrets::mask(&self.context, id, generation);
         for value in secret_values(self.context.net.keyring(), space, &template) {
             mask.add_pieces(&value);
         }

@@ -57,7 +57,7 @@ pub(crate) fn remember(
 }
 
 /// Returns the mask for the output of a generation.
-pub(crate) fn of(context: &Context, space: Id<Space>, generation: Generation) -> Mask {
+pub(crate) fn mask(context: &Context, space: Id<Space>, generation: Generation) -> Mask {
     let (keyring, mut mask) = (context.net.keyring(), Mask::default());
     let stored = context.logs.secrets(space.uuid(), generation);
     let opened = stored.and_then(|sealed| keyring.open(location(space), &sealed).ok());

@@ -1,4 +1,4 @@
-//! The steps, problems and omissions of a start, in the home's record and in the log of the provisioning.
+//! Reports the steps, problems and omissions of a start, in the home's record and in the log of the provisioning.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    context::{Context, logs::Log, masks},
+    context::{Context, given_secrets, logs::Log},
     record::{self, Event},
 };
 
@@ -26,7 +26,7 @@ const MAX_OMISSIONS: usize = 40;
 const MAX_OMISSION_LEN: usize = 300;
 
 /// Collects the workspace's part of a record. Only the space's worker may use it.
-pub(super) struct Journal<'a> {
+pub(super) struct Reporter<'a> {
     context: &'a Context,
     space: Id<Space>,
     generation: Generation,
@@ -37,7 +37,7 @@ pub(super) struct Journal<'a> {
 
 /// A step that runs. If it is dropped, it has failed.
 pub(super) struct Running<'a> {
-    journal: &'a Journal<'a>,
+    reporter: &'a Reporter<'a>,
     name: String,
     began: Instant,
     has_succeeded: bool,
@@ -45,7 +45,7 @@ pub(super) struct Running<'a> {
     pub(super) progress: Progress,
 }
 
-impl<'a> Journal<'a> {
+impl<'a> Reporter<'a> {
     pub(super) fn new(
         context: &'a Context,
         space: Id<Space>,
@@ -60,7 +60,7 @@ impl<'a> Journal<'a> {
         self.status.as_ref().map(|status| read(&status.lock())).unwrap_or_default()
     }
 
-    /// Changes what the next [`Journal::publish`] writes.
+    /// Changes what the next [`Reporter::publish`] writes.
     pub(super) fn update(&self, change: impl FnOnce(&mut WorkspaceStatus)) {
         if let Some(status) = &self.status {
             change(&mut status.lock());
@@ -89,7 +89,7 @@ impl<'a> Journal<'a> {
         });
         self.publish().await;
         let progress = self.progress(&name);
-        Running { journal: self, name, began: Instant::now(), has_succeeded: false, progress }
+        Running { reporter: self, name, began: Instant::now(), has_succeeded: false, progress }
     }
 
     /// Returns what writes to the log of a step. It also accepts several lines at once.
@@ -105,7 +105,8 @@ impl<'a> Journal<'a> {
     }
 
     fn mask(&self) -> &Arc<Mask> {
-        self.mask.get_or_init(|| masks::of(self.context, self.space, self.generation).into())
+        self.mask
+            .get_or_init(|| given_secrets::mask(self.context, self.space, self.generation).into())
     }
 
     /// Records a failure that does not end the start. An empty `service` stands for the space itself.
@@ -178,7 +179,7 @@ impl Running<'_> {
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         let millis = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.journal.update(|status| {
+        self.reporter.update(|status| {
             let is_this = |step: &&mut Step| step.name == self.name && step.millis.is_none();
             if let Some(step) = status.steps.iter_mut().find(is_this) {
                 (step.millis, step.failed) = (Some(millis), !self.has_succeeded);
