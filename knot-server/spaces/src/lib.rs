@@ -1,7 +1,7 @@
 //! Runs spaces: the reconciler, the drivers of engines, and the rules of templates.
 //!
-//! This crate exports names of `knot-reconciler`, `knot-drivers` and `knot-templates`, one by one. Other programs can rely
-//! on these names, and on no others of those crates.
+//! This crate exports names of `knot-templates`, `knot-engine`, `knot-drivers`, `knot-facts` and `knot-reconciler`, one
+//! by one. Other programs can rely on these names, and on no others of those crates.
 
 pub use knot_facts::{
     Options, backups::last_backup, persistence::persistent_paths, volumes::engine_id,

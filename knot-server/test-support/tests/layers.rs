@@ -1,6 +1,8 @@
 //! The modules directly below the `src/` of each crate form layers: they import each other in one direction only. So do
 //! the submodules of each module, at every level. So a newcomer can read a crate from the bottom up, and a part can be moved into a
 //! crate of its own.
+//!
+//! Among the crates, only those at the top depend on the home.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -75,6 +77,16 @@ fn modules_form_layers() {
     assert!(circles.is_empty(), "modules import each other in a circle\n{circles}");
 }
 
+/// Most changes are to the home. Each crate that depends on it compiles again after each of them.
+#[test]
+fn only_the_server_and_the_facade_depend_on_the_home() {
+    let advice = "move the shared code to knot-facts or knot-engine";
+    assert_eq!(dependants("knot-reconciler"), ["knot-server", "knot-spaces"], "{advice}");
+    // These two would pass the home on.
+    assert_eq!(dependants("knot-spaces"), ["knot-server"], "{advice}");
+    assert_eq!(dependants("knot-server"), [""; 0], "{advice}");
+}
+
 #[test]
 fn a_circle_through_the_parent_is_found() {
     let files = |second: &str| {
@@ -94,6 +106,15 @@ fn a_circle_through_the_parent_is_found() {
 
 fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// Returns the sorted names of the crates that depend on a crate directly, even if only in their tests.
+fn dependants(name: &str) -> Vec<String> {
+    let lock = fs::read_to_string(workspace().join("Cargo.lock")).unwrap();
+    let entry = format!(" \"{name}\",");
+    let packages = lock.split("[[package]]").filter(|one| one.lines().any(|line| line == entry));
+    // The first string of a package is its name.
+    packages.map(|package| package.split('"').nth(1).unwrap().to_owned()).collect()
 }
 
 /// Returns the files and directories of the first-level modules, each with the module's name.
