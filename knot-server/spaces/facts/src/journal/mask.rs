@@ -17,8 +17,12 @@ const MAX_CHANGES: usize = 100;
 
 /// Returns the mask for what a space does now.
 pub(super) fn of(keyring: &Keyring, space: &Doc<Space>) -> Mask {
+    of_secrets(keyring, space, &ever_given(keyring.replica(), space))
+}
+
+fn of_secrets(keyring: &Keyring, space: &Doc<Space>, secrets: &[Doc<Secret>]) -> Mask {
     let mut mask = Mask::default();
-    for secret in ever_given(keyring.replica(), space) {
+    for secret in secrets {
         add_sealed(&mut mask, keyring, secret.id(), &secret.value);
     }
     if let Some(template) = keyring.replica().get(space.template) {
@@ -29,8 +33,10 @@ pub(super) fn of(keyring: &Keyring, space: &Doc<Space>) -> Mask {
 
 /// Replaces the secrets in text from the files of a space. These can also have values that were replaced since.
 pub async fn masked(keyring: &Keyring, space: &Doc<Space>, output: &[u8]) -> String {
-    let (replica, mut mask) = (keyring.replica(), of(keyring, space));
-    for secret in ever_given(replica, space) {
+    let replica = keyring.replica();
+    let secrets = ever_given(replica, space);
+    let mut mask = of_secrets(keyring, space, &secrets);
+    for secret in secrets {
         let Ok(history) = replica.history(secret.id()).await else { continue };
         let changes = history.page(None, MAX_CHANGES).unwrap_or_default();
         for (key, value) in changes.iter().flat_map(|change| &change.fields) {
