@@ -1,4 +1,4 @@
-//! What any server can tell of a space, from documents, records and presence.
+//! The facts about spaces that any server can derive from documents, records and presence.
 //!
 //! Rules, views and pages use these facts, and so does the home of a space. Nothing here calls a driver, or knows the
 //! tasks of the home: those are in `knot-reconciler`.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The kind of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// What the server did to start a generation.
+    /// The steps with which the server started a generation.
     Provision,
     /// The output of the generation's container.
     Container,

@@ -5,7 +5,7 @@
 //! state; only the home acts on it.
 //!
 //! Each directory uses only those before it: `plan`, `context`, `record`, `files`, `images`, `backups`, `setup` and `life`.
-//! [`Service`] runs them all. What any server can tell of a space is in `knot-facts`.
+//! [`Service`] runs them all. `knot-facts` has the facts that any server reads.
 
 mod backups;
 pub mod context;

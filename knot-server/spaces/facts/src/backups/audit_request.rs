@@ -1,4 +1,4 @@
-//! Lets any part of a server ask its home for an audit of the keepers.
+//! Lets any part of a server request an audit of its keepers.
 
 use knot_core::replica::Replica;
 use tokio::sync::Notify;

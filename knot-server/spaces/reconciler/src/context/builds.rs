@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Maximum number of builds on a server. Each queue has at most one of them.
 const MAX_BUILDS: usize = 4;
 
-/// The spaces that wait for each other. A token cannot hold up its owner, and more tokens give no more turns.
+/// The spaces that wait for each other. A token cannot hold up its owner, and further tokens add no turns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Queue {
     Own(Id<User>),

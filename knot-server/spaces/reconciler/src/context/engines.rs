@@ -49,7 +49,7 @@ pub(crate) struct EngineSnapshot {
     pub(crate) responding: BTreeSet<Platform>,
     /// The errors of engines that should work.
     pub(crate) faults: Faults,
-    /// The value of [`ServerStatus::low_disks`].
+    /// The value of [`knot_core::model::ServerStatus::low_disks`].
     pub(crate) low_disks: BTreeMap<String, u64>,
     /// The nodes that are in trouble and have spaces.
     pub(crate) nodes: BTreeMap<Platform, Vec<EngineNode>>,
