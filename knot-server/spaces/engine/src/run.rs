@@ -32,6 +32,9 @@ const DEFAULT_MAX_PROCESSES: u64 = 4_096;
 const MIN_DEFAULT_SHM_SIZE: u64 = 64 << 20;
 
 /// One generation of a space, ready to be started.
+///
+/// Like the types in `knot_core::model`, this struct may gain fields in any release. End its patterns with `..`,
+/// and its literals with `..Default::default()`.
 #[derive(Clone, Default, PartialEq)]
 pub struct InstanceSpec {
     /// What the agent is started with. Names the space and the generation.

@@ -29,6 +29,8 @@ use super::{
 const MAX_AWAITED_VARIABLES: usize = knot_core::replica::MAX_DOCUMENTS;
 
 /// A template as a start uses it.
+///
+/// Like the types in `knot_core::model`, this struct may gain fields in any release. End its patterns with `..`.
 #[derive(Clone, Debug)]
 pub struct ResolvedTemplate {
     /// The template's id.

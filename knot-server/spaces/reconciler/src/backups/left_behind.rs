@@ -1,4 +1,6 @@
 //! Finds the archives that a recovery has left on this server, and whether they have newer work.
+//!
+//! The comparison needs a backup of the archives. So a space with neither a keeper nor a backup store gets no notice.
 
 use std::time::Duration;
 

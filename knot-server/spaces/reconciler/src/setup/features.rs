@@ -66,6 +66,9 @@ impl Fetcher {
     }
 
     /// Returns the digest of the manifest if there is one, and the archive.
+    ///
+    /// If the registry has a mirror, this asks only the mirror, with the user's login for the mirror's own host.
+    /// Repositories and their lock files keep the original names.
     async fn download(&mut self, source: &Source) -> Result<(Option<String>, Bytes), Failure> {
         match source {
             Source::Oci { host, repository, reference } => {

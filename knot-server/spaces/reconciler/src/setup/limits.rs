@@ -1,6 +1,8 @@
 //! Divides the template's limits between a space and its services, so that together they keep them.
 //!
 //! Docker's API, which knot also uses for Podman, has no limit for a group of containers.
+//! Its `CgroupParent` only names a group, and systemd can reset limits that are written there (moby issue 33876).
+//! Podman 4.2 and later can limit a pod, but each system would need a new container to join one.
 
 use std::collections::BTreeSet;
 

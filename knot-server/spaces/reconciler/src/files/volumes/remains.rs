@@ -2,6 +2,9 @@
 //!
 //! The last home of a space ends its retention by deleting the documents of its volumes. Records outlive documents,
 //! so every server still finds its part, however long it was away. A volume that no deletion accounts for stays.
+//!
+//! An undelete within the retention keeps the archives. Those of a volume that a user has kept or created end only
+//! when that volume is deleted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

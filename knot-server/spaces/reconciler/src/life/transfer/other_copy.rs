@@ -1,5 +1,8 @@
 //! Restores the files that another copy of a space has left in this server's archives. The archives
 //! stay as they are.
+//!
+//! If both sides of a partition create a space, each copy runs its startup script, and counts towards the owner's
+//! limits on its side.
 
 use knot_core::{
     agent::files::Item,
