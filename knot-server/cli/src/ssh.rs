@@ -25,6 +25,8 @@ use crate::{
 
 /// The directory, within that of the configuration, with a key for each API token.
 const KEYS: &str = "ssh-keys";
+/// The file, next to a key, that says that the account has had the key.
+const ADDED: &str = "added";
 
 /// Replaces this process by `ssh`, so it returns only a failure. `words` follow the host's name.
 pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Result<u8, Failure> {
@@ -43,7 +45,10 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
             ssh.args(["-o", &format!("IdentityFile={}", ssh_config::path_value(&key))]);
         }
         Err(failure) if failure.exit() == Exit::NotAllowed => {
-            eprintln!("knot: cannot add an SSH key, so ssh tries your own: {failure}");
+            eprintln!(
+                "knot: your API token may not add an SSH key, which needs the scope `account`, so ssh \
+                 tries your own keys; `knot exec` needs no key"
+            );
         }
         Err(failure) => return Err(failure),
     }
@@ -72,15 +77,25 @@ async fn own_key(
     directory: &ConfigDir,
     gateways: usize,
 ) -> Result<PathBuf, Failure> {
-    let known = client.get::<SshKeys>(&routes::LIST_KEYS.at([])).await?.value.keys;
     let pair = directory.file(KEYS).join(short_digest(client.token()));
+    let (public, mark) = (pair.join("key.pub"), pair.join(ADDED));
+    // Before the list, so that a concurrent command's new key is not taken for a removed one.
+    let was_added = mark.exists();
+    let known = client.get::<SshKeys>(&routes::LIST_KEYS.at([])).await?.value.keys;
+    let read = || fs::read_to_string(&public).map_err(|error| cannot_use(&public, &error));
+    let find = |line: &str| {
+        let own = fingerprint(line)?;
+        known.iter().find(|key| key.fingerprint == own)
+    };
+    // The user may have removed the key because it has leaked.
+    if was_added && find(&read()?).is_none() {
+        fs::remove_dir_all(&pair).map_err(|error| cannot_use(&pair, &error))?;
+    }
     if !pair.exists() {
         generate(&pair)?;
     }
-    let public = pair.join("key.pub");
-    let key = fs::read_to_string(&public).map_err(|error| cannot_use(&public, &error))?;
-    let own = fingerprint(&key);
-    let added = known.iter().find(|key| Some(&key.fingerprint) == own.as_ref());
+    let key = read()?;
+    let added = find(&key);
     // A server that is not upgraded yet adds the key without its token.
     if added.is_none_or(|key| key.token.is_none()) {
         // ssh may reach any of the gateways next.
@@ -88,6 +103,7 @@ async fn own_key(
         let request = AddKey { key, restriction: KeyRestriction::default(), ends_with_token: true };
         let target = routes::ADD_KEY.at([]);
         context.client()?.with_copies(copies).execute(&target, Body::Json(&request)).await?;
+        fs::write(&mark, "").map_err(|error| cannot_use(&mark, &error))?;
     }
     if added.is_none() {
         let public = clean(&public.display().to_string());

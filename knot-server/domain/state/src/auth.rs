@@ -252,7 +252,8 @@ impl Credential {
             Self::Key { .. } => {
                 valid(has_key)?;
                 if let Some(token) = self.restriction(&user).and_then(|key| key.token) {
-                    known(replica, token)?;
+                    // An undeleted user has a new id, and none of the former tokens.
+                    valid(known(replica, token)?.user == user.id())?;
                 }
             }
             Self::Certificate { authority, .. } => drop(known(replica, authority)?),

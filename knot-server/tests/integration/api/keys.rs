@@ -144,3 +144,13 @@ async fn a_key_cannot_end_with_a_session() {
         "ends_with_token"
     );
 }
+
+#[tokio::test]
+async fn an_undeleted_user_has_no_key_of_a_former_token() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    anna.post("/me/keys", json!({"key": KEY, "ends_with_token": true})).await.ok();
+    root.delete("/users/anna").await.ok();
+    root.post("/users/anna/undelete", json!({})).await.ok();
+    assert!(server.replica.list::<User>().iter().all(|user| user.keys.is_empty()));
+}

@@ -26,8 +26,10 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
     assert_eq!(keys().len(), 1);
     assert!(!home.join(".ssh").exists());
 
-    cluster.json(2, &["key", "remove", keys()[0]["fingerprint"].as_str().unwrap()]);
+    let removed = keys()[0]["fingerprint"].clone();
+    cluster.json(2, &["key", "remove", removed.as_str().unwrap()]);
     assert_eq!(stdout(&knot(&["space", "ssh", "dev", "echo again"]), "a removed key"), "again\n");
+    assert_ne!(keys()[0]["fingerprint"], removed);
 
     let mistyped = knot(&["ssh", "dve"]);
     assert_eq!(mistyped.status.code(), Some(125));

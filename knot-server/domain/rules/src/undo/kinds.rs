@@ -2,7 +2,7 @@
 
 use knot_core::{
     id::Id,
-    model::{DesiredState, Secret, Space, Template, User, Variable},
+    model::{DesiredState, Secret, Space, Template, User, UserKey, Variable},
     replica::Replica,
     schema::{Entity, Scalar},
 };
@@ -90,9 +90,11 @@ impl Undeletable for User {
             plan.id = provider_accounts::new_id(replica, provider, user.external_key());
         }
         plan.choose_name(&user.name, |name| !names::users::in_any_case(replica, name).is_empty());
+        let has_token = |key: &UserKey| key.restriction.token.is_some();
         plan.fields.retain(|key, _| match key.split_once('/') {
             // The authenticator has stored the old id.
             Some(("passkeys", _)) => false,
+            Some(("keys", key)) if user.key(key).is_some_and(has_token) => false,
             // A key of two users signs in neither.
             Some(("keys", key)) => keys::holders(replica, key).is_empty(),
             _ => true,

@@ -67,7 +67,7 @@ impl Caller {
                 "your API token has expired or was revoked: sign in again"
             }
             (_, Credential::Key { .. }) => {
-                "your key was removed or has expired: add a key to your account"
+                "your key was removed or has expired, or its API token has ended: add a key, or sign in again"
             }
             (_, Credential::Certificate { .. }) => {
                 "your certificate is no longer accepted: ask an admin"
