@@ -68,7 +68,7 @@ pub(super) fn by_authority(
     }
 }
 
-/// Returns the id and display name of the space that a login name `SPACE` or `USER+SPACE` refers to.
+/// Returns the id of the space that a login name `SPACE` or `USER+SPACE` refers to, and the caller's name for it.
 pub(super) fn find_space(
     app: &App,
     caller: &Caller,
@@ -81,5 +81,5 @@ pub(super) fn find_space(
     let lookup = Lookup::new(app);
     let space = lookup.find_for_login(caller, owner, name)?;
     lookup.check_entry(caller, &space)?;
-    Ok((space.id(), lookup.space_name(&space)))
+    Ok((space.id(), lookup.name_for(caller, &space)))
 }

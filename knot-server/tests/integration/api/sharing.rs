@@ -257,6 +257,32 @@ async fn alternative_names_are_limited_but_can_always_be_removed() {
 }
 
 #[tokio::test]
+async fn an_owner_and_a_name_select_a_space_that_the_caller_may_see() {
+    let (_server, _root, anna, bert, _id) = server_with_users().await;
+    let other = bert.create_space("web", "rust").await;
+    for key in ["bert+web", "nobody+web", "anna+db"] {
+        anna.get(&format!("/spaces/{key}")).await.problem("not_found");
+    }
+    bert.post("/spaces/web/shares", json!({"user": "anna"})).await.ok();
+    assert_eq!(anna.get("/spaces/bert+web").await.ok()["id"], other);
+    anna.patch("/spaces/anna+web", json!({"depends_on": ["bert+web"]})).await.ok();
+    let refusal = async || {
+        anna.post("/spaces/web/start", json!(null)).await.problem("dependency_stopped")["detail"]
+            .clone()
+    };
+    assert_eq!(refusal().await, "web depends on bert+web, which is stopped: start it first");
+    bert.post("/spaces/web/unshare", json!({"user": "anna"})).await.ok();
+    assert_eq!(
+        refusal().await,
+        format!("web depends on {other}, which is stopped: start it first")
+    );
+
+    bert.delete("/spaces/web").await.ok();
+    anna.post("/spaces/bert+web/undelete", json!({})).await.problem("not_found");
+    bert.post("/spaces/anna+web/undelete", json!({})).await.problem("not_found");
+}
+
+#[tokio::test]
 async fn spaces_can_depend_on_others_but_never_on_themselves() {
     let (_server, _root, anna, _bert, id) = server_with_users().await;
     let (path, db) = (format!("/spaces/{id}"), anna.create_space("db", "rust").await);

@@ -96,16 +96,17 @@ fn users_can_connect_to_a_space_only_while_it_is_shared_with_them() {
         let hidden = rejection(&client, name, "admin+dev");
         let unknown = rejection(&client, name, "admin+nothing");
         assert_eq!(hidden.replace("dev", "nothing"), unknown);
-        assert!(unknown.contains("there is no space `nothing`"), "{unknown}");
-        assert_eq!(rejection(&client, name, "nobody+nothing"), unknown);
-        assert_eq!(rejection(&client, name, "nothing"), unknown);
+        assert!(unknown.contains("there is no space `admin+nothing`"), "{unknown}");
+        for login in ["nobody+nothing", "nothing"] {
+            assert_eq!(rejection(&client, name, login), unknown.replace("admin+nothing", login));
+        }
     }
     client.cluster.knot(1, &["space", "share", "dev", "anna"]);
     for login in ["admin+dev", "dev"] {
         assert_eq!(stdout(&connect_as("anna", login), login), "dev\n");
     }
     let rejected = rejection(&client, "berta", "admin+dev");
-    assert!(rejected.contains("there is no space `dev`"), "{rejected}");
+    assert!(rejected.contains("there is no space `admin+dev`"), "{rejected}");
 
     // When access ends, the user's open session ends with all its forwards. Sessions of other users
     // continue.
@@ -116,7 +117,7 @@ fn users_can_connect_to_a_space_only_while_it_is_shared_with_them() {
     let stderr = session.wait_for_end("unshared");
     assert!(stderr.contains("knot: ") && stderr.contains("no longer shared with you"), "{stderr}");
     let rejected = rejection(&client, "anna", "admin+dev");
-    assert!(rejected.contains("there is no space `dev`"), "{rejected}");
+    assert!(rejected.contains("there is no space `admin+dev`"), "{rejected}");
 
     for name in ["anna", "berta"] {
         client.cluster.knot(1, &["space", "share", "dev", name]);

@@ -28,6 +28,7 @@ use knot_server_state::{
     },
     app::App,
     names,
+    names::spaces::TypedName,
     problem::{Code, Problem},
 };
 use knot_templates::template_file::notation::is_sealed;
@@ -146,12 +147,14 @@ fn find(
     states: &[OfferState],
 ) -> Result<Doc<Space>, Problem> {
     let lookup = Lookup::new(app);
-    let id = key.parse::<Id<Space>>().ok();
+    let (id, typed) = (key.parse::<Id<Space>>().ok(), TypedName::read(&app.replica, key));
+    let has_name =
+        |space: &Doc<Space>| typed.allows(space.owner()) && lookup.space_name(space) == typed.name;
     let mut found = Among::OfferedTo(caller.user).list(&app.replica);
     found.retain(|space| {
         offer_state(space, caller.user).is_some_and(|state| states.contains(&state))
             && grants_hold(&app.replica, space)
-            && id.map_or_else(|| lookup.space_name(space) == key, |id| space.id() == id)
+            && id.map_or_else(|| has_name(space), |id| space.id() == id)
     });
     match (found.pop(), found.is_empty()) {
         (Some(space), true) => Ok(space),

@@ -80,7 +80,7 @@ async fn set_running(
     let author = caller.map_or(Author::Server(app.replica.me()), Caller::author);
     let template: Doc<Template> =
         app.replica.get(space.template).ok_or_else(|| template_deleted(&space.name))?;
-    check_dependencies(app, space)?;
+    check_dependencies(app, caller, space)?;
     if ended.is_some() {
         check_can_restart(app, space, space.placement.server).await?;
         check_has_volumes(app, space, &template)?;
@@ -202,20 +202,23 @@ pub(super) fn check_has_volumes(
 /// Returns an error if a dependency of a space is stopped. A dependency that is starting is enough:
 /// the home waits until it runs. Deleted dependencies are ignored, and so are cycles, which
 /// concurrent edits can create.
-fn check_dependencies(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
+fn check_dependencies(
+    app: &App,
+    caller: Option<&Caller>,
+    space: &Doc<Space>,
+) -> Result<(), Problem> {
     let lookup = Lookup::new(app);
     for id in &space.depends_on {
         let Some(other) = app.replica.get(*id) else { continue };
         let stopped = other.desired == DesiredState::Stopped;
         if stopped && !other.depends_on.contains(&space.id()) {
-            // The message may name the dependency, even if the caller has no access to it.
             tracing::debug!(space = %space.id(), dependency = %id, "a dependency is stopped");
             return Err(Problem::new(
                 Code::DependencyStopped,
                 format!(
                     "{} depends on {}, which is stopped: start it first",
                     lookup.space_name(space),
-                    lookup.space_name(&other)
+                    caller.map_or_else(|| id.to_string(), |caller| lookup.name_for(caller, &other))
                 ),
             ));
         }
@@ -252,7 +255,7 @@ pub async fn start(
     let failed = failed_status(app, &space);
     let should_run = space.desired == DesiredState::Running;
     if connecting && !should_run && !starts_on_connect(&app.replica, &space).await {
-        let name = Lookup::new(app).space_name(&space);
+        let name = Lookup::new(app).name_for(caller, &space);
         return Err(Problem::new(
             Code::NotRunning,
             format!(

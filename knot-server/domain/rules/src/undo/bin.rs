@@ -24,7 +24,7 @@ use knot_server_state::{
     },
     app::App,
     auth::roles::{Permission, Permissions},
-    names::deletions::Deletions,
+    names::{deletions::Deletions, spaces::TypedName},
     problem::{Code, Problem},
     table::{Row as _, Table},
 };
@@ -297,8 +297,12 @@ impl<'a> Bin<'a> {
     /// come first.
     fn candidate<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
         let replica = &self.app.replica;
-        let mut found =
-            Deletions::<E>::read(replica, |all| all.named_since(replica, key, Timestamp(i64::MIN)));
+        let typed = TypedName::read(replica, key);
+        let named = |name| {
+            Deletions::<E>::read(replica, |all| all.named_since(replica, name, Timestamp(i64::MIN)))
+        };
+        let mut found = named(if E::KIND == Space::KIND { typed.name } else { key });
+        found.retain(|doc| doc.name_scope().is_none_or(|owner| typed.allows(owner)));
         found.extend(key.parse().ok().and_then(|id| replica.deleted(id)));
         found.retain(|doc| E::may_undelete(self, doc));
         let is_own = |doc: &Doc<E>| doc.name_scope() == Some(self.caller.user);

@@ -89,19 +89,15 @@ impl<'a> Lookup<'a> {
             Ok(id) => id,
             Err(_) => {
                 let replica = &self.app.replica;
-                let (owner, name) = match key.split_once('+') {
-                    Some((owner, name)) => (Some(users::find(replica, owner)), name),
-                    None => (None, key),
-                };
+                let typed = spaces::TypedName::read(replica, key);
+                let name = typed.name;
                 // The other spaces of its owner do not exist for a confined token, not even in an error.
-                let own = (owner.is_none() && !caller.is_confined())
+                let own = (name == key && !caller.is_confined())
                     .then(|| spaces::find(replica, caller.user, name, purpose));
                 let found = match own {
                     None | Some(Err(LookupError::NotFound(_))) => {
                         spaces::find_among(replica, name, purpose, |space| {
-                            let owns = |user: &Doc<User>| user.id() == space.owner();
-                            owner.as_ref().is_none_or(|user| user.as_ref().is_some_and(owns))
-                                && permissions::may_see(caller, space)
+                            typed.allows(space.owner()) && permissions::may_see(caller, space)
                         })
                     }
                     Some(found) => found,
@@ -119,6 +115,21 @@ impl<'a> Lookup<'a> {
         let space =
             self.space(Id::from_uuid(id)).filter(|space| permissions::may_see(caller, space));
         space.ok_or_else(|| self.not_found(caller, key))
+    }
+
+    /// Returns what a caller types to mean a space. That is only its id if the caller may not see it.
+    #[doc(hidden)]
+    pub fn name_for(&self, caller: &Caller, space: &Doc<model::Space>) -> String {
+        let name = self.space_name(space);
+        let owner = self.app.replica.get(space.owner());
+        let with_owner = owner.map(|owner| format!("{}+{name}", owner.name));
+        let means_it = |key: &String| {
+            self.find(caller, key, Purpose::Reading).is_ok_and(|found| found.id() == space.id())
+        };
+        std::iter::once(name)
+            .chain(with_owner)
+            .find(means_it)
+            .unwrap_or_else(|| space.id().to_string())
     }
 
     /// Returns the problem for a space that does not exist or that the caller may not see. It tells

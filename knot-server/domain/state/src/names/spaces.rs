@@ -12,6 +12,37 @@ use uuid::Uuid;
 use super::deletions::{Deletions, may_be_meant};
 use crate::problem::{Code, Problem};
 
+/// The name of a space as users type it: `NAME`, or `USER+NAME`.
+#[doc(hidden)]
+pub struct TypedName<'a> {
+    /// The name without its owner.
+    pub name: &'a str,
+    owner: Owner,
+}
+
+#[derive(PartialEq, Eq)]
+enum Owner {
+    Any,
+    Unknown,
+    User(Id<User>),
+}
+
+impl<'a> TypedName<'a> {
+    /// Splits the owner off a name.
+    pub fn read(replica: &Replica, text: &'a str) -> Self {
+        let Some((owner, name)) = text.split_once('+') else {
+            return Self { name: text, owner: Owner::Any };
+        };
+        let user = super::users::find(replica, owner);
+        Self { name, owner: user.map_or(Owner::Unknown, |user| Owner::User(user.id())) }
+    }
+
+    /// Returns whether the name can mean a space of this user.
+    pub fn allows(&self, owner: Id<User>) -> bool {
+        self.owner == Owner::Any || self.owner == Owner::User(owner)
+    }
+}
+
 /// Returns the display name of a space; the stored one if the space is deleted.
 pub(crate) fn display_name(replica: &Replica, space: &Doc<Space>) -> String {
     let owner = Among::Owner(space.owner());

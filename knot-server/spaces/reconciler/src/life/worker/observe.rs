@@ -131,7 +131,7 @@ impl Worker {
         Some(report)
     }
 
-    /// Returns the names of the dependencies that do not run.
+    /// Returns the names of the dependencies that do not run; only the id of one that is no longer shared.
     pub(super) fn waits_for(&self, space: &Doc<Space>) -> Vec<String> {
         let others = space.depends_on.iter().filter(|other| **other != self.space);
         let missing = others.filter_map(|other| {
@@ -143,7 +143,9 @@ impl Worker {
             // Edits on both sides of a partition can make two spaces depend on each other. Then
             // neither waits.
             let is_mutual = other.depends_on.contains(&self.space);
-            (!runs && !is_mutual).then(|| other.name.clone())
+            let is_known = other.owner() == space.owner() || other.is_shared_with(space.owner());
+            let name = if is_known { other.name.clone() } else { other.id().to_string() };
+            (!runs && !is_mutual).then_some(name)
         });
         missing.collect()
     }
