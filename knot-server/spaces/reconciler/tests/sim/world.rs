@@ -1,0 +1,286 @@
+//! Three machines, each with a server and an engine, and the ways in which they fail.
+
+use std::{env, fs, path::PathBuf, sync::Arc, thread, time::Duration};
+
+use knot_backups::keepers;
+use knot_core::{
+    id::{Author, Id, ServerId},
+    model::{self, Server, ServerStatus, Space, Template},
+    replica::Replica,
+    sim::quic::{Cluster, NetworkConditions, Storage},
+};
+use knot_engine::Owner;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep, sleep_until};
+use uuid::Uuid;
+
+use crate::{
+    clock,
+    engine::{Engine, PLATFORM},
+    faults::{Call, Fault},
+    home::Home,
+    oracle::Oracle,
+    story::{NAMES, Story},
+};
+
+/// The numbers of all servers.
+pub(crate) const SERVERS: [usize; 3] = [0, 1, 2];
+/// How often a wait checks its condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a wait may take, in virtual time. It outlasts the deadlines of a move and of a stop together.
+const TIMEOUT: Duration = Duration::from_secs(20 * 60);
+
+/// A cluster with one space. It is stopped, has the volume `data`, and begins on the first server.
+pub(crate) struct World {
+    pub(crate) space: Id<Space>,
+    pub(crate) engines: [Arc<Engine>; 3],
+    pub(crate) oracle: Arc<Mutex<Oracle>>,
+    pub(crate) story: Story,
+    homes: [Option<Home>; 3],
+    cut_off: Option<usize>,
+    cluster: Cluster,
+    data: TempDir,
+    _disks: TempDir,
+}
+
+/// Runs a test in a new world. The seed chooses the ids of the servers and of the space.
+pub(crate) fn play<T>(seed: u64, test: impl AsyncFnOnce(&mut World) -> T) -> T {
+    let level = env::var("KNOT_SIM_LOG").ok().map(|level| level.parse::<tracing::Level>().unwrap());
+    let _log = level.map(|level| {
+        let log = tracing_subscriber::fmt()
+            .with_max_level(level)
+            .without_time()
+            .with_ansi(false)
+            .with_test_writer();
+        tracing::subscriber::set_default(log.finish())
+    });
+    clock::run(async { test(&mut World::new(seed).await).await })
+}
+
+impl World {
+    async fn new(seed: u64) -> Self {
+        // Without a delay, a blocking task gets its data while the clock stands still.
+        let conditions = NetworkConditions { delay: 0..=0, ..NetworkConditions::default() };
+        let storages = vec![Storage::Memory; SERVERS.len()];
+        let cluster = Cluster::start(seed, conditions, model::schema(), storages).await.unwrap();
+        // A helper flushes the whole file system of its volume, which takes long on a busy disk.
+        let disks = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let (oracle, story) = (Arc::new(Mutex::new(Oracle::new(disks.path()))), Story::new());
+        let engines = SERVERS.map(|server| {
+            let identity = cluster.identity(server).unwrap();
+            Arc::new(Engine {
+                server,
+                owner: Owner { cluster: identity.cluster, home: identity.server.0 },
+                disk: disks.path().join(NAMES[server]),
+                network: cluster.network().clone(),
+                oracle: Arc::clone(&oracle),
+                story: story.clone(),
+                faults: Mutex::default(),
+                contents: Mutex::default(),
+            })
+        });
+        let mut world = Self {
+            space: Id::from_natural_key(&[&seed.to_be_bytes()]),
+            engines,
+            oracle,
+            story,
+            homes: [None, None, None],
+            cut_off: None,
+            cluster,
+            data: tempfile::tempdir().unwrap(),
+            _disks: disks,
+        };
+        SERVERS.into_iter().for_each(|server| world.start_home(server));
+        world.create_space().await;
+        world.until("the engines", |world| world.all_have_engines().then_some(())).await;
+        world
+    }
+
+    async fn create_space(&self) {
+        let template = self.replica().create::<Template, _>(self.author(), |edit| {
+            edit.set(Template::name, "box".to_owned());
+            edit.set(Template::platform, PLATFORM.to_string());
+            edit.set(Template::image, "box:1".to_owned());
+            edit.put(Template::volumes, &"data".to_owned(), "/data".to_owned());
+            Ok(())
+        });
+        let (template, server) = (template.await.unwrap().id, self.id(0));
+        let space = self.replica().put(self.space, self.author(), move |edit| {
+            edit.set(Space::name, "dev".to_owned());
+            edit.set(Space::template, template);
+            edit.set(Space::placement, model::Placement { term: 1, server });
+            Ok(())
+        });
+        space.await.unwrap();
+    }
+
+    fn all_have_engines(&self) -> bool {
+        SERVERS.map(|server| self.id(server)).into_iter().all(|id| {
+            let status = self.replica().record::<ServerStatus>(id.document(), id);
+            status.is_some_and(|status| !status.platforms.is_empty())
+        })
+    }
+
+    /// Lets the servers keep each other's files. Each pair of a home and a keeper then costs half a CPU second.
+    pub(crate) async fn enable_keepers(&mut self) {
+        self.until("the sealing keys", |world| {
+            let servers = world.replica().list::<Server>();
+            servers.iter().all(|server| server.sealing_key().is_some()).then_some(())
+        })
+        .await;
+        let net = self.cluster.net(self.through()).unwrap();
+        net.keyring().add_key(self.author()).await.unwrap();
+        keepers::set_enabled(net.keyring(), self.author(), true).await.unwrap();
+    }
+
+    pub(crate) fn id(&self, server: usize) -> ServerId {
+        self.cluster.id(server).unwrap()
+    }
+
+    pub(crate) fn number(&self, id: ServerId) -> usize {
+        SERVERS.into_iter().find(|server| self.id(*server) == id).unwrap()
+    }
+
+    /// Returns whether a server runs, and users can reach it.
+    pub(crate) fn is_up(&self, server: usize) -> bool {
+        self.homes[server].is_some() && self.cut_off != Some(server)
+    }
+
+    fn through(&self) -> usize {
+        SERVERS.into_iter().find(|server| self.is_up(*server)).expect("a server must be up")
+    }
+
+    /// Returns the replica through which users act: that of the first server that is up.
+    pub(crate) fn replica(&self) -> &Replica {
+        self.cluster.replica(self.through()).unwrap()
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        Author::Server(self.replica().me())
+    }
+
+    /// Returns the data directory of a server. Its database is in memory.
+    pub(crate) fn data(&self, server: usize) -> PathBuf {
+        self.data.path().join(NAMES[server])
+    }
+
+    fn start_home(&mut self, server: usize) {
+        let (identity, net) = (self.cluster.identity(server), self.cluster.net(server));
+        let (data, engine) = (self.data(server), &self.engines[server]);
+        fs::create_dir_all(&data).unwrap();
+        self.homes[server] = Some(Home::start(identity.unwrap(), net.unwrap(), &data, engine));
+    }
+
+    /// Starts a server that does not run.
+    pub(crate) fn run(&mut self, server: usize) {
+        self.story.add(format_args!("{} starts", NAMES[server]));
+        self.cluster.start_again(server).unwrap();
+        self.start_home(server);
+    }
+
+    /// Kills a server. Its containers keep running.
+    pub(crate) async fn kill(&mut self, server: usize) {
+        self.story.add(format_args!("{} is killed", NAMES[server]));
+        self.homes[server] = None;
+        self.cluster.kill(server).await;
+    }
+
+    /// Kills a server and its containers.
+    pub(crate) async fn power_off(&mut self, server: usize) {
+        self.story.add(format_args!("{} loses power", NAMES[server]));
+        self.engines[server].lose_power();
+        self.kill(server).await;
+    }
+
+    /// Kills a server and its containers, and deletes its volumes and the copies that it keeps.
+    pub(crate) async fn lose(&mut self, server: usize) {
+        self.power_off(server).await;
+        self.story.add(format_args!("{} loses its disk", NAMES[server]));
+        self.engines[server].lose_disk();
+        // A blocking task of the server may still write there, which would fail a deletion.
+        fs::rename(self.data(server), self.data.path().join(Uuid::new_v4().to_string())).unwrap();
+    }
+
+    /// Cuts a machine off from the others and from users. With `None`, the partition ends.
+    pub(crate) fn cut_off(&mut self, server: Option<usize>) {
+        let name = server.map_or("no server", |server| NAMES[server]);
+        self.story.add(format_args!("{name} is cut off"));
+        self.cut_off = server;
+        let others = Vec::from_iter(SERVERS.into_iter().filter(|other| Some(*other) != server));
+        self.cluster.network().partition(SERVERS.len(), &[&others]);
+    }
+
+    /// Lets a call of a server's engine go wrong, after `spared` further calls of its kind.
+    pub(crate) fn inject(&self, server: usize, call: Call, spared: usize, fault: Fault) {
+        self.engines[server].faults.lock().plan(call, spared, fault);
+    }
+
+    /// Waits until all servers that are up hold the same.
+    pub(crate) async fn spread(&mut self) {
+        self.until("equal replicas", |world| {
+            let up = SERVERS.into_iter().filter(|server| world.is_up(*server));
+            let mut roots = up.map(|server| world.cluster.replica(server).unwrap().root());
+            let first = roots.next();
+            roots.all(|one| Some(one) == first).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until `condition` returns a value. Fails as soon as the oracle objects.
+    pub(crate) async fn until<T>(
+        &mut self,
+        what: &str,
+        condition: impl Fn(&Self) -> Option<T>,
+    ) -> T {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            self.restart_killed().await;
+            self.check();
+            if let Some(found) = condition(self) {
+                return found;
+            }
+            if Instant::now() > deadline {
+                let (space, status) = (self.doc(), self.status());
+                panic!("timed out waiting for {what}\n{:?}\n{status:?}", *space);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Lets virtual time pass.
+    pub(crate) async fn pass(&mut self, time: Duration) {
+        let end = Instant::now() + time;
+        while Instant::now() < end {
+            sleep_until(end.min(Instant::now() + POLL_INTERVAL)).await;
+            self.restart_killed().await;
+            self.check();
+        }
+    }
+
+    /// Restarts the servers that a fault has killed.
+    async fn restart_killed(&mut self) {
+        for server in SERVERS {
+            if self.homes[server].as_ref().is_some_and(|home| home.killed.is_cancelled()) {
+                self.kill(server).await;
+                self.run(server);
+            }
+        }
+    }
+
+    fn check(&self) {
+        let violations = self.oracle.lock().violations.join("\n");
+        assert!(violations.is_empty(), "{violations}");
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        if thread::panicking() || !self.oracle.lock().violations.is_empty() {
+            eprintln!("{}", self.story);
+        }
+        if !thread::panicking() {
+            self.check();
+        }
+    }
+}
