@@ -27,3 +27,4 @@ mod world;
 mod interruptions;
 mod keepers;
 mod lifecycle;
+mod lives;
