@@ -25,7 +25,7 @@ use tokio::{
 };
 
 /// How often the watchdog checks the threads, in real time.
-const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How far the watchdog advances the clock at once. A thread can wake another during a check, so this is far below
 /// each of knot's timeouts.
 const STEP: Duration = Duration::from_millis(50);

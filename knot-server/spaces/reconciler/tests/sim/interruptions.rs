@@ -19,9 +19,13 @@ struct Case {
 }
 
 impl Case {
-    /// Returns whether the quick tier has this case. Of the calls that only read, it has only the errors.
+    /// Returns whether the quick tier has this case. It has an error of each call, but few hangs, which cost the most.
     fn is_quick(&self) -> bool {
-        self.call.has_effect() || self.fault == Fault::Fails
+        match self.fault {
+            Fault::Fails => true,
+            Fault::Hangs => matches!(self.call, Call::Start | Call::StartHelper | Call::Stop),
+            _ => self.call.has_effect() && self.call != Call::RemoveLeftovers,
+        }
     }
 }
 
@@ -73,6 +77,14 @@ fn interrupt_each_call(is_chosen: fn(&Case) -> bool, action: impl AsyncFn(&mut W
     });
 }
 
+/// Plays the chosen cases of a first start, each in a new world.
+fn interrupt_first_start(is_chosen: fn(&Case) -> bool) {
+    let cases = play(1, async |world| find_cases(world, World::start).await);
+    for case in cases.into_iter().filter(is_chosen) {
+        play(1, async |world| interrupt(world, case, World::start).await);
+    }
+}
+
 async fn stop_and_start(world: &mut World) {
     world.stop().await;
     world.start().await;
@@ -84,25 +96,24 @@ async fn move_and_start(world: &mut World) {
 }
 
 #[test]
-fn a_first_start_survives_each_fault() {
-    for case in play(1, async |world| find_cases(world, World::start).await) {
-        play(1, async |world| interrupt(world, case, World::start).await);
-    }
+fn a_first_start_survives_faults() {
+    interrupt_first_start(Case::is_quick);
 }
 
 #[test]
-fn a_stop_and_a_start_survive_each_fault() {
+fn a_stop_and_a_start_survive_faults() {
     interrupt_each_call(Case::is_quick, stop_and_start);
 }
 
 #[test]
-fn a_move_survives_each_fault() {
+fn a_move_survives_faults() {
     interrupt_each_call(Case::is_quick, move_and_start);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_read_can_hang_or_lose_its_server() {
+fn starts_stops_and_moves_survive_all_other_faults() {
+    interrupt_first_start(|case| !case.is_quick());
     interrupt_each_call(|case| !case.is_quick(), stop_and_start);
     interrupt_each_call(|case| !case.is_quick(), move_and_start);
 }

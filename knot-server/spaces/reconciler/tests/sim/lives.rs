@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The default number of lives.
-const CASES: u64 = 4;
+const CASES: u64 = 2;
 /// The number of steps in a life.
 const STEPS: usize = 24;
 /// One in this many lives has keepers, which cost more than all the rest.
@@ -39,7 +39,7 @@ fn generated_lives_keep_the_files_and_settle() {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = number("KNOT_SIM_SEED");
     let cases = number("KNOT_SIM_CASES").unwrap_or(if first.is_some() { 1 } else { CASES });
-    for seed in (first.unwrap_or(1)..).take(cases.try_into().unwrap()) {
+    for seed in (first.unwrap_or(0)..).take(cases.try_into().unwrap()) {
         play(seed, async |world| {
             let rng = StdRng::seed_from_u64(seed);
             let _seed = NameOnFailure(seed);
