@@ -21,5 +21,6 @@ pub mod sealed_cookie;
 pub mod second_factor;
 pub mod sessions;
 pub mod sign_in;
+mod token_keys;
 pub mod tokens;
 pub mod users;

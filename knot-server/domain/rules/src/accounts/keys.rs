@@ -5,7 +5,6 @@
 
 use knot_api::AddKey;
 use knot_core::{
-    clock::Timestamp,
     id::Id,
     model::{Authority, Restriction, User, UserKey},
     replica::{Committed, Doc, Replica},
@@ -22,7 +21,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{restriction, users};
+use super::{restriction, token_keys, users};
 
 /// Maximum number of keys per user.
 const MAX_KEYS: usize = 64;
@@ -38,7 +37,7 @@ pub async fn add(
 ) -> Result<(Restriction, Committed<User>), Problem> {
     let _guard = app.names.lock().await;
     let user = own_account(app, caller)?;
-    let ended = of_ended_tokens(&app.replica, &user);
+    let ended = token_keys::ended(&app.replica, &user);
     let kept = user.valid_keys().count().saturating_sub(ended.len());
     if kept >= MAX_KEYS && user.key(&fingerprint).is_none() {
         let detail = format!("you have reached the limit of {MAX_KEYS} keys: remove one first");
@@ -86,32 +85,6 @@ pub async fn remove(
     let committed: Committed<User> = edit.await?;
     tracing::info!(user = %user.id(), by = %caller.user, "SSH key removed");
     Ok(committed)
-}
-
-/// Removes the SSH keys of a user whose API tokens have ended. They sign nobody in, so this only tidies the list.
-pub(super) async fn remove_ended(app: &App, caller: &Caller, user: &Doc<User>) {
-    let ended = of_ended_tokens(&app.replica, user);
-    if ended.is_empty() {
-        return;
-    }
-    let edit = app.replica.edit::<User, _>(user.id(), caller.author(), move |user| {
-        user.retain_keys(User::keys, |fingerprint| !ended.contains(fingerprint));
-        Ok(())
-    });
-    if let Err(error) = edit.await {
-        tracing::warn!(user = %user.id(), %error, "cannot remove the SSH keys of a deleted token");
-    }
-}
-
-/// Returns the fingerprints of a user's keys whose API tokens are deleted or have expired.
-fn of_ended_tokens(replica: &Replica, user: &User) -> Vec<String> {
-    let has_ended = |key: &UserKey| {
-        key.restriction.token.is_some_and(|token| {
-            key.restriction.has_expired(Timestamp::now()) || replica.tombstone(token).is_some()
-        })
-    };
-    let ended = user.keys.keys().filter(|fingerprint| user.key(fingerprint).is_some_and(has_ended));
-    ended.cloned().collect()
 }
 
 /// Returns the users who have a key. There are several only after concurrent edits in two partitions.

@@ -17,9 +17,10 @@ use knot_server_state::{
 };
 
 use super::{
-    confined_tokens, keys,
+    confined_tokens,
     restriction::{check_scopes, expiry, normal_scopes},
     sessions::Proven,
+    token_keys,
 };
 use crate::spaces::confined::end_commands;
 
@@ -126,7 +127,7 @@ pub async fn delete(
     let token = token.ok_or_else(|| Problem::not_found("API token", id))?;
     app.replica.delete(token.id(), caller.author()).await?;
     tracing::info!(token = %token.id(), user = %user.id(), by = %caller.user, "API token deleted");
-    Box::pin(keys::remove_ended(app, caller, user)).await;
+    Box::pin(token_keys::remove_ended(app, caller, user)).await;
     if token.confined {
         Box::pin(end_commands(app, caller, &token)).await?;
     }
