@@ -148,7 +148,7 @@ impl Life<'_> {
     }
 }
 
-/// Returns whether the home is away, and a server that is up is said to keep the space.
+/// Returns whether the home is away, and the records name a keeper that is up.
 fn can_continue(world: &World) -> bool {
     let is_kept =
         |copy| matches!(copy, SecondCopy::Kept { keeper, .. } if world.is_up(world.number(keeper)));

@@ -177,7 +177,7 @@ impl World {
         second_copy(self.replica(), &self.doc())
     }
 
-    /// Waits until the space is said to be kept on a server that is up. Returns that server and its snapshot.
+    /// Waits until the records name a keeper that is up. Returns that server and its snapshot.
     pub(crate) async fn wait_for_keeper(&mut self) -> (usize, Snapshot) {
         self.until("a second copy", |world| match world.second_copy() {
             SecondCopy::Kept { keeper, snapshot, flaw: None, .. } => {
