@@ -319,10 +319,8 @@ impl<E, T: FieldValue> Field<E, T> {
 impl<E, K: MapKey> Set<E, K> {
     /// Returns the elements of the set.
     pub fn read(&self, fields: &Fields) -> BTreeSet<K> {
-        entries(fields, self.name)
-            .filter(|(_, value)| **value == Scalar::Bool(true))
-            .filter_map(|(key, _)| K::from_key(key))
-            .collect()
+        let present = entries(fields, self.name).filter(|(_, value)| **value == Scalar::Bool(true));
+        inserted(present.filter_map(|(key, _)| K::from_key(key)))
     }
 }
 
@@ -331,10 +329,16 @@ impl<E, K: MapKey, T: FieldValue> Map<E, K, T> {
     pub fn read(&self, fields: &Fields) -> BTreeMap<K, T> {
         let empty = |value| T::from_scalar(&Scalar::Null).filter(|_| value == &empty_entry::<T>());
         let read = |value| T::from_scalar(value).or_else(|| empty(value));
-        entries(fields, self.name)
-            .filter_map(|(key, value)| Some((K::from_key(key)?, read(value)?)))
-            .collect()
+        let entry = |(key, value)| Some((K::from_key(key)?, read(value)?));
+        inserted(entries(fields, self.name).filter_map(entry))
     }
+}
+
+/// Fills a sorted map or set item by item. With `collect`, each type of field would compile a sort of its own.
+pub(super) fn inserted<T, C: Default + Extend<T>>(items: impl Iterator<Item = T>) -> C {
+    let mut collection = C::default();
+    collection.extend(items);
+    collection
 }
 
 /// Iterates over the keys `name/…`, without that prefix.

@@ -13,7 +13,7 @@ use crate::schema::{
     knowledge::{Knowledge, UNREADABLE_ENTRY},
     layout::{self, Form, Layout, Part},
     shape::{UNORDERED_RULES, check_emptied, check_key},
-    value::entries,
+    value::{entries, inserted},
 };
 
 impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
@@ -26,7 +26,7 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
             let members = items.get(current_id(fields, self.name, key)?.as_str());
             Some((K::from_key(key)?, read_item::<S>(self.name, members)))
         };
-        entries(fields, self.name).filter_map(entry).collect()
+        inserted(entries(fields, self.name).filter_map(entry))
     }
 
     fn write(
