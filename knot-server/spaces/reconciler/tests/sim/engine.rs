@@ -32,6 +32,8 @@ use crate::{
 
 /// The platform that the engine stands for.
 pub(crate) const PLATFORM: Platform = Platform::Docker;
+/// The mount point of the volume with which users work.
+pub(crate) const DATA: &str = "/data";
 /// How long a request takes to reach the engine, and an answer to return.
 const LATENCY: Duration = Duration::from_millis(10);
 /// How long a call hangs. Real drivers limit their requests too.
@@ -65,6 +67,8 @@ struct Container {
     labels: Labels,
     is_helper: bool,
     volumes: BTreeMap<Uuid, PathBuf>,
+    /// The directories of the volumes, by their mount points.
+    mounts: BTreeMap<String, PathBuf>,
     /// `None` after a loss of power.
     agent: Option<Agent>,
 }
@@ -83,11 +87,6 @@ impl Container {
     fn runs(&self) -> bool {
         self.instance().state == State::Running
     }
-
-    /// Returns the directory of a space's only volume.
-    fn volume(&self) -> &PathBuf {
-        self.volumes.values().next().expect("the space must have a volume")
-    }
 }
 
 impl Engine {
@@ -103,13 +102,18 @@ impl Engine {
 
     /// Enters the copy of a space that counts, if it runs here. Returns the directory of its volume.
     pub(crate) fn enter(&self, space: Uuid) -> Option<PathBuf> {
+        self.mounts(space)?.remove(DATA)
+    }
+
+    /// Like [`Engine::enter`], but returns the directories of all volumes, by their mount points.
+    pub(crate) fn mounts(&self, space: Uuid) -> Option<BTreeMap<String, PathBuf>> {
         let contents = self.contents.lock();
         let container = contents.containers.iter().find(|one| {
             let is_wanted = one.labels.space == space && one.runs();
             is_wanted && self.oracle.lock().counts(space, one.labels.generation)
         })?;
         container.agent.as_ref()?.activity.touch();
-        Some(container.volume().clone())
+        Some(container.mounts.clone())
     }
 
     /// Ends all containers without a word to their servers.
@@ -129,6 +133,13 @@ impl Engine {
         for volume in std::mem::take(&mut contents.volumes) {
             self.delete(volume);
         }
+        self.oracle.lock().disk_lost();
+    }
+
+    /// Deletes a volume without a word to the server, as a prune does.
+    pub(crate) fn lose_volume(&self, volume: Uuid) {
+        assert!(self.contents.lock().volumes.remove(&volume), "the engine lacks the volume");
+        self.delete(volume);
         self.oracle.lock().disk_lost();
     }
 
@@ -169,12 +180,15 @@ impl Engine {
         let address = ([10, 255, 0, u8::try_from(self.server).unwrap()], contents.agents);
         let (address, launch) = (SocketAddr::from(address), spec.launch.clone());
         let agent = Agent::start(&self.network, self.server, address, launch, volumes.clone());
-        let container = Container { labels, is_helper, volumes, agent: Some(agent) };
+        let mounts = spec.mounts.iter().map(|one| (one.path.clone(), self.path(one.volume.id)));
+        let mounts = BTreeMap::from_iter(mounts);
+        let files = mounts.get(DATA).map(|volume| read_files(volume)).unwrap_or_default();
+        let container = Container { labels, is_helper, volumes, mounts, agent: Some(agent) };
         let instance = container.instance();
         if !is_helper {
             let Labels { space, generation, .. } = instance.labels;
             self.tell(format!("{generation} starts"));
-            self.oracle.lock().started(space, generation, read_files(container.volume()));
+            self.oracle.lock().started(space, generation, files);
         }
         contents.containers.push(container);
         Ok(instance)

@@ -20,9 +20,10 @@ use knot_core::{
 };
 use knot_facts::{Options, freshness::DataFreshness};
 use knot_reconciler::{CopyRequest, Engines, Service, home_queries::HomeQueryServer};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::sleep};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::engine::Engine;
 
@@ -40,40 +41,79 @@ enum PeerQuery {
     Kept,
 }
 
+/// The settings with which a server starts.
+pub(crate) struct Settings {
+    pub(crate) options: Options,
+    pub(crate) limits: Limits,
+}
+
+impl Settings {
+    /// Leaves the keeper no room for copies, or nearly all of its disk.
+    pub(crate) fn set_full(&mut self, is_full: bool) {
+        self.limits.reserve = Some(if is_full { 1 << 60 } else { 0 });
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let options = Options { start_deadline: START_DEADLINE, ..Options::default() };
+        let mut settings = Self { options, limits: Limits::default() };
+        settings.set_full(false);
+        settings
+    }
+}
+
+/// Decides before each request to another keeper whether the server is killed now.
+pub(crate) type Trap = Box<dyn FnMut() -> bool + Send>;
+
 /// A running home. Dropping it ends its tasks as a kill does.
 pub(crate) struct Home {
     /// Cancelled once the home must no longer reach its engine.
     pub(crate) killed: CancellationToken,
+    pub(crate) backups: Repositories,
+    pub(crate) trap: Arc<Mutex<Option<Trap>>>,
+    _ended: DropGuard,
     _service: Service,
     _tasks: JoinSet<()>,
 }
 
 impl Home {
-    pub(crate) fn start(identity: &Identity, net: Net, data: &Path, engine: &Arc<Engine>) -> Self {
+    pub(crate) fn start(
+        identity: &Identity,
+        net: Net,
+        data: &Path,
+        engine: &Arc<Engine>,
+        settings: &Settings,
+    ) -> Self {
         let (keyring, killed) = (net.keyring().clone(), CancellationToken::new());
         let replica = keyring.replica().clone();
-        let mut limits = Limits::default();
-        limits.reserve = Some(0);
-        let keeper = Keeper::new(replica.clone(), identity.server, data, limits);
+        let (trap, ended) = (Arc::default(), CancellationToken::new());
+        let peers = Peers {
+            net: net.clone(),
+            trap: Arc::clone(&trap),
+            killed: killed.clone(),
+            ended: ended.clone(),
+        };
+        let keeper = Keeper::new(replica.clone(), identity.server, data, settings.limits);
         let (writer, cache) = (identity.server.to_string(), data.join("cache"));
         let backups = Repositories::new(keyring, identity.cluster, writer, cache).with_keepers(
             keeper.clone(),
             identity.restore,
-            Arc::new(Peers(net.clone())),
+            Arc::new(peers),
         );
         let service = Service::start(
-            Options { start_deadline: START_DEADLINE, ..Options::default() },
+            settings.options,
             data,
             DataFreshness::new(data),
             replica.clone(),
             net.clone(),
             Engines::new([engine.driver(killed.clone())]),
-            backups,
+            backups.clone(),
         );
         let mut tasks = JoinSet::new();
         tasks.spawn(publish_status(replica, keeper.clone()));
         tasks.spawn(serve(net, service.query_server(), keeper));
-        Self { killed, _service: service, _tasks: tasks }
+        Self { killed, backups, trap, _ended: ended.drop_guard(), _service: service, _tasks: tasks }
     }
 }
 
@@ -116,13 +156,26 @@ async fn answer(stream: AppStream, home: HomeQueryServer, keeper: Keeper) {
 }
 
 /// The streams to other keepers.
-struct Peers(Net);
+struct Peers {
+    net: Net,
+    trap: Arc<Mutex<Option<Trap>>>,
+    killed: CancellationToken,
+    /// Cancelled once the home has no tasks. Only blocking ones are left to see an error.
+    ended: CancellationToken,
+}
 
 impl Transport for Peers {
     fn open(&self, keeper: ServerId, _: u64) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
+            if self.trap.lock().as_mut().is_some_and(|is_due| is_due()) {
+                self.killed.cancel();
+            }
+            if self.killed.is_cancelled() {
+                self.ended.cancelled().await;
+                return Err(io::Error::other("the server was killed"));
+            }
             let (mut send, receive) =
-                self.0.open_app_stream(keeper).await.map_err(io::Error::other)?;
+                self.net.open_app_stream(keeper).await.map_err(io::Error::other)?;
             let sent = write_frame(&mut send, &PeerQuery::Kept, MAX_UNAUTHENTICATED_FRAME).await;
             sent.map_err(io::Error::other)?;
             let (send, receive) = lanes::wrap((send, receive));

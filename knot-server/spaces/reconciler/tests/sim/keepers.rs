@@ -1,15 +1,19 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
-use knot_core::{
-    generation::Generation,
-    model::{BackupReason, Snapshot, VolumeStatus},
-};
-use knot_facts::{
-    backups::{SecondCopy, Unkept},
-    indexes::volumes_of,
+mod healing;
+mod lost_home;
+mod places;
+mod returning;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
 };
 
-use crate::world::{World, play};
+use knot_core::model::Snapshot;
+use knot_facts::backups::{SecondCopy, Unkept};
+
+use crate::world::World;
 
 /// Starts the space on the first server, and saves the file `old`. Returns the keeper.
 async fn start_and_save(world: &mut World) -> usize {
@@ -19,98 +23,70 @@ async fn start_and_save(world: &mut World) -> usize {
     world.save().await
 }
 
+/// Like [`start_and_save`], in a cluster of two servers that writes no backups of changes. The keeper is the second.
+async fn save_on_the_only_keeper(world: &mut World) -> Snapshot {
+    world.remove_server(2).await;
+    world.back_up_only_on_request().await;
+    assert_eq!(start_and_save(world).await, 1);
+    world.backups().remove(0)
+}
+
+/// Loses the home, and continues on the keeper. Returns that server.
+async fn lose_home(world: &mut World) -> usize {
+    world.spread().await;
+    world.lose(world.home()).await;
+    let keeper = world.request_to_continue().await;
+    world.settle().await;
+    keeper
+}
+
+/// Waits until users are told that the files have one copy, for a reason that `is_expected` accepts.
+async fn wait_for_one_copy(world: &mut World, is_expected: impl Fn(&Unkept) -> bool) -> Unkept {
+    world
+        .until("one copy", |world| match world.second_copy() {
+            SecondCopy::Only(why) => Some(why).filter(&is_expected),
+            _ => None,
+        })
+        .await
+}
+
+/// Returns the directory in which a server keeps the files of others.
+fn kept(world: &World, server: usize) -> PathBuf {
+    world.data(server).join("kept")
+}
+
 /// Returns whether a server's disk has a snapshot.
 fn has(world: &World, server: usize, Snapshot { reference, .. }: &Snapshot) -> bool {
-    let path = format!("kept/volumes/{}/snapshots/{}", reference.repository, reference.id);
-    world.data(server).join(path).exists()
+    let path = format!("volumes/{}/snapshots/{}", reference.repository, reference.id);
+    kept(world, server).join(path).exists()
 }
 
-/// Waits until the third server has replaced a keeper. That server alone must then have the files `old` and `new`.
-async fn assert_replaced(world: &mut World, keeper: usize) {
-    let (next, snapshot) = world.wait_for_keeper().await;
-    assert_eq!(next, 3 - keeper);
-    assert!(has(world, next, &snapshot));
-    assert_eq!(world.status().generation, Generation { term: 1, n: 1 }, "the space has restarted");
-    world.spread().await;
-    world.lose(0).await;
-    assert_eq!(world.request_to_continue().await, next);
-    world.settle().await;
-    world.assert_files(&[("new", "new"), ("old", "old")]);
+/// Returns whether a server's disk has any snapshot.
+fn has_any(world: &World, server: usize) -> bool {
+    let files = files_below(&kept(world, server));
+    files.iter().any(|file| file.parent().unwrap().ends_with("snapshots"))
 }
 
-#[test]
-fn the_lost_keeper_of_a_running_space_is_replaced() {
-    play(1, async |world| {
-        let keeper = start_and_save(world).await;
-        world.lose(keeper).await;
-        world.write("new", "new");
-        assert_replaced(world, keeper).await;
-    });
+/// Writes a file that compression leaves as it is, and returns its content. The oracle does not see it.
+fn write_random(world: &World, name: &str) -> Vec<u8> {
+    let content = Vec::from_iter((0..100_000).map(|_| rand::random::<u8>()));
+    let volume = world.engines[world.home()].enter(world.space.uuid()).unwrap();
+    fs::write(volume.join(name), &content).unwrap();
+    content
 }
 
-/// A stopped space waits longest for its keeper, and no change of a file leads to its next copy.
-#[test]
-fn the_keeper_of_a_stopped_space_is_away_for_minutes() {
-    play(2, async |world| {
-        let keeper = start_and_save(world).await;
-        world.write("new", "new");
-        world.stop().await;
-        world
-            .until("the copy of the last files", |world| match world.second_copy() {
-                SecondCopy::Kept { snapshot, .. } => {
-                    (snapshot.reason == BackupReason::Stopped).then_some(())
-                }
-                _ => None,
-            })
-            .await;
-        world.kill(keeper).await;
-        world
-            .until("the warning", |world| {
-                matches!(world.second_copy(), SecondCopy::Only(Unkept::KeeperAway(_))).then_some(())
-            })
-            .await;
-        assert_replaced(world, keeper).await;
-    });
+/// Returns the paths of all files below a directory; none if it does not exist.
+pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
 
-#[test]
-fn a_space_continues_on_its_keeper_and_gets_another_one() {
-    play(3, async |world| {
-        let keeper = start_and_save(world).await;
-        world.lose(0).await;
-        assert_eq!(world.request_to_continue().await, keeper);
-        assert!(matches!(world.second_copy(), SecondCopy::Only(_)));
-        world.settle().await;
-        assert_eq!(world.status().generation.term, 2);
-        world.assert_files(&[("old", "old")]);
-        let (next, snapshot) = world.wait_for_keeper().await;
-        assert_eq!(next, 3 - keeper);
-        assert!(has(world, next, &snapshot));
-    });
-}
-
-#[test]
-fn a_home_that_was_cut_off_stops_its_copy_and_archives_the_files() {
-    play(4, async |world| {
-        start_and_save(world).await;
-        world.cut_off(Some(0));
-        world.write("unsaved", "unsaved");
-        let old_volume = world.engines[0].enter(world.space.uuid()).unwrap();
-        world.request_to_continue().await;
-        world.settle().await;
-        world.assert_files(&[("old", "old")]);
-        assert_eq!(world.engines[0].instances().len(), 1, "the old copy must still run");
-
-        world.cut_off(None);
-        world.spread().await;
-        world.settle().await;
-        world
-            .until("the archive", |world| {
-                let volume = volumes_of(world.replica(), world.space).pop()?;
-                let status: VolumeStatus = world.replica().record(volume.id(), world.id(0))?;
-                status.archived.contains(old_volume.file_name()?.to_str()?).then_some(())
-            })
-            .await;
-        assert!(old_volume.join("unsaved").exists());
-    });
+/// Copies the files below a directory, and replaces any earlier copy.
+pub(crate) fn copy_files(from: &Path, to: &Path) {
+    fs::remove_dir_all(to).ok();
+    for file in files_below(from) {
+        let copy = to.join(file.strip_prefix(from).unwrap());
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        fs::copy(file, copy).unwrap();
+    }
 }

@@ -28,3 +28,8 @@ mod interruptions;
 mod keepers;
 mod lifecycle;
 mod lives;
+mod moves;
+mod restored;
+mod spaces;
+mod store;
+mod volumes;

@@ -85,6 +85,12 @@ impl Oracle {
         self.of(space).earlier.clear();
     }
 
+    /// Notes that the user has chosen the files for the next start. Until then, no volume needs to have them.
+    pub(crate) fn chosen(&mut self, space: Uuid, files: Files) {
+        let expected = self.of(space);
+        (expected.files, expected.earlier, expected.may_go_back) = (files, Vec::new(), true);
+    }
+
     pub(crate) fn recovered(&mut self, space: Uuid, term: u64) {
         let expected = self.of(space);
         expected.recoveries.push(term);

@@ -1,18 +1,16 @@
 //! The actions of the space's owner. Each request writes the fields that the server's rule for it writes.
 
-use std::{fs, time::Duration};
+mod backups;
+mod spaces;
 
-use knot_backups::{keepers::keeper_of, volumes::catalogue};
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
 use knot_core::{
-    model::{
-        DesiredState, Move, MovedVolumes, ObservedState, Snapshot, Source, Space, SpaceBackups,
-        SpaceStatus,
-    },
+    model::{DesiredState, Move, MovedVolumes, ObservedState, Space, SpaceStatus},
     replica::Doc,
     schema::Edit,
 };
-use knot_engine::{Instance, State};
-use knot_facts::backups::{SecondCopy, second_copy};
+use knot_engine::State;
 
 use crate::{
     oracle::{Files, read_files},
@@ -22,12 +20,16 @@ use crate::{
 
 /// How often a user repeats a request that has failed.
 const MAX_ATTEMPTS: usize = 3;
-/// How long a user waits after a failed backup. An agent needs some seconds to reach a server that has returned.
-const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Returns files with these names and contents.
+pub(crate) fn files(all: &[(&str, &str)]) -> Files {
+    all.iter().map(|&(name, text)| (name.to_owned(), text.to_owned())).collect()
+}
 
 impl World {
+    /// Returns the document of the space, even if it is deleted.
     pub(crate) fn doc(&self) -> Doc<Space> {
-        self.replica().get(self.space).unwrap()
+        self.replica().get(self.space).or_else(|| self.replica().deleted(self.space)).unwrap()
     }
 
     pub(crate) fn home(&self) -> usize {
@@ -37,6 +39,11 @@ impl World {
     /// Returns the home's record of the space.
     pub(crate) fn status(&self) -> SpaceStatus {
         self.replica().record(self.space, self.doc().placement.server).unwrap_or_default()
+    }
+
+    /// Returns the notices that users see about the space.
+    pub(crate) fn notice(&self) -> String {
+        self.status().notice.map(|notice| notice.message).unwrap_or_default()
     }
 
     async fn request(
@@ -80,26 +87,49 @@ impl World {
         .await;
     }
 
+    /// Starts the space, and waits until it runs. Returns the cause of a failure.
+    pub(crate) async fn try_start(&mut self) -> Result<(), String> {
+        self.request_start().await;
+        self.until("the outcome of a start", |world| {
+            let (space, status) = (world.doc(), world.status());
+            let is_current =
+                status.generation.term == space.placement.term && status.generation > space.restart;
+            match status.state {
+                ObservedState::Running if is_current => world.mounts().map(|_| Ok(())),
+                ObservedState::Failed if is_current => Some(Err(status.cause.unwrap_or_default())),
+                _ => None,
+            }
+        })
+        .await
+    }
+
     /// Starts the space, and waits until it runs. Repeats a start that fails.
     pub(crate) async fn start(&mut self) {
         for _ in 0..MAX_ATTEMPTS {
-            self.request_start().await;
-            let outcome = self.until("the outcome of a start", |world| {
-                let (space, status) = (world.doc(), world.status());
-                let is_current = status.generation.term == space.placement.term
-                    && status.generation > space.restart;
-                match status.state {
-                    ObservedState::Running if is_current => world.files().map(|_| Ok(())),
-                    ObservedState::Failed if is_current => Some(Err(status.cause)),
-                    _ => None,
-                }
-            });
-            match outcome.await {
+            match self.try_start().await {
                 Ok(()) => return,
-                Err(cause) => self.story.add(format_args!("the start has failed: {cause:?}")),
+                Err(cause) => self.story.add(format_args!("the start has failed: {cause}")),
             }
         }
         panic!("the space does not start");
+    }
+
+    /// Lets the next start replace missing volumes by empty ones.
+    pub(crate) async fn allow_empty_volumes(&self) {
+        let last = self.status().generation;
+        self.oracle.lock().chosen(self.space.uuid(), Files::new());
+        self.request("empty volumes", move |edit| edit.set(Space::empty_after, last)).await;
+    }
+
+    pub(crate) async fn request_restart(&self) {
+        let last = self.status().generation;
+        self.request("a restart", move |edit| edit.set(Space::restart, last)).await;
+    }
+
+    /// Restarts the space, and waits until it runs.
+    pub(crate) async fn restart_space(&mut self) {
+        self.request_restart().await;
+        self.try_start().await.unwrap();
     }
 
     pub(crate) async fn stop(&mut self) {
@@ -144,6 +174,19 @@ impl World {
         assert!(self.try_write(name, content), "the space does not run");
     }
 
+    /// Deletes a file in the running space.
+    pub(crate) fn delete_file(&self, name: &str) {
+        self.story.add(format_args!("the user deletes {name}"));
+        let volume = self.engines[self.home()].enter(self.space.uuid()).unwrap();
+        fs::remove_file(volume.join(name)).unwrap();
+        self.oracle.lock().chosen(self.space.uuid(), read_files(&volume));
+    }
+
+    /// Returns the directories of the volumes by their mount points, if the space runs on its home.
+    pub(crate) fn mounts(&self) -> Option<BTreeMap<String, PathBuf>> {
+        self.engines[self.home()].mounts(self.space.uuid())
+    }
+
     /// Returns the files that programs in the space see, if it runs on its home.
     pub(crate) fn files(&self) -> Option<Files> {
         self.engines[self.home()].enter(self.space.uuid()).map(|volume| read_files(&volume))
@@ -152,76 +195,25 @@ impl World {
     /// Asserts that the space runs with exactly these files.
     #[track_caller]
     pub(crate) fn assert_files(&self, expected: &[(&str, &str)]) {
-        let expected = expected.iter().map(|&(name, text)| (name.to_owned(), text.to_owned()));
-        assert_eq!(self.files(), Some(expected.collect()));
+        assert_eq!(self.files(), Some(files(expected)));
     }
 
-    /// Waits until the space runs with all its files, and the engines that are up have no other instance.
+    /// Waits until the space runs with all its files. The engines that are up must then have only one instance of each
+    /// space that should run.
     pub(crate) async fn settle(&mut self) {
         self.start().await;
         self.until("the removal of all other instances", |world| {
             let up = SERVERS.into_iter().filter(|server| world.is_up(*server));
-            let all = Vec::from_iter(up.flat_map(|server| world.engines[server].instances()));
-            let is_space = |one: &Instance| {
-                (one.labels.space, &one.state) == (world.space.uuid(), &State::Running)
-            };
-            matches!(&all[..], [only] if is_space(only)).then_some(())
+            let mut wanted = world.spaces();
+            wanted.retain(|id| world.replica().get(*id).unwrap().desired == DesiredState::Running);
+            for instance in up.flat_map(|server| world.engines[server].instances()) {
+                let at = wanted.iter().position(|id| id.uuid() == instance.labels.space);
+                wanted.remove(at.filter(|_| instance.state == State::Running)?);
+            }
+            (!wanted.contains(&world.space)).then_some(())
         })
         .await;
         let expected = self.oracle.lock().files(self.space.uuid());
         assert_eq!(self.files(), Some(expected));
-    }
-
-    /// Returns where users are told that the files have a second copy.
-    pub(crate) fn second_copy(&self) -> SecondCopy {
-        second_copy(self.replica(), &self.doc())
-    }
-
-    /// Waits until the records name a keeper that is up. Returns that server and its snapshot.
-    pub(crate) async fn wait_for_keeper(&mut self) -> (usize, Snapshot) {
-        self.until("a second copy", |world| match world.second_copy() {
-            SecondCopy::Kept { keeper, snapshot, flaw: None, .. } => {
-                Some((world.number(keeper), snapshot)).filter(|(keeper, _)| world.is_up(*keeper))
-            }
-            _ => None,
-        })
-        .await
-    }
-
-    /// Backs the space up, and waits until all servers know of that. Repeats a backup that fails. Returns the keeper.
-    pub(crate) async fn save(&mut self) -> usize {
-        for _ in 0..MAX_ATTEMPTS {
-            let request = self.doc().backup_request + 1;
-            self.request("a backup", move |edit| edit.set(Space::backup_request, request)).await;
-            let record = self.until("the backup", |world| {
-                let (subject, home) = (SpaceBackups::subject(world.space), world.id(world.home()));
-                let record = world.replica().record::<SpaceBackups>(subject, home);
-                record.filter(|record| record.served >= request)
-            });
-            if let Some(failure) = record.await.failure {
-                self.story.add(format_args!("the backup has failed: {}", failure.cause));
-                self.pass(BACKUP_RETRY_DELAY).await;
-                continue;
-            }
-            let (keeper, _) = self.wait_for_keeper().await;
-            self.oracle.lock().kept(self.space.uuid());
-            self.spread().await;
-            return keeper;
-        }
-        panic!("the space cannot be backed up");
-    }
-
-    /// Recovers the space on the keeper of its newest backup, and returns that server.
-    pub(crate) async fn request_to_continue(&self) -> usize {
-        let snapshot = catalogue::latest(self.replica(), self.space).unwrap().reference;
-        let keeper = keeper_of(&snapshot).unwrap();
-        let (placement, number) = (self.doc().next_placement(keeper), self.number(keeper));
-        self.oracle.lock().recovered(self.space.uuid(), placement.term);
-        self.request(&format!("to continue on {}", NAMES[number]), move |edit| {
-            edit.set(Space::placement, placement);
-            Space::recover_volumes(edit, placement, Some(Source::Snapshot(snapshot)));
-        })
-        .await;
-        number
     }
 }

@@ -2,24 +2,26 @@
 
 use std::{env, fs, path::PathBuf, sync::Arc, thread, time::Duration};
 
-use knot_backups::keepers;
+use knot_backups::{bucket::Location, keepers, settings, volumes::Repositories};
 use knot_core::{
     id::{Author, Id, ServerId},
     model::{self, Server, ServerStatus, Space, Template},
     replica::Replica,
+    secrets::{Keyring, SessionKeys, remove_server},
     sim::quic::{Cluster, NetworkConditions, Storage},
 };
 use knot_engine::Owner;
+use knot_facts::backups::members::document;
 use parking_lot::Mutex;
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use uuid::Uuid;
 
 use crate::{
     clock,
-    engine::{Engine, PLATFORM},
+    engine::Engine,
     faults::{Call, Fault},
-    home::Home,
+    home::{Home, Settings},
     oracle::Oracle,
     story::{NAMES, Story},
 };
@@ -31,21 +33,37 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a wait may take, in virtual time. It outlasts the deadlines of a move and of a stop together.
 const TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
-/// A cluster with one space. It is stopped, has the volume `data`, and begins on the first server.
+/// A cluster that begins with one space, `dev`. That is stopped, has the volume `data`, and is on the first server.
 pub(crate) struct World {
+    /// The space on which the user acts.
     pub(crate) space: Id<Space>,
+    /// The template of new spaces.
+    pub(crate) template: Id<Template>,
+    /// The server through which the user acts; by default the first one that is up.
+    pub(crate) via: Option<usize>,
     pub(crate) engines: [Arc<Engine>; 3],
     pub(crate) oracle: Arc<Mutex<Oracle>>,
     pub(crate) story: Story,
     homes: [Option<Home>; 3],
+    settings: [Settings; 3],
     cut_off: Option<usize>,
     cluster: Cluster,
+    seed: u64,
     data: TempDir,
     _disks: TempDir,
 }
 
 /// Runs a test in a new world. The seed chooses the ids of the servers and of the space.
 pub(crate) fn play<T>(seed: u64, test: impl AsyncFnOnce(&mut World) -> T) -> T {
+    play_with(seed, Storage::Memory, test)
+}
+
+/// Like [`play`], with this storage for the database of the first server.
+pub(crate) fn play_with<T>(
+    seed: u64,
+    storage: Storage,
+    test: impl AsyncFnOnce(&mut World) -> T,
+) -> T {
     let level = env::var("KNOT_SIM_LOG").ok().map(|level| level.parse::<tracing::Level>().unwrap());
     let _log = level.map(|level| {
         let log = tracing_subscriber::fmt()
@@ -55,14 +73,14 @@ pub(crate) fn play<T>(seed: u64, test: impl AsyncFnOnce(&mut World) -> T) -> T {
             .with_test_writer();
         tracing::subscriber::set_default(log.finish())
     });
-    clock::run(async { test(&mut World::new(seed).await).await })
+    clock::run(async { test(&mut World::new(seed, storage).await).await })
 }
 
 impl World {
-    async fn new(seed: u64) -> Self {
+    async fn new(seed: u64, storage: Storage) -> Self {
         // Without a delay, a blocking task gets its data while the clock stands still.
         let conditions = NetworkConditions { delay: 0..=0, ..NetworkConditions::default() };
-        let storages = vec![Storage::Memory; SERVERS.len()];
+        let storages = vec![storage, Storage::Memory, Storage::Memory];
         let cluster = Cluster::start(seed, conditions, model::schema(), storages).await.unwrap();
         // A helper flushes the whole file system of its volume, which takes long on a busy disk.
         let disks = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
@@ -81,38 +99,25 @@ impl World {
             })
         });
         let mut world = Self {
-            space: Id::from_natural_key(&[&seed.to_be_bytes()]),
+            space: Id::default(),
+            template: Id::default(),
+            via: None,
             engines,
             oracle,
             story,
             homes: [None, None, None],
+            settings: Default::default(),
             cut_off: None,
             cluster,
+            seed,
             data: tempfile::tempdir().unwrap(),
             _disks: disks,
         };
         SERVERS.into_iter().for_each(|server| world.start_home(server));
-        world.create_space().await;
+        world.template = world.create_template("box").await;
+        world.space = world.create_space("dev").await;
         world.until("the engines", |world| world.all_have_engines().then_some(())).await;
         world
-    }
-
-    async fn create_space(&self) {
-        let template = self.replica().create::<Template, _>(self.author(), |edit| {
-            edit.set(Template::name, "box".to_owned());
-            edit.set(Template::platform, PLATFORM.to_string());
-            edit.set(Template::image, "box:1".to_owned());
-            edit.put(Template::volumes, &"data".to_owned(), "/data".to_owned());
-            Ok(())
-        });
-        let (template, server) = (template.await.unwrap().id, self.id(0));
-        let space = self.replica().put(self.space, self.author(), move |edit| {
-            edit.set(Space::name, "dev".to_owned());
-            edit.set(Space::template, template);
-            edit.set(Space::placement, model::Placement { term: 1, server });
-            Ok(())
-        });
-        space.await.unwrap();
     }
 
     fn all_have_engines(&self) -> bool {
@@ -124,14 +129,42 @@ impl World {
 
     /// Lets the servers keep each other's files. Each pair of a home and a keeper then costs half a CPU second.
     pub(crate) async fn enable_keepers(&mut self) {
+        self.add_data_key().await;
+        self.set_keepers(true).await;
+    }
+
+    pub(crate) async fn set_keepers(&mut self, is_enabled: bool) {
+        keepers::set_enabled(&self.keyring(), self.author(), is_enabled).await.unwrap();
+        self.spread().await;
+    }
+
+    /// Gives the cluster a backup store, and returns its directory.
+    pub(crate) async fn enable_store(&mut self) -> PathBuf {
+        self.add_data_key().await;
+        let store = self.data.path().join("store");
+        fs::create_dir(&store).unwrap();
+        let location = Location { url: store.to_str().unwrap().to_owned(), options: [].into() };
+        settings::set_up(&self.keyring(), self.author(), &location, [].into()).await.unwrap();
+        self.spread().await;
+        store
+    }
+
+    async fn add_data_key(&mut self) {
         self.until("the sealing keys", |world| {
             let servers = world.replica().list::<Server>();
             servers.iter().all(|server| server.sealing_key().is_some()).then_some(())
         })
         .await;
-        let net = self.cluster.net(self.through()).unwrap();
-        net.keyring().add_key(self.author()).await.unwrap();
-        keepers::set_enabled(net.keyring(), self.author(), true).await.unwrap();
+        self.keyring().add_key(self.author()).await.unwrap();
+    }
+
+    pub(crate) fn keyring(&self) -> Keyring {
+        self.cluster.net(self.through()).unwrap().keyring().clone()
+    }
+
+    /// Returns the id for a space with this name.
+    pub(crate) fn id_for(&self, name: &str) -> Id<Space> {
+        Id::from_natural_key(&[&self.seed.to_be_bytes(), name.as_bytes()])
     }
 
     pub(crate) fn id(&self, server: usize) -> ServerId {
@@ -148,12 +181,32 @@ impl World {
     }
 
     fn through(&self) -> usize {
-        SERVERS.into_iter().find(|server| self.is_up(*server)).expect("a server must be up")
+        let first = SERVERS.into_iter().find(|server| self.is_up(*server));
+        self.via.or(first).expect("a server must be up")
     }
 
-    /// Returns the replica through which users act: that of the first server that is up.
+    /// Returns the replica through which users act.
     pub(crate) fn replica(&self) -> &Replica {
-        self.cluster.replica(self.through()).unwrap()
+        self.replica_of(self.through())
+    }
+
+    pub(crate) fn replica_of(&self, server: usize) -> &Replica {
+        self.cluster.replica(server).unwrap()
+    }
+
+    /// Returns the access to backups of the server through which users act.
+    pub(crate) fn repositories(&self) -> &Repositories {
+        &self.running(self.through()).backups
+    }
+
+    fn running(&self, server: usize) -> &Home {
+        self.homes[server].as_ref().expect("the server must run")
+    }
+
+    /// Returns the directories of all volumes on a server's engine.
+    pub(crate) fn volumes(&self, server: usize) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.engines[server].disk).into_iter().flatten();
+        entries.map(|entry| entry.unwrap().path()).collect()
     }
 
     pub(crate) fn author(&self) -> Author {
@@ -169,7 +222,9 @@ impl World {
         let (identity, net) = (self.cluster.identity(server), self.cluster.net(server));
         let (data, engine) = (self.data(server), &self.engines[server]);
         fs::create_dir_all(&data).unwrap();
-        self.homes[server] = Some(Home::start(identity.unwrap(), net.unwrap(), &data, engine));
+        let home =
+            Home::start(identity.unwrap(), net.unwrap(), &data, engine, &self.settings[server]);
+        self.homes[server] = Some(home);
     }
 
     /// Starts a server that does not run.
@@ -181,9 +236,56 @@ impl World {
 
     /// Kills a server. Its containers keep running.
     pub(crate) async fn kill(&mut self, server: usize) {
-        self.story.add(format_args!("{} is killed", NAMES[server]));
-        self.homes[server] = None;
-        self.cluster.kill(server).await;
+        self.kill_all(&[server]).await;
+    }
+
+    /// Kills the homes of several servers at the same moment.
+    pub(crate) async fn kill_all(&mut self, servers: &[usize]) {
+        for &server in servers {
+            self.story.add(format_args!("{} is killed", NAMES[server]));
+            self.homes[server] = None;
+        }
+        for &server in servers {
+            self.cluster.kill(server).await;
+        }
+    }
+
+    /// Kills a server, lets `change` alter its settings or its disk, and starts it again.
+    pub(crate) async fn restart(&mut self, server: usize, change: impl FnOnce(&mut Settings)) {
+        self.kill(server).await;
+        change(&mut self.settings[server]);
+        self.run(server);
+    }
+
+    /// Kills a server, and removes it from the cluster.
+    pub(crate) async fn remove_server(&mut self, server: usize) {
+        self.kill(server).await;
+        self.story.add(format_args!("{} is removed", NAMES[server]));
+        let (sessions, id) = (SessionKeys::new(self.keyring()), document(self.id(server)));
+        remove_server(&sessions, id, false, self.author()).await.unwrap();
+        self.spread().await;
+    }
+
+    /// Lets the database of a server hang. Its links and its keeper still answer.
+    pub(crate) fn hang_database(&self, server: usize) {
+        self.story.add(format_args!("the database of {} hangs", NAMES[server]));
+        self.cluster.set_running(server, false);
+    }
+
+    /// Kills a server before the first of its requests to other keepers for which `is_due` holds. Like a fault of a
+    /// call, this starts the server again during the next wait.
+    pub(crate) fn kill_before_request(
+        &self,
+        server: usize,
+        is_due: impl FnMut() -> bool + Send + 'static,
+    ) {
+        *self.running(server).trap.lock() = Some(Box::new(is_due));
+    }
+
+    /// Waits until a fault kills a server, and leaves it down.
+    pub(crate) async fn wait_for_kill(&mut self, server: usize) {
+        timeout(TIMEOUT, self.running(server).killed.cancelled()).await.expect("no kill");
+        self.kill(server).await;
     }
 
     /// Kills a server and its containers.
@@ -200,6 +302,7 @@ impl World {
         self.engines[server].lose_disk();
         // A blocking task of the server may still write there, which would fail a deletion.
         fs::rename(self.data(server), self.data.path().join(Uuid::new_v4().to_string())).unwrap();
+        fs::create_dir(self.data(server)).unwrap();
     }
 
     /// Cuts a machine off from the others and from users. With `None`, the partition ends.
@@ -220,7 +323,7 @@ impl World {
     pub(crate) async fn spread(&mut self) {
         self.until("equal replicas", |world| {
             let up = SERVERS.into_iter().filter(|server| world.is_up(*server));
-            let mut roots = up.map(|server| world.cluster.replica(server).unwrap().root());
+            let mut roots = up.map(|server| world.replica_of(server).root());
             let first = roots.next();
             roots.all(|one| Some(one) == first).then_some(())
         })
@@ -246,6 +349,23 @@ impl World {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Waits until a server's replica meets a condition. Unlike [`World::until`], it returns before more time passes.
+    pub(crate) async fn as_soon_as(
+        &self,
+        what: &str,
+        server: usize,
+        condition: impl Fn(&Replica) -> bool,
+    ) {
+        let replica = self.replica_of(server);
+        let mut changes = replica.watch_where(|_| true);
+        let met = async {
+            while !condition(replica) {
+                changes.next().await;
+            }
+        };
+        timeout(TIMEOUT, met).await.expect(what);
     }
 
     /// Lets virtual time pass.

@@ -1,0 +1,194 @@
+//! The user requests, reads and restores backups, and recovers spaces.
+
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use knot_backups::{
+    keepers::keeper_of,
+    volumes::{Error, catalogue, newer_work},
+};
+use knot_core::{
+    id::Id,
+    model::{BackupReason, Snapshot, SnapshotRef, Source, Space, SpaceBackups, Template},
+};
+use knot_facts::backups::{SecondCopy, last_backup, second_copy};
+
+use super::MAX_ATTEMPTS;
+use crate::{oracle::Files, story::NAMES, world::World};
+
+/// How long a user waits after a failed backup. An agent needs some seconds to reach a server that has returned.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The path of the volume `data` in a snapshot.
+const TREE: &str = "volumes/data";
+
+impl World {
+    /// Turns off the backups of changes, which would race with those that a test requests.
+    pub(crate) async fn back_up_only_on_request(&mut self) {
+        self.edit_template(|edit| edit.set(Template::backup_interval, Some(24 * 60 * 60))).await;
+    }
+
+    /// Returns the backups that users see, newest first.
+    pub(crate) fn backups(&self) -> Vec<Snapshot> {
+        catalogue::of_space(self.replica(), self.space)
+    }
+
+    /// Returns the newest backup with a reason, as soon as there is one.
+    pub(crate) async fn wait_for_backup(&mut self, reason: BackupReason) -> Snapshot {
+        self.until(&format!("a backup with the reason {reason}"), |world| {
+            world.backups().into_iter().find(|one| one.reason == reason)
+        })
+        .await
+    }
+
+    /// Returns where users are told that the files have a second copy.
+    pub(crate) fn second_copy(&self) -> SecondCopy {
+        second_copy(self.replica(), &self.doc())
+    }
+
+    /// Waits until the records name a keeper that is up. Returns that server and its snapshot.
+    pub(crate) async fn wait_for_keeper(&mut self) -> (usize, Snapshot) {
+        self.until("a second copy", |world| match world.second_copy() {
+            SecondCopy::Kept { keeper, snapshot, flaw: None, .. } => {
+                Some((world.number(keeper), snapshot)).filter(|(keeper, _)| world.is_up(*keeper))
+            }
+            _ => None,
+        })
+        .await
+    }
+
+    /// Requests a backup, and returns the number of the request.
+    pub(crate) async fn request_backup(&self) -> u64 {
+        let served = catalogue::served(self.replica(), self.space);
+        let request = self.doc().backup_request.max(served) + 1;
+        self.request("a backup", move |edit| edit.set(Space::backup_request, request)).await;
+        request
+    }
+
+    /// Backs the space up. Returns the snapshot, which may be incomplete, or the cause of a failure.
+    pub(crate) async fn try_back_up(&mut self) -> Result<Snapshot, String> {
+        let request = self.request_backup().await;
+        let record = self.until("the backup", |world| {
+            let (subject, home) = (SpaceBackups::subject(world.space), world.id(world.home()));
+            let record = world.replica().record::<SpaceBackups>(subject, home);
+            record.filter(|record| record.served >= request)
+        });
+        let SpaceBackups { failure, snapshots, .. } = record.await;
+        let mut newest_first = snapshots.into_iter().rev();
+        match failure {
+            Some(failure) => Err(failure.cause),
+            None => newest_first
+                .find(|one| one.reason == BackupReason::Requested)
+                .ok_or_else(|| "the space has no files".to_owned()),
+        }
+    }
+
+    /// Backs the space up, and waits until all servers know of that. Repeats a backup that fails.
+    pub(crate) async fn back_up(&mut self) -> Snapshot {
+        for _ in 0..MAX_ATTEMPTS {
+            match self.try_back_up().await {
+                Ok(snapshot) => {
+                    self.spread().await;
+                    return snapshot;
+                }
+                Err(cause) => self.story.add(format_args!("the backup has failed: {cause}")),
+            }
+            self.pass(RETRY_DELAY).await;
+        }
+        panic!("the space cannot be backed up");
+    }
+
+    /// Like [`World::back_up`], and waits until users are told of a second copy. Returns the keeper.
+    pub(crate) async fn save(&mut self) -> usize {
+        self.back_up().await;
+        let (keeper, _) = self.wait_for_keeper().await;
+        self.oracle.lock().kept(self.space.uuid());
+        self.spread().await;
+        keeper
+    }
+
+    /// Returns the content of a file in a backup of the volume `data`.
+    pub(crate) async fn read_file(
+        &self,
+        snapshot: &Snapshot,
+        name: &str,
+    ) -> Result<Vec<u8>, Error> {
+        let reader = self.repositories().open(&snapshot.reference).await?;
+        let (_, chunks) = reader.file(format!("{TREE}/{name}").as_bytes()).await?;
+        Ok(chunks.try_collect::<Vec<_>>().await?.concat())
+    }
+
+    /// Returns the files in a backup of the volume `data`.
+    pub(crate) async fn read(&self, snapshot: &Snapshot) -> Result<Files, Error> {
+        let (reader, mut files) =
+            (self.repositories().open(&snapshot.reference).await?, Files::new());
+        for entry in reader.list(TREE.as_bytes()).await? {
+            let name = String::from_utf8_lossy(&entry.path).into_owned();
+            let content = self.read_file(snapshot, &name).await?;
+            files.insert(name, String::from_utf8_lossy(&content).into_owned());
+        }
+        Ok(files)
+    }
+
+    /// Requests a restore into the space, which must then start with `files`.
+    pub(crate) async fn request_restore(&self, snapshot: SnapshotRef, files: Files) {
+        self.oracle.lock().chosen(self.space.uuid(), files);
+        self.request("a restore", |edit| Space::restore(edit, edit.placement.server, snapshot))
+            .await;
+    }
+
+    /// Restores a backup into the space, and waits until it runs.
+    pub(crate) async fn restore(&mut self, snapshot: &Snapshot) {
+        let files = self.read(snapshot).await.unwrap();
+        self.request_restore(snapshot.reference.clone(), files).await;
+        self.start().await;
+    }
+
+    /// Recovers the space on a server, with the files of a backup or with empty volumes.
+    pub(crate) async fn recover(&self, server: usize, snapshot: Option<&Snapshot>) {
+        let placement = self.doc().next_placement(self.id(server));
+        let source = snapshot.map(|one| Source::Snapshot(one.reference.clone()));
+        self.oracle.lock().recovered(self.space.uuid(), placement.term);
+        if source.is_none() {
+            self.oracle.lock().chosen(self.space.uuid(), Files::new());
+        }
+        self.request(&format!("to continue on {}", NAMES[server]), move |edit| {
+            edit.set(Space::placement, placement);
+            Space::recover_volumes(edit, placement, source);
+        })
+        .await;
+    }
+
+    /// Recovers the space on the keeper of its newest backup, and returns that server.
+    pub(crate) async fn request_to_continue(&self) -> usize {
+        let snapshot = last_backup(self.replica(), &self.doc()).unwrap();
+        let keeper = self.number(keeper_of(&snapshot.reference).unwrap());
+        self.recover(keeper, Some(&snapshot)).await;
+        keeper
+    }
+
+    /// Returns the backups with the newer work that recoveries have left behind.
+    pub(crate) fn newer_work(&self) -> Vec<Snapshot> {
+        newer_work::pending(self.replica(), &self.doc())
+    }
+
+    /// Ends the notice about newer work.
+    pub(crate) async fn dismiss(&self, work: &Snapshot) {
+        let copy = work.files_of.to_string();
+        self.request("the end of a notice", move |edit| edit.insert(Space::settled_copies, &copy))
+            .await;
+    }
+
+    /// Restores newer work as a new space on its old home, and ends the notice.
+    pub(crate) async fn fetch(&self, work: &Snapshot, name: &str) -> Id<Space> {
+        let (files, source) =
+            (self.read(work).await.unwrap(), Source::Snapshot(work.reference.clone()));
+        let home = self.number(work.files_of.server);
+        let new = self.create_on(home, name, self.doc().template, |edit, placement| {
+            Space::replace_volumes(edit, placement, source);
+        });
+        let new = new.await;
+        self.oracle.lock().chosen(new.uuid(), files);
+        self.dismiss(work).await;
+        new
+    }
+}

@@ -1,0 +1,257 @@
+//! The user creates, copies, deletes and undeletes spaces, and changes their templates and volumes.
+
+use knot_backups::keepers::keeper_of;
+use knot_core::{
+    id::{Id, ServerId},
+    model::{
+        BackupReason, Fill, ObservedState, Placement, Reattach, ServerStatus, Snapshot, Source,
+        Space, Stage, Template, Volume, VolumeStatus,
+    },
+    replica::{Batch, Doc},
+    schema::{Edit, FieldValue as _},
+};
+use knot_facts::{
+    backups::last_backup,
+    expiry,
+    indexes::{released_volumes, volumes_of},
+    volumes::engine_id,
+};
+
+use crate::{
+    engine::{DATA, PLATFORM},
+    world::World,
+};
+
+impl World {
+    /// Creates a template with the volume `data`.
+    pub(crate) async fn create_template(&self, name: &str) -> Id<Template> {
+        let name = name.to_owned();
+        let template = self.replica().create::<Template, _>(self.author(), |edit| {
+            edit.set(Template::name, name);
+            edit.set(Template::platform, PLATFORM.to_string());
+            edit.set(Template::image, "box:1".to_owned());
+            edit.put(Template::volumes, &"data".to_owned(), DATA.to_owned());
+            Ok(())
+        });
+        template.await.unwrap().id
+    }
+
+    /// Changes the template of the space, and waits until all servers know of that.
+    pub(crate) async fn edit_template(
+        &mut self,
+        change: impl FnOnce(&mut Edit<'_, Template>) + Send + 'static,
+    ) {
+        self.story.add("an admin changes the template");
+        let edit = self.replica().edit(self.doc().template, self.author(), |edit| {
+            change(edit);
+            Ok(())
+        });
+        edit.await.unwrap();
+        self.spread().await;
+    }
+
+    /// Replaces the volumes of the template. Each has a name and a mount point.
+    pub(crate) async fn declare(&mut self, volumes: &'static [(&str, &str)]) {
+        self.edit_template(move |edit| {
+            edit.retain_keys(Template::volumes, |old| volumes.iter().any(|(name, _)| name == old));
+            for &(name, path) in volumes {
+                edit.put(Template::volumes, &name.to_owned(), path.to_owned());
+            }
+        })
+        .await;
+    }
+
+    /// Returns all spaces that are not deleted.
+    pub(crate) fn spaces(&self) -> Vec<Id<Space>> {
+        self.replica().list::<Space>().iter().map(Doc::id).collect()
+    }
+
+    /// Creates a stopped space on the first server.
+    pub(crate) async fn create_space(&self, name: &str) -> Id<Space> {
+        self.create_on(0, name, self.template, |_, _| ()).await
+    }
+
+    /// Creates a stopped space. `fill` can give it files.
+    pub(super) async fn create_on(
+        &self,
+        server: usize,
+        name: &str,
+        template: Id<Template>,
+        fill: impl FnOnce(&mut Edit<'_, Space>, Placement) + Send + 'static,
+    ) -> Id<Space> {
+        self.story.add(format_args!("the user creates {name}"));
+        let (id, name) = (self.id_for(name), name.to_owned());
+        let placement = Placement { term: 1, server: self.id(server) };
+        let space = self.replica().put(id, self.author(), move |edit| {
+            edit.set(Space::name, name);
+            edit.set(Space::template, template);
+            edit.set(Space::placement, placement);
+            fill(edit, placement);
+            Ok(())
+        });
+        space.await.unwrap().id
+    }
+
+    /// Requests a stopped copy of the space. The oracle does not learn which files the copy must have.
+    pub(crate) async fn request_copy(&self, name: &str) -> Id<Space> {
+        let original = self.space;
+        self.create_on(self.home(), name, self.doc().template, move |edit, placement| {
+            edit.set(Space::original, Some(original));
+            Space::replace_volumes(edit, placement, Source::Copy);
+        })
+        .await
+    }
+
+    /// Copies the space, and waits until the copy has the files. After a failure, it starts the copy to try again.
+    pub(crate) async fn copy(&mut self, name: &str) -> Id<Space> {
+        let (original, copy) = (self.space, self.request_copy(name).await);
+        let files = self.oracle.lock().files(original.uuid());
+        self.oracle.lock().chosen(copy.uuid(), files);
+        self.space = copy;
+        let has_failed = self.until("the end of the copy", |world| {
+            let (space, status) = (world.doc(), world.status());
+            let stage = status.files.incoming(space.fill.placement).map(|one| &one.stage);
+            let has_failed =
+                matches!(stage, Some(Stage::Failed(_))) || status.state == ObservedState::Failed;
+            (has_failed || space.pending_fill().is_none()).then_some(has_failed)
+        });
+        if has_failed.await {
+            self.start().await;
+            self.stop().await;
+        }
+        self.space = original;
+        copy
+    }
+
+    /// Deletes the space. Its volumes may then go, but an undelete must bring back its files.
+    pub(crate) async fn delete(&self) {
+        self.story.add("the user deletes the space");
+        expiry::delete(self.replica(), &self.doc(), self.author()).await.unwrap();
+        let files = self.oracle.lock().files(self.space.uuid());
+        self.oracle.lock().chosen(self.space.uuid(), files);
+    }
+
+    /// Waits until the home has removed the deleted space.
+    pub(crate) async fn wait_until_gone(&mut self) {
+        let is_gone = |world: &Self| world.status().state == ObservedState::Gone;
+        self.until("the end of the deletion", |world| is_gone(world).then_some(())).await;
+    }
+
+    /// Undeletes the space, and acts on the new one from now on. It gets a backup of its last files, or else its
+    /// volumes, or else any backup.
+    pub(crate) async fn undelete(&mut self) {
+        let (old, id) = (self.doc(), Doc::<Space>::successor_id(self.space));
+        let mut volumes = self.remaining_volumes();
+        let backup = last_backup(self.replica(), &old);
+        let backup = backup.filter(|one| self.has_last_files(one) || volumes.is_empty());
+        volumes.retain(|_| backup.is_none());
+        self.story.add(format_args!("the user undeletes the space with {} volumes", volumes.len()));
+        let mut batch = Batch::new(self.author());
+        for volume in volumes {
+            let engine = engine_id(volume.id(), &volume, Some(&old));
+            let reattach = Some(Reattach { engine, volumes_reset_at: Placement::default() });
+            let mut fields = volume.fields().clone();
+            fields.insert(Volume::space.key().to_owned(), id.to_scalar());
+            fields.insert(Volume::engine.key().to_owned(), None::<uuid::Uuid>.to_scalar());
+            fields.insert(Volume::reattach.key().to_owned(), reattach.to_scalar());
+            batch.put_fields(Volume::id_of(id, &volume.name).into(), |_| fields);
+        }
+        batch.put(id, move |edit| {
+            edit.set(Doc::<Space>::PREDECESSOR, Some(old.id()));
+            edit.set(Space::name, old.name.clone());
+            edit.set(Space::template, old.template);
+            edit.set(Space::placement, old.placement);
+            if let Some(Snapshot { reference, .. }) = backup {
+                let (placement, source) = (old.placement, Source::Snapshot(reference));
+                edit.set(Space::volumes_reset_at, placement);
+                edit.set(Space::fill, Fill { placement, source });
+            }
+            Ok(())
+        });
+        self.replica().commit(batch).await.unwrap();
+        let files = self.oracle.lock().files(self.space.uuid());
+        self.oracle.lock().chosen(id.uuid(), files);
+        self.space = id;
+    }
+
+    /// Returns whether a snapshot has the last files of the deleted space, and the space need not wait for it.
+    fn has_last_files(&self, snapshot: &Snapshot) -> bool {
+        let is_up = |keeper| self.is_up(self.number(keeper));
+        snapshot.space == self.space
+            && snapshot.is_complete()
+            && (keeper_of(&snapshot.reference).is_none_or(is_up) || !self.is_up(self.home()))
+            && snapshot.generation >= self.status().generation
+            && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
+    }
+
+    /// Returns the declared volumes of the deleted space that knot has not removed.
+    fn remaining_volumes(&self) -> Vec<Doc<Volume>> {
+        let (replica, space) = (self.replica(), self.doc());
+        let exists = |volume: &Doc<Volume>| {
+            let status =
+                replica.record::<VolumeStatus>(volume.id(), ServerId(volume.server.uuid()));
+            let engine = engine_id(volume.id(), volume, Some(&space));
+            match status.and_then(|status| status.engine_id) {
+                Some(known) => known == engine.to_string(),
+                None => !volume.dropped && volume.reattach.is_some_and(|one| one.engine == engine),
+            }
+        };
+        let mut volumes = released_volumes(replica, &space);
+        volumes.extend(volumes_of(replica, self.space));
+        volumes.retain(|one| one.id() == Volume::id_of(self.space, &one.name) && exists(one));
+        volumes
+    }
+
+    /// Returns the document of a volume that the template declares, or has declared.
+    pub(crate) fn volume(&self, name: &str) -> Doc<Volume> {
+        self.replica().get(Volume::id_of(self.space, name)).unwrap()
+    }
+
+    /// Returns a server's record of a volume.
+    pub(crate) fn volume_status(&self, name: &str, server: usize) -> VolumeStatus {
+        self.replica().record(Volume::id_of(self.space, name), self.id(server)).unwrap_or_default()
+    }
+
+    /// Mounts a dropped volume at the next start. An empty path detaches it.
+    pub(crate) async fn attach(&self, name: &str, path: &'static str) {
+        self.edit_volume(name, move |edit| edit.set(Volume::path, path.to_owned())).await;
+    }
+
+    /// Deletes a dropped volume.
+    pub(crate) async fn discard(&self, name: &str) {
+        let volume = self.volume(name);
+        let engine = engine_id(volume.id(), &volume, Some(&self.doc())).to_string();
+        self.edit_volume(name, move |edit| edit.insert(Volume::discard, &engine)).await;
+    }
+
+    async fn edit_volume(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut Edit<'_, Volume>) + Send + 'static,
+    ) {
+        self.story.add(format_args!("the user changes the volume {name}"));
+        let edit = self.replica().edit(self.volume(name).id(), self.author(), |edit| {
+            change(edit);
+            Ok(())
+        });
+        edit.await.unwrap();
+    }
+
+    /// Removes a volume from the engine of the home, as a prune does with those of stopped spaces.
+    pub(crate) fn prune(&self, name: &str) {
+        self.story.add(format_args!("the volume {name} is pruned"));
+        let volume = self.volume(name);
+        self.engines[self.home()].lose_volume(engine_id(volume.id(), &volume, Some(&self.doc())));
+    }
+
+    /// Waits until the home reports a volume as missing, to the space's users and to `doctor`.
+    pub(crate) async fn wait_until_missing(&mut self, name: &str) {
+        self.until("the report of a missing volume", |world| {
+            let home = world.id(world.home());
+            let server = world.replica().record::<ServerStatus>(home.document(), home)?;
+            let is_shown = world.status().files.missing == [name];
+            (is_shown && server.missing_volumes.contains(&world.doc().name)).then_some(())
+        })
+        .await;
+    }
+}

@@ -1,0 +1,65 @@
+//! Volumes disappear from their engine or their template.
+
+use std::fs;
+
+use crate::{
+    oracle::{Files, read_files},
+    user::files,
+    world::play,
+};
+
+#[test]
+fn without_a_backup_a_space_starts_empty_only_once_and_on_request() {
+    play(1, async |world| {
+        world.start().await;
+        for _ in 0..2 {
+            world.write("work", "thesis");
+            world.stop().await;
+            world.prune("data");
+            let cause = world.try_start().await.unwrap_err();
+            assert!(cause.contains("knot space start dev --with-empty-volumes"), "{cause}");
+            world.allow_empty_volumes().await;
+            world.try_start().await.unwrap();
+            world.assert_files(&[]);
+        }
+    });
+}
+
+#[test]
+fn a_space_that_no_longer_needs_its_missing_volume_starts_and_restarts() {
+    play(2, async |world| {
+        world.start().await;
+        world.stop().await;
+        world.prune("data");
+        world.declare(&[]).await;
+        world.try_start().await.unwrap();
+        world.wait_until_missing("data").await;
+        world.restart_space().await;
+        // The rule for a restart relies on this mark.
+        assert!(world.volume_status("data", 0).lost);
+    });
+}
+
+#[test]
+fn a_dropped_volume_is_hidden_until_it_is_attached_or_deleted() {
+    play(3, async |world| {
+        world.start().await;
+        world.write("work", "thesis");
+        world.oracle.lock().chosen(world.space.uuid(), Files::new());
+        world.declare(&[("other", "/data")]).await;
+        world.restart_space().await;
+        let notice = world.notice();
+        assert!(notice.contains("knot volume attach dev:data dev PATH"), "{notice}");
+        world.attach("data", "/old").await;
+        world.restart_space().await;
+        let old = world.mounts().unwrap().remove("/old").unwrap();
+        assert_eq!(read_files(&old), files(&[("work", "thesis")]));
+        assert!(!world.notice().contains("hidden"), "{}", world.notice());
+
+        world.attach("data", "").await;
+        world.restart_space().await;
+        world.discard("data").await;
+        world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
+        assert!(!fs::exists(old).unwrap());
+    });
+}
