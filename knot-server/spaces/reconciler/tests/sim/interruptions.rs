@@ -41,6 +41,8 @@ impl Operation {
         world.start().await;
         world.write("old", "old");
         if self == Self::Backup {
+            // The user reads backups on the keeper, where no fault interrupts that.
+            world.via = Some(1);
             world.save().await;
         }
     }
