@@ -1,4 +1,5 @@
-//! Servers keep each other's files. These tests use real servers, which lose their disks, hang and are partitioned.
+//! Servers keep each other's files. These tests use real servers and commands; the reconciler's simulation has the
+//! decisions of homes.
 
 pub(crate) mod fixture;
 mod healing;
@@ -7,6 +8,5 @@ mod installed;
 mod lost_home;
 mod options;
 mod places;
-mod restores;
 mod returning;
 mod tour;

@@ -161,11 +161,6 @@ impl Keepers {
         self.running().find(|n| space["home"] == self.name(*n)).expect("the new home must run")
     }
 
-    /// Returns what `doctor` prints on a server, whatever its exit status.
-    pub(crate) fn doctor(&self, n: usize) -> String {
-        self.cluster.servers[n].try_command(&["doctor"]).unwrap_or_else(|text| text)
-    }
-
     fn running(&self) -> impl Iterator<Item = usize> {
         (0..self.cluster.servers.len()).filter(|n| self.cluster.servers[*n].is_up())
     }
@@ -211,12 +206,6 @@ fn report(command: &mut Command) {
 /// Leaves a server no room for copies from its next start, or nearly all of its disk.
 pub(crate) fn set_full(server: &mut Server, is_full: bool) {
     server.set("KNOT_KEEPER_RESERVE", if is_full { "1000000Gi" } else { "128Mi" });
-}
-
-/// Copies a directory, and replaces any earlier one.
-pub(crate) fn copy(from: &Path, to: &Path) {
-    fs::remove_dir_all(to).ok();
-    assert!(Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
 }
 
 /// Returns the paths of all files below a directory; none if it does not exist.

@@ -3,29 +3,8 @@
 use std::fs;
 
 use knot_test_support::wait::eventually;
-use rustix::process::Signal;
 
-use super::fixture::{Keepers, ON_REQUEST, copy, files_below, set_full};
-
-/// Starts three servers, and saves the file `old`. Returns the keeper too.
-fn three_servers() -> (Keepers, usize) {
-    let site = Keepers::start(3);
-    let keeper = site.save("echo old > data/old");
-    (site, keeper)
-}
-
-/// Waits until the third server keeps `dev` with the file `new`. That server alone must then have all files.
-fn assert_replaced(site: &mut Keepers, keeper: usize) {
-    let next = 3 - keeper;
-    eventually("the next keeper", || {
-        assert!(site.has_any(keeper) || site.has_any(next), "the only copy was deleted");
-        (site.space()["files"]["keeper"] == site.name(next)).then_some(())
-    });
-    wait_for_new_file(site, next);
-    assert_eq!(site.space()["generation"], "1.1", "the space has restarted");
-    site.lose(keeper);
-    assert_continues(site);
-}
+use super::fixture::{Keepers, ON_REQUEST, files_below};
 
 /// Waits until the newest backup is on a server's disk, and has the file `new`.
 #[track_caller]
@@ -38,77 +17,15 @@ fn wait_for_new_file(site: &Keepers, keeper: usize) {
     });
 }
 
-fn assert_continues(site: &mut Keepers) {
-    site.wait_for_lists();
-    site.lose(0);
-    site.continue_space();
-    assert_eq!(site.shell("dev", "cat data/old new"), "old\nnew\n");
-}
-
-/// Writes the file `new`, stops `dev`, and waits for the copy of its last files.
-fn write_and_stop(site: &Keepers) {
-    site.shell("dev", "echo new > new");
-    site.knot("space stop dev");
-    site.wait_for_backup("stopped");
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_keeper_hangs() {
-    let (mut site, keeper) = three_servers();
-    site.cluster.servers[keeper].signal(Signal::STOP);
-    site.knot("backup now dev --no-wait");
-    site.shell("dev", "echo new > new");
-    assert_replaced(&mut site, keeper);
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_keeper_is_full() {
-    let (mut site, keeper) = three_servers();
-    site.restart(keeper, |server| set_full(server, true));
-    site.shell("dev", "echo new > new");
-    site.cluster.write(keeper, "its-database-works");
-    assert_replaced(&mut site, keeper);
-}
-
-/// A stopped space waits longest for its keeper, and no change of a file leads to its next copy.
-#[test]
-#[ignore = "slow"]
-fn the_keeper_is_away_for_minutes() {
-    let (mut site, keeper) = three_servers();
-    write_and_stop(&site);
-    site.cluster.kill(keeper);
-    site.wait_for_files("only on alpha");
-    site.cluster.wait_for_doctor(0, "only one copy");
-    assert_replaced(&mut site, keeper);
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_keeper_returns_with_an_empty_or_old_disk() {
-    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
-    let keeper = site.save("echo old > data/old");
-    let (kept, earlier) = (site.kept(keeper), site.path("earlier"));
-    copy(&kept, &earlier);
-    write_and_stop(&site);
-
-    site.restart(keeper, |_| copy(&earlier, &kept));
-    wait_for_new_file(&site, keeper);
-    site.restart(keeper, |_| fs::remove_dir_all(&kept).unwrap());
-    wait_for_new_file(&site, keeper);
-    eventually("the lost backups to leave the list", || {
-        site.backups().iter().all(|backup| site.has(keeper, backup)).then_some(())
-    });
-    assert_continues(&mut site);
-}
-
 #[test]
 #[ignore = "slow"]
 fn drain_or_remove_of_a_keeper() {
-    let (mut site, first) = three_servers();
+    let mut site = Keepers::start(3);
+    let first = site.save("echo old > data/old");
     let second = 3 - first;
-    write_and_stop(&site);
+    site.shell("dev", "echo new > new");
+    site.knot("space stop dev");
+    site.wait_for_backup("stopped");
     site.wait_for_lists();
     site.cluster.servers[first].succeed(&["drain"]);
     assert!(site.has(second, &site.backups()[0]), "the drain has ended before the next copy");
@@ -127,28 +44,9 @@ fn drain_or_remove_of_a_keeper() {
     site.wait_for_files("only on alpha");
 }
 
-/// The retention takes days, so the reconciler's tests check its end.
 #[test]
 #[ignore = "slow"]
-fn a_space_is_deleted_while_its_keeper_is_away() {
-    let mut site = Keepers::start(2);
-    let keeper = site.save("echo old > data/old");
-    write_and_stop(&site);
-    site.cluster.kill(keeper);
-    site.knot("space delete dev");
-    site.cluster.servers[0].wait_for_log("state=gone");
-
-    // The home directory went with the space, so only the keeper has `new`.
-    site.cluster.run(keeper);
-    site.cluster.wait_until_connected();
-    site.knot("undelete space dev");
-    site.knot("space start dev");
-    assert_eq!(site.shell("dev", "cat data/old new"), "old\nnew\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_pack_rots() {
+fn after_a_drill_has_found_a_rotten_pack_the_spaces_of_a_lost_server_are_recovered() {
     let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
     let keeper = site.save("head -c 300000 /dev/urandom > data/random");
     let (sum, rotten) = (site.shell("dev", "cksum data/random"), site.backups().remove(0));
@@ -168,6 +66,7 @@ fn a_pack_rots() {
     site.cluster.servers[0].succeed(&["drill"]);
     site.wait_for_lists();
     site.lose(0);
-    site.continue_space();
+    eventually("the loss", || site.try_knot("space recover --from alpha --dry-run").ok());
+    assert_eq!(site.knot("space recover --from alpha"), "Recovered 1 of 1 spaces\n");
     assert_eq!(site.shell("dev", "cksum data/random"), sum);
 }

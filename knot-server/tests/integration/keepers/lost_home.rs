@@ -1,7 +1,6 @@
 //! The home of a space dies, and its owner continues on another server.
 
 use std::{
-    fs,
     io::{BufRead as _, BufReader},
     process::{Command, Stdio},
 };
@@ -12,85 +11,8 @@ use knot_test_support::{
     wait::{bounded, eventually},
 };
 
-use super::fixture::{Keepers, ON_REQUEST, copy, files_below, set_full};
+use super::fixture::{Keepers, ON_REQUEST};
 use crate::ssh::client::have_ssh;
-
-#[test]
-#[ignore = "slow"]
-fn the_home_dies_in_mid_backup() {
-    // This command runs after the home has sent the files, and before it writes the snapshot.
-    let template = "backup: {after: 'if test -e hold; then touch held; sleep 600; fi'}";
-    let mut site = Keepers::start_with(2, template, |_, _| ());
-    let keeper = site.save("echo first | tee note > data/note");
-    let before = files_below(&site.kept(keeper)).len();
-    site.shell("dev", "echo second | tee note > data/note; touch hold");
-    site.knot("backup now dev --no-wait");
-    eventually("the backup to hang", || site.try_knot("space exec dev -- test -e held").ok());
-    assert!(files_below(&site.kept(keeper)).len() > before, "the keeper has received nothing");
-
-    site.lose(0);
-    site.continue_space();
-    assert_eq!(site.shell("dev", "cat note data/note; test ! -e hold"), "first\nfirst\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_home_dies_before_its_record_has_spread() {
-    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
-    let keeper = site.save("echo first > note");
-    let first = site.backups().remove(0);
-    let (data, earlier) = (site.cluster.servers[keeper].data.clone(), site.path("earlier"));
-    site.restart(keeper, |_| copy(&data, &earlier));
-    site.cluster.wait_until_connected();
-    let edited = Timestamp::now().to_string();
-    site.save("echo second > note");
-    let second = site.backups().remove(0);
-
-    // Objects and records share a link. So the keeper gets both, and then forgets all but the objects.
-    site.lose(0);
-    site.restart(keeper, |_| {
-        copy(&data.join("kept"), &earlier.join("kept"));
-        copy(&earlier, &data);
-    });
-    // The command's causality token names the forgotten record.
-    fs::remove_dir_all(site.path(".config")).unwrap();
-    assert!(site.has(keeper, &second));
-
-    site.wait_for_offer();
-    let offer = site.space()["continuation"].take();
-    assert_eq!(offer["snapshot"], first["id"], "{offer}");
-    let true_times = first["time"].as_str().unwrap()..edited.as_str();
-    assert!(true_times.contains(&offer["files_time"].as_str().unwrap()), "{true_times:?}: {offer}");
-    site.continue_space();
-    assert_eq!(site.shell("dev", "cat note"), "first\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_space_moves_or_recovers_onto_its_keeper() {
-    // Otherwise alpha would keep the space before the test has seen it with one copy.
-    let mut site = Keepers::start_with(3, "", |n, server| set_full(server, n == 0));
-    let first = site.save("echo work > data/note");
-    let second = 3 - first;
-    let assert_only_on = |site: &Keepers, n: usize| {
-        let files = site.files();
-        assert!(files.starts_with(&format!("only on {}", site.name(n))), "{files}");
-    };
-
-    site.cluster.kill(second);
-    site.knot(&format!("space move dev --to {}", site.name(first)));
-    assert_only_on(&site, first);
-    site.cluster.run(second);
-    assert_eq!(site.wait_for_keeper(), second);
-    site.wait_for_lists();
-
-    site.lose(first);
-    assert_eq!(site.continue_space(), second);
-    assert_only_on(&site, second);
-    site.restart(0, |server| set_full(server, false));
-    assert_eq!(site.wait_for_keeper(), 0);
-    assert_eq!(site.shell("dev", "cat data/note"), "work\n");
-}
 
 #[test]
 #[ignore = "slow"]
@@ -98,8 +20,9 @@ fn ssh_and_knot_offer_to_continue_once_the_space_cannot_be_reached() {
     if !have_ssh() {
         return;
     }
-    let mut site = Keepers::start(2);
+    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
     site.save("echo work > note");
+    let (backup, saved) = (site.backups().remove(0), Timestamp::now().to_string());
     site.through = 1;
     let mut ssh = ssh(&site, "cat note");
 
@@ -115,6 +38,10 @@ fn ssh_and_knot_offer_to_continue_once_the_space_cannot_be_reached() {
 
     site.lose(0);
     site.wait_for_offer();
+    let offer = site.space()["continuation"].take();
+    assert_eq!(offer["snapshot"], backup["id"], "{offer}");
+    let true_times = backup["time"].as_str().unwrap()..saved.as_str();
+    assert!(true_times.contains(&offer["files_time"].as_str().unwrap()), "{true_times:?}: {offer}");
     assert_offers(&mut ssh);
     assert_offers(site.cluster.client(1).args(["space", "exec", "dev", "--", "true"]));
     assert_eq!(site.space()["home"], "alpha", "knot has continued unasked");

@@ -12,12 +12,6 @@ fn append(line: &str) -> String {
     format!("echo {line} | tee -a notes >>data/notes")
 }
 
-/// Recovers `dev` on a server, through that server. Agents may still reach it, so this needs force.
-fn recover_on(site: &mut Keepers, n: usize, options: &str) {
-    site.through = n;
-    site.knot(&format!("space recover dev --force --to {}{options}", site.name(n)));
-}
-
 /// Waits until `dev` names the newer work on a server, and no other.
 fn wait_for_notice(site: &Keepers, server: usize) {
     let copies = eventually("the notice", || {
@@ -43,28 +37,6 @@ fn fetch(site: &Keepers, current: &str, other: &str) {
     assert_eq!(site.shell("dev", READ), current.repeat(2));
     assert_eq!(generation(), before);
     assert_no_notice(site);
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_user_continues_during_a_partition_and_the_old_copy_writes_on() {
-    let mut site = Keepers::start(3);
-    let keeper = site.save(&append("before"));
-    site.cluster.isolate(0);
-    recover_on(&mut site, keeper, "");
-    site.shell("dev", &append("new"));
-    // A server that knows the new term may end the old agent, so write as a program of the old copy would.
-    let id = site.cluster.space(keeper, "dev")["id"].as_str().unwrap().to_owned();
-    let home = site.cluster.servers[0].data.join(format!("spaces/{id}/home"));
-    for file in ["notes", "data/notes"] {
-        std::fs::write(home.join(file), "before\nold\n").unwrap();
-    }
-
-    site.cluster.heal();
-    site.cluster.wait_until_connected();
-    site.through = 3 - keeper;
-    wait_for_notice(&site, 0);
-    fetch(&site, "before\nnew\n", "before\nold\n");
 }
 
 #[test]
@@ -104,18 +76,24 @@ fn both_sides_recover() {
 
 #[test]
 #[ignore = "slow"]
-fn of_two_servers_the_old_home_reports_only_files_that_the_space_lacks() {
+fn newer_work_is_fetched_after_an_undelete_and_dismissed_after_a_recovery() {
     let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
     site.save(&append("before"));
+    site.shell("dev", &append("old"));
     site.cluster.kill(0);
-    recover_on(&mut site, 1, "");
+    site.through = 1;
+    site.knot("space delete dev --no-wait");
+    site.knot("undelete space dev");
+    site.continue_space();
     site.cluster.run(0);
-    site.wait_for_backup("archived");
-    assert_no_notice(&site);
+    wait_for_notice(&site, 0);
+    fetch(&site, "before\n", "before\nold\n");
 
     site.save(&append("saved"));
     site.cluster.kill(1);
-    recover_on(&mut site, 0, " --with-empty-volumes");
+    site.through = 0;
+    // The agent may still reach alpha, so this needs force.
+    site.knot("space recover dev --force --to alpha --with-empty-volumes");
     site.cluster.run(1);
     wait_for_notice(&site, 1);
     site.knot("space dismiss-copy dev");
@@ -123,21 +101,4 @@ fn of_two_servers_the_old_home_reports_only_files_that_the_space_lacks() {
     let backup = site.wait_for_backup("archived")["id"].as_str().unwrap().to_owned();
     let notes = site.knot(&format!("backup get dev home/notes - --backup {backup}"));
     assert_eq!(notes, "before\nsaved\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_space_that_was_undeleted_without_its_home_names_the_newer_work() {
-    let mut site = Keepers::start_with(3, ON_REQUEST, |_, _| ());
-    let keeper = site.save(&append("before"));
-    site.shell("dev", &append("old"));
-    site.cluster.kill(0);
-    site.through = keeper;
-    site.knot("space delete dev --no-wait");
-    site.knot("undelete space dev");
-    site.wait_for_offer();
-    site.knot("space continue dev");
-    site.cluster.run(0);
-    wait_for_notice(&site, 0);
-    fetch(&site, "before\n", "before\nold\n");
 }

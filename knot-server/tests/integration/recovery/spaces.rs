@@ -2,7 +2,6 @@
 
 mod moves;
 mod recoveries;
-mod restored;
 
 use std::path::PathBuf;
 

@@ -102,16 +102,33 @@ fn undelete_complete() {
 #[test]
 #[ignore = "slow"]
 fn without_backups_a_space_gets_the_volumes_that_still_exist() {
-    let cluster = TestCluster::start_custom(1, |_, _| ());
+    let mut cluster = TestCluster::start_custom(2, |_, _| ());
     create_db(&cluster);
-    for _ in 0..2 {
-        cluster.delete_space(0, "db").ok();
-        let output = knot(&cluster, 0, &["undelete", "space", "db"]);
-        assert!(output.contains("volumes, without the home directory"), "{output}");
-        eventually("the old document of the volume to be deleted", || {
-            (cluster.get(0, "/volumes").ok()["volumes"].as_array()?.len() == 1).then_some(())
+    let undelete = |cluster: &TestCluster, n| {
+        cluster.delete_space(n, "db").ok();
+        let output = eventually("an undelete", || {
+            let output = cluster.client(n).args(["undelete", "space", "db"]).output().unwrap();
+            output.status.success().then(|| stdout(&output, "undelete"))
         });
+        assert!(output.contains("Files: volumes, without the home directory"), "{output}");
+    };
+    let wait_for_one_volume = |cluster: &TestCluster| {
+        eventually("the old documents of the volume to be deleted", || {
+            let volumes = [0, 1].map(|n| cluster.get(n, "/volumes").ok()["volumes"].take());
+            (volumes[0].as_array()?.len() == 1 && volumes[0] == volumes[1]).then_some(())
+        });
+    };
+    wait_for_one_volume(&cluster);
+    for _ in 0..2 {
+        undelete(&cluster, 0);
+        wait_for_one_volume(&cluster);
     }
+
+    // The volume's server misses two further undeletes.
+    cluster.kill(0);
+    (0..2).for_each(|_| undelete(&cluster, 1));
+    cluster.run(0);
+    wait_for_one_volume(&cluster);
     assert_eq!(run_in(&cluster, "db", "cat ~/data/file; echo $TOKEN"), "volume\nsecret\n");
 }
 

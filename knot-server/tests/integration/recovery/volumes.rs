@@ -88,56 +88,27 @@ fn changing_files() {
 
 #[test]
 #[ignore = "slow"]
-fn changes_are_backed_up_unasked_and_an_earlier_backup_stands_in_for_a_removed_one() {
+fn commands_report_failed_backups_and_restore_those_of_an_undeleted_space() {
     let site = Site::local(1, "");
-    site.shell("dev", "echo first > note");
-    site.knot("backup now dev");
-    site.shell("dev", "echo second > note");
-    site.cluster.apply(0, "name: box\nplatform: local\n");
-    let id = site.wait_for_backup("changed")["id"].as_str().unwrap().to_owned();
-    assert_eq!(site.knot("backup get dev home/note -"), "second\n");
-
-    Command::new("find").arg(site.path("store")).args(["-name", &id, "-delete"]).status().unwrap();
-    site.knot(&format!("backup restore dev --backup {id}"));
-    assert_eq!(site.shell("dev", "cat note"), "first\n");
-    assert!(site.knot("space show dev").contains("the chosen backup no longer exists"));
-}
-
-#[test]
-#[ignore = "slow"]
-fn empty_backups() {
-    let mut site =
-        Site::local(2, "backup: {interval: 1d, keep: {last: 1, days: 0, weeks: 0, months: 0}}");
-    site.shell("dev", "echo thesis > work");
-    site.through = 1;
-    site.knot("backup now dev");
-    let before = site.wait_for_backup("requested")["id"].as_str().unwrap().to_owned();
-    site.cluster.kill(0);
-    site.knot("space recover dev --to beta --yes --force --with-empty-volumes");
-    eventually("the space to run empty", || site.try_knot("space exec dev -- test ! -e work").ok());
-
-    // Beyond the limit for marked backups, retention does not wait for a day.
-    let mut written = Vec::new();
-    while site.backups().len() > written.len() {
-        assert!(written.len() < 60, "retention removes nothing");
-        written.push(site.cluster.post(1, "/spaces/dev/backups", json!({})).ok());
-        let list = || site.cluster.get(1, "/spaces/dev/backups").ok();
-        let result =
-            eventually("the backup", || Some(list()).filter(|all| all["requested"] == false));
-        assert!(result["failure"].is_null(), "{result}");
-    }
-    assert_eq!(site.knot(&format!("backup get dev -b {before} home/work -")), "thesis\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_space_is_backed_up_by_schedule_and_before_its_files_are_removed() {
-    let site = Site::local(1, "backup: {interval: 1s}");
     site.shell("dev", "echo draft > thesis");
     site.knot("backup now dev");
     let before = site.wait_for_backup("requested")["id"].as_str().unwrap().to_owned();
-    site.shell("dev", "rm thesis");
-    site.wait_for_backup("scheduled");
+    site.shell("dev", "echo second > thesis");
+    site.cluster.apply(0, "name: box\nplatform: local\n");
+    let removed = site.wait_for_backup("changed")["id"].as_str().unwrap().to_owned();
+    assert_eq!(site.knot("backup get dev home/thesis -"), "second\n");
+    let mut find = Command::new("find");
+    find.arg(site.path("store")).args(["-name", &removed, "-delete"]).status().unwrap();
+    site.knot(&format!("backup restore dev --backup {removed}"));
+    assert!(site.knot("space show dev").contains("the chosen backup no longer exists"));
+
+    site.knot("backup now dev");
+    site.shell("dev", "find . -mindepth 1 -delete");
+    assert!(site.refused("backup now dev").contains("the space has no files"));
+    assert_eq!(site.knot("backup get dev home/thesis -"), "draft\n");
+
+    // The interval also limits the wait for a retry.
+    site.cluster.apply(0, "name: box\nplatform: local\nbackup: {interval: 1s}\n");
     // A running backup would create a missing directory again, so a file takes its place.
     let (store, file) = (site.path("store"), site.path("kit"));
     let swap = || renameat_with(CWD, &store, CWD, &file, RenameFlags::EXCHANGE).unwrap();

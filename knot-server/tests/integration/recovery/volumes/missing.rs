@@ -43,93 +43,36 @@ fn a_missing_volume_is_reported_and_restored() {
 
 #[test]
 #[ignore = "slow"]
-fn without_a_backup_a_space_starts_empty_only_once_and_on_request() {
-    let site = Site::local(1, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
-    for _ in 0..2 {
-        site.shell("dev", "echo thesis > data/work");
-        site.knot("space stop dev");
-        prune(&site);
-        let refused = site.refused("space start dev");
-        assert!(refused.contains("knot space start dev --with-empty-volumes"), "{refused}");
-        site.knot("space start dev --with-empty-volumes");
-        assert_eq!(site.shell("dev", "ls data/"), "");
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_restart_that_needs_a_missing_volume_leaves_the_space_running() {
-    let site = Site::local(1, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
+fn without_a_backup_commands_refuse_starts_and_restarts_that_need_a_missing_volume() {
+    let declared = format!("{VOLUME}\nbackup: {{enabled: false}}");
+    let site = Site::local(1, &declared);
+    site.shell("dev", "echo thesis > data/work");
     site.knot("space stop dev");
     prune(&site);
+    eventually("knot to notice", || site.knot("volume ls").contains("missing").then_some(()));
+    site.knot("space delete dev");
+    site.knot("undelete space dev");
+    let refused = site.refused("space start dev");
+    for part in ["has disappeared", "knot space start dev --with-empty-volumes"] {
+        assert!(refused.contains(part), "{refused}");
+    }
+    site.knot("space start dev --with-empty-volumes");
+    assert_eq!(site.shell("dev", "ls data/"), "");
+
+    site.knot("space stop dev");
+    prune(&site);
+    site.refused("space start dev");
     apply(&site, "backup: {enabled: false}");
     site.knot("space start dev");
     eventually("knot to notice", || {
         site.knot("space show dev").contains("disappeared").then_some(())
     });
     site.knot("space restart dev");
-    apply(&site, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
-    assert!(site.refused("space restart dev").contains("dev keeps running"));
-    assert_eq!(site.shell("dev", "echo here"), "here\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn an_undeleted_space_misses_its_volume_too() {
-    let site = Site::local(1, "volumes: {data: /data, other: /other}\nbackup: {enabled: false}");
-    site.knot("space stop dev");
-    let volumes = fs::read_dir(site.cluster.servers[0].data.join("volumes"));
-    fs::remove_dir_all(volumes.unwrap().next().unwrap().unwrap().path()).unwrap();
-    eventually("knot to notice", || site.knot("volume ls").contains("missing").then_some(()));
-    site.knot("space delete dev");
-    site.knot("undelete space dev");
-    assert!(site.refused("space start dev").contains("has disappeared"));
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_volume_outlasts_two_undeletes_while_its_server_is_away() {
-    let mut site = Site::local(2, &format!("{VOLUME}\nbackup: {{enabled: false}}"));
-    site.shell("dev", "echo thesis > data/work");
-    site.knot("space stop dev");
-    site.through = 1;
-    eventually("beta to know", || site.knot("volume ls").contains("data").then_some(()));
-    site.knot("space stop dev");
-    site.cluster.kill(0);
-    for _ in 0..2 {
-        site.knot("space delete dev --no-wait");
-        let undeleted = eventually("an undelete", || site.try_knot("undelete space dev").ok());
-        assert!(undeleted.contains("Files: volumes"), "{undeleted}");
+    for lines in [&declared, "parameters: {team: {required: true}}"] {
+        apply(&site, lines);
+        assert!(site.refused("space restart dev").contains("dev keeps running"));
     }
-    site.cluster.run(0);
-    eventually("a start", || site.try_knot("space start dev").ok());
-    assert_eq!(site.shell("dev", "cat data/work"), "thesis\n");
-    let is_passed_on = || site.knot("volume ls").matches("/data").count() == 1;
-    eventually("the old documents to go", || is_passed_on().then_some(()));
-}
-
-#[test]
-#[ignore = "slow"]
-fn an_empty_backup_does_not_displace_a_good_one() {
-    let site = Site::local(1, "");
-    site.shell("dev", "echo thesis > work");
-    site.knot("backup now dev");
-    site.shell("dev", "find . -mindepth 1 -delete");
-    assert!(site.refused("backup now dev").contains("the space has no files"));
-    assert_eq!(site.knot("backup get dev home/work -"), "thesis\n");
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_space_that_cannot_start_is_backed_up() {
-    let site = Site::local(1, VOLUME);
-    site.shell("dev", "echo thesis > data/work");
-    apply(&site, &format!("{VOLUME}\nparameters: {{team: {{required: true}}}}"));
-    assert!(site.refused("space restart dev").contains("dev keeps running"));
-    site.shell("dev", "echo more >> data/work");
-    site.knot("space stop dev");
-    site.knot("backup now dev");
-    assert_eq!(site.knot("backup get dev volumes/data/work -"), "thesis\nmore\n");
+    assert_eq!(site.shell("dev", "echo here"), "here\n");
 }
 
 #[test]
