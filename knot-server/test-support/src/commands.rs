@@ -2,13 +2,83 @@
 
 use std::{
     io::{Seek as _, Write as _},
-    process::{Child, Command, Output},
+    process::{Child, Command, Output, Stdio},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::wait::{TIMEOUT, bounded_by};
+
+/// The arguments of a command: a list, or a line that white space divides.
+pub trait Words {
+    fn words(&self) -> Vec<&str>;
+}
+
+impl Words for &str {
+    fn words(&self) -> Vec<&str> {
+        self.split_whitespace().collect()
+    }
+}
+
+impl Words for &String {
+    fn words(&self) -> Vec<&str> {
+        self.split_whitespace().collect()
+    }
+}
+
+impl Words for &[&str] {
+    fn words(&self) -> Vec<&str> {
+        self.to_vec()
+    }
+}
+
+impl Words for &Vec<&str> {
+    fn words(&self) -> Vec<&str> {
+        self.to_vec()
+    }
+}
+
+impl<const N: usize> Words for &[&str; N] {
+    fn words(&self) -> Vec<&str> {
+        self.to_vec()
+    }
+}
+
+/// Runs a command for a limited time.
+pub fn output(command: &mut Command) -> Output {
+    output_within(TIMEOUT, command)
+}
+
+/// Like [`output`], for a command that may take longer.
+pub fn output_within(limit: Duration, command: &mut Command) -> Output {
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    bounded_by(limit, child.id(), || child.wait_with_output()).unwrap()
+}
+
+/// Runs a command that must succeed in a limited time, and returns its stdout.
+#[track_caller]
+pub fn stdout(command: &mut Command) -> String {
+    let output = output(command);
+    assert!(output.status.success(), "{:?}: {}", command.get_args(), describe(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the stdout of a command that must have succeeded.
+#[track_caller]
+pub fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{}", describe(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the stdout of a command, or all its output if it has failed.
+pub fn outcome(output: Output) -> Result<String, String> {
+    let [out, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    if output.status.success() { Ok(out) } else { Err(out + &errors) }
+}
+
 /// Returns a command that runs `program` after `prefix`, which selects a network namespace or is empty.
-pub(crate) fn on(prefix: &[String], program: &str) -> Command {
+pub fn on(prefix: &[String], program: &str) -> Command {
     let mut words = prefix.iter().map(String::as_str).chain([program]);
     let mut command = Command::new(words.next().unwrap());
     command.args(words);

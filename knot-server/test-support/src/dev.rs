@@ -14,11 +14,14 @@ use tempfile::TempDir;
 
 use crate::{
     budget,
-    commands::describe,
+    cluster::offers,
+    commands::Words,
     http,
     leftovers::{kill_all_below, processes_below},
     logs::print_if_failed,
     ports::port,
+    programs::server_program,
+    user::User,
     wait::{bounded, eventually},
 };
 
@@ -127,7 +130,7 @@ impl DevCluster {
     /// Waits until every server lists this platform for all servers.
     pub fn wait_for_platform(&self, platform: &str) {
         self.wait_for_servers("every server to list the platform for all servers", |server| {
-            server["platforms"].as_array().is_some_and(|all| all.contains(&platform.into()))
+            offers(server, platform)
         });
     }
 
@@ -182,29 +185,28 @@ impl DevCluster {
         self.info["admin"]["password"].as_str().unwrap()
     }
 
-    /// Returns a `knot` command that is signed in to the n-th server. It may fail over to other
-    /// servers.
+    /// Returns the admin, who uses the n-th server. `knot` may fail over to other servers.
+    pub fn user(&self, n: usize) -> User {
+        let mut user = User::new(vec![self.url(n).to_owned()], 0, self.token());
+        user.program = Some(self.directory.path().join("bin/knot"));
+        user.home = self.directory.path().to_owned();
+        user
+    }
+
+    /// Returns the `knot` command of [`DevCluster::user`].
     pub fn client(&self, n: usize) -> Command {
-        let mut client = Command::new(self.directory.path().join("bin/knot"));
-        client
-            .env("KNOT_URL", self.url(n))
-            .env("KNOT_TOKEN", self.token())
-            .env("HOME", self.directory.path())
-            .env_remove("XDG_CONFIG_HOME")
-            .stdin(Stdio::null());
-        client
+        self.user(n).command("")
     }
 
     /// Runs `knot` on the n-th server without failover, and returns its stdout. It must succeed.
-    pub fn knot(&self, n: usize, arguments: &[&str]) -> String {
-        let output = self.client(n).arg("--no-failover").args(arguments).output().unwrap();
-        assert!(output.status.success(), "knot {arguments:?}: {}", describe(&output));
-        String::from_utf8(output.stdout).unwrap()
+    #[track_caller]
+    pub fn knot(&self, n: usize, arguments: impl Words) -> String {
+        self.user(n).knot(&[vec!["--no-failover"], arguments.words()].concat())
     }
 
     /// Like [`DevCluster::knot`], with `--json`.
-    pub fn json(&self, n: usize, arguments: &[&str]) -> Value {
-        let text = self.knot(n, &[arguments, &["--json"]].concat());
+    pub fn json(&self, n: usize, arguments: impl Words) -> Value {
+        let text = self.knot(n, &[arguments.words(), vec!["--json"]].concat());
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 
@@ -271,15 +273,6 @@ impl Drop for DevCluster {
         }
         kill_all_below(self.directory.path());
     }
-}
-
-/// Returns the path of the `knot-server` that was built along with this test or benchmark.
-pub fn server_program() -> PathBuf {
-    let own = std::env::current_exe().unwrap();
-    // Test programs are one directory further down.
-    let mut places = own.ancestors().skip(1).take(2).map(|place| place.join("knot-server"));
-    let found = places.find(|program| program.is_file());
-    found.expect("knot-server is missing: run `cargo build -p knot-server` with the same profile")
 }
 
 fn new_directory(servers: usize) -> TempDir {

@@ -15,7 +15,6 @@ mod config_check;
 mod description;
 mod dev;
 mod files;
-pub(crate) mod fixture;
 mod hardening;
 mod https;
 mod life;

@@ -5,13 +5,14 @@ mod machine;
 use std::{collections::BTreeMap, fs, process::Command};
 
 use knot_test_support::{
+    commands::describe,
     engine::have,
     namespaces::Switch,
     wait::{bounded, eventually},
 };
 
 use self::machine::Machine;
-use crate::e2e::{browser::Browser, fixture::describe};
+use crate::e2e::browser::Browser;
 
 pub(crate) const PAGE: &str = include_str!("../../../docs/src/install.md");
 const NETWORK: &str = include_str!("../../../docs/src/network.md");

@@ -8,7 +8,7 @@
     reason = "a test fails by panicking"
 )]
 
-use std::{fs, os::unix::fs::symlink, path::Path, sync::OnceLock};
+use knot_test_support::programs::knot;
 
 mod accounts;
 mod activity;
@@ -38,16 +38,3 @@ mod web;
 
 /// The server's executable.
 pub(crate) const SERVER: &str = env!("CARGO_BIN_EXE_knot-server");
-
-/// Returns the path of the `knot` command: a link to the server's executable, as in an installation.
-pub(crate) fn knot() -> &'static str {
-    static LINK: OnceLock<String> = OnceLock::new();
-    LINK.get_or_init(|| {
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(std::process::id().to_string());
-        fs::create_dir_all(&directory).unwrap();
-        let link = directory.join("knot");
-        fs::remove_file(&link).ok();
-        symlink(SERVER, &link).unwrap();
-        link.to_str().unwrap().to_owned()
-    })
-}

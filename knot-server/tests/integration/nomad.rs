@@ -4,11 +4,12 @@
 mod nodes;
 
 use knot_test_support::{
+    cluster::TestCluster,
     nomad::{Nomad, patiently},
     ports::port,
 };
 
-use crate::{recovery::volumes::fixture::Site, three::fixture::TestCluster};
+use crate::recovery::volumes::fixture::Site;
 
 /// Waits until the report of `doctor` has all of these texts.
 #[track_caller]
@@ -34,10 +35,12 @@ fn an_engine_that_is_configured_but_does_not_work_is_logged_and_shown() {
         lines.flat_map(|line| [line, "\n"]).collect()
     };
     let docker = format!("[docker]\nhost = 'http://127.0.0.1:{}'\n", port());
-    let cluster = TestCluster::start_each(|name| match name {
-        "alpha" => without(&["cert_file", "key_file"]),
-        "beta" => without(&["token_file"]),
-        _ => without(&[]).replace("server.global.nomad", "other.test") + &docker,
+    let cluster = TestCluster::start_custom(3, |_, server| {
+        server.settings = match server.name.as_str() {
+            "alpha" => without(&["cert_file", "key_file"]),
+            "beta" => without(&["token_file"]),
+            _ => without(&[]).replace("server.global.nomad", "other.test") + &docker,
+        };
     });
     wait_for_doctor(
         &cluster,

@@ -4,16 +4,14 @@
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
-use knot_test_support::{daemon::Daemon, images::Layer, tools::tool, wait::bounded_by};
+use knot_test_support::{
+    commands::stdout, daemon::Daemon, files::path, images::Layer, tools::tool, wait::bounded_by,
+};
 use serde_json::{Value, json};
 
-use crate::{
-    machine::fixture::stdout,
-    repositories::{
-        scene::{APP, Scene},
-        site::Site,
-    },
-    three::fixture::path,
+use crate::repositories::{
+    scene::{APP, Scene},
+    site::Site,
 };
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration");
@@ -54,7 +52,7 @@ fn a_real_project_works_and_outlasts_a_rebuild_and_a_move() {
 
 /// Runs `knot`, which must succeed, and shows its progress.
 fn run(scene: &Scene, line: &str) {
-    let knot = scene.command(line.split(' ')).spawn().unwrap();
+    let knot = scene.command(line).spawn().unwrap();
     let status = bounded_by(TIMEOUT, knot.id(), || knot.wait_with_output()).unwrap().status;
     assert!(status.success(), "{line}: {status}");
 }

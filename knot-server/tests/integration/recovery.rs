@@ -1,7 +1,7 @@
 //! Tests of disaster recovery.
 
 mod alarms;
-mod cluster;
+pub(crate) mod cluster;
 pub(crate) mod rewind;
 mod spaces;
 mod undelete;

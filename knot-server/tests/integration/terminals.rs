@@ -29,10 +29,9 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use uuid::Uuid;
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 
 use self::viewer::{Servers, Viewer, type_numbers};
-use crate::three::fixture::TestCluster;
 
 const TEMPLATE: &str = "name: shell\nplatform: local\n";
 /// Default number of rounds, which take about 40 s.

@@ -17,8 +17,6 @@ mod copies;
 mod creates;
 mod day;
 pub(crate) mod docker;
-pub(crate) mod fixture;
-pub(crate) mod forward;
 mod long_paths;
 pub(crate) mod nomad;
 mod random;
@@ -26,3 +24,12 @@ mod registry_images;
 mod schedules;
 mod second_run;
 mod team;
+
+use knot_test_support::cluster::TestCluster;
+
+/// Starts a killed server as after a restore, where it reaches no peer.
+pub(crate) fn run_restored(cluster: &mut TestCluster, n: usize) {
+    (0..3).filter(|other| *other != n).for_each(|other| cluster.set_blocked(n, other, true));
+    knot_spaces::freshness::mark_restored(&cluster.servers[n].data).unwrap();
+    cluster.run(n);
+}

@@ -5,17 +5,14 @@ mod directory;
 
 use futures_util::future::join_all;
 use knot_server::accounts::users;
-use knot_test_support::{tools::tool, wait::TIMEOUT};
+use knot_test_support::{commands::describe, tools::tool, wait::TIMEOUT};
 use reqwest::Method;
 use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
 pub(crate) use self::directory::Directory;
 use super::{KEY, choose_password};
-use crate::{
-    api::fixture::{Client, Cluster, PASSWORD, start_server},
-    e2e::fixture::describe,
-};
+use crate::api::fixture::{Client, Cluster, PASSWORD, start_server};
 
 /// Returns the names of all users, sorted.
 pub(super) async fn user_names(admin: &Client) -> Vec<String> {

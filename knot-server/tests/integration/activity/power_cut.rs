@@ -6,12 +6,10 @@ use std::{
     process::Command,
 };
 
-use knot_test_support::{engine::have, leftovers::kill_all_below};
+use knot_test_support::{cluster::TestCluster, engine::have, leftovers::kill_all_below};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::three::fixture::TestCluster;
 
 /// A file system in a file, which plays the disk. The kernel writes to it only when it is told to, or
 /// after half a minute.

@@ -2,8 +2,7 @@
 
 use serde_json::json;
 
-use crate::three::fixture::TestCluster;
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 
 #[test]
 fn every_server_has_the_log_of_a_server_that_was_cut_off() {

@@ -20,15 +20,13 @@ use knot_server_monitoring::health::{
         leaving::{Loss, Losses, Outstanding, losses},
     },
 };
+use knot_test_support::files::files_below;
 use serde_json::json;
 
-use crate::{
-    api::{
-        command::knot,
-        fixture::{Client, Cluster, PASSWORD, Server, fetch, http, start_server, wait_until},
-        space_backups::{OnePage, Stored},
-    },
-    keepers::fixture::files_below,
+use crate::api::{
+    command::knot,
+    fixture::{Client, Cluster, PASSWORD, Server, fetch, http, start_server, wait_until},
+    space_backups::{OnePage, Stored},
 };
 
 const TEMPLATE: &str = "name: box\nplatform: docker\nimage: x\nvolumes: {data: /data}\n";

@@ -1,8 +1,9 @@
 //! A server that was away while other members joined.
 
-use knot_test_support::wait::eventually;
-
-use crate::three::fixture::{Server, TestCluster};
+use knot_test_support::{
+    cluster::{Server, TestCluster},
+    wait::eventually,
+};
 
 #[test]
 #[ignore = "slow"]

@@ -12,16 +12,16 @@ use std::{
 use knot_core::replica::MAX_DOCUMENTS;
 use knot_test_support::{
     balancer::{Balancer, Product},
+    cluster::TestCluster,
     namespaces::Switch,
 };
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{load::Load, runbook::follow};
+use super::{Damage as _, load::Load, runbook::follow};
 use crate::{
     api::fixture::Client,
     terminals::viewer::{Servers, Viewer, type_numbers},
-    three::fixture::TestCluster,
 };
 
 #[test]
@@ -50,7 +50,8 @@ fn check(product: Product) {
         return;
     };
     let check_terminal = start_typing(&cluster, balancer.address);
-    let client = Client { base: format!("http://{}", balancer.address), ..cluster.admin(0) };
+    let client =
+        Client { base: format!("http://{}", balancer.address), ..Client::admin(&cluster, 0) };
     let load = Load::start(&cluster, &client, Duration::from_millis(200));
 
     follow(&mut cluster, "Maintenance");
@@ -99,7 +100,7 @@ pub(crate) fn start_on(switch: &Switch, program: &str) -> TestCluster {
 fn check_long_headers(cluster: &TestCluster, client: &Client) {
     let password = cluster.servers[0].succeed(&["admin", "maya"]).trim().to_owned();
     cluster.block_on(async {
-        let anonymous = Client { token: None, ..cluster.admin(0) };
+        let anonymous = Client { token: None, ..Client::admin(cluster, 0) };
         let signed_in = anonymous.post("/sign-in", json!({"user": "maya", "password": password}));
         let cookies = signed_in.await.cookies();
         let mut browser = Client { token: None, cookies: cookies.clone(), ..client.clone() };

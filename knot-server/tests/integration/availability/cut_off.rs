@@ -9,14 +9,13 @@ use std::{
 
 use knot_test_support::{
     balancer::{Balancer, Product},
+    cluster::TestCluster,
     commands::{Process, describe},
     namespaces::Switch,
     terminal_user::TerminalUser,
     wait::{bounded, eventually},
 };
 use serde_json::{Value, json};
-
-use crate::three::fixture::TestCluster;
 
 #[test]
 #[ignore = "slow"]
@@ -62,7 +61,7 @@ fn choosing(cluster: &TestCluster, product: Product, n: usize) -> Option<Balance
         let added = Command::new("ip").args(["address", "replace", &address, "dev", "lo"]).status();
         assert!(added.unwrap().success());
         let url = format!("http://{}/api/v1/servers", balancer.address);
-        let request = cluster.admin(0).http.get(url).bearer_auth(cluster.token());
+        let request = cluster.http_client.get(url).bearer_auth(cluster.token());
         let list: Value =
             cluster.block_on(async { request.send().await.unwrap().json().await.unwrap() });
         let is_chosen =

@@ -2,9 +2,10 @@
 
 use std::process::{Child, Stdio};
 
+use knot_test_support::cluster::TestCluster;
 use rustix::process::Signal;
 
-use crate::three::fixture::TestCluster;
+use crate::api::fixture::Client;
 
 fn start_with_long_notice() -> TestCluster {
     TestCluster::start_custom(1, |_, server| server.set("KNOT_HTTP_DRAIN_SECONDS", 600))
@@ -37,7 +38,7 @@ fn two_drain() {
 
     let gamma = &cluster.servers[2];
     assert!(gamma.try_command(&["remove", "alpha"]).unwrap_err().contains("still has space dev"));
-    cluster.block_on(cluster.admin(2).delete("/servers/alpha")).problem("server_in_use");
+    cluster.block_on(Client::admin(&cluster, 2).delete("/servers/alpha")).problem("server_in_use");
     gamma.succeed(&["remove", "alpha", "--abandon"]);
     assert!(gamma.succeed(&["drain"]).contains("keep this server's data"));
 }
@@ -49,7 +50,10 @@ fn drain_cancelled() {
     let mut drain = begin_drain(&cluster, 0);
     cluster.wait_for_readiness(0, 503, "draining: failed");
     cluster.create_running_space("still-works", 0);
-    assert_eq!(cluster.block_on(cluster.admin(0).get("/me")).headers["connection"], "close");
+    assert_eq!(
+        cluster.block_on(Client::admin(&cluster, 0).get("/me")).headers["connection"],
+        "close"
+    );
     cluster.servers[0].succeed(&["drain", "--cancel"]);
     assert!(!drain.wait().unwrap().success());
     cluster.wait_until_ready(0);

@@ -8,17 +8,16 @@ use std::{
 };
 
 use knot_test_support::{
+    cluster::{Server, TestCluster},
     daemon::Daemon,
     engine::have_programs,
+    files::path,
     images::import_base,
     namespaces::Switch,
     wait::{TIMEOUT, eventually},
 };
 
-use crate::{
-    ssh::client::stdout,
-    three::fixture::{Server, TestCluster, path},
-};
+use crate::ssh::client::stdout;
 
 /// Creates a network on which two machines also have fd00::1 and fd00::2.
 fn dual_stack() -> Option<Switch> {

@@ -9,6 +9,9 @@ use std::{
 
 use knot_test_support::{
     balancer::{Balancer, Product},
+    cluster::TestCluster,
+    commands::describe,
+    files::path,
     namespaces::Switch,
     ports::port,
     terminal_user::TerminalUser,
@@ -17,11 +20,7 @@ use knot_test_support::{
 use rustix::process::Signal;
 
 use super::balancers::start_on;
-use crate::{
-    e2e::fixture::{describe, path},
-    ssh::client::{Piped, write_random_file},
-    three::fixture::TestCluster,
-};
+use crate::ssh::client::{Piped, write_random_file};
 
 /// Starts servers, with the space `dev` on the last one. The space shares the test's network.
 fn cluster_with_space(count: usize) -> TestCluster {

@@ -7,16 +7,17 @@ use std::{
     process::Command,
 };
 
-use knot_test_support::{engine::have, leftovers::kill_all_below, wait::eventually};
+use knot_test_support::{
+    cluster::{Server, TestCluster},
+    commands::describe,
+    engine::have,
+    leftovers::kill_all_below,
+    wait::eventually,
+};
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::{
-    e2e::fixture::describe,
-    three::fixture::{Server, TestCluster},
-};
 
 /// A file system in memory. It is unmounted on drop.
 pub(crate) struct SmallDisk {

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::{api::fixture::Client, three::fixture::TestCluster};
+use crate::api::fixture::Client;
 
 pub(crate) struct Load {
     tally: Arc<Mutex<Tally>>,

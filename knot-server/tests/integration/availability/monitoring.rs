@@ -4,13 +4,13 @@ use std::{fs, sync::Arc};
 
 use axum::{Router, body::Bytes, routing::post};
 use knot_server::metrics::inventory;
-use knot_test_support::{ports::port, wait::eventually};
+use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-use crate::{api::fixture::fetch, three::fixture::TestCluster};
+use crate::api::fixture::{Client, fetch};
 
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
@@ -81,8 +81,7 @@ fn logs_and_traces_follow_a_request_to_another_server() {
 
     cluster.create_running_space("dev", 1);
     cluster.wait_for(0, "dev", "observed", "running");
-    let request = cluster
-        .admin(0)
+    let request = Client::admin(&cluster, 0)
         .request(Method::GET, "/spaces/dev/logs")
         .header("x-request-id", "from-balancer")
         .header("traceparent", format!("00-{}-{}-01", "41".repeat(16), "42".repeat(8)));

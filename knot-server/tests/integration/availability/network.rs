@@ -10,7 +10,9 @@ use std::{
 };
 
 use knot_test_support::{
+    cluster::TestCluster,
     engine::have_programs,
+    files::path,
     namespaces::Switch,
     terminal_user::TerminalUser,
     wait::{TIMEOUT, bounded, eventually},
@@ -18,12 +20,9 @@ use knot_test_support::{
 use serde_json::json;
 
 use super::{balancers::start_on, runbook::follow};
-use crate::{
-    ssh::{
-        client::{Piped, have_ssh, stdout},
-        forwards::connect,
-    },
-    three::fixture::{TestCluster, path},
+use crate::ssh::{
+    client::{Piped, have_ssh, stdout},
+    forwards::connect,
 };
 
 const PAUSE: Duration = Duration::from_secs(20);

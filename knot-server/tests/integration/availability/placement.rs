@@ -1,9 +1,8 @@
 //! The homes that real servers choose. `knot_spaces::placement` tests how even the result is.
 
+use knot_test_support::cluster::TestCluster;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-
-use crate::three::fixture::TestCluster;
 
 fn space(n: usize) -> Value {
     json!({"name": format!("space-{n}"), "template": "shell"})

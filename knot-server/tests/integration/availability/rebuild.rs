@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 
-use knot_test_support::{engine::have, wait::eventually};
+use knot_test_support::{cluster::TestCluster, engine::have, wait::eventually};
 use serde_json::json;
 
-use super::load::Load;
-use crate::three::fixture::TestCluster;
+use super::{Damage as _, load::Load};
+use crate::api::fixture::Client;
 
 #[test]
 #[ignore = "slow"]
@@ -118,7 +118,7 @@ fn two_rebuild() {
 #[ignore = "slow"]
 fn rebuild_under_load() {
     let mut cluster = TestCluster::start();
-    let load = Load::start(&cluster, &cluster.admin(1), Duration::ZERO);
+    let load = Load::start(&cluster, &Client::admin(&cluster, 1), Duration::ZERO);
     cluster.servers[0].lose_database();
     load.failures();
     let before = cluster.written(1);
@@ -167,7 +167,7 @@ fn own_record_damaged() {
 fn tombstone_damaged_alone() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
     ["kept", "deleted"].iter().for_each(|name| cluster.write(0, name));
-    cluster.block_on(cluster.admin(0).delete("/groups/deleted")).ok();
+    cluster.block_on(Client::admin(&cluster, 0).delete("/groups/deleted")).ok();
     cluster.servers[0].stop();
     cluster.servers[0].zero_root("tombstones");
     cluster.run(0);

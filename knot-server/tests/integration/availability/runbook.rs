@@ -2,10 +2,8 @@
 
 use std::process::Command;
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, files::path, wait::eventually};
 use rustix::process::Signal;
-
-use crate::three::fixture::{TestCluster, path};
 
 const RUNBOOK: &str = include_str!("../../../../docs/src/runbook.md");
 

@@ -3,14 +3,11 @@
 use std::{fs, time::Duration};
 
 use knot_test_databases::{MariaDb, Redis, RedisSentinel, Replicated as _};
+use knot_test_support::cluster::{Server, TestCluster};
 use serde_json::json;
 
 use super::load::Load;
-use crate::{
-    accounts::second_factor::Phone,
-    api::fixture::Client,
-    three::fixture::{Server, TestCluster},
-};
+use crate::{accounts::second_factor::Phone, api::fixture::Client};
 
 #[test]
 #[ignore = "slow"]
@@ -23,12 +20,12 @@ fn a_cluster_of_three_stores_survives_outages_of_its_databases() {
     let space = cluster.create_running_space("dev", 0);
     let password = cluster.servers[0].succeed(&["admin", "maya"]).trim().to_owned();
     let phone = cluster.block_on(async {
-        let visitor = Client { token: None, ..cluster.admin(0) };
+        let visitor = Client { token: None, ..Client::admin(&cluster, 0) };
         let signed_in =
             visitor.post("/sign-in", json!({"user": "maya", "password": password})).await;
         Phone::set_up(&Client { cookies: signed_in.cookies(), ..visitor }).await.0
     });
-    let load = Load::start(&cluster, &cluster.admin(1), Duration::from_millis(200));
+    let load = Load::start(&cluster, &Client::admin(&cluster, 1), Duration::from_millis(200));
 
     mysql.kill();
     cluster.wait_for_readiness(0, 503, "store: failed");

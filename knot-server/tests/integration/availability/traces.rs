@@ -16,7 +16,7 @@ use axum::{
 };
 use flate2::read::GzDecoder;
 use knot_test_databases::Redis;
-use knot_test_support::{ports::port, wait::eventually};
+use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 use opentelemetry_proto::tonic::{
     collector::trace::v1::ExportTraceServiceRequest,
     common::v1::{KeyValue, any_value::Value},
@@ -26,8 +26,6 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::json;
 use tokio::net::TcpListener;
-
-use crate::three::fixture::TestCluster;
 
 /// Returns the attributes that are strings or numbers, each as `KEY=VALUE`.
 fn attributes(all: &[KeyValue]) -> Vec<String> {

@@ -2,11 +2,11 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use knot_test_support::engine::have;
+use knot_test_support::{cluster::TestCluster, engine::have};
 use serde_json::json;
 
-use super::load::Load;
-use crate::three::fixture::TestCluster;
+use super::{Damage as _, load::Load};
+use crate::api::fixture::Client;
 
 /// Starts a cluster in which only `beta` has this version.
 fn mixed_cluster() -> Option<TestCluster> {
@@ -83,7 +83,7 @@ fn servers_are_upgraded_and_downgraded_under_load() {
     let Some(mut cluster) = mixed_cluster() else { return };
     let spaces =
         [("new", 0), ("old", 1)].map(|(name, home)| cluster.create_running_space(name, home));
-    let load = Load::start(&cluster, &cluster.admin(2), Duration::from_millis(100));
+    let load = Load::start(&cluster, &Client::admin(&cluster, 2), Duration::from_millis(100));
     let programs = [1, 0].map(|n| cluster.servers[n].program.clone());
     for (n, program) in programs.into_iter().enumerate() {
         cluster.servers[n].stop();

@@ -5,16 +5,20 @@ use std::{
     process::{Command, Stdio},
 };
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    cluster::TestCluster,
+    commands::{output, stdout},
+    wait::eventually,
+};
 use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::{Program, servers::create_web};
 use crate::{
+    api::fixture::Client,
     e2e::browser::{Browser, display::TOO_WIDE},
-    machine::fixture::{output, stdout, write_client},
+    machine::fixture::write_client,
     ssh::client::have_ssh,
-    three::fixture::TestCluster,
 };
 
 const NOTICE: &str =
@@ -106,7 +110,8 @@ fn terminals_and_ssh_keys_on_the_other_side() {
         assert_eq!(sign_in(&[&unknown, &known]), (true, 0));
     }
 
-    let token = cluster.block_on(Program::available().note(&cluster.admin(0), "new")).causality();
+    let token =
+        cluster.block_on(Program::available().note(&Client::admin(&cluster, 0), "new")).causality();
     for path in [format!("terminals/{}", uuid::Uuid::new_v4()), "exec".to_owned()] {
         let url = format!("ws://{}/api/v1/spaces/dev/{path}", cluster.http(1));
         let mut request = url.into_client_request().unwrap();

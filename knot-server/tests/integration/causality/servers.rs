@@ -6,11 +6,11 @@ use knot_core::{
     net::identity::Identity,
     replica::{CausalityToken, Seen, Sight},
 };
-use knot_test_support::{ports::port, wait::eventually};
+use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 use serde_json::json;
 
 use super::Program;
-use crate::three::fixture::TestCluster;
+use crate::api::fixture::Client;
 
 /// Creates the stopped space `web` on the first server, and waits until all servers know it.
 pub(crate) fn create_web(cluster: &TestCluster) {
@@ -42,7 +42,7 @@ fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
     let mut program = Program::available();
     for (name, requests) in names.iter().zip(requests) {
         for (n, action) in requests {
-            let (at, path) = (cluster.admin(*n), format!("/spaces/{name}/{action}"));
+            let (at, path) = (Client::admin(&cluster, *n), format!("/spaces/{name}/{action}"));
             cluster.block_on(program.post(&at, &path, json!(null))).ok();
         }
     }
@@ -51,7 +51,7 @@ fn a_user_starts_a_space_on_one_side_and_stops_it_on_the_other() {
     for n in 0..3 {
         eventually("all requests to arrive", || {
             cluster
-                .block_on(program.strict().get(&cluster.admin(n), "/me"))
+                .block_on(program.strict().get(&Client::admin(&cluster, n), "/me"))
                 .status
                 .is_success()
                 .then_some(())
@@ -82,7 +82,7 @@ fn slow_holders_are_counted() {
     seen.add(&change, Sight::Written, alpha, Timestamp::now());
     eventually("a marked response", || {
         let mut program = Program { token: seen.to_text(), ..Program::available() };
-        let older = cluster.block_on(program.get(&cluster.admin(1), "/spaces"));
+        let older = cluster.block_on(program.get(&Client::admin(&cluster, 1), "/spaces"));
         (older.mark() == "alpha slow").then(|| older.ok())
     });
     let (_, metrics) = cluster.fetch(&format!("http://{}/metrics", addresses[1])).unwrap();
@@ -103,15 +103,15 @@ fn the_holder_was_restored_from_a_backup_and_lacks_the_change() {
     cluster.run(0);
     cluster.isolate(0);
     let mut program = Program::available();
-    cluster.block_on(program.note(&cluster.admin(0), "lost")).ok();
+    cluster.block_on(program.note(&Client::admin(&cluster, 0), "lost")).ok();
     cluster.servers[0].stop();
     std::fs::copy(&backup, &database).unwrap();
-    cluster.run_restored(0);
+    crate::three::run_restored(&mut cluster, 0);
     cluster.heal();
     cluster.wait_until_connected();
     cluster.wait_until_ready(0);
     for n in 0..3 {
-        let (mut strict, at) = (program.strict(), cluster.admin(n));
+        let (mut strict, at) = (program.strict(), Client::admin(&cluster, n));
         eventually("the loss to be reported", || {
             let refused = cluster.block_on(strict.get(&at, "/spaces/web"));
             let mark = refused.mark();

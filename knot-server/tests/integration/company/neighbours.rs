@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, process::Command};
 
-use knot_test_support::{budget, commands::describe, dev::server_program, namespaces::Switch};
+use knot_test_support::{budget, commands::describe, namespaces::Switch, programs::server_program};
 
 use super::gitea::{Gitea, PASSWORD};
 

@@ -7,7 +7,7 @@ use hyper::{Request, Response, body::Incoming, server::conn::http1, service::ser
 use hyper_util::rt::TokioIo;
 use knot_input::{outbound::Outbound, pem};
 use knot_server::config::{Config, FILE, Flags};
-use knot_test_support::{object_stores::arguments, wait::eventually};
+use knot_test_support::{cluster::TestCluster, object_stores::arguments, wait::eventually};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -15,8 +15,6 @@ use tokio::{
     runtime::Runtime,
 };
 use tokio_rustls::TlsAcceptor;
-
-use crate::three::fixture::TestCluster;
 
 /// The only host that the proxy allows. No DNS knows it.
 const HOST: &str = "outside.invalid";

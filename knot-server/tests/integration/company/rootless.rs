@@ -7,13 +7,17 @@ use std::{
 };
 
 use knot_test_support::{
-    budget, commands::describe, engine::have_programs, images::import_base, namespaces::Switch,
-    tools::tool, wait::eventually,
+    budget,
+    cluster::TestCluster,
+    commands::{describe, output},
+    engine::have_programs,
+    images::import_base,
+    namespaces::Switch,
+    tools::tool,
+    wait::eventually,
 };
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::{machine::fixture::output, three::fixture::TestCluster};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/company/rootless.sh");
 const IMAGE: &str = "localhost/base:1";

@@ -2,7 +2,7 @@
 
 use std::{net::TcpListener, process::Output};
 
-use crate::e2e::fixture::{DevCluster, describe, knot_server, path};
+use knot_test_support::{commands::describe, dev::DevCluster, files::path, programs::knot_server};
 
 /// Asserts that a command failed with exit status `code`, and printed one line that contains
 /// `expected`.

@@ -8,8 +8,13 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async, tungstenite::Message};
 
 use self::chromium::Chromium;
-use crate::e2e::fixture::{DevCluster, describe, knot_server, path};
-use knot_test_support::wait::{TIMEOUT, pause};
+use knot_test_support::{
+    commands::describe,
+    dev::DevCluster,
+    files::path,
+    programs::knot_server,
+    wait::{TIMEOUT, pause},
+};
 
 /// One page of a headless browser, with cookies, storage and permissions of its own.
 pub(crate) struct Browser {

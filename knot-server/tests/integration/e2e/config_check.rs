@@ -3,8 +3,7 @@
 use std::{fs, path::Path};
 
 use knot_server::config::{Config, FILE, Flags};
-
-use crate::e2e::fixture::{describe, knot_server, path};
+use knot_test_support::{commands::describe, files::path, programs::knot_server};
 
 /// Returns the configuration that the command prints, or its error.
 fn check(data: &Path, file: &[u8], flags: &[&str]) -> Result<String, String> {

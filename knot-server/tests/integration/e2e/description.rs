@@ -7,11 +7,11 @@ use std::{
 };
 
 use knot_test_support::{
+    commands::describe,
+    dev::DevCluster,
     tools::tool,
     wait::{TIMEOUT, bounded_by},
 };
-
-use super::fixture::{DevCluster, describe};
 
 const DESCRIPTION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/src/openapi.json");
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
@@ -51,7 +51,7 @@ fn generated_requests_get_responses_that_the_description_allows() {
     let cluster = DevCluster::start(1);
     cluster.apply(1, "name: plain\nplatform: manual\n");
     for command in OBJECTS {
-        cluster.knot(1, &command.split(' ').collect::<Vec<_>>());
+        cluster.knot(1, command);
     }
     fs::write(cluster.directory.path().join("schemathesis.toml"), CONFIG).unwrap();
     fs::write(cluster.directory.path().join("hooks.py"), HOOKS).unwrap();

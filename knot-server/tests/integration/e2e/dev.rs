@@ -5,8 +5,12 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::e2e::fixture::{BackgroundProcess, assign_ports, describe};
-use knot_test_support::{terminal_user::TerminalUser, wait::bounded};
+use knot_test_support::{
+    commands::{Process, describe},
+    dev::assign_ports,
+    terminal_user::TerminalUser,
+    wait::bounded,
+};
 
 #[test]
 fn the_printed_environment_provides_a_signed_in_knot() {
@@ -21,7 +25,7 @@ fn the_printed_environment_provides_a_signed_in_knot() {
         .spawn()
         .unwrap();
     let lines = BufReader::new(dev.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let dev = BackgroundProcess(dev);
+    let dev = Process(dev);
     let printed: Vec<String> =
         bounded(dev.0.id(), || lines.take_while(|line| !line.starts_with("Ctrl-C")).collect());
     let exports = printed.iter().filter_map(|line| line.find("export ").map(|at| &line[at..]));

@@ -11,9 +11,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use knot_test_support::{commands::describe, dev::DevCluster, files::path};
 use rustix::process::Signal;
-
-use crate::e2e::fixture::{DevCluster, describe, path};
 
 /// Returns bytes that do not repeat, so that a misplaced part is noticed.
 fn content(length: usize) -> Vec<u8> {

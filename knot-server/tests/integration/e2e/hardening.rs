@@ -12,17 +12,20 @@ use futures_util::{StreamExt as _, stream};
 use reqwest::StatusCode;
 use serde_json::json;
 
-use crate::{
-    api::fixture::http,
-    e2e::fixture::{BackgroundProcess, describe, knot_server, path},
+use crate::api::fixture::http;
+use knot_test_support::{
+    commands::{Process, describe},
+    files::path,
+    ports::port,
+    programs::knot_server,
+    wait::eventually,
 };
-use knot_test_support::{ports::port, wait::eventually};
 
 /// How much more memory a server may use after many wrong passwords, in KiB. Each needs 19 MiB.
 const MAX_GROWTH: u64 = 64 << 10;
 
 /// Creates a cluster and starts its server, which trusts proxies on this machine. Returns its URL.
-fn start(data: &Path) -> (BackgroundProcess, String) {
+fn start(data: &Path) -> (Process, String) {
     let [http, quic, ssh] = [(); 3].map(|()| format!("127.0.0.1:{}", port()));
     let addresses = ["--http", &http, "--quic", &quic, "--ssh", &ssh];
     let arguments = ["init", "--data", path(data), "--http-trusted-proxies", "127.0.0.1"];
@@ -32,7 +35,7 @@ fn start(data: &Path) -> (BackgroundProcess, String) {
     run.args(["run", "--http-drain-seconds=0", "--data", path(data)])
         .stdin(Stdio::null())
         .stderr(Stdio::null());
-    let server = BackgroundProcess(run.spawn().unwrap());
+    let server = Process(run.spawn().unwrap());
     eventually("the server to respond", || {
         knot_server(&["token", "--data", path(data)]).status.success().then_some(())
     });

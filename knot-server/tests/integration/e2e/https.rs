@@ -10,11 +10,15 @@ use std::{
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::e2e::fixture::{BackgroundProcess, describe, knot_server, path};
-use knot_test_support::engine::have;
-use knot_test_support::leftovers::Leftovers;
-use knot_test_support::ports::port;
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    commands::{Process, describe},
+    engine::have,
+    files::path,
+    leftovers::Leftovers,
+    ports::port,
+    programs::knot_server,
+    wait::eventually,
+};
 
 /// A CA, and the certificate files of a server.
 struct Authority {
@@ -97,7 +101,7 @@ fn https_uses_a_renewed_certificate_without_a_restart() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let _server = BackgroundProcess(server);
+    let _server = Process(server);
     let url = format!("https://127.0.0.1:{http}");
     let curl = |arguments: &[&str]| {
         let ca = authority.file("ca.pem");

@@ -4,9 +4,14 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::e2e::fixture::{DevCluster, describe, knot_server, path};
-use knot_test_support::engine::{EmptyImage, have_docker};
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    commands::describe,
+    dev::DevCluster,
+    engine::{EmptyImage, have_docker},
+    files::path,
+    programs::knot_server,
+    wait::eventually,
+};
 
 /// Returns a field of a space, as the n-th server shows it.
 fn space_field(cluster: &DevCluster, n: usize, space: &str, field: &str) -> Value {

@@ -5,9 +5,13 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::e2e::fixture::{BackgroundProcess, describe, knot_server, path};
-use knot_test_support::ports::port;
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    commands::{Process, describe},
+    files::path,
+    ports::port,
+    programs::knot_server,
+    wait::eventually,
+};
 
 /// Returns the flags of a server on the loopback interface.
 fn flags(data: &Path, name: &str, http: u16, quic: u16) -> Vec<String> {
@@ -25,7 +29,7 @@ fn run(command: &[&str], flags: &[String]) -> std::process::Output {
     knot_server(&[command, &flags].concat())
 }
 
-fn start_server(flags: &[String]) -> BackgroundProcess {
+fn start_server(flags: &[String]) -> Process {
     let child = Command::new(crate::SERVER)
         .args(["run", "--http-drain-seconds=0"])
         .args(flags)
@@ -33,7 +37,7 @@ fn start_server(flags: &[String]) -> BackgroundProcess {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    BackgroundProcess(child)
+    Process(child)
 }
 
 fn succeed(output: std::process::Output) -> String {

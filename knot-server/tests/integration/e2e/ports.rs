@@ -11,11 +11,14 @@ use std::{
 
 use serde_json::Value;
 
-use crate::e2e::fixture::{BackgroundProcess, DevCluster, describe};
 use crate::e2e::stopped::start_with_stopped_spaces;
-use knot_test_support::engine::have;
-use knot_test_support::ports::port;
-use knot_test_support::wait::{TIMEOUT, bounded, eventually};
+use knot_test_support::{
+    commands::{Process, describe},
+    dev::DevCluster,
+    engine::have,
+    ports::port,
+    wait::{TIMEOUT, bounded, eventually},
+};
 
 /// Starts a TCP server that reads each connection to its end, then returns the text in capitals.
 /// Returns its port.
@@ -56,7 +59,7 @@ pub(crate) fn start_port_forward(
     cluster: &DevCluster,
     n: usize,
     arguments: &[&str],
-) -> (BackgroundProcess, SocketAddr) {
+) -> (Process, SocketAddr) {
     let mut child = cluster
         .client(n)
         .args([&["port-forward"], arguments, &["--json"]].concat())
@@ -73,7 +76,7 @@ pub(crate) fn start_port_forward(
             }
         }
     });
-    (BackgroundProcess(child), listening["local"].as_str().unwrap().parse().unwrap())
+    (Process(child), listening["local"].as_str().unwrap().parse().unwrap())
 }
 
 #[test]
@@ -156,7 +159,7 @@ fn port_forward_starts_a_stopped_space_once_if_its_template_allows_it() {
         .unwrap();
     let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let _forward = BackgroundProcess(child);
+    let _forward = Process(child);
     let listening = lines.next().expect("`knot port-forward` ended early").unwrap();
     let address = listening.split(' ').find_map(|word| word.parse().ok()).unwrap();
     assert_eq!(exchange(address, b"hello"), b"HELLO");

@@ -26,9 +26,12 @@ use tokio_tungstenite::{
     tungstenite::{Message, client::IntoClientRequest as _},
 };
 
-use crate::e2e::fixture::{DevCluster, describe};
 use crate::e2e::ports::{exchange, start_port_forward, uppercase_server};
-use knot_test_support::wait::{TIMEOUT, eventually};
+use knot_test_support::{
+    commands::describe,
+    dev::DevCluster,
+    wait::{TIMEOUT, eventually},
+};
 
 /// Pause between requests while a server is killed.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);

@@ -5,14 +5,16 @@ use std::{
     process::{Command, Stdio},
 };
 
-use knot_test_support::{ports::port, wait::eventually};
+use knot_test_support::{
+    cluster::TestCluster,
+    commands::{Process, describe},
+    files::path,
+    ports::port,
+    programs::knot_server,
+    wait::eventually,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use serde_json::json;
-
-use crate::{
-    e2e::fixture::{BackgroundProcess, describe, knot_server, path},
-    three::fixture::TestCluster,
-};
 
 #[test]
 fn a_failed_join_can_be_repeated_with_other_flags() {
@@ -73,7 +75,7 @@ fn tls_can_be_turned_on_after_init_and_its_mistakes_are_named() {
     fs::write(&file, fs::read_to_string(&file).unwrap() + &tls).unwrap();
     let mut run = Command::new(crate::SERVER);
     run.args(["run", "--http-drain-seconds=0", "--data", path(&data)]).stderr(Stdio::null());
-    let _server = BackgroundProcess(run.stdin(Stdio::null()).spawn().unwrap());
+    let _server = Process(run.stdin(Stdio::null()).spawn().unwrap());
     eventually("`doctor` to list only the other steps", || {
         let doctor = knot_server(&["doctor", "--data", path(&data)]);
         let text = describe(&doctor);

@@ -1,6 +1,6 @@
 //! Tests that connections start a stopped space if its template allows it.
 
-use crate::e2e::fixture::{DevCluster, describe};
+use knot_test_support::{commands::describe, dev::DevCluster};
 
 /// Starts a cluster with two stopped spaces. Connections start `lazy`, but not `strict`.
 pub(crate) fn start_with_stopped_spaces() -> DevCluster {

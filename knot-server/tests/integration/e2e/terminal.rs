@@ -13,6 +13,7 @@ use std::{
     },
 };
 
+use knot_test_support::dev::DevCluster;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -20,7 +21,6 @@ use tokio::{
 
 use self::window::{CONNECTED, ENDED, SCREEN, TerminalPage, shows};
 use crate::e2e::browser::Browser;
-use crate::e2e::fixture::DevCluster;
 
 /// A load balancer in front of the servers, which forwards all new connections to one of them.
 struct LoadBalancer {

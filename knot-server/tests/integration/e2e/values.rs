@@ -1,8 +1,6 @@
 //! Values of parameters in the scripts, command and health check of a real space.
 
-use knot_test_support::wait::eventually;
-
-use crate::e2e::fixture::DevCluster;
+use knot_test_support::{dev::DevCluster, wait::eventually};
 
 const TEMPLATE: &str = r#"
 name: values

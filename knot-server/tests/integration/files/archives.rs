@@ -2,10 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 use serde_json::{Value, json};
-
-use crate::three::fixture::TestCluster;
 
 const TEMPLATE: &str = "name: box\nplatform: local\nvolumes: {a: /a, b: /b, c: /c}\n";
 

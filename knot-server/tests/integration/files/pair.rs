@@ -10,18 +10,19 @@ use std::{
 };
 
 use knot_test_support::{
-    commands::describe,
+    cluster::{TestCluster, offers},
+    commands::{describe, output_within},
     daemon::Daemon,
     engine::have_programs,
+    files::path,
     namespaces::Switch,
     podman,
     tools::tool,
-    wait::{bounded_by, eventually},
+    user::exec,
+    wait::eventually,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
-
-use crate::three::fixture::{TestCluster, path};
 
 const IMAGE: &str = "localhost/files:1";
 /// How long a command may take. Several pairs can share a small machine.
@@ -63,29 +64,18 @@ impl Pair {
         let machine = |n| Machine::start(engine, switch.prefix(n));
         let machines = [machine(0)?, machine(1)?];
         let cluster = TestCluster::start_custom(2, |n, server| {
-            let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
-            (server.http, server.quic) = (address(3000), address(7300));
-            server.program = [switch.prefix(n), vec![crate::SERVER.to_owned()]].concat();
-            server.set("KNOT_QUIC_ADVERTISE", server.quic);
-            server.set("KNOT_HTTP_ALLOW_PLAIN", true);
-            let section = |name: &str| match name == engine.platform() {
-                true => format!("[{name}]\nhost = '{}'\n", machines[n].host()),
-                false => format!("[{name}]\nenabled = false\n"),
-            };
-            let sections = ["docker", "podman"].map(section).concat();
-            server.settings = format!("volume_retention_hours = {retention_hours}\n{sections}");
+            server.place_on(&switch, n);
+            server.use_engine(engine.platform(), Some(machines[n].host()));
+            server.settings.insert_str(0, &format!("volume_retention_hours = {retention_hours}\n"));
         });
+        cluster.set_up_store();
         let space = "original".to_owned();
-        let pair = Self { cluster, machines, engine, home: 0, space, copies: 0, _switch: switch };
-        let (store, kit) = (pair.path("store"), pair.path("kit"));
-        fs::create_dir(&store).unwrap();
-        pair.cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
-        Some(pair)
+        Some(Self { cluster, machines, engine, home: 0, space, copies: 0, _switch: switch })
     }
 
     /// Starts the space. `script` fills its working directory with the files of the image.
     pub(super) fn create(&self, script: &str, user: impl std::fmt::Display, template: &str) {
-        let (files, archive) = (self.path("image"), self.path("image.tar"));
+        let (files, archive) = (self.cluster.path("image"), self.cluster.path("image.tar"));
         fs::create_dir(&files).unwrap();
         succeed(Command::new(source(script)).current_dir(&files));
         succeed(Command::new("tar").args(["-cf", path(&archive), "-C", path(&files), "."]));
@@ -107,31 +97,21 @@ impl Pair {
         let text = format!(
             "name: files\nplatform: {platform}\nimage: {IMAGE}\npersist: all\nbackup: {{interval: 1d}}\n{lines}"
         );
-        fs::write(self.path("template.yaml"), text).unwrap();
+        fs::write(self.cluster.path("template.yaml"), text).unwrap();
         self.knot("template apply template.yaml");
     }
 
     /// Runs `knot`, which must succeed, and returns its stdout. The word `SPACE` stands for the space.
     #[track_caller]
     pub(super) fn knot(&self, line: &str) -> String {
-        let mut knot = self.cluster.client(self.home);
-        // With a home directory, it sees its own writes through every server.
-        knot.env("HOME", self.path("")).current_dir(self.path(""));
-        succeed(knot.args(line.replace("SPACE", &self.space).split(' ')))
+        let admin = self.cluster.user(self.home).at_home(self.cluster.path(""));
+        succeed(&mut admin.command(&line.replace("SPACE", &self.space)))
     }
 
     /// Runs a script in the space, and returns its stdout.
     #[track_caller]
     pub(super) fn shell(&self, script: &str) -> String {
-        succeed(self.cluster.client(self.home).args([
-            "space",
-            "exec",
-            &self.space,
-            "--",
-            "sh",
-            "-ec",
-            script,
-        ]))
+        succeed(&mut self.cluster.user(self.home).command(&exec(&self.space, script)))
     }
 
     /// Runs `docker` on the engine of the space's home.
@@ -207,21 +187,9 @@ impl Pair {
         shown["id"].as_str().unwrap().to_owned()
     }
 
-    fn path(&self, name: &str) -> PathBuf {
-        self.cluster.directory.path().join(name)
-    }
-
     fn wait_for_engines(&self) {
-        let platform = json!(self.engine.platform());
-        let is_ready = |server: &Value| {
-            server["state"] == "live" && server["platforms"].as_array().unwrap().contains(&platform)
-        };
-        for n in 0..2 {
-            eventually("both servers to offer the platform", || {
-                let listed = self.cluster.get(n, "/servers").ok();
-                listed["servers"].as_array()?.iter().all(is_ready).then_some(())
-            });
-        }
+        let is_ready = |one: &Value| one["state"] == "live" && offers(one, self.engine.platform());
+        self.cluster.wait_for_servers("both servers to offer the platform", is_ready);
     }
 }
 
@@ -308,8 +276,7 @@ pub(super) fn source(file: &str) -> String {
 /// Runs a command that must succeed, and returns its stdout.
 #[track_caller]
 pub(super) fn succeed(command: &mut Command) -> String {
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let output = bounded_by(TIMEOUT, child.id(), || child.wait_with_output()).unwrap();
+    let output = output_within(TIMEOUT, command);
     assert!(output.status.success(), "{:?}: {}", command.get_args(), describe(&output));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -48,7 +48,7 @@ fn a_broken_template_locks_nobody_out(mut scene: Scene) {
     scene.apply(lines).unwrap();
     let space = running(&scene);
     scene.shell(&space, "echo mine > notes; mkdir -p /srv/a/b; echo row > /srv/db; chown 70 /srv/db; ln -s /srv/db link; ln -s /root /srv/a/b/c");
-    scene.site.allow("network:absent");
+    scene.site.cluster.allow(0, "network:absent");
     break_image(&mut scene, &space, "persist: all\nvolumes: {data: /moved}\nnetwork: absent\n");
     assert_backed_up(&scene, &space);
     assert_eq!(download(&scene, &format!("{space}:notes")).unwrap(), "mine\n");
@@ -85,7 +85,7 @@ fn broken_template_on_podman() {
 fn nomad_falls_back_on_the_revision_that_last_ran() {
     let Some(nomad) = Nomad::shared() else { return };
     let (site, lines) = (Site::nomad(nomad), "network: host\nvolumes: {data: /data}\n");
-    site.allow("network:host");
+    site.cluster.allow(0, "network:host");
     let Some(mut scene) = Scene::new(Some(site), lines) else { return };
     let space = running(&scene);
     scene.shell(&space, "echo mine > /data/notes");

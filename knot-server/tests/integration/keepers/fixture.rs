@@ -3,22 +3,20 @@
 use std::{
     fs,
     ops::{Deref, DerefMut},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, Stdio},
     time::Duration,
 };
 
 use knot_test_support::{
+    cluster::{Server, TestCluster},
     commands::describe,
-    leftovers::kill_all_below,
+    files::files_below,
     wait::{bounded_by, eventually},
 };
 use serde_json::Value;
 
-use crate::{
-    recovery::volumes::fixture::Site,
-    three::fixture::{Server, TestCluster},
-};
+use crate::recovery::volumes::fixture::Site;
 
 /// A line of a template. Backups of changes would race with those that a test requests.
 pub(crate) const ON_REQUEST: &str = "backup: {interval: 1d}";
@@ -46,7 +44,7 @@ impl Keepers {
             set_full(server, false);
             prepare(n, server);
         });
-        let site = Self(Site { cluster, through: 0 });
+        let site = Self(Site::of(cluster));
         site.apply(template);
         site.knot("space create dev --template box --server alpha --start");
         site
@@ -134,10 +132,7 @@ impl Keepers {
 
     /// Kills a server and its spaces, and deletes its data. If it got the requests, a running server gets them now.
     pub(crate) fn lose(&mut self, n: usize) {
-        self.cluster.kill(n);
-        let data = &self.cluster.servers[n].data;
-        kill_all_below(data);
-        eventually("the disk to be deleted", || fs::remove_dir_all(data).ok());
+        self.cluster.servers[n].lose_machine();
         if self.through == n {
             let next = self.running().next().unwrap();
             self.through = next;
@@ -188,7 +183,7 @@ impl Drop for Keepers {
         for n in self.running() {
             println!("--- through {}, which keeps {:#?}", self.name(n), files_below(&self.kept(n)));
             for line in ["space show dev", "backup ls dev --json", "keepers"] {
-                report(self.cluster.client(n).args(line.split(' ')));
+                report(&mut self.cluster.user(n).command(line));
             }
             report(&mut self.cluster.servers[n].command(&["doctor"]));
         }
@@ -206,10 +201,4 @@ fn report(command: &mut Command) {
 /// Leaves a server no room for copies from its next start, or nearly all of its disk.
 pub(crate) fn set_full(server: &mut Server, is_full: bool) {
     server.set("KNOT_KEEPER_RESERVE", if is_full { "1000000Gi" } else { "128Mi" });
-}
-
-/// Returns the paths of all files below a directory; none if it does not exist.
-pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{files::files_below, wait::eventually};
 
-use super::fixture::{Keepers, ON_REQUEST, files_below};
+use super::fixture::{Keepers, ON_REQUEST};
 
 /// Waits until the newest backup is on a server's disk, and has the file `new`.
 #[track_caller]

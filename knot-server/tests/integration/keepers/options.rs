@@ -1,7 +1,8 @@
 //! The options of `init` and `drain` for keepers.
 
+use knot_test_support::cluster::TestCluster;
+
 use super::fixture::Keepers;
-use crate::three::fixture::TestCluster;
 
 #[test]
 #[ignore = "slow"]

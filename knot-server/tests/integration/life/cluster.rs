@@ -18,6 +18,7 @@ use knot_server::{
     node::{self, End, Stop},
 };
 use knot_test_support::{
+    cluster::Forwarder,
     leftovers::{Leftovers, kill_all_below},
     ports::port,
     wait::{TIMEOUT, pause},
@@ -25,7 +26,6 @@ use knot_test_support::{
 use tempfile::TempDir;
 
 use super::engine::Belongings;
-use crate::three::forward::Forwarder;
 
 pub(crate) const SERVERS: [&str; 3] = ["alpha", "beta", "gamma"];
 

@@ -8,12 +8,14 @@ use std::{
     thread,
 };
 
-use knot_test_support::{debian::PATH, terminal_user::TerminalUser, wait::bounded};
+use knot_test_support::{
+    commands::stdout, debian::PATH, terminal_user::TerminalUser, wait::bounded,
+};
 use reqwest::Method;
 
 use super::{
     cases::{Case, Client, EVERYWHERE, ON_PIPES, ON_TERMINALS, Way},
-    fixture::{Kind, Site, stdout},
+    fixture::{Kind, Site},
     reference::Sshd,
 };
 use crate::ssh::client::Piped;
@@ -41,13 +43,20 @@ impl Machine<'_> {
     fn client(&self, way: Way, title: &str) -> Command {
         match (way, self) {
             (Way::Exec, Self::Space(site)) => {
-                site.knot(&["space", "exec", "dev", "--", "bash", "-c"])
+                site.admin.command(&["space", "exec", "dev", "--", "bash", "-c"])
             }
-            (Way::ExecTerminal, Self::Space(site)) => {
-                site.knot(&["space", "exec", "-t", "dev", "--", "bash", "-c", "exec -l bash"])
-            }
+            (Way::ExecTerminal, Self::Space(site)) => site.admin.command(&[
+                "space",
+                "exec",
+                "-t",
+                "dev",
+                "--",
+                "bash",
+                "-c",
+                "exec -l bash",
+            ]),
             (Way::Terminal, Self::Space(site)) => {
-                site.knot(&["space", "terminal", "dev", "--name", title])
+                site.admin.command(&["space", "terminal", "dev", "--name", title])
             }
             _ => self.ssh(&[]),
         }

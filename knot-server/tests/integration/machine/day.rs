@@ -2,9 +2,11 @@
 
 use std::{fs, process::Command};
 
-use knot_test_support::{daemon::Daemon, debian, engine::have, namespaces::Switch};
+use knot_test_support::{
+    commands::stdout, daemon::Daemon, debian, engine::have, namespaces::Switch,
+};
 
-use super::fixture::{Kind, Site, ssh_agent, stdout, until_exists};
+use super::fixture::{Kind, Site, ssh_agent, until_exists};
 use crate::ssh::client::{Piped, runs};
 
 const TEMPLATE: &str = r#"
@@ -110,7 +112,7 @@ fn a_day_of_work_survives_a_lost_connection_and_all_restarts() {
 
     site.apply("dev", &format!("{TEMPLATE}  EDITOR: vi\n"));
     assert_eq!(site.cluster.space(0, "dev")["update_available"], true);
-    site.succeed(&["space", "restart", "dev"]);
+    site.admin.knot(&["space", "restart", "dev"]);
     check(&site, "1.2", 1);
     assert_eq!(site.shell("dev", "echo $EDITOR"), "vi\n");
 

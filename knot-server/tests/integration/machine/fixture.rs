@@ -3,24 +3,23 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
+    process::{Command, Stdio},
 };
 
 use knot_test_support::{
+    cluster::{TestCluster, offers},
+    commands::{Process, stdout},
     debian::{self, try_docker},
-    engine::{have_docker, have_programs},
+    engine::{have_docker, have_programs, remove_labelled},
     nomad::Nomad,
     podman,
     ports::port,
-    wait::{bounded, eventually},
+    user::User,
+    wait::eventually,
 };
 use serde_json::{Value, json};
 
-use crate::{
-    e2e::fixture::{BackgroundProcess, describe},
-    ssh::client::have_ssh,
-    three::{fixture::TestCluster, nomad::allow_host_network},
-};
+use crate::ssh::client::have_ssh;
 
 /// A platform, and the `USER` of its image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,11 +57,12 @@ impl Kind {
 /// Servers with SSH gateways and a ports domain, and an OpenSSH client that can sign in.
 pub(super) struct Site {
     pub(super) cluster: TestCluster,
+    pub(super) admin: User,
     /// The template's lines for the platform and the image.
     base: String,
     /// The address of the engine, unless it is this machine's Docker.
     host: Option<String>,
-    /// The ids of the spaces, whose containers and volumes must be removed.
+    /// The ids of the spaces, whose jobs must be removed from Nomad.
     spaces: Vec<String>,
 }
 
@@ -101,28 +101,21 @@ impl Site {
             );
         });
         if nomad.is_some() {
-            allow_host_network(&cluster);
+            cluster.allow(0, "network:host");
             image += "network: host\n";
         }
         let directory = cluster.directory.path();
         write_client(directory, &gateways);
         let site = Self {
+            admin: cluster.user(0),
             cluster,
             base: format!("platform: {platform}\n{image}"),
             host,
             spaces: Vec::new(),
         };
-        site.succeed(&["key", "add", site.directory().join("key.pub").to_str().unwrap()]);
-        for n in 0..servers {
-            eventually("the gateways and the platform", || {
-                let listed = site.cluster.get(n, "/servers").ok();
-                let is_ready = |server: &Value| {
-                    server["ssh"].is_string()
-                        && server["platforms"].as_array().unwrap().contains(&json!(platform))
-                };
-                listed["servers"].as_array().unwrap().iter().all(is_ready).then_some(())
-            });
-        }
+        site.admin.knot(&["key", "add", site.directory().join("key.pub").to_str().unwrap()]);
+        let is_ready = |one: &Value| one["ssh"].is_string() && offers(one, platform);
+        site.cluster.wait_for_servers("the gateways and the platform", is_ready);
         Some(site)
     }
 
@@ -134,7 +127,7 @@ impl Site {
     pub(super) fn apply(&self, name: &str, lines: &str) {
         let file = self.directory().join("template.yaml");
         fs::write(&file, format!("name: {name}\n{}{lines}", self.base)).unwrap();
-        self.succeed(&["template", "apply", file.to_str().unwrap()]);
+        self.admin.knot(&["template", "apply", file.to_str().unwrap()]);
     }
 
     /// Creates a stopped space on the first server, from a template of the same name.
@@ -148,19 +141,7 @@ impl Site {
     /// Like [`Site::create`], and waits until the space runs.
     pub(super) fn run(&mut self, name: &str, lines: &str) {
         self.create(name, lines);
-        self.succeed(&["space", "start", name]);
-    }
-
-    /// Returns a `knot` command for the first server.
-    pub(super) fn knot(&self, arguments: &[&str]) -> Command {
-        let mut knot = self.cluster.client(0);
-        knot.args(arguments);
-        knot
-    }
-
-    #[track_caller]
-    pub(super) fn succeed(&self, arguments: &[&str]) -> String {
-        stdout(&mut self.knot(arguments))
+        self.admin.knot(&["space", "start", name]);
     }
 
     /// Returns an `ssh` command that goes through the last server, with options before the target.
@@ -179,7 +160,7 @@ impl Site {
     #[track_caller]
     pub(super) fn wait_for_log(&self, space: &str, text: &str) -> String {
         eventually(text, || {
-            let log = output(&mut self.knot(&["space", "logs", space])).stdout;
+            let log = self.admin.output(&["space", "logs", space]).stdout;
             Some(String::from_utf8(log).unwrap()).filter(|log| log.contains(text))
         })
     }
@@ -201,28 +182,12 @@ impl Site {
 impl Drop for Site {
     /// Removes what the cluster has on the engine.
     fn drop(&mut self) {
+        let label = self.cluster.label();
         self.cluster.servers.clear();
         if self.base.starts_with("platform: nomad") {
-            return self.spaces.iter().for_each(|space| Nomad::shared().unwrap().purge(space));
-        }
-        if !self.base.contains("image") {
-            return;
-        }
-        let docker =
-            |arguments: &[&str]| try_docker(self.host.as_deref(), arguments).unwrap_or_default();
-        let label = ["ps", "--all", "--format", r#"{{.Label "knot.cluster"}}"#, "--filter"];
-        let of_space = |id| docker(&[&label[..], &[&format!("label=knot.space={id}")]].concat());
-        let clusters: String = self.spaces.iter().map(|id| of_space(id) + "\n").collect();
-        let Some(cluster) = clusters.split_whitespace().next() else { return };
-        let filter = format!("--filter=label=knot.cluster={cluster}");
-        for (kind, list, remove) in [
-            ("container", "--all", "--force"),
-            ("volume", "--quiet", "--"),
-            ("network", "--quiet", "--"),
-        ] {
-            for id in docker(&[kind, "ls", "--quiet", list, &filter]).lines() {
-                docker(&[kind, "rm", remove, id]);
-            }
+            self.spaces.iter().for_each(|space| Nomad::shared().unwrap().purge(space));
+        } else if self.base.contains("image") {
+            remove_labelled(self.host.as_deref(), &[label]);
         }
     }
 }
@@ -249,27 +214,13 @@ pub(crate) fn ssh(directory: &Path, options: &[&str], target: &str) -> Command {
 }
 
 /// Starts `ssh-agent` with the client's key, on the socket `agent` in the client's directory.
-pub(crate) fn ssh_agent(directory: &Path) -> BackgroundProcess {
+pub(crate) fn ssh_agent(directory: &Path) -> Process {
     let socket = directory.join("agent");
     let agent = Command::new("ssh-agent").arg("-Da").arg(&socket).stdout(Stdio::null()).spawn();
-    let agent = BackgroundProcess(agent.unwrap());
+    let agent = Process(agent.unwrap());
     eventually("ssh-agent", || socket.exists().then_some(()));
     stdout(Command::new("ssh-add").arg(directory.join("key")).env("SSH_AUTH_SOCK", &socket));
     agent
-}
-
-/// Runs a command for a limited time.
-pub(crate) fn output(command: &mut Command) -> Output {
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    bounded(child.id(), || child.wait_with_output()).unwrap()
-}
-
-/// Runs a command that must succeed, and returns its stdout.
-#[track_caller]
-pub(crate) fn stdout(command: &mut Command) -> String {
-    let output = output(command);
-    assert!(output.status.success(), "{:?}: {}", command.get_args(), describe(&output));
-    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Returns a command line that waits until a file exists.

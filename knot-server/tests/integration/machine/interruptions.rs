@@ -1,10 +1,13 @@
 //! Spaces come back after their engine or machine has ended them.
 
-use knot_test_support::{leftovers::kill_all_below, wait::eventually};
+use knot_test_support::{
+    commands::{describe, output},
+    leftovers::kill_all_below,
+    wait::eventually,
+};
 use serde_json::json;
 
-use super::fixture::{Kind, Site, output, until_exists};
-use crate::e2e::fixture::describe;
+use super::fixture::{Kind, Site, until_exists};
 
 #[test]
 #[ignore = "slow"]
@@ -27,7 +30,9 @@ fn a_space_returns_unless_it_has_crashed_and_then_a_connection_starts_it() {
         site.cluster.run(0);
         returns(&site, "1.3", "restarted because it ended while its engine or machine was down");
 
-        for mut client in [site.ssh(&[], "dev"), site.knot(&["space", "exec", "dev", "--"])] {
+        for mut client in
+            [site.ssh(&[], "dev"), site.admin.command(&["space", "exec", "dev", "--"])]
+        {
             site.docker(&["kill", &site.containers("dev")[0]]);
             site.cluster.wait_for(0, "dev", "observed", "failed");
             let entered = output(client.args(["echo", "back"]));
@@ -71,7 +76,8 @@ fn after_a_reboot_spaces_start_a_few_at_a_time_and_none_twice() {
     assert_eq!(first.len(), 4);
     for name in first.iter().map(String::as_str).chain(names) {
         eventually("the space to be entered", || {
-            output(&mut site.knot(&["space", "exec", name, "touch", "go"]))
+            site.admin
+                .output(&["space", "exec", name, "touch", "go"])
                 .status
                 .success()
                 .then_some(())

@@ -2,10 +2,10 @@
 
 use std::{path::Path, process::Command};
 
-use knot_test_support::tools::tool;
+use knot_test_support::{commands::stdout, tools::tool};
 
 use super::{
-    fixture::{Kind, Site, stdout},
+    fixture::{Kind, Site},
     reference::Sshd,
 };
 

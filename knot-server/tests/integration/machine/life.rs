@@ -2,10 +2,14 @@
 
 use std::process::{Command, Output};
 
-use knot_test_support::{terminal_user::TerminalUser, wait::eventually};
+use knot_test_support::{
+    commands::{Process, output, stdout},
+    terminal_user::TerminalUser,
+    wait::eventually,
+};
 
-use super::fixture::{Kind, Site, output, stdout, until_exists};
-use crate::{e2e::fixture::BackgroundProcess, ssh::client::Piped};
+use super::fixture::{Kind, Site, until_exists};
+use crate::ssh::client::Piped;
 
 /// A program that needs a moment to finish after SIGTERM. Any other signal ends it at once.
 const SERVICE: &str = r#"trap 'sleep 1; echo $1 >> "$2/clean"; echo $1 has finished; exit' TERM
@@ -30,19 +34,19 @@ fn every_process_gets_sigterm_and_time_to_finish() {
         );
         site.shell("dev", &format!("tmux -S ./tmux.sock new -d '{}'", service("tmux")));
         site.shell("dev", &format!("nohup {} >/dev/null 2>&1 &", service("nohup")));
-        let mut user = TerminalUser::at(&mut site.knot(&["space", "terminal", "dev"]));
+        let mut user = TerminalUser::at(&mut site.admin.command(&["space", "terminal", "dev"]));
         user.sees("\x1b[?2004h");
         user.types(&format!("{}\r", service("terminal")));
         let names = ["command", "daemon", "nohup", "terminal", "tmux"];
         site.shell("dev", &names.map(until_exists).join("; "));
 
-        site.succeed(&["space", "stop", "dev"]);
-        let log = site.succeed(&["space", "logs", "dev"]);
+        site.admin.knot(&["space", "stop", "dev"]);
+        let log = site.admin.knot(&["space", "logs", "dev"]);
         for line in ["not saved\n", "status 3", "command has finished\n", "daemon has finished\n"] {
             assert!(log.contains(line), "{kind:?}: {line} is missing in {log}");
         }
         assert!(!log.contains("killing"), "{kind:?}: a shell has used up the grace period: {log}");
-        site.succeed(&["space", "start", "dev"]);
+        site.admin.knot(&["space", "start", "dev"]);
         assert_eq!(
             site.shell("dev", &format!("sort {work}/clean")),
             names.join("\n") + "\n",
@@ -55,7 +59,7 @@ fn every_process_gets_sigterm_and_time_to_finish() {
 #[ignore = "slow"]
 fn processes_that_sudo_has_started_get_sigterm_too() {
     let Some(mut site) = Site::start(Kind::DOCKER) else { return };
-    site.succeed(&["host-policy", "allow", "sudo"]);
+    site.admin.knot(&["host-policy", "allow", "sudo"]);
     let start = r#"sudo env HOME=/tmp setsid -f sh -c "$SERVICE" sh root /tmp"#;
     site.run(
         "dev",
@@ -64,9 +68,9 @@ fn processes_that_sudo_has_started_get_sigterm_too() {
         ),
     );
     site.shell("dev", &until_exists("/tmp/root"));
-    site.succeed(&["space", "stop", "dev"]);
+    site.admin.knot(&["space", "stop", "dev"]);
     site.wait_for_log("dev", "root has finished");
-    site.succeed(&["space", "start", "dev"]);
+    site.admin.knot(&["space", "start", "dev"]);
 }
 
 #[test]
@@ -79,12 +83,12 @@ fn the_agent_ignores_signals_from_its_space() {
             site.ssh(&[], "dev").arg("kill $PPID; kill -INT $PPID; read _; echo alive"),
         );
         eventually("both signals", || {
-            let log = site.succeed(&["space", "logs", "dev"]);
+            let log = site.admin.knot(&["space", "logs", "dev"]);
             (log.matches("from inside the space ignored").count() == 2).then_some(())
         });
         client.types("\n");
         assert_eq!(client.line(), "alive", "{kind:?}");
-        site.succeed(&["space", "stop", "dev"]);
+        site.admin.knot(&["space", "stop", "dev"]);
         site.wait_for_log("dev", "agent stopping");
     }
 }
@@ -126,7 +130,7 @@ fn the_agent_outlives_programs_that_use_up_memory_or_processes() {
 fn a_waiting_client_is_use_and_unwatched_output_is_not() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.run("dev", "");
-    let mut user = TerminalUser::at(&mut site.knot(&["space", "terminal", "dev"]));
+    let mut user = TerminalUser::at(&mut site.admin.command(&["space", "terminal", "dev"]));
     user.sees("\x1b[?2004h");
     user.types("while sleep 0.2; do echo $((6 * 7)); done\r");
     user.sees("42");
@@ -150,13 +154,12 @@ fn a_connection_has_one_agent_socket_and_a_space_knows_its_ports() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.run("dev", "ports: {my-app: 3000/http, db: 5432/tcp}");
     let (socket, control) = (site.directory().join("agent"), site.directory().join("control"));
-    let _agent =
-        BackgroundProcess(Command::new("ssh-agent").arg("-Da").arg(&socket).spawn().unwrap());
+    let _agent = Process(Command::new("ssh-agent").arg("-Da").arg(&socket).spawn().unwrap());
     eventually("ssh-agent", || socket.exists().then_some(()));
     stdout(Command::new("ssh-add").arg(site.directory().join("key")).env("SSH_AUTH_SOCK", &socket));
     let control_path = control.to_str().unwrap();
     let mut master = site.ssh(&["-AMN", "-S", control_path], "dev");
-    let _master = BackgroundProcess(master.env("SSH_AUTH_SOCK", &socket).spawn().unwrap());
+    let _master = Process(master.env("SSH_AUTH_SOCK", &socket).spawn().unwrap());
     eventually("the connection", || control.exists().then_some(()));
 
     let later = format!(

@@ -3,6 +3,7 @@
 use std::{fs, process::Command};
 
 use knot_test_support::{
+    commands::output,
     debian::{self, try_docker},
     engine::have_docker,
     ports::port,
@@ -10,7 +11,7 @@ use knot_test_support::{
 };
 use tempfile::TempDir;
 
-use super::fixture::{output, ssh, write_client};
+use super::fixture::{ssh, write_client};
 use crate::ssh::client::have_ssh;
 
 /// A running `sshd` on loopback. Its container is removed on drop.

@@ -1,9 +1,11 @@
 //! The scripts and the command of a template.
 
-use knot_test_support::terminal_user::TerminalUser;
+use knot_test_support::{
+    commands::{describe, output},
+    terminal_user::TerminalUser,
+};
 
-use super::fixture::{Kind, Site, output, until_exists};
-use crate::e2e::fixture::describe;
+use super::fixture::{Kind, Site, until_exists};
 
 #[test]
 #[ignore = "slow"]
@@ -20,7 +22,9 @@ fn the_owner_enters_a_space_whose_script_has_failed() {
             ),
         );
         // A program that waits for the start learns of the failure.
-        for mut program in [site.ssh(&[], "dev"), site.knot(&["space", "exec", "dev", "--"])] {
+        for mut program in
+            [site.ssh(&[], "dev"), site.admin.command(&["space", "exec", "dev", "--"])]
+        {
             let failed = output(program.args(["echo", "ran"]));
             let text = describe(&failed);
             assert!(!failed.status.success() && failed.stdout.is_empty(), "{text}");
@@ -28,13 +32,15 @@ fn the_owner_enters_a_space_whose_script_has_failed() {
                 text.contains("status 128: fatal: it exists") && text.contains("it still runs"),
                 "{text}"
             );
-            site.succeed(&["space", "stop", "dev"]);
+            site.admin.knot(&["space", "stop", "dev"]);
         }
-        assert!(!output(&mut site.knot(&["space", "start", "dev"])).status.success());
+        assert!(!site.admin.output(&["space", "start", "dev"]).status.success());
         let space = site.cluster.space(0, "dev");
         assert!(space["observed"] == "failed" && space["enterable"] == true, "{space}");
 
-        for mut program in [site.ssh(&[], "dev"), site.knot(&["space", "exec", "dev", "--"])] {
+        for mut program in
+            [site.ssh(&[], "dev"), site.admin.command(&["space", "exec", "dev", "--"])]
+        {
             let entered = output(program.args(["test", "!", "-e", "command-ran"]));
             let notice = String::from_utf8_lossy(&entered.stderr);
             assert!(entered.status.success(), "{notice}");
@@ -47,16 +53,17 @@ fn the_owner_enters_a_space_whose_script_has_failed() {
                 "{notice}"
             );
         }
-        for mut client in [site.ssh(&[], "dev"), site.knot(&["space", "terminal", "dev"])] {
+        for mut client in [site.ssh(&[], "dev"), site.admin.command(&["space", "terminal", "dev"])]
+        {
             TerminalUser::at(&mut client).sees("  fatal: it exists\r\n");
         }
         let file = site.directory().join("repaired");
         std::fs::write(&file, "").unwrap();
         let target = format!("dev:{}/", work.trim_start_matches("~/"));
-        site.succeed(&["cp", file.to_str().unwrap(), &target]);
+        site.admin.knot(&["cp", file.to_str().unwrap(), &target]);
         assert_eq!(site.cluster.space(0, "dev")["generation"], space["generation"]);
 
-        site.succeed(&["space", "start", "dev"]);
+        site.admin.knot(&["space", "start", "dev"]);
         let entered = output(site.ssh(&[], "dev").arg(until_exists("command-ran")));
         assert!(entered.status.success() && entered.stderr.is_empty(), "{}", describe(&entered));
     }
@@ -69,14 +76,14 @@ fn the_owner_enters_a_space_whose_script_still_runs() {
     site.create("dev", &format!("startup_script: echo building; {}", until_exists("go")));
     site.cluster.start_space(0, "dev").ok();
     site.wait_for_log("dev", "building");
-    TerminalUser::at(&mut site.knot(&["space", "terminal", "dev"])).sees("  building\r\n");
+    TerminalUser::at(&mut site.admin.command(&["space", "terminal", "dev"])).sees("  building\r\n");
     let entered = output(site.ssh(&[], "dev").arg("touch go"));
     let notice = "knot: the startup script still runs; its last output:\n  building\n";
     assert!(describe(&entered).contains(notice), "{}", describe(&entered));
     site.cluster.wait_for(0, "dev", "observed", "running");
 
     site.create("slow", "startup_timeout: 1s\nstartup_script: sleep 1000");
-    let failed = describe(&output(&mut site.knot(&["space", "start", "slow"])));
+    let failed = describe(&site.admin.output(&["space", "start", "slow"]));
     assert!(failed.contains("timed out after 1 s"), "{failed}");
     assert_eq!(site.shell("slow", "echo in"), "in\n");
 }
@@ -104,7 +111,7 @@ fn what_a_script_leaves_running_writes_to_the_log() {
 fn a_command_that_does_not_run_is_shown() {
     let Some(mut site) = Site::start(Kind::LOCAL) else { return };
     site.create("missing", "command: no-such-program --serve");
-    let started = output(&mut site.knot(&["space", "start", "missing"]));
+    let started = site.admin.output(&["space", "start", "missing"]);
     assert_eq!(started.status.code(), Some(1), "{}", describe(&started));
     let started = String::from_utf8_lossy(&started.stdout);
     assert!(

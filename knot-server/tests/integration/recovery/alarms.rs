@@ -6,7 +6,7 @@ use axum::{
     Router,
     http::{HeaderMap, StatusCode, Uri, header},
 };
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{
@@ -17,7 +17,6 @@ use tokio::{
 use crate::{
     api::fixture::{Cluster, Server, http, start_server},
     ssh::client::stdout,
-    three::fixture::TestCluster,
 };
 
 type Received<T> = Arc<Mutex<Vec<T>>>;

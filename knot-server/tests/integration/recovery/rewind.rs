@@ -13,14 +13,13 @@ use knot_server::{
     control::{self, DataReply, DataRequest, Reply, Request},
     undo::{Outcome, RewindOptions, Rewound, rewind},
 };
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, files::path, wait::eventually};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::{
     accounts::{KEY, scim::Directory},
     api::fixture::{Client, PASSWORD, start_server},
-    three::fixture::{TestCluster, path},
 };
 
 /// Returns a time that lies before all further changes.
@@ -53,7 +52,7 @@ fn as_of_access() {
     let cluster = TestCluster::start_custom(2, |_, _| ());
     let id = cluster.create_running_space("dev", 0);
     let link = cluster.post(0, "/users", json!({"name": "anna"})).ok();
-    let visitor = Client { token: None, ..cluster.admin(0) };
+    let visitor = Client { token: None, ..Client::admin(&cluster, 0) };
     let cookies = cluster.block_on(visitor.choose_password(&link, PASSWORD, "once")).cookies();
     let anna = Client { cookies, ..visitor };
     cluster.block_on(anna.post("/me/keys", json!({"key": KEY}))).ok();

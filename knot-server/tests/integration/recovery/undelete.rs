@@ -2,15 +2,14 @@
 
 use knot_backups::{bucket::Location, settings};
 use knot_core::{id::Author, net::identity::Identity, secrets::Keyring};
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, files::path, wait::eventually};
 use serde_json::json;
 
 use crate::{
     accounts::{scim::Directory, second_factor::Phone},
-    api::fixture::{Cluster, PASSWORD, start_server},
+    api::fixture::{Client, Cluster, PASSWORD, start_server},
     e2e::browser::Browser,
     ssh::client::stdout,
-    three::fixture::{TestCluster, path},
 };
 
 const TEMPLATE: &str = "
@@ -70,7 +69,7 @@ fn undelete_complete() {
     set_up_backups(&mut cluster);
     let old = create_db(&cluster);
     knot(&cluster, 0, &["space", "create", "web", "--template", "shell"]);
-    let admin = cluster.admin(0);
+    let admin = Client::admin(&cluster, 0);
     cluster.block_on(admin.patch("/spaces/web", json!({"depends_on": ["db"]}))).ok();
     cluster
         .block_on(admin.put("/spaces/web/forwards/5432", json!({"space": "db", "port": 5432})))

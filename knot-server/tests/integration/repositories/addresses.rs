@@ -36,7 +36,7 @@ const ASK: &str =
 fn forwarded(scene: &Scene, space: &str, number: u16, path: &str) -> String {
     let local = port();
     let pair = format!("{local}:{number}");
-    let mut forward = Piped::start(&mut scene.command(["port-forward", space, pair.as_str()]));
+    let mut forward = Piped::start(&mut scene.command(&["port-forward", space, pair.as_str()]));
     assert!(forward.line().starts_with("Forwarding"));
     let mut stream = TcpStream::connect(format!("127.0.0.1:{local}")).unwrap();
     stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();

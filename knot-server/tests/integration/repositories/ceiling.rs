@@ -29,8 +29,8 @@ fn greedy_label() {
     fs::write(directory.path().join("file"), "of the host").unwrap();
     let source = directory.path().to_str().unwrap();
     // Templates may ask for these, but this one does not.
-    scene.site.allow(&format!("mount:{source}"));
-    scene.site.allow("capability:SYS_PTRACE");
+    scene.site.cluster.allow(0, &format!("mount:{source}"));
+    scene.site.cluster.allow(0, "capability:SYS_PTRACE");
     let metadata = json!({
         "mounts": [{"type": "bind", "source": source, "target": "/host"}],
         "capAdd": ["SYS_PTRACE"],
@@ -92,7 +92,7 @@ fn neighbours_image() {
     let image =
         private(&scene.registry.push_image("private", &[Layer::Base, Layer::Unique], json!({})));
     let host = image.split_once('/').unwrap().0;
-    scene.site.allow(&format!("registry:{host}"));
+    scene.site.cluster.allow(0, &format!("registry:{host}"));
     scene.add_secret("registry", host, PASSWORD, &scene.forge.url(APP));
     scene.commit(&json!({"image": image}), &[]);
     scene.shell(&scene.create_saved(), "test -e /unique");
@@ -198,7 +198,7 @@ fn the_host_policy_decides_on_builds_registries_runtimes_and_privileges() {
     for element in ["build", &registry] {
         assert_has(&scene.wait_until_running(&space)["setup"]["omissions"], &[element]);
         assert_eq!(scene.shell(&space, "echo $IMAGE"), "template\n");
-        scene.site.allow(element);
+        scene.site.cluster.allow(0, element);
         scene.rebuild(&space);
     }
     assert_eq!(scene.shell(&space, "echo $IMAGE"), "repository\n");
@@ -209,7 +209,7 @@ fn the_host_policy_decides_on_builds_registries_runtimes_and_privileges() {
         with("runtime: io.containerd.runc.v2").unwrap_err(),
         &["host-policy allow runtime:io.containerd.runc.v2"],
     );
-    scene.site.allow("runtime:io.containerd.runc.v2");
+    scene.site.cluster.allow(0, "runtime:io.containerd.runc.v2");
     with("runtime: io.containerd.runc.v2").unwrap();
     scene.despite_problems(&format!("space restart {space}"));
     let format = "--format={{.HostConfig.Runtime}} {{.HostConfig.Privileged}}";
@@ -219,7 +219,7 @@ fn the_host_policy_decides_on_builds_registries_runtimes_and_privileges() {
     );
 
     // Each start asks the policy again.
-    scene.site.allow("any");
+    scene.site.cluster.allow(0, "any");
     with("privileged: true").unwrap();
     withdraw("any");
     assert_has(scene.try_knot(&format!("space restart {space}")).unwrap_err(), &["privileged"]);

@@ -2,13 +2,17 @@
 
 use std::{fs, process::Command};
 
-use knot_test_support::{forge::Forge, nomad::Nomad, wait::eventually};
+use knot_test_support::{
+    commands::{Process, stdout},
+    forge::Forge,
+    nomad::Nomad,
+    wait::eventually,
+};
 
 use super::{
     scene::{APP, CONFIG, Scene, TOKEN, assert_has, omission},
     site::Site,
 };
-use crate::{e2e::fixture::BackgroundProcess, machine::fixture::stdout};
 
 /// Starts servers for isolated local spaces. [`APP`] is private, and the admin has its token.
 fn local(servers: usize) -> Option<Scene> {
@@ -61,7 +65,7 @@ fn a_local_space_clones_and_pushes_over_http_with_its_owners_settings() {
     // This covers the space's files, its logs and the server's database.
     let mut search = Command::new("grep");
     search.args(["-rlF", "--devices=skip", "-e", TOKEN, "-e", "admin@example.org"]);
-    let files = stdout(search.arg(scene.site.directory()));
+    let files = stdout(search.arg(scene.site.cluster.directory.path()));
     let has_token =
         |file: &&str| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains(TOKEN);
     assert_eq!(files.lines().filter(has_token).collect::<Vec<_>>(), [""; 0]);
@@ -108,8 +112,7 @@ fn a_manual_space_clones_and_pushes() {
     };
     stdout(&mut on_laptop(format!("{download} chmod +x knot-agent")));
     let log = fs::File::create(scene.site.path("agent.log")).unwrap();
-    let _agent =
-        BackgroundProcess(on_laptop(format!("exec env {start}")).stderr(log).spawn().unwrap());
+    let _agent = Process(on_laptop(format!("exec env {start}")).stderr(log).spawn().unwrap());
     scene.wait_until_running(&space);
     assert_eq!(fs::read_to_string(home.join("app/README")).unwrap(), "hello\n");
     push(&scene, &space, "first");
@@ -120,7 +123,7 @@ fn a_manual_space_clones_and_pushes() {
 fn a_space_on_nomad_clones_pushes_and_lists_its_configuration_as_omitted() {
     let Some(nomad) = Nomad::shared() else { return };
     let site = Site::nomad(nomad);
-    site.allow("network:host");
+    site.cluster.allow(0, "network:host");
     let Some(scene) = Scene::new(Some(site), "network: host\ndevcontainer: true\n") else { return };
     scene.forge.commit(APP, &[(CONFIG, &format!(r#"{{"image": "{}"}}"#, scene.image))]);
     scene.add_token();

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use knot_test_support::{images::Layer, wait::eventually};
+use knot_test_support::{commands::stdout, images::Layer, wait::eventually};
 use serde_json::{Value, json};
 
 use super::{
@@ -10,7 +10,7 @@ use super::{
     scene::{APP, CONFIG, DEVCONTAINER, HAS_TOOL, INSTALL_TOOL, Scene, TOKEN, assert_has},
     site::Site,
 };
-use crate::machine::fixture::{ssh, ssh_agent, stdout, write_client};
+use crate::machine::fixture::{ssh, ssh_agent, write_client};
 
 /// Returns a command that appends a word and its user to `/tmp/order`.
 fn note(word: &str) -> String {

@@ -142,7 +142,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         drop(browser);
     });
 
-    let mut visitor = TerminalUser::at(&mut scene.command(["space", "terminal", &space]));
+    let mut visitor = TerminalUser::at(&mut scene.command(&["space", "terminal", &space]));
     visitor.types("echo sum $((20 + 22))\r");
     visitor.sees("sum 42");
     scene.shell(&space, INSTALL_DESKTOP_SERVER);
@@ -157,7 +157,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         scene.knot(&format!("space show {space}")),
         &["1 uncommitted file and 1 unpushed commit"],
     );
-    let mut user = TerminalUser::at(&mut scene.command(["space", "delete", &space]));
+    let mut user = TerminalUser::at(&mut scene.command(&["space", "delete", &space]));
     user.sees("Delete it anyway?");
     user.types("\r");
     user.sees("was not deleted");
@@ -166,7 +166,7 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
 
     scene.shell(&space, "mv .git .lost");
     scene.knot(&format!("space stop {space}"));
-    TerminalUser::at(&mut scene.command(["space", "delete", &space]))
+    TerminalUser::at(&mut scene.command(&["space", "delete", &space]))
         .sees("knot cannot tell whether");
 }
 

@@ -17,7 +17,7 @@ fn a_request_for_the_socket_of_the_host_gets_an_engine_while_template_and_policy
     let Some(scene) = Scene::new(Site::docker(1), DEVCONTAINER) else { return };
     let with_docker = || scene.apply(&format!("{DEVCONTAINER}allow_docker: true\n"));
     assert_has(with_docker().unwrap_err(), &["host-policy allow docker", "take over"]);
-    scene.site.allow("docker");
+    scene.site.cluster.allow(0, "docker");
     with_docker().unwrap();
     let storage = json!({"source": "images", "target": "/var/lib/docker", "type": "volume"});
     let engine = json!({"version": "4.0.0", "privileged": true, "entrypoint": "/start", "mounts": [storage]});
@@ -59,7 +59,7 @@ fn a_request_for_the_socket_of_the_host_gets_an_engine_while_template_and_policy
     assert_eq!(scene.shell(&space, MOUNTS), "no\n");
 
     // An engine without the Feature gets a volume too. A copy lacks its images.
-    scene.site.allow("docker");
+    scene.site.cluster.allow(0, "docker");
     with_docker().unwrap();
     scene.write(&space, CONFIG, json!({"image": image, "privileged": true}));
     scene.rebuild(&space);

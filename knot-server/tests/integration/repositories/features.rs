@@ -107,7 +107,7 @@ fn inward_redirect() {
         return;
     };
     let host = format!("localhost:{}", registry.address.port());
-    scene.site.allow(&format!("registry:{host}"));
+    scene.site.cluster.allow(0, &format!("registry:{host}"));
     let target = inner.url("signal/inner");
     registry.answer("/redirect/", 307, ("location", target.clone()));
     registry.answer(

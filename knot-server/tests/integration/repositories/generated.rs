@@ -37,7 +37,7 @@ fn projects_behave_as_under_compose() {
     let knot = scene.site.cluster.client(0);
     let mut compare = Command::new(COMPARE);
     compare.envs(knot.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    compare.env("HOME", scene.site.directory()).env_remove("XDG_CONFIG_HOME");
+    compare.env("HOME", scene.site.cluster.directory.path()).env_remove("XDG_CONFIG_HOME");
     compare.arg(knot.get_program()).arg(COMPOSE);
     compare.arg(scene.registry.host()).arg(&scene.template_image);
     compare.arg(Path::new(&repository).parent().unwrap()).arg(scene.forge.url("team"));

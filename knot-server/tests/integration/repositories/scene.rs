@@ -1,6 +1,10 @@
 //! What one test has on a [`Site`]: a git host, a registry, a template and spaces.
 
-use std::{fs, process::Command, sync::Arc};
+use std::{
+    fs,
+    ops::{Deref, DerefMut},
+    sync::Arc,
+};
 
 use knot_test_support::{
     debian::try_docker,
@@ -10,6 +14,7 @@ use knot_test_support::{
     logs::print_if_failed,
     registry::{PASSWORD, USER},
     terminal_user::TerminalUser,
+    user::User,
     wait::eventually,
 };
 use parking_lot::Mutex;
@@ -40,10 +45,7 @@ pub(crate) struct Scene {
     /// An image for repositories, whose user is root. Like the template's, it has the variable `IMAGE`.
     pub(crate) image: String,
     pub(crate) template_image: String,
-    /// The server that gets the requests.
-    pub(crate) through: usize,
-    /// The API token of `knot`.
-    pub(crate) token: String,
+    user: User,
     /// The ids of the spaces.
     spaces: Mutex<Vec<String>>,
     pub(crate) site: Arc<Site>,
@@ -67,11 +69,13 @@ impl Scene {
             if site.platform == "podman" { private(&image) } else { image }
         };
         let (image, template_image) = (push("repository", ""), push("template", "dev"));
-        site.allow(&format!("registry:{}", image.split_once('/').unwrap().0));
+        site.cluster.allow(0, &format!("registry:{}", image.split_once('/').unwrap().0));
         let name = format!("t{}", &Uuid::new_v4().simple().to_string()[..8]);
-        let (token, spaces) = (site.cluster.token(), Mutex::default());
-        let scene =
-            Self { name, forge, registry, image, template_image, through: 0, token, spaces, site };
+        let mut user = site.cluster.user(0).at_home(site.cluster.directory.path());
+        user.home = site.path(&format!("{name}-home"));
+        fs::create_dir(&user.home).unwrap();
+        let spaces = Mutex::default();
+        let scene = Self { name, forge, registry, image, template_image, user, spaces, site };
         scene.apply(lines).unwrap();
         Some(scene)
     }
@@ -103,27 +107,6 @@ impl Scene {
         Arc::get_mut(&mut self.site).unwrap()
     }
 
-    /// Returns `knot` with these arguments.
-    pub(crate) fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Command {
-        let mut knot = self.site.cluster.client(self.through);
-        // With a home, it sees its own writes through every server.
-        let home = self.site.path(&format!("{}-home", self.name));
-        fs::create_dir_all(&home).unwrap();
-        knot.env("HOME", home).env("KNOT_TOKEN", &self.token).current_dir(self.site.directory());
-        knot.args(arguments);
-        knot
-    }
-
-    /// Returns the stdout of `knot`, or all its output if it fails.
-    pub(crate) fn try_knot(&self, line: &str) -> Result<String, String> {
-        run(&mut self.command(line.split_whitespace()))
-    }
-
-    #[track_caller]
-    pub(crate) fn knot(&self, line: &str) -> String {
-        self.try_knot(line).expect(line)
-    }
-
     /// Runs a command that starts a space whose set-up may have problems.
     #[track_caller]
     pub(crate) fn despite_problems(&self, line: &str) {
@@ -132,19 +115,10 @@ impl Scene {
         }
     }
 
-    pub(crate) fn try_shell(&self, space: &str, script: &str) -> Result<String, String> {
-        run(&mut self.command(["space", "exec", space, "--", "sh", "-ec", script]))
-    }
-
-    #[track_caller]
-    pub(crate) fn shell(&self, space: &str, script: &str) -> String {
-        self.try_shell(space, script).expect(script)
-    }
-
     /// Types a command into a new terminal, and returns all that the terminal shows until it has run.
     #[track_caller]
     pub(crate) fn terminal(&self, space: &str, line: &str) -> String {
-        let mut user = TerminalUser::at(&mut self.command(["space", "terminal", space]));
+        let mut user = TerminalUser::at(&mut self.command(&["space", "terminal", space]));
         user.types(&format!("{line}; echo sum $((20 + 22))\r"));
         user.sees("sum 42")
     }
@@ -308,6 +282,20 @@ impl Scene {
     }
 }
 
+impl Deref for Scene {
+    type Target = User;
+
+    fn deref(&self) -> &User {
+        &self.user
+    }
+}
+
+impl DerefMut for Scene {
+    fn deref_mut(&mut self) -> &mut User {
+        &mut self.user
+    }
+}
+
 impl Drop for Scene {
     fn drop(&mut self) {
         let cluster = &self.site.cluster;
@@ -356,11 +344,4 @@ pub(crate) fn assert_has(text: impl ToString, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "`{part}` is not in: {text}");
     }
-}
-
-/// Runs a command for a limited time. Returns its stdout, or all its output if it fails.
-fn run(command: &mut Command) -> Result<String, String> {
-    let output = crate::machine::fixture::output(command);
-    let [out, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
-    if output.status.success() { Ok(out) } else { Err(out + &errors) }
 }

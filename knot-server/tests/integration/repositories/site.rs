@@ -3,25 +3,20 @@
 use std::{
     fs,
     net::{IpAddr, Ipv4Addr},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Weak},
 };
 
-use knot_core::net::identity::Identity;
 use knot_test_support::{
     budget,
+    cluster::{Server, TestCluster},
     daemon::Daemon,
     engine::{Bridge, have_docker, have_programs, labelled, remove_labelled},
     namespaces::Switch,
     nomad::Nomad,
     podman,
-    wait::eventually,
 };
 use parking_lot::Mutex;
-use reqwest::Method;
-use serde_json::{Value, json};
-
-use crate::three::fixture::{Server, TestCluster, path};
 
 /// The value of the variable `SERVER_SECRET` of all servers.
 const SERVER_SECRET: &str = "only-the-server-knows";
@@ -66,8 +61,9 @@ impl Site {
     ) -> Option<Arc<Self>> {
         let bridge = have_docker().then(Bridge::create)?;
         let further = settings(bridge.address);
-        let cluster = start(servers, |_, _| {
-            "[podman]\nenabled = false\n[ports]\ndomain = 'localhost'\n".to_owned() + &further
+        let cluster = start(servers, |_, server| {
+            server.use_engine("docker", None);
+            server.settings += &format!("[ports]\ndomain = 'localhost'\n{further}");
         });
         Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
     }
@@ -77,7 +73,7 @@ impl Site {
         let bridge = have_docker().then(Bridge::create)?;
         let cluster = start(servers, |_, server| {
             server.program = vec![program.to_owned()];
-            "[podman]\nenabled = false\n".to_owned()
+            server.use_engine("docker", None);
         });
         Some(Self::new(cluster, "docker", Some(bridge), None, Vec::new()))
     }
@@ -85,13 +81,13 @@ impl Site {
     pub(crate) fn podman() -> Option<Arc<Self>> {
         let bridge = (have_docker() && have_programs(&["podman"])).then(Bridge::create)?;
         podman::start();
-        let settings =
-            format!("[docker]\nenabled = false\n[podman]\nhost = '{}'\n", podman::address());
-        Some(Self::new(start(1, |_, _| settings.clone()), "podman", Some(bridge), None, Vec::new()))
+        let cluster = start(1, |_, server| server.use_engine("podman", Some(podman::address())));
+        Some(Self::new(cluster, "podman", Some(bridge), None, Vec::new()))
     }
 
     pub(crate) fn nomad(nomad: &Nomad) -> Arc<Self> {
-        Self::new(start(1, |_, _| nomad.settings()), "nomad", None, None, Vec::new())
+        let cluster = start(1, |_, server| server.settings = nomad.settings());
+        Self::new(cluster, "nomad", None, None, Vec::new())
     }
 
     /// Starts each server on a machine of its own, where `docker` gives it an engine. This thread is on their
@@ -128,15 +124,9 @@ impl Site {
         let daemon = |n| has_engines.then(|| start_engine(switch.prefix(n)));
         let daemons: Vec<_> = (0..servers).map(daemon).collect();
         let cluster = start(servers, |n, server| {
-            let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
-            (server.http, server.quic) = (address(3000), address(7300));
-            server.program = [switch.prefix(n), vec![crate::SERVER.to_owned()]].concat();
+            server.place_on(&switch, n);
+            server.use_engine(platform, daemons[n].as_ref().map(Daemon::host));
             server.keepers = has_keepers;
-            server.set("KNOT_QUIC_ADVERTISE", server.quic);
-            server.set("KNOT_HTTP_ALLOW_PLAIN", true);
-            let host = daemons[n].as_ref().map(|daemon| format!("host = '{}'", daemon.host()));
-            let docker = host.as_deref().unwrap_or("enabled = false");
-            format!("[podman]\nenabled = false\n[docker]\n{docker}\n")
         });
         Some(Self::new(cluster, platform, None, Some(switch), daemons))
     }
@@ -151,46 +141,19 @@ impl Site {
         let address = bridge.as_ref().map(|bridge| bridge.address);
         let address =
             address.or(switch.as_ref().map(|_| SWITCH)).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let id = Identity::load(&cluster.servers[0].data).unwrap().cluster;
-        let labels = Mutex::new(vec![format!("knot.cluster={id}")]);
+        let labels = Mutex::new(vec![cluster.label()]);
         let site = Self { cluster, platform, address, labels, daemons, _bridge: bridge, switch };
         if !site.cluster.servers[0].keepers {
-            let (store, kit) = (site.path("store"), site.path("kit"));
-            fs::create_dir(&store).unwrap();
-            site.cluster.servers[0].succeed(&[
-                "backup",
-                "setup",
-                path(&store),
-                "--kit",
-                path(&kit),
-            ]);
+            site.cluster.set_up_store();
         }
-        site.allow("sudo");
-        site.allow("build");
-        for n in 0..site.cluster.servers.len() {
-            eventually("all servers to offer the platform", || {
-                let listed = site.cluster.get(n, "/servers").ok();
-                let has = |server: &Value| {
-                    server["platforms"].as_array().unwrap().contains(&json!(platform))
-                };
-                listed["servers"].as_array().unwrap().iter().all(has).then_some(())
-            });
-        }
+        site.cluster.allow(0, "sudo");
+        site.cluster.allow(0, "build");
+        site.cluster.wait_for_platform(platform);
         Arc::new(site)
     }
 
-    pub(crate) fn directory(&self) -> &Path {
-        self.cluster.directory.path()
-    }
-
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.directory().join(name)
-    }
-
-    /// Adds an element to the host policy.
-    pub(crate) fn allow(&self, element: &str) {
-        let route = format!("/host-policy/{}", element.replace('/', "%2F"));
-        self.cluster.try_request(0, Method::PUT, &route, None).unwrap().ok();
+        self.cluster.path(name)
     }
 
     /// Returns the prefix of commands for the network of each server's machine.
@@ -252,11 +215,12 @@ impl Drop for Site {
     }
 }
 
-/// Starts servers. `prepare` returns the sections for the engines of each.
-fn start(servers: usize, prepare: impl Fn(usize, &mut Server) -> String) -> TestCluster {
+/// Starts servers. `prepare` chooses the engine of each.
+fn start(servers: usize, prepare: impl Fn(usize, &mut Server)) -> TestCluster {
     TestCluster::start_custom(servers, |n, server| {
         server.set("SERVER_SECRET", SERVER_SECRET);
         server.set("KNOT_STORE", "sqlite");
-        server.settings = format!("volume_retention_hours = 0\n{}", prepare(n, server));
+        prepare(n, server);
+        server.settings.insert_str(0, "volume_retention_hours = 0\n");
     })
 }

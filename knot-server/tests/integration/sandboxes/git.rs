@@ -12,7 +12,7 @@ use knot_core::agent::{
     gate_events::{Event, PushOutcome},
 };
 use knot_facts::secrets::{answer, git};
-use knot_test_support::{commands::describe, engine::have_programs, forge::Forge};
+use knot_test_support::{commands::describe, engine::have_programs, forge::Forge, user::exec};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -269,13 +269,15 @@ fn a_space_without_a_network_clones_and_pushes() {
         .unwrap()
         .ok();
     let bot = world.confined_token("bot", &format!("--template closed --repo {url} --push bot/*"));
-    world.knot_as(&bot, &format!("space create work --template closed --repo {url} --start"));
+    world
+        .with_token(&bot)
+        .knot(&format!("space create work --template closed --repo {url} --start"));
     knot_test_support::wait::eventually("the clone", || {
-        world.try_shell("work", "test -d .git").status.success().then_some(())
+        world.try_shell("work", "test -d .git").ok()
     });
     world.shell("work", "git push origin HEAD:bot/fix");
     world.forge.git(APP, &["rev-parse", "bot/fix"]);
-    let refused = describe(&world.try_shell("work", "git push origin HEAD:other"));
+    let refused = describe(&world.output(&exec("work", "git push origin HEAD:other")));
     assert!(refused.contains("only to the branches bot/*"), "{refused}");
     assert!(world.knot("space review work").contains("bot/fix"));
 }

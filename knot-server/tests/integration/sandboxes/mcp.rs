@@ -7,18 +7,17 @@ use std::{
 };
 
 use knot_test_support::{
-    commands::{Process, describe},
+    commands::{Process, describe, output},
     tools::tool,
     wait::{bounded, eventually},
 };
 use serde_json::{Value, json};
 
 use super::world::{ENTRANCE, HOME, World};
-use crate::machine::fixture::output;
 
 /// Gives a client the environment of `knot`, and its path as the next argument.
 fn give_knot(client: &mut Command, world: &World, token: &str) {
-    let knot = world.command(token);
+    let knot = world.with_token(token).command("");
     client.envs(knot.get_envs().filter_map(|(name, value)| Some((name, value?))));
     // `knot` learns no address to which it would send its token without TLS.
     let urls = [ENTRANCE, HOME].map(|n| format!("http://{}", world.cluster.http(n)));
@@ -76,7 +75,7 @@ fn a_coding_agent_at_work() {
 #[ignore = "slow"]
 fn server_dies_in_a_call() {
     let Some(mut world) = World::start("local") else { return };
-    let refused = output(world.command(&world.cluster.token()).arg("mcp").stdin(Stdio::null()));
+    let refused = world.output("mcp");
     assert!(describe(&refused).contains("this token is not confined"), "{}", describe(&refused));
     let token = world.confined_token("bot", "--template sandbox");
     play(&mut world, &token, &["interruption"]);
@@ -88,7 +87,7 @@ fn both_official_sdks_accept_the_tools() {
     let Some(sdk) = tool("node_modules/@modelcontextprotocol/client/package.json") else { return };
     let Some(mut world) = World::start("local") else { return };
     let token = world.confined_token("bot", "--template sandbox --ttl 2h");
-    world.knot_as(&token, "space create box --template sandbox --ttl 1h --start");
+    world.with_token(&token).knot("space create box --template sandbox --ttl 1h --start");
     let mut node = Command::new("node");
     node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/sandboxes/mcp_client.cjs"));
     give_knot(&mut node, &world, &token);
@@ -103,7 +102,7 @@ fn a_repeated_key_returns_the_first_space() {
     let Some(world) = World::start("local") else { return };
     // Each call has a process of its own.
     let call = |token: &str, name: &str, arguments: &Value| {
-        let mut mcp = world.command(token);
+        let mut mcp = world.with_token(token).command("");
         let mut mcp =
             Process(mcp.arg("mcp").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let params = json!({"name": name, "arguments": arguments});
@@ -129,9 +128,9 @@ fn a_repeated_key_returns_the_first_space() {
 fn revoked_token() {
     let Some(world) = World::start("local") else { return };
     let token = world.confined_token("bot", "--template sandbox --ttl 2h");
-    world.knot_as(&token, "space create box --template sandbox --start");
+    world.with_token(&token).knot("space create box --template sandbox --start");
     let before = world.cluster.space(ENTRANCE, "box");
-    let mut mcp = world.command(&token);
+    let mut mcp = world.with_token(&token).command("");
     let mut mcp =
         Process(mcp.arg("mcp").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     for (id, name, more) in
@@ -154,7 +153,7 @@ fn revoked_token() {
     wait_for_commands(0);
     let after = world.cluster.space(ENTRANCE, "box");
     assert_eq!((&after["observed"], &after["deadline"]), (&json!("running"), &before["deadline"]));
-    assert!(!output(world.command(&token).args(["space", "show", "box"])).status.success());
+    assert!(!world.with_token(&token).output(&["space", "show", "box"]).status.success());
 }
 
 /// The part of that schedule that needs real networks; `tokens` has the routes of the API.
@@ -168,15 +167,14 @@ fn confined_neighbour() {
     for (name, token) in
         [("private", &admin), ("second", &admin), ("theirs", &other), ("box", &bot)]
     {
-        world.knot_as(token, &format!("space create {name} --template open --start"));
+        world.with_token(token).knot(&format!("space create {name} --template open --start"));
     }
     let serve = "echo hello >/tmp/index.html; httpd -p 8000 -h /tmp; hostname -i";
     let [private, theirs] = ["private", "theirs"].map(|space| world.shell(space, serve));
     let reaches = |from, address: &str| {
         world
             .try_shell(from, &format!("curl -sf --max-time 2 http://{}:8000/", address.trim()))
-            .status
-            .success()
+            .is_ok()
     };
     assert!(reaches("second", &private));
     assert!(!reaches("box", &private) && !reaches("box", &theirs));
@@ -185,7 +183,7 @@ fn confined_neighbour() {
     for line in
         ["space exec private -- true", "space show theirs", "cp private:/tmp/index.html /dev/null"]
     {
-        let refused = output(world.command(&bot).args(line.split(' ')));
+        let refused = world.with_token(&bot).output(line);
         assert!(!refused.status.success(), "{line}: {}", describe(&refused));
     }
     world.knot("space take-over box");

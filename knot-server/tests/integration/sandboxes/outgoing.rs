@@ -4,6 +4,7 @@
 use knot_test_support::{
     commands::describe,
     internet::{NAME_SERVER, PUBLIC, STRANGER},
+    user::exec,
     wait::eventually,
 };
 use serde_json::{Value, json};
@@ -62,7 +63,7 @@ fn root_inside(platform: &'static str) {
     world.forge.commit("team/app", &[("README", "from git\n")]);
     let (token, app) =
         (world.confined_token("bot", "--template sandbox"), world.repository("team/app"));
-    world.knot_as(&token, &format!("space create box --repo {app} --start"));
+    world.with_token(&token).knot(&format!("space create box --repo {app} --start"));
     assert_eq!(world.shell("box", "cat README; git fetch -q"), "from git\n");
     assert!(platform == "local" || world.shell("box", "id -u") == "0\n");
     assert_limited(&world);
@@ -93,9 +94,7 @@ fn root_inside(platform: &'static str) {
         (world.internet.packets_of_stranger() > 0 && !is_refused()).then_some(())
     });
     world.knot("template deny sandbox *.packages.example:443");
-    eventually("the packages to be refused", || {
-        (!world.try_shell("box", CURL).status.success()).then_some(())
-    });
+    eventually("the packages to be refused", || world.try_shell("box", CURL).err());
     let space = world.cluster.space(ENTRANCE, "box");
     assert_eq!(
         (&space["generation"], &space["update_available"]),
@@ -115,7 +114,7 @@ fn home_down(platform: &'static str) {
     world.cluster.run(HOME);
     world.knot("template deny sandbox *.packages.example:443");
     eventually("the packages to be refused", || {
-        describe(&world.try_shell("box", CURL)).contains("403").then_some(())
+        describe(&world.output(&exec("box", CURL))).contains("403").then_some(())
     });
     if platform != "local" {
         world.knot("space delete box --yes");

@@ -10,15 +10,15 @@ use knot_core::{
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use knot_facts::journal::{Journals, masked};
-use knot_test_support::{commands::describe, wait::eventually};
+use knot_test_support::{
+    commands::{describe, output},
+    wait::eventually,
+};
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::world::{ENTRANCE, HOME, World};
-use crate::{
-    api::fixture::{HttpResponse, fetch, start_server, within},
-    machine::fixture::output,
-};
+use crate::api::fixture::{HttpResponse, fetch, start_server, within};
 
 #[tokio::test]
 async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
@@ -138,15 +138,17 @@ fn the_owner_reviews_and_fetches_the_work() {
     world.forge.commit("team/app", &[("answer", "41\n")]);
     let (app, bot) =
         (world.repository("team/app"), world.confined_token("bot", "--template sandbox"));
-    world.knot_as(&bot, &format!("space create box --template sandbox --repo {app} --start"));
+    world
+        .with_token(&bot)
+        .knot(&format!("space create box --template sandbox --repo {app} --start"));
     let review = |world: &World, server| world.cluster.get(server, "/spaces/box/review").ok();
     eventually("the starting commit", || review(&world, HOME)["base"].as_str().map(drop));
     let script = "echo 42 >answer; git commit -qam Mend; echo fresh >new; curl -s http://other.example; exit 3";
-    output(world.command(&bot).args(["space", "exec", "box", "--", "sh", "-c", script]));
+    world.with_token(&bot).output(&["space", "exec", "box", "--", "sh", "-c", script]);
     let clone = tempfile::tempdir().unwrap();
     let note = clone.path().join("note");
     std::fs::write(&note, "text").unwrap();
-    world.knot_as(&bot, &format!("cp {} box:/tmp/note", note.display()));
+    world.with_token(&bot).knot(&format!("cp {} box:/tmp/note", note.display()));
 
     let has = |list: &Value, text: &str, outcome: &str| {
         let mut entries = list.as_array().unwrap().iter();
@@ -166,7 +168,7 @@ fn the_owner_reviews_and_fetches_the_work() {
     let git =
         |arguments: &[&str]| output(Command::new("git").current_dir(clone.path()).args(arguments));
     git(&["init"]);
-    let mut knot = world.command(&world.cluster.token());
+    let mut knot = world.command("");
     let fetched = output(knot.current_dir(clone.path()).args(["space", "fetch", "box"]));
     assert!(fetched.status.success(), "{}", describe(&fetched));
     assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"42\n");

@@ -10,10 +10,7 @@ use std::{
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::e2e::fixture::DevCluster;
-use knot_test_support::budget;
-use knot_test_support::engine::have;
-use knot_test_support::wait::bounded;
+use knot_test_support::{budget, dev::DevCluster, engine::have, wait::bounded};
 
 /// A cluster with a space, and the files of an OpenSSH client.
 pub(crate) struct Client {

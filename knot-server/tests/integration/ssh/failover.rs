@@ -8,11 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::e2e::fixture::{describe, knot_server, path};
 use crate::ssh::client::{Client, Piped, stdout};
 use crate::ssh::forwards::{connect, echo_server, exchange, try_exchange};
-use knot_test_support::ports::port;
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    commands::describe, files::path, ports::port, programs::knot_server, wait::eventually,
+};
 
 /// The routes from the servers to the agent of the space `dev`.
 struct Routes {

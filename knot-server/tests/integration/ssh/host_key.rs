@@ -1,8 +1,7 @@
 //! Tests of `rotate-host-key`, which replaces the host key of all gateways.
 
-use crate::e2e::fixture::{knot_server, path};
 use crate::ssh::client::{Client, Piped, stdout};
-use knot_test_support::wait::eventually;
+use knot_test_support::{files::path, programs::knot_server, wait::eventually};
 
 #[test]
 fn all_gateways_use_the_new_host_key_and_open_sessions_continue() {

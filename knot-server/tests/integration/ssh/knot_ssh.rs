@@ -2,7 +2,8 @@
 
 use std::process::Output;
 
-use crate::e2e::fixture::DevCluster;
+use knot_test_support::dev::DevCluster;
+
 use crate::ssh::client::{Piped, have_ssh, stdout};
 
 #[test]

@@ -9,6 +9,7 @@ use knot_core::{
     replica::Service,
     store::sqlite::SqliteStore,
 };
+use knot_test_support::{commands::describe, files::path, programs::knot_server};
 use reqwest::StatusCode;
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -16,7 +17,6 @@ use uuid::Uuid;
 
 use crate::{
     api::fixture::{self, PASSWORD, http},
-    e2e::fixture::{describe, knot_server, path},
     ssh::client::Client,
 };
 

@@ -3,8 +3,7 @@
 use serde_json::json;
 
 use crate::terminals::TEMPLATE;
-use crate::three::fixture::TestCluster;
-use knot_test_support::terminal_user::TerminalUser;
+use knot_test_support::{cluster::TestCluster, terminal_user::TerminalUser};
 
 /// A shell command that returns all input, byte by byte.
 const ECHO: &str = "stty raw -echo; printf 'rea''dy\\n'; exec cat\r";

@@ -8,8 +8,9 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::three::fixture::TestCluster;
-use knot_test_support::{commands::describe, terminal_user::TerminalUser, wait::eventually};
+use knot_test_support::{
+    cluster::TestCluster, commands::describe, terminal_user::TerminalUser, wait::eventually,
+};
 
 /// The home stores the logs of a space, and every server can read them.
 #[test]

@@ -8,9 +8,8 @@ use serde_json::json;
 use crate::{
     accounts::scim::Directory,
     api::fixture::{Client, PASSWORD},
-    three::fixture::TestCluster,
 };
-use knot_test_support::{ports::port, wait::eventually};
+use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 
 /// `owner-deleted-against-create`: alpha deletes a user, while she creates and starts a space at
 /// beta.
@@ -28,7 +27,7 @@ fn owner_deleted_against_create() {
     let deleted = cluster.try_request(0, Method::DELETE, "/users/anna", None).unwrap();
     assert!(deleted.status.is_success(), "{}", deleted.body);
 
-    let visitor = Client { token: None, ..cluster.admin(1) };
+    let visitor = Client { token: None, ..Client::admin(&cluster, 1) };
     let created = cluster.block_on(async {
         let accepted = visitor.choose_password(&link, PASSWORD, "once").await;
         let anna = Client { cookies: accepted.cookies(), ..visitor };
@@ -56,7 +55,7 @@ fn owner_deleted_against_create() {
 fn restored_admits_leaver() {
     let mut cluster = TestCluster::start();
     let link = cluster.post(0, "/users", json!({"name": "anna"})).ok();
-    let visitor = Client { token: None, ..cluster.admin(0) };
+    let visitor = Client { token: None, ..Client::admin(&cluster, 0) };
     let cookies = cluster.block_on(visitor.choose_password(&link, PASSWORD, "once")).cookies();
     let anna = Client { cookies, ..visitor.clone() };
     eventually("beta to know the user", || {
@@ -65,7 +64,7 @@ fn restored_admits_leaver() {
     cluster.kill(0);
     cluster.post(1, "/users/anna/disable", json!({})).ok();
 
-    cluster.run_restored(0);
+    crate::three::run_restored(&mut cluster, 0);
     let password = json!({"user": "anna", "password": PASSWORD, "token_name": "laptop"});
     let is_ready = || {
         let ready =
@@ -87,8 +86,9 @@ fn restored_admits_leaver() {
 fn scim_round_robin() {
     let cluster = TestCluster::start();
     cluster.block_on(async {
-        let token = Directory::add(&cluster.admin(0)).await.0.token;
-        let at = |n: usize| Directory(Client { token: token.clone(), ..cluster.admin(n % 3) });
+        let token = Directory::add(&Client::admin(&cluster, 0)).await.0.token;
+        let at =
+            |n: usize| Directory(Client { token: token.clone(), ..Client::admin(&cluster, n % 3) });
         for n in 1..=10 {
             let id = at(n).create_user(&format!("user-{n}")).await;
             at(n + 1).set_active(&id, false).await;

@@ -2,9 +2,7 @@
 
 use std::fs;
 
-use knot_test_support::wait::eventually;
-
-use super::fixture::TestCluster;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 
 /// Runs a `knot` command that must succeed. Returns its stdout and its stderr.
 #[track_caller]

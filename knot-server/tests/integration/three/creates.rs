@@ -10,18 +10,18 @@ use std::{
 
 use futures_util::future::join_all;
 use knot_test_support::{
+    cluster::TestCluster,
     engine::{EmptyImage, have_docker},
+    files::path,
     wait::eventually,
 };
 use serde_json::{Value, json};
 
-use super::{
-    copies::knot,
-    docker::containers,
-    fixture::{TestCluster, path},
-    nomad::SharedNomad,
+use super::{copies::knot, docker::containers, nomad::SharedNomad};
+use crate::{
+    api::fixture::{Client, fetch},
+    e2e::browser::Browser,
 };
-use crate::{api::fixture::fetch, e2e::browser::Browser};
 
 const LOCAL: &str = "name: box\nplatform: local\nvolumes: {data: /data}\n";
 
@@ -137,7 +137,7 @@ fn ten_spaces_that_are_created_just_after_a_death_all_start() {
         let space = json!({"name": format!("idle-{n}"), "template": "shell", "server": server});
         cluster.post(n % 2, "/spaces", space).ok();
     }
-    let clients = [0, 1].map(|n| cluster.admin(n));
+    let clients = [0, 1].map(|n| Client::admin(&cluster, n));
     let create = |n: usize| {
         let mut request = clients[n % 2].request(reqwest::Method::POST, "/spaces");
         if n < 6 {
@@ -161,7 +161,7 @@ fn a_repeated_request_finds_the_space_before_it_has_arrived() {
     cluster.set_blocked(0, 1, true);
     for name in ["one", "two", "three"] {
         let space = json!({"name": name, "template": "shell"});
-        let request = cluster.admin(0).request(reqwest::Method::POST, "/spaces");
+        let request = Client::admin(&cluster, 0).request(reqwest::Method::POST, "/spaces");
         let request = request.header("idempotency-key", name).header("prefer", "knot-copies=2");
         assert_eq!(
             cluster.block_on(async { request.json(&space).send().await }).unwrap().status(),

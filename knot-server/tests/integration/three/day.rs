@@ -1,9 +1,10 @@
 //! An ordinary day in a local space, through a server that is not its home: ports appear, and stops are announced.
 
-use knot_test_support::{engine::have_programs, terminal_user::TerminalUser, wait::eventually};
+use knot_test_support::{
+    cluster::TestCluster, engine::have_programs, terminal_user::TerminalUser, wait::eventually,
+};
 use serde_json::{Value, json};
 
-use super::fixture::TestCluster;
 use crate::e2e::browser::Browser;
 
 /// Listens on two free ports, and prints their numbers. The first answers one request of HTTP, and not on `localhost`.

@@ -4,9 +4,11 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::three::fixture::TestCluster;
-use knot_test_support::engine::{EmptyImage, have_docker};
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    cluster::TestCluster,
+    engine::{EmptyImage, have_docker},
+    wait::eventually,
+};
 
 fn docker(arguments: &[&str]) -> Option<String> {
     let output = Command::new("docker").args(arguments).stdin(Stdio::null()).output().ok()?;

@@ -2,7 +2,9 @@
 
 use std::{fs, time::Duration};
 
-use super::{copies::knot, fixture::TestCluster};
+use knot_test_support::cluster::TestCluster;
+
+use super::copies::knot;
 
 #[test]
 fn commands_and_moves_carry_every_byte_over_a_long_path() {

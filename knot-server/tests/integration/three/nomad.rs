@@ -2,13 +2,11 @@
 
 use knot_spaces::drivers::Archive;
 use knot_test_support::{
+    cluster::TestCluster,
     nomad::{NAMESPACE, Nomad, Proxy, Registration, patiently},
     wait::eventually,
 };
-use reqwest::Method;
-use serde_json::{Value, json};
-
-use crate::three::fixture::TestCluster;
+use serde_json::json;
 
 /// Part of the message that another partition manages the space.
 const MANAGED_ELSEWHERE: &str = "servers that cannot be reached from here manage the space";
@@ -53,14 +51,14 @@ impl SharedNomad {
     /// Like [`SharedNomad::start_cluster`], with more lines in the template.
     pub(crate) fn start_cluster_with(&self, lines: &str) -> TestCluster {
         let cluster = TestCluster::start_with(&self.settings());
-        wait_for_nomad(&cluster);
+        cluster.wait_for_platform("nomad");
         self.apply(&cluster, "box", lines);
         cluster
     }
 
     /// Applies a template with these lines in addition to the platform and the image.
     pub(crate) fn apply(&self, cluster: &TestCluster, name: &str, lines: &str) {
-        allow_host_network(cluster);
+        cluster.allow(0, "network:host");
         let base = format!("platform: nomad\nimage: {}\nnetwork: host", self.nomad.image("root"));
         cluster.apply(0, &format!("name: {name}\n{base}\n{lines}"));
     }
@@ -88,23 +86,6 @@ impl Drop for SharedNomad {
         jobs.dedup();
         jobs.iter().for_each(|job| self.nomad.purge(job));
     }
-}
-
-/// Allows templates the host's network, in which containers reach the servers on loopback.
-pub(crate) fn allow_host_network(cluster: &TestCluster) {
-    cluster.try_request(0, Method::PUT, "/host-policy/network:host", None).unwrap().ok();
-}
-
-fn wait_for_nomad(cluster: &TestCluster) {
-    eventually("all servers to list the engine", || {
-        let has = |n: usize| {
-            let servers = cluster.get(n, "/servers").ok();
-            let has =
-                |server: &Value| server["platforms"].as_array().unwrap().contains(&json!("nomad"));
-            servers["servers"].as_array().unwrap().iter().all(has)
-        };
-        (0..3).all(has).then_some(())
-    });
 }
 
 /// Creates a space on `alpha`, and waits until all servers show it as running.
@@ -306,11 +287,13 @@ fn volumes_follow_a_space_within_one_nomad() {
     let Some((shared, other)) = SharedNomad::start().zip(SharedNomad::start_in("other")) else {
         return;
     };
-    let cluster = TestCluster::start_each(|name| match name {
-        "gamma" => other.settings(),
-        _ => shared.settings(),
+    let cluster = TestCluster::start_custom(3, |_, server| {
+        server.settings = match server.name.as_str() {
+            "gamma" => other.settings(),
+            _ => shared.settings(),
+        };
     });
-    wait_for_nomad(&cluster);
+    cluster.wait_for_platform("nomad");
     shared.apply(&cluster, "box", "volumes: {data: /data}");
     let id = create_running_space(&cluster, "dev");
     let file = || {

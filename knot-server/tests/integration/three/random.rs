@@ -17,8 +17,11 @@ use std::{
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::three::fixture::{TestCluster, instances_below, path};
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    cluster::{TestCluster, instances_below},
+    files::path,
+    wait::eventually,
+};
 
 /// Default duration.
 const DEFAULT_SECONDS: u64 = 25;

@@ -9,10 +9,12 @@ use std::{
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::three::fixture::TestCluster;
-use knot_test_support::podman;
-use knot_test_support::registry::{self, PASSWORD, USER};
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    cluster::TestCluster,
+    podman,
+    registry::{self, PASSWORD, USER},
+    wait::eventually,
+};
 
 fn docker(arguments: &[&str], input: &[u8]) {
     let mut docker = Command::new("docker")

@@ -5,8 +5,9 @@ use std::fs;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::three::fixture::{TestCluster, knot_server, path};
-use knot_test_support::wait::eventually;
+use knot_test_support::{
+    cluster::TestCluster, commands::succeeded, files::path, programs::knot_server, wait::eventually,
+};
 
 const EMPTY: &str = "empty";
 
@@ -267,7 +268,7 @@ fn old_data_fencing() {
     // The server starts from the backup, and reaches no peer.
     cluster.kill(0);
     restore_database(&backup, &cluster.servers[0].data);
-    cluster.run_restored(0);
+    crate::three::run_restored(&mut cluster, 0);
     cluster.sign_in_as_operator(0);
     cluster.stop_space(0, &old).ok();
     // Once the server publishes its platforms, it has read the state of both spaces from its
@@ -309,11 +310,11 @@ fn a_restored_server_acts_after_trust_data() {
     let mut cluster = TestCluster::start();
     let id = cluster.create_running_space("dev", 0);
     cluster.kill(0);
-    cluster.run_restored(0);
+    crate::three::run_restored(&mut cluster, 0);
     cluster.sign_in_as_operator(0);
     cluster.stop_space(0, &id).ok();
     let instance = single_instance(&cluster, &id);
-    knot_server(&["trust-data", "--data", path(&cluster.servers[0].data)]);
+    succeeded(knot_server(&["trust-data", "--data", path(&cluster.servers[0].data)]));
     eventually("the server to stop the space", || cluster.instances(&id).is_empty().then_some(()));
     assert_eq!(instance.1, "1.1");
 }
@@ -352,9 +353,9 @@ fn name_retry() {
     cluster.wait_for_space(1, &older);
     let deleted = cluster.delete_space(1, &older);
     // The retry goes to a server that may know only the tombstone of the older space.
-    let path = "/spaces/dev";
+    let retry = cluster.request(2, Method::DELETE, "/spaces/dev");
     let retry =
-        cluster.try_request_after(2, Method::DELETE, path, None, &deleted.causality_token).unwrap();
+        cluster.send(retry.header("knot-causality-token", &deleted.causality_token)).unwrap();
     let message = retry.problem("ambiguous_name");
     assert!(message.contains(&younger), "{message}");
     cluster.wait_for(0, &younger, "name", "dev");

@@ -2,9 +2,10 @@
 
 use std::{fs, process::Command};
 
-use knot_test_support::wait::eventually;
-
-use super::fixture::{Server, TestCluster};
+use knot_test_support::{
+    cluster::{Server, TestCluster},
+    wait::eventually,
+};
 
 #[test]
 fn the_rejected_run_is_not_ready_and_every_doctor_names_both() {

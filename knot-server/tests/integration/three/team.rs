@@ -12,13 +12,14 @@ use std::{
 
 use knot_test_support::{
     balancer::{Balancer, Product},
+    cluster::TestCluster,
     wait::eventually,
 };
 use serde_json::json;
 use tokio::task::JoinHandle;
 
 use self::member::{Member, ROLES, Tally};
-use crate::three::fixture::TestCluster;
+use crate::api::fixture::Client;
 
 const USERS: usize = 50;
 /// Minimum number of answers in each phase.
@@ -42,7 +43,7 @@ fn fifty_users_get_no_wrong_answer_while_servers_fail() {
         return;
     };
     cluster.apply(0, "name: plain\nplatform: manual\n");
-    let foreign = cluster.block_on(cluster.admin(0).create_space("private", "plain"));
+    let foreign = cluster.block_on(Client::admin(&cluster, 0).create_space("private", "plain"));
     (0..3).for_each(|n| cluster.wait_for_space(n, &foreign));
 
     let tally = Arc::new(Tally::default());

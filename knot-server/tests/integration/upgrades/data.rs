@@ -16,6 +16,7 @@ use knot_core::{
 };
 use knot_test_support::{
     budget,
+    cluster::Server,
     daemon::Daemon,
     engine::{have, have_programs},
     leftovers::Leftovers,
@@ -28,7 +29,7 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use super::{has_keepers, has_repositories, has_systems, import_busybox, output, releases, unpack};
-use crate::three::fixture::Server;
+use crate::availability::Damage as _;
 
 /// The release whose data needs a migration.
 const FIRST: &str = "0fe145f";

@@ -2,14 +2,14 @@
 
 use std::{fs, path::Path, process::Command};
 
-use knot_test_support::{engine::have_docker, ports::port, wait::eventually};
+use knot_test_support::{cluster::TestCluster, engine::have_docker, ports::port, wait::eventually};
 use serde_json::json;
 
 use super::{import_busybox, output, releases};
 use crate::{
     api::fixture::Client,
     causality::{Program, servers::create_web},
-    three::{docker::containers, fixture::TestCluster},
+    three::docker::containers,
 };
 
 /// Returns the path of a program that `.ci/build-release` has built.
@@ -210,9 +210,9 @@ fn tokens_work_across_releases() {
     let mut program = Program::available();
     for (from, to) in [(0, 1), (1, 0), (2, 0), (0, 2)] {
         let note = format!("from {from} to {to}");
-        cluster.block_on(program.note(&cluster.admin(from), &note)).ok();
+        cluster.block_on(program.note(&Client::admin(&cluster, from), &note)).ok();
         assert_eq!(
-            cluster.block_on(program.get(&cluster.admin(to), "/spaces/web")).ok()["note"],
+            cluster.block_on(program.get(&Client::admin(&cluster, to), "/spaces/web")).ok()["note"],
             note
         );
         let knot = |n| Knot::of("ff38aad", &cluster, format!("http://{}", cluster.http(n)));
@@ -228,7 +228,7 @@ fn tokens_work_across_releases() {
         let credentials = json!({"user": "maya", "password": password, "token_name": "laptop"});
         let token =
             cluster.post(from, "/sign-in", credentials).ok()["token"].as_str().map(str::to_owned);
-        Client { token, ..cluster.admin(to) }
+        Client { token, ..Client::admin(&cluster, to) }
     };
     let (at_old, at_new) = (sign_in(1, 0), sign_in(0, 1));
     cluster.block_on(at_old.get("/me")).ok();
@@ -236,8 +236,8 @@ fn tokens_work_across_releases() {
     cluster.block_on(at_new.get("/spaces")).problem("behind");
     // The older server accepts a change that repeats a value.
     for (n, action) in [(0, "start"), (1, "stop")] {
-        let request =
-            cluster.admin(n).request(reqwest::Method::POST, &format!("/spaces/web/{action}"));
+        let request = Client::admin(&cluster, n)
+            .request(reqwest::Method::POST, &format!("/spaces/web/{action}"));
         cluster.block_on(program.send(request)).ok();
     }
     cluster.heal();
@@ -284,7 +284,8 @@ fn list_and_delete_tokens(releases: [&str; 2]) {
             let id = token["id"].as_str().unwrap();
             let lists = |n| cluster.get(n, "/me/credentials").ok().to_string().contains(id);
             eventually("the older server to list the token", || lists(n).then_some(()));
-            let deleted = cluster.block_on(cluster.admin(n).delete(&format!("/me/tokens/{id}")));
+            let deleted =
+                cluster.block_on(Client::admin(&cluster, n).delete(&format!("/me/tokens/{id}")));
             assert!(deleted.status.is_success(), "{}", deleted.text);
             eventually("the deletion to arrive", || (!lists(2)).then_some(()));
         }
@@ -302,7 +303,7 @@ fn confined_on_old_server() {
     cluster.apply(2, "name: sandbox\nplatform: local\n");
     let token = json!({"name": "bot", "confined": {"templates": ["sandbox"]}});
     let token = cluster.post(2, "/me/tokens", token).ok()["secret"].as_str().map(str::to_owned);
-    let bot = |n| Client { token: token.clone(), ..cluster.admin(n) };
+    let bot = |n| Client { token: token.clone(), ..Client::admin(&cluster, n) };
     let request = json!({"name": "box", "template": "sandbox"});
     assert_eq!(cluster.block_on(bot(2).post("/spaces", request.clone())).ok()["home"], "gamma");
     let assert_nothing = |n| {
@@ -324,8 +325,9 @@ fn confined_on_old_server() {
     let token = json!({"name": "unknown", "confined": {"templates": ["sandbox"]}});
     let token = cluster.post(2, "/me/tokens", token).ok()["secret"].as_str().map(str::to_owned);
     for n in [0, 1] {
-        let response = cluster
-            .block_on(Client { token: token.clone(), ..cluster.admin(n) }.get("/spaces/web"));
+        let response = cluster.block_on(
+            Client { token: token.clone(), ..Client::admin(&cluster, n) }.get("/spaces/web"),
+        );
         assert!(!response.status.is_success(), "{}", response.text);
     }
 }

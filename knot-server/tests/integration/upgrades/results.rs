@@ -2,16 +2,13 @@
 
 use std::fs;
 
-use knot_test_support::{images::Layer, wait::eventually};
+use knot_test_support::{cluster::TestCluster, images::Layer, wait::eventually};
 use serde_json::json;
 
 use super::programs::program;
-use crate::{
-    repositories::{
-        scene::{APP, COMPOSE, DEVCONTAINER, Scene, assert_has},
-        site::Site,
-    },
-    three::fixture::TestCluster,
+use crate::repositories::{
+    scene::{APP, COMPOSE, DEVCONTAINER, Scene, assert_has},
+    site::Site,
 };
 
 /// `db` listens only on loopback, and `store` keeps its file in a bind.

@@ -9,6 +9,7 @@ use std::{
 
 use knot_test_support::{
     balancer::{Balancer, Product},
+    cluster::TestCluster,
     engine::have_docker,
     namespaces::Switch,
     wait::eventually,
@@ -22,7 +23,6 @@ use super::{
 use crate::{
     api::fixture::{Client, fetch},
     availability::{balancers::start_on, load::Load},
-    three::fixture::TestCluster,
 };
 
 /// Sets its flag on drop, so also after a failed assertion.
@@ -162,7 +162,7 @@ fn upgrade_one_by_one(commit: &str) {
         cluster.create_running_space(space, home);
         knot.shell(space, &format!("echo {space} >file"));
     }
-    let client = Client { base: url, ..cluster.admin(0) };
+    let client = Client { base: url, ..Client::admin(&cluster, 0) };
     let load = Load::start(&cluster, &client, Duration::from_millis(200));
     let done = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -200,7 +200,7 @@ fn upgrade_one_by_one(commit: &str) {
 fn check_versions(cluster: &TestCluster, upgraded: usize) {
     for n in 0..3 {
         eventually("the page to mark the older servers", || {
-            let request = cluster.admin(n).http.get(format!("http://{}/servers", cluster.http(n)));
+            let request = cluster.http_client.get(format!("http://{}/servers", cluster.http(n)));
             let page = cluster.block_on(fetch(request.bearer_auth(cluster.token()))).text;
             (page.matches("Outdated</span>").count() == 3 - upgraded).then_some(())
         });

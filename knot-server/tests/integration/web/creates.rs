@@ -1,6 +1,8 @@
 //! Pages repeat the creation of a space, and honour the write policy.
 
-use crate::e2e::{browser::Browser, fixture::DevCluster};
+use knot_test_support::dev::DevCluster;
+
+use crate::e2e::browser::Browser;
 
 /// JavaScript: the next POST reaches the server, but its response is lost.
 const LOSE_RESPONSE: &str = "const original = fetch;

@@ -1,7 +1,9 @@
 //! What pages say to a user: remedies, logs, messages of forms and the palette, also on a phone.
 
+use knot_test_support::dev::DevCluster;
+
 use super::templates::page_shows;
-use crate::e2e::{browser::Browser, fixture::DevCluster};
+use crate::e2e::browser::Browser;
 
 const TEMPLATE: &str = "name: app\nplatform: local\nreadme: Keep files in **work**.\n\
     parameters: {status: {default: '0'}, token: {type: secret}}\nstartup_script: |\n  \
@@ -26,7 +28,7 @@ async fn pages_say_what_is_known_and_what_to_do() {
         "user create dev",
         "user disable dev",
     ] {
-        cluster.knot(1, &command.split(' ').collect::<Vec<_>>());
+        cluster.knot(1, command);
     }
     let url = |path: &str| format!("{}{path}", cluster.url(1));
 

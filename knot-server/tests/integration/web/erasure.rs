@@ -1,6 +1,8 @@
 //! Erasing a deleted user in the browser.
 
-use crate::e2e::{browser::Browser, fixture::DevCluster};
+use knot_test_support::dev::DevCluster;
+
+use crate::e2e::browser::Browser;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]

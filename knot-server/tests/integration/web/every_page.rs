@@ -5,13 +5,10 @@
 
 use std::fs;
 
-use knot_test_support::tools::tool;
+use knot_test_support::{dev::DevCluster, files::path, programs::knot_server, tools::tool};
 use serde_json::json;
 
-use crate::e2e::{
-    browser::{Browser, display::TOO_WIDE},
-    fixture::{DevCluster, knot_server, path},
-};
+use crate::e2e::browser::{Browser, display::TOO_WIDE};
 
 /// Collects exceptions, files that do not load, and violations of the policy.
 const WATCH: &str = "globalThis.faults = [];
@@ -57,7 +54,7 @@ fn cluster() -> DevCluster {
         "group create team",
         "variable set proxy proxy.example",
     ] {
-        cluster.knot(1, &command.split(' ').collect::<Vec<_>>());
+        cluster.knot(1, command);
     }
     cluster
 }

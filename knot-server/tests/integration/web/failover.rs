@@ -159,7 +159,7 @@ fn a_page_leaves_a_server_that_cannot_save_its_change() {
 #[ignore = "slow"]
 fn a_ticket_works_only_from_a_members_page_and_ends_with_its_session() {
     let hosts = Hosts::start(2);
-    let [alpha, beta] = [0, 1].map(|n| Client { token: None, ..hosts.cluster.admin(n) });
+    let [alpha, beta] = [0, 1].map(|n| Client { token: None, ..Client::admin(&hosts.cluster, n) });
     let own = hosts.url(0);
     let host = own.strip_prefix("http://").unwrap();
     hosts.cluster.block_on(async {

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::{
-    e2e::browser::Browser,
-    three::fixture::{Server, TestCluster},
+use crate::e2e::browser::Browser;
+use knot_test_support::{
+    cluster::{Server, TestCluster},
+    wait::eventually,
 };
-use knot_test_support::wait::eventually;
 
 pub(super) const CONNECTED: &str = "document.documentElement.dataset.state === 'connected'";
 

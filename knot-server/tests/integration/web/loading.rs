@@ -1,9 +1,10 @@
 //! Pages whose scripts and style sheets arrive late, or never.
 
 use knot_server::html::static_url;
+use knot_test_support::dev::DevCluster;
 use serde_json::json;
 
-use crate::e2e::{browser::Browser, fixture::DevCluster};
+use crate::e2e::browser::Browser;
 
 const WARNS: &str = "document.querySelector('#not-loaded').checkVisibility()";
 

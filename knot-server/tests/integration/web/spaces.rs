@@ -2,18 +2,17 @@
 
 use std::{fs, path::Path, process::Command};
 
-use knot_test_support::{engine::have, wait::eventually};
-
-use crate::e2e::{
-    browser::Browser,
-    fixture::{DevCluster, describe, path},
+use knot_test_support::{
+    commands::describe, dev::DevCluster, engine::have, files::path, wait::eventually,
 };
+
+use crate::e2e::browser::Browser;
 
 /// JavaScript expression: the names in the list.
 const NAMES: &str = "[...document.querySelectorAll('#spaces tr')].map((row) => row.dataset.name)";
 
 fn knot(cluster: &DevCluster, n: usize, command: &str) -> String {
-    cluster.knot(n, &command.split(' ').collect::<Vec<_>>())
+    cluster.knot(n, command)
 }
 
 #[tokio::test(flavor = "multi_thread")]

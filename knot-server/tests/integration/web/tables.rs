@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::hosts::Hosts;
-use crate::e2e::browser::Browser;
+use crate::{api::fixture::Client, e2e::browser::Browser};
 
 /// Waits until the table has this number of rows, and contains a text.
 async fn rows(browser: &mut Browser, count: usize, text: &str) {
@@ -47,7 +47,10 @@ fn tables_are_searched_filtered_and_changed_in_place() {
         browser.click("#by-group a").await;
         rows(&mut browser, 1, "team").await;
 
-        hosts.cluster.admin(0).put("/variables/proxy", json!({"value": "old"})).await.ok();
+        Client::admin(&hosts.cluster, 0)
+            .put("/variables/proxy", json!({"value": "old"}))
+            .await
+            .ok();
         browser.open(&format!("{url}/variables")).await;
         rows(&mut browser, 1, "old").await;
         browser.click("td button").await;

@@ -1,12 +1,11 @@
 //! The pages of templates: the editor, concurrent edits, revisions and the rolling update.
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 use serde_json::json;
 
 use crate::{
     api::fixture::{Cluster, PASSWORD, start_server},
     e2e::browser::Browser,
-    three::fixture::TestCluster,
 };
 
 const EDITOR: &str = "document.querySelector('#editor').shadowRoot";

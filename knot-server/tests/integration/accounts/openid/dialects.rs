@@ -1,11 +1,12 @@
 //! Tokens in the forms that well-known providers send, tokens that knot must refuse, and what `doctor`
 //! says about them.
 
+use knot_test_support::cluster::TestCluster;
 use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
 use super::{assert_refused, provider::Provider};
-use crate::{api::fixture::Client, ssh::client::stdout, three::fixture::TestCluster};
+use crate::{api::fixture::Client, ssh::client::stdout};
 
 /// Returns the provider's form for a sign-in in a dialect.
 fn form(login: &str, dialect: &Value) -> String {
@@ -134,7 +135,7 @@ async fn a_token_counts_only_for_this_client_and_this_sign_in() {
 #[test]
 fn doctor_and_the_log_name_the_cause_of_failing_sign_ins() {
     let mut cluster = TestCluster::start_custom(1, |_, _| ());
-    let visitor = Client { token: None, ..cluster.admin(0) };
+    let visitor = Client { token: None, ..Client::admin(&cluster, 0) };
     let Some(provider) = Provider::start_for([visitor.base.clone()]) else { return };
     let add = json!({
         "name": "acme", "issuer": provider.issuer, "client_id": "knot", "client_secret": "old", "new_users": true,
@@ -152,7 +153,9 @@ fn doctor_and_the_log_name_the_cause_of_failing_sign_ins() {
     assert!(sign_in(json!({})).is_err());
     assert!(cluster.wait_for_doctor(0, "invalid_client").contains("knot provider set acme"));
     cluster
-        .block_on(cluster.admin(0).patch("/providers/acme", json!({"client_secret": "s3cret"})))
+        .block_on(
+            Client::admin(&cluster, 0).patch("/providers/acme", json!({"client_secret": "s3cret"})),
+        )
         .ok();
     is_healthy();
     // A visitor can cause this one.

@@ -5,14 +5,11 @@ use std::{
     process::{Command, Stdio},
 };
 
-use knot_test_support::{tools::tool, wait::bounded};
+use knot_test_support::{commands::Process, tools::tool, wait::bounded};
 use reqwest::{Url, header};
 use serde_json::json;
 
-use crate::{
-    api::fixture::{Client, Cluster, HttpResponse, Server, fetch, http},
-    e2e::fixture::BackgroundProcess,
-};
+use crate::api::fixture::{Client, Cluster, HttpResponse, Server, fetch, http};
 
 const SCRIPT: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/accounts/openid/provider.mjs");
@@ -20,7 +17,7 @@ const SCRIPT: &str =
 /// A running provider. It is stopped on drop.
 pub(crate) struct Provider {
     pub(crate) issuer: String,
-    _process: BackgroundProcess,
+    _process: Process,
 }
 
 impl Provider {
@@ -43,7 +40,7 @@ impl Provider {
         let issuer = bounded(process.id(), || lines.find(|line| line.starts_with("http")));
         Some(Self {
             issuer: issuer.expect("the provider did not start"),
-            _process: BackgroundProcess(process),
+            _process: Process(process),
         })
     }
 

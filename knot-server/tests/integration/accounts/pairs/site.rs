@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command};
 
 use knot_server::control::{self, Reply, Request};
-use knot_test_support::{ports::port, wait::eventually};
+use knot_test_support::{cluster::TestCluster, ports::port, wait::eventually};
 use reqwest::{Method, RequestBuilder, header};
 use serde_json::{Value, json};
 
@@ -11,9 +11,11 @@ use super::{Step, person::Person};
 use crate::{
     accounts::openid::provider::Provider,
     api::fixture::{Client, fetch, http},
-    recovery::rewind::{moment, rewind_alpha},
+    recovery::{
+        cluster::Backups as _,
+        rewind::{moment, rewind_alpha},
+    },
     ssh::client::have_ssh,
-    three::fixture::TestCluster,
 };
 
 const DOMAIN: &str = "spaces.test";
@@ -44,7 +46,7 @@ impl Site {
         let provider = Provider::start_for([url])?;
         cluster.apply(0, "name: shell\nplatform: local\nports: {app: 1/http}\n");
         let space = format!("/spaces/{}", cluster.create_running_space("dev", 0));
-        let visitor = Client { token: None, http: http(), ..cluster.admin(0) };
+        let visitor = Client { token: None, http: http(), ..Client::admin(&cluster, 0) };
         let admin = visitor.clone();
         let mut site = Self { cluster, provider, admin, visitor, space, ssh_port };
         site.admin.token = Some(site.cluster.block_on(site.operator_access("admin")).1);

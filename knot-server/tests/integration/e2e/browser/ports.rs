@@ -2,11 +2,11 @@
 //! access.
 
 use axum::{Router, response::Html, routing::get};
+use knot_test_support::dev::DevCluster;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
 use super::Browser;
-use crate::e2e::fixture::DevCluster;
 
 /// The page that the space serves.
 const PAGE: &str = "<!doctype html><title>space</title><h1>A program</h1>";

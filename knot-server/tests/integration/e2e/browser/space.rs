@@ -1,8 +1,7 @@
 //! Tests of a space's page: its ports, and the logs of its starts.
 
 use super::{Browser, display::TOO_WIDE};
-use crate::e2e::fixture::{DevCluster, knot_server, path};
-use knot_test_support::wait::eventually;
+use knot_test_support::{dev::DevCluster, files::path, programs::knot_server, wait::eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]

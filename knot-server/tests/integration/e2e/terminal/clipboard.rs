@@ -1,8 +1,10 @@
 //! Tests of what a program can do in the browser of a user who views its terminal: it can write to
 //! the clipboard, but not read it, and it can print links.
 
+use knot_test_support::dev::DevCluster;
+
 use super::window::{SCREEN, TerminalPage, shows};
-use crate::e2e::{browser::Browser, fixture::DevCluster};
+use crate::e2e::browser::Browser;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]

@@ -1,5 +1,6 @@
 //! Tests of how a terminal page ends: it shows the reason, and offers what to do next.
 
+use knot_test_support::{dev::DevCluster, files::path, programs::knot_server};
 use serde_json::json;
 
 use super::{
@@ -7,7 +8,6 @@ use super::{
     window::{CONNECTED, ENDED, TerminalPage, shows},
 };
 use crate::e2e::browser::Browser;
-use crate::e2e::fixture::{DevCluster, knot_server, path};
 
 const REASON: &str = "document.documentElement.dataset.why";
 const BUTTON: &str = "document.querySelector('#again').textContent";

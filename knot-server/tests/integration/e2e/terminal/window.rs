@@ -1,7 +1,8 @@
 //! Sets up a cluster with a space, and a browser that shows a terminal of it.
 
+use knot_test_support::dev::DevCluster;
+
 use crate::e2e::browser::Browser;
-use crate::e2e::fixture::DevCluster;
 
 /// JavaScript expression for the text on the terminal, without white space.
 pub(super) const SCREEN: &str =

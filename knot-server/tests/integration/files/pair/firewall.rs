@@ -1,8 +1,6 @@
 //! A firewall that lets servers reach each other, but keeps containers from their home.
 
-use std::process::Command;
-
-use knot_test_support::{engine::have_programs, wait::eventually};
+use knot_test_support::{commands::on, engine::have_programs, wait::eventually};
 use serde_json::{Value, json};
 
 use super::{Engine, Pair, succeed};
@@ -17,9 +15,8 @@ fn doctor_and_a_copy_name_the_firewall_until_it_is_mended() {
     pair.create("carried/image.sh", 0, "");
     let (cluster, machine) = (&pair.cluster, pair._switch.prefix(0));
     let firewall = |action: &str| {
-        let rule =
-            ["iptables", action, "INPUT", "-p", "udp", "!", "-s", "10.0.0.0/24", "-j", "DROP"];
-        succeed(Command::new(&machine[0]).args(&machine[1..]).args(rule));
+        let rule = [action, "INPUT", "-p", "udp", "!", "-s", "10.0.0.0/24", "-j", "DROP"];
+        succeed(on(&machine, "iptables").args(rule));
     };
     let doctor = |line: &[&str]| cluster.servers[1].try_command(line).unwrap_or_else(|text| text);
     assert!(

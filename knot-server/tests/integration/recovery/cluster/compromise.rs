@@ -9,9 +9,9 @@ use knot_core::{
 };
 use knot_server::control::{self, BackupRequest, DataReply, DataRequest, Reply, Request};
 use knot_spaces::rendezvous;
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 
-use crate::three::fixture::TestCluster;
+use super::Backups as _;
 
 #[test]
 #[ignore = "slow"]

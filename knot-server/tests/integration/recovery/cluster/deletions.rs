@@ -1,10 +1,11 @@
 //! Each kind of deletion against undeleting, merging the backups, a total loss and going back in time.
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{cluster::TestCluster, wait::eventually};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::{accounts::KEY, recovery::rewind::moment, three::fixture::TestCluster};
+use super::Backups as _;
+use crate::{accounts::KEY, recovery::rewind::moment};
 
 /// The ways in which a deleted object can return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

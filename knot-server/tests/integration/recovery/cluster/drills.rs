@@ -4,15 +4,18 @@ use std::{fs, process::Command, sync::Arc};
 
 use axum::{Router, http::Uri};
 use knot_core::clock::Timestamp;
-use knot_test_support::{engine::have, ports::port, wait::eventually};
+use knot_test_support::{
+    cluster::TestCluster,
+    engine::have,
+    files::{files_below, path},
+    ports::port,
+    wait::eventually,
+};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use super::files_below;
-use crate::{
-    e2e::browser::Browser,
-    three::fixture::{TestCluster, path},
-};
+use super::Backups as _;
+use crate::e2e::browser::Browser;
 
 /// Sets up a webhook and a heartbeat. Returns their port, and the requests that they receive.
 fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {

@@ -3,8 +3,9 @@
 use std::fs;
 
 use knot_backups::cuts::Kit;
+use knot_test_support::cluster::TestCluster;
 
-use crate::three::fixture::TestCluster;
+use super::Backups as _;
 
 #[test]
 fn check_key_names_each_typo() {

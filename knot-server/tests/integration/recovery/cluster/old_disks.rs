@@ -3,42 +3,39 @@
 use std::{fs, mem};
 
 use knot_test_support::{
+    cluster::{Server, TestCluster},
     engine::{EmptyImage, have_docker},
+    files::files_below,
     wait::eventually,
 };
 
-use super::files_below;
-use crate::three::{
-    docker::containers,
-    fixture::{Server, TestCluster},
-};
+use super::Backups as _;
+use crate::three::docker::containers;
 
 const REPLACED: &str = "was replaced by a server that was restored";
 
-impl TestCluster {
-    /// Returns an empty machine for the server of this number.
-    fn spare(&self, n: usize) -> Server {
-        fs::create_dir_all(self.beside("spare")).unwrap();
-        Server::new(self.beside("spare").as_ref(), &self.servers[n].name)
-    }
+/// Returns an empty machine for the server of this number.
+fn spare(cluster: &TestCluster, n: usize) -> Server {
+    fs::create_dir_all(cluster.beside("spare")).unwrap();
+    Server::new(cluster.beside("spare").as_ref(), &cluster.servers[n].name)
+}
 
-    /// Kills a server, and restores it on another machine. The old one becomes the last server.
-    fn replace_machine(&mut self, n: usize, flags: &[&str]) {
-        self.kill(n);
-        let spare = self.spare(n);
-        let old = mem::replace(&mut self.servers[n], spare);
-        self.servers.push(old);
-        self.restore_server(n, flags);
-    }
+/// Kills a server, and restores it on another machine. The old one becomes the last server.
+fn replace_machine(cluster: &mut TestCluster, n: usize, flags: &[&str]) {
+    cluster.kill(n);
+    let spare = spare(cluster, n);
+    let old = mem::replace(&mut cluster.servers[n], spare);
+    cluster.servers.push(old);
+    cluster.restore_server(n, flags);
+}
 
-    /// Deletes the claims, so that servers can learn of a restore only from each other.
-    fn forget_claims(&self) {
-        self.objects("/claim/").into_iter().for_each(|claim| fs::remove_file(claim).unwrap());
-    }
+/// Deletes the claims, so that servers can learn of a restore only from each other.
+fn forget_claims(cluster: &TestCluster) {
+    cluster.objects("/claim/").into_iter().for_each(|claim| fs::remove_file(claim).unwrap());
+}
 
-    fn wait_until_web_runs_once(&self, id: &str) {
-        eventually("one copy of the space", || (self.instances(id).len() == 1).then_some(()));
-    }
+fn wait_until_web_runs_once(cluster: &TestCluster, id: &str) {
+    eventually("one copy of the space", || (cluster.instances(id).len() == 1).then_some(()));
 }
 
 #[test]
@@ -49,13 +46,13 @@ fn old_disk_returns() {
     cluster.apply(0, "name: shell\nplatform: local\nbackup: {interval: 1d}\n");
     let id = cluster.saved_space(0);
     cluster.in_web(0, "echo newer > notes.txt");
-    let refused = cluster.spare(0).restore(&cluster.kit(), &[]).unwrap_err();
+    let refused = spare(&cluster, 0).restore(&cluster.kit(), &[]).unwrap_err();
     assert!(refused.contains("alpha still responds"), "{refused}");
     fs::remove_dir_all(cluster.beside("spare")).unwrap();
-    cluster.replace_machine(0, &[]);
+    replace_machine(&mut cluster, 0, &[]);
     eventually("the recovery", || (cluster.in_web(1, "cat notes.txt") == "saved\n").then_some(()));
 
-    cluster.forget_claims();
+    forget_claims(&cluster);
     cluster.set_blocked(1, 2, true);
     cluster.run(2);
     cluster.write(2, "through-the-old-disk");
@@ -63,7 +60,7 @@ fn old_disk_returns() {
     cluster.set_blocked(1, 2, false);
     cluster.wait_for_doctor(2, REPLACED);
     cluster.servers[2].wait_for_log("outdated copy stopped and archived");
-    cluster.wait_until_web_runs_once(&id);
+    wait_until_web_runs_once(&cluster, &id);
     assert_eq!(cluster.in_web(1, "cat notes.txt"), "saved\n");
     let archived = files_below(&cluster.servers[2].data.join("archive"));
     assert!(archived.iter().any(|file| fs::read(file).is_ok_and(|text| text == b"newer\n")));
@@ -88,7 +85,7 @@ fn old_directory_started() {
     cluster.apply(0, &format!("name: shell\nplatform: docker\nimage: {}\n", image.name()));
     let id = cluster.create_running_space("web", 0);
     cluster.wait_for_cut(0);
-    cluster.replace_machine(0, &[]);
+    replace_machine(&mut cluster, 0, &[]);
     cluster.wait_until_ready(0);
 
     cluster.servers[2].run();
@@ -104,7 +101,7 @@ fn old_directory_started() {
 #[ignore = "slow"]
 fn a_lone_server_learns_from_the_store_that_it_was_replaced() {
     let mut cluster = TestCluster::backed_up(1);
-    cluster.replace_machine(0, &["--all-lost"]);
+    replace_machine(&mut cluster, 0, &["--all-lost"]);
     cluster.servers[1].run();
     cluster.wait_for_doctor(1, REPLACED);
     cluster.wait_for_doctor(0, "nothing is wrong");
@@ -116,7 +113,7 @@ fn restored_twice() {
     let mut cluster = TestCluster::backed_up(2);
     let (id, kit) = (cluster.saved_space(0), cluster.kit());
     cluster.lose_all();
-    cluster.servers.extend([cluster.spare(0), cluster.spare(1)]);
+    cluster.servers.extend([spare(&cluster, 0), spare(&cluster, 1)]);
     // Each site restores one of the two servers last.
     for (first, second) in [(0, 2), (3, 1)] {
         cluster.servers[first].restore(&kit, &["--all-lost"]).unwrap();
@@ -124,7 +121,7 @@ fn restored_twice() {
         assert!(warning.contains("was already restored"), "{warning}");
         cluster.servers[second].restore(&kit, &["--all-lost", "--again"]).unwrap();
     }
-    cluster.forget_claims();
+    forget_claims(&cluster);
     let between_sites = [(0, 3), (1, 2)];
     between_sites.into_iter().for_each(|(a, b)| cluster.set_blocked(a, b, true));
     cluster.servers.iter_mut().for_each(Server::run);
@@ -135,7 +132,7 @@ fn restored_twice() {
     between_sites.into_iter().for_each(|(a, b)| cluster.set_blocked(a, b, false));
     cluster.wait_for_doctor(0, REPLACED);
     cluster.wait_for_doctor(3, REPLACED);
-    cluster.wait_until_web_runs_once(&id);
+    wait_until_web_runs_once(&cluster, &id);
     assert_eq!(cluster.in_web(1, "cat notes.txt"), "saved\n");
 }
 

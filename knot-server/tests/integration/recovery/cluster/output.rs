@@ -2,7 +2,7 @@
 
 use std::{fs, io, process::Command};
 
-use crate::three::fixture::TestCluster;
+use knot_test_support::cluster::TestCluster;
 
 /// Runs a command whose stdout and stderr are a closed pipe, and returns its exit code.
 fn unread(command: &mut Command) -> Option<i32> {

@@ -5,15 +5,13 @@ use std::{fs, path::Path, time::Instant};
 
 use knot_core::clock::Timestamp;
 use knot_test_support::{
+    cluster::TestCluster,
     object_stores::{S3, arguments},
     wait::eventually,
 };
 
-use crate::{
-    availability::runbook::commands,
-    recovery::rewind::moment,
-    three::{fixture::TestCluster, nomad::SharedNomad},
-};
+use super::Backups as _;
+use crate::{availability::runbook::commands, recovery::rewind::moment, three::nomad::SharedNomad};
 
 const PLAN: &str = include_str!("../../../../../docs/src/recover.md");
 

@@ -3,14 +3,16 @@
 use std::{fs, process::Command, thread};
 
 use knot_core::clock::Timestamp;
-use knot_test_support::{engine::have, terminal_user::TerminalUser, wait::eventually};
+use knot_test_support::{
+    cluster::TestCluster, commands::Process, engine::have, terminal_user::TerminalUser,
+    wait::eventually,
+};
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{
-    e2e::fixture::BackgroundProcess, recovery::rewind::moment, three::fixture::TestCluster,
-};
+use super::Backups as _;
+use crate::recovery::rewind::moment;
 
 #[test]
 #[ignore = "slow"]
@@ -40,8 +42,7 @@ fn all_killed() {
         ["restore", &cluster.kit(), "--server", "alpha", "--all-lost", "--all-spaces", "--run"];
     let log = fs::File::create(cluster.beside("alpha.log")).unwrap();
     let mut command = cluster.servers[0].command(&restore);
-    let _server =
-        BackgroundProcess(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    let _server = Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
     assert_eq!(cluster.in_web(0, "cat notes.txt"), "saved\n");
     let (written, log) = (cluster.written(0), cluster.servers[0].log());
     assert!(acknowledged.iter().all(|(name, time)| written.contains(name) || *time > safe));

@@ -19,6 +19,7 @@ use knot_backups::{
 };
 use knot_core::clock::Timestamp;
 use knot_test_support::{
+    cluster::TestCluster,
     object_stores::{Proxy, S3, arguments, options},
     ports::port,
     wait::eventually,
@@ -26,7 +27,7 @@ use knot_test_support::{
 use tokio::net::TcpListener;
 use uuid::Uuid;
 
-use crate::three::fixture::TestCluster;
+use super::Backups as _;
 
 /// The number of small files in the space.
 const FILES: usize = 300;

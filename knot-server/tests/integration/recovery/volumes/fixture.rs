@@ -1,19 +1,16 @@
 //! A cluster with a backup store, and a running space `dev` on its first server.
 
-use std::{fs, path::PathBuf};
-
-use knot_test_support::wait::eventually;
-use serde_json::Value;
-
-use crate::three::{
-    fixture::{TestCluster, path},
-    nomad::allow_host_network,
+use std::{
+    ops::{Deref, DerefMut},
+    path::PathBuf,
 };
+
+use knot_test_support::{cluster::TestCluster, user::User, wait::eventually};
+use serde_json::Value;
 
 pub(crate) struct Site {
     pub(crate) cluster: TestCluster,
-    /// The server that gets the requests.
-    pub(crate) through: usize,
+    admin: User,
 }
 
 impl Site {
@@ -24,12 +21,10 @@ impl Site {
     pub(crate) fn start(servers: usize, settings: &str, platform: &str, template: &str) -> Self {
         let cluster =
             TestCluster::start_custom(servers, |_, server| server.settings = settings.to_owned());
-        let site = Self { cluster, through: 0 };
-        let (store, kit) = (site.path("store"), site.path("kit"));
-        fs::create_dir(&store).unwrap();
-        site.cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
+        cluster.set_up_store();
+        let site = Self::of(cluster);
         if template.contains("network: host") {
-            allow_host_network(&site.cluster);
+            site.cluster.allow(0, "network:host");
         }
         // Backups of changes would race with those that a test requests.
         let backup = if template.contains("backup:") { "" } else { "backup: {interval: 1d}" };
@@ -41,41 +36,16 @@ impl Site {
         site
     }
 
+    /// Returns a site without a space, whose admin works in the cluster's directory.
+    pub(crate) fn of(cluster: TestCluster) -> Self {
+        let mut admin = cluster.user(0).at_home(cluster.path(""));
+        // A command may wait while a transfer is retried for minutes.
+        admin.limit *= 5;
+        Self { cluster, admin }
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.cluster.directory.path().join(name)
-    }
-
-    /// Returns the stdout of `knot`, or its stderr if it fails.
-    fn run<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
-        let mut knot = self.cluster.client(self.through);
-        // With a home, it sees its own writes through every server.
-        let output = knot
-            .env("HOME", self.path(""))
-            .current_dir(self.path(""))
-            .args(arguments)
-            .output()
-            .unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-    }
-
-    pub(crate) fn try_knot(&self, line: &str) -> Result<String, String> {
-        self.run(line.split(' '))
-    }
-
-    #[track_caller]
-    pub(crate) fn knot(&self, line: &str) -> String {
-        self.try_knot(line).expect(line)
-    }
-
-    #[track_caller]
-    pub(crate) fn refused(&self, line: &str) -> String {
-        self.try_knot(line).expect_err(line)
-    }
-
-    #[track_caller]
-    pub(crate) fn shell(&self, space: &str, script: &str) -> String {
-        self.run(["space", "exec", space, "--", "sh", "-ec", script]).expect(script)
+        self.cluster.path(name)
     }
 
     pub(crate) fn backups(&self) -> Vec<Value> {
@@ -87,5 +57,19 @@ impl Site {
     pub(crate) fn wait_for_backup(&self, reason: &str) -> Value {
         let find = || self.backups().into_iter().find(|backup| backup["reason"] == reason);
         eventually(&format!("a backup with the reason {reason}"), find)
+    }
+}
+
+impl Deref for Site {
+    type Target = User;
+
+    fn deref(&self) -> &User {
+        &self.admin
+    }
+}
+
+impl DerefMut for Site {
+    fn deref_mut(&mut self) -> &mut User {
+        &mut self.admin
     }
 }

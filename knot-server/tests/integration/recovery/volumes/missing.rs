@@ -6,7 +6,7 @@ use knot_test_support::wait::eventually;
 use reqwest::Method;
 
 use super::fixture::Site;
-use crate::api::fixture::fetch;
+use crate::api::fixture::{Client, fetch};
 
 const VOLUME: &str = "volumes: {data: /data}";
 
@@ -91,7 +91,7 @@ fn the_owner_can_attach_and_delete_a_dropped_volume() {
     site.knot("volume detach dev:data");
     site.knot("space restart dev");
     let deleted = site.cluster.try_request(0, Method::DELETE, "/volumes/dev:data", None).unwrap();
-    let get = site.cluster.admin(0).request(Method::GET, "/me");
+    let get = Client::admin(&site.cluster, 0).request(Method::GET, "/me");
     let after =
         site.cluster.block_on(fetch(get.header("knot-causality-token", deleted.causality_token)));
     assert!(after.status.is_success() && !after.headers.contains_key("knot-behind"));

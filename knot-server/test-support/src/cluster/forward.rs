@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Forwards packets from its address to a server, and the replies back.
-pub(crate) struct Forwarder {
-    pub(crate) address: SocketAddr,
+pub struct Forwarder {
+    pub address: SocketAddr,
     /// The peers' ports whose packets are dropped, in both directions.
     blocked: Arc<Mutex<BTreeSet<u16>>>,
     delay: Arc<Mutex<Duration>>,
@@ -28,7 +28,7 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(crate) fn new(to: SocketAddr) -> Self {
+    pub fn new(to: SocketAddr) -> Self {
         // Containers send to the gateway of their network.
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         socket.set_read_timeout(Some(POLL_INTERVAL)).unwrap();
@@ -44,12 +44,12 @@ impl Forwarder {
     }
 
     /// Delays each packet to the server.
-    pub(crate) fn set_delay(&self, delay: Duration) {
+    pub fn set_delay(&self, delay: Duration) {
         *self.delay.lock() = delay;
     }
 
     /// Blocks all packets from and to a port, or allows them again.
-    pub(crate) fn set_blocked(&self, port: u16, blocked: bool) {
+    pub fn set_blocked(&self, port: u16, blocked: bool) {
         let mut all = self.blocked.lock();
         if blocked {
             all.insert(port);

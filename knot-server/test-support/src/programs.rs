@@ -1,0 +1,40 @@
+//! The programs that were built along with this test or benchmark.
+
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::PathBuf,
+    process::{Command, Output, Stdio},
+    sync::OnceLock,
+};
+
+/// Returns the path of `knot-server`.
+pub fn server_program() -> PathBuf {
+    let own = std::env::current_exe().unwrap();
+    // Test programs are one directory further down.
+    let mut places = own.ancestors().skip(1).take(2).map(|place| place.join("knot-server"));
+    let found = places.find(|program| program.is_file());
+    found.expect("knot-server is missing: run `cargo build -p knot-server` with the same profile")
+}
+
+/// Returns the path of the `knot` command: a link to the server's executable, as in an installation.
+pub fn knot() -> &'static str {
+    static LINK: OnceLock<String> = OnceLock::new();
+    LINK.get_or_init(|| {
+        let server = server_program();
+        let target = server.ancestors().nth(2).unwrap();
+        let directory = target.join(format!("tmp/{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let link = directory.join("knot");
+        fs::remove_file(&link).ok();
+        symlink(server, &link).unwrap();
+        link.to_str().unwrap().to_owned()
+    })
+}
+
+/// Runs `knot-server`, and returns its output.
+pub fn knot_server(arguments: &[&str]) -> Output {
+    let mut server = Command::new(server_program());
+    server.args(arguments).env_remove("KNOT_DATA").env_remove("KNOT_CONFIG");
+    server.stdin(Stdio::null()).output().unwrap()
+}
