@@ -22,11 +22,7 @@ pub(crate) fn measure() -> BenchResult<()> {
 }
 
 fn run() -> BenchResult<()> {
-    let directory = tempfile::tempdir()?;
-    let Some(office) = Office::open(directory.path(), &program("knot-server")?, &program("knot")?)
-    else {
-        return Ok(());
-    };
+    let Some(office) = Office::open(&program("knot")?) else { return Ok(()) };
     let mut desks: Vec<_> = TOOLS
         .into_iter()
         .flat_map(|tool| ROLES.map(|role| Desk::new(&office, tool, role)))

@@ -6,8 +6,12 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{Answer, Office, output};
-use crate::wait::eventually;
+use super::Office;
+use crate::{
+    cluster::ApiResponse,
+    commands::outcome,
+    wait::{TIMEOUT, eventually},
+};
 
 /// The built-in roles.
 pub const ROLES: [&str; 5] = ["user", "auditor", "template-author", "operator", "admin"];
@@ -48,7 +52,7 @@ impl<'a> Desk<'a> {
     pub fn new(office: &'a Office, tool: Tool, role: &str) -> Self {
         let name = format!("{role}-{tool:?}").to_lowercase();
         let post = |path: &str, body: Value| {
-            office.send(office.request(0, Method::POST, path).json(&body)).unwrap().ok()
+            office.cluster.send(office.request(0, Method::POST, path).json(&body)).unwrap().ok()
         };
         let link = post("/users", json!({"name": name, "roles": [role]}));
         let (_, code) = link["url"].as_str().unwrap().split_once("code=").unwrap();
@@ -103,16 +107,16 @@ impl<'a> Desk<'a> {
     fn sign_in(&mut self) -> Result<(), String> {
         let mut credentials = json!({"user": self.name, "password": PASSWORD});
         if self.tool == Tool::Command {
-            let password = self.office.directory.join(format!("{}.password", self.name));
+            let password = self.office.cluster.path(&format!("{}.password", self.name));
             fs::write(&password, PASSWORD).unwrap();
             let login = ["login", &self.balancer(), "--user", &self.name, "--password-stdin"];
-            return output(self.command().args(login).stdin(fs::File::open(password).unwrap()))
-                .map(drop);
+            let input = fs::File::open(password).unwrap();
+            return outcome(self.command().args(login).stdin(input).output().unwrap()).map(drop);
         }
         if self.tool != Tool::Browser {
             credentials["token_name"] = json!("program");
         }
-        let signed_in = self.api(Method::POST, "/sign-in", &credentials)?.json();
+        let signed_in = self.api(Method::POST, "/sign-in", &credentials)?.body;
         signed_in["token"].as_str().unwrap_or_default().clone_into(&mut self.token);
         Ok(())
     }
@@ -131,12 +135,17 @@ impl<'a> Desk<'a> {
         Ok(id)
     }
 
-    fn api(&mut self, method: Method, path: &str, body: &Value) -> Result<Answer, String> {
+    fn api(&mut self, method: Method, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.send(method, &format!("/api/v1{path}"), body)
     }
 
-    fn send(&mut self, method: Method, path: &str, body: &Value) -> Result<Answer, String> {
-        let mut request = self.office.http.request(method, self.balancer() + path);
+    fn send(&mut self, method: Method, path: &str, body: &Value) -> Result<ApiResponse, String> {
+        let mut request = self
+            .office
+            .cluster
+            .http_client
+            .request(method, self.balancer() + path)
+            .timeout(TIMEOUT);
         if !body.is_null() {
             request = request.json(body).header("idempotency-key", Uuid::new_v4().to_string());
         }
@@ -156,7 +165,7 @@ impl<'a> Desk<'a> {
         {
             request = request.header(name, value);
         }
-        let answer = self.office.send(request).ok_or("no response")?;
+        let answer = self.office.cluster.send(request).ok_or("no response")?;
         if let Some(seen) = answer.headers.get(CAUSALITY) {
             seen.to_str().unwrap().clone_into(&mut self.seen);
         }
@@ -164,26 +173,26 @@ impl<'a> Desk<'a> {
             let pair = cookie.to_str().unwrap().split(';').next().unwrap();
             self.cookies.insert(pair.split('=').next().unwrap().to_owned(), pair.to_owned());
         }
-        match answer.status {
+        match answer.status.as_u16() {
             200..300 => Ok(answer),
             status => Err(format!("{path}: {status}: {}", answer.text)),
         }
     }
 
     fn knot(&self, arguments: &[&str]) -> Result<String, String> {
-        output(self.command().args(arguments))
+        outcome(self.command().args(arguments).output().unwrap())
     }
 
     /// Returns a `knot` command that knows only the balancer.
     fn command(&self) -> Command {
         let mut command = Command::new(&self.office.knot);
-        command.env_clear().env("HOME", self.office.directory.join(&self.name));
+        command.env_clear().env("HOME", self.office.cluster.path(&self.name));
         command.env("KNOT_NO_FAILOVER", "true");
         command
     }
 
     fn balancer(&self) -> String {
-        format!("http://{}", self.office.balancer.as_ref().unwrap().address)
+        format!("http://{}", self.office.balancer.address)
     }
 }
 

@@ -18,10 +18,7 @@ const HEALED: [u8; 3] = [0; 3];
 #[test]
 #[ignore = "slow"]
 fn users_who_alternate_between_the_sides_get_their_answers() {
-    rustls::crypto::ring::default_provider().install_default().ok();
-    let directory = tempfile::tempdir().unwrap();
-    let (server, knot) = (Path::new(crate::SERVER), Path::new(crate::knot()));
-    let Some(office) = Office::open(directory.path(), server, knot) else { return };
+    let Some(office) = Office::open(Path::new(crate::knot())) else { return };
     office.apply("name: files\nplatform: local\nvolumes:\n  work: /work\n");
     let tools = [Tool::Program, Tool::Browser, Tool::Command].into_iter();
     let mut desks: Vec<_> =
@@ -64,12 +61,15 @@ fn create_on_every_side(office: &Office) -> String {
     let space = json!({"name": "shared", "template": "files", "start": true});
     let ids = [0, 1, 2].map(|n| {
         let request = office.request(n, Method::POST, "/spaces").header("idempotency-key", "one");
-        let id = text(&office.send(request.json(&space)).unwrap().ok()["id"]).to_owned();
+        let id = text(&office.cluster.send(request.json(&space)).unwrap().ok()["id"]).to_owned();
         eventually("the copy to run", || {
             (office.get(n, &format!("/spaces/{id}"))["observed"] == "running").then_some(())
         });
-        fs::write(office.data(n).join(format!("spaces/{id}/home/work/saved")), n.to_string())
-            .unwrap();
+        fs::write(
+            office.cluster.servers[n].data.join(format!("spaces/{id}/home/work/saved")),
+            n.to_string(),
+        )
+        .unwrap();
         id
     });
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
@@ -91,7 +91,8 @@ fn check_files(office: &Office, id: &str) {
     );
     for n in 0..3 {
         let mut find = Command::new("find");
-        find.arg(office.data(n)).args(["-name", "saved", "-exec", "cat", "{}", ";"]);
+        find.arg(&office.cluster.servers[n].data)
+            .args(["-name", "saved", "-exec", "cat", "{}", ";"]);
         assert_eq!(find.output().unwrap().stdout, n.to_string().as_bytes());
     }
 }
@@ -105,17 +106,18 @@ fn check_late_write(office: &Office, id: &str) {
         office.partition(HEALED);
         office.switch.partition(PARTITIONS[0].1);
         let note = json!({"note": format!("attempt {attempt}")});
-        let written = office.send(office.request(0, Method::PATCH, &path).json(&note)).unwrap();
+        let written =
+            office.cluster.send(office.request(0, Method::PATCH, &path).json(&note)).unwrap();
         let read = office.request(1, Method::GET, &path).header("prefer", "knot-available");
         let read = read.header(CAUSALITY_HEADER, &written.headers[CAUSALITY_HEADER]);
         let answer = thread::scope(|scope| {
-            let answer = scope.spawn(|| office.send(read).unwrap());
+            let answer = scope.spawn(|| office.cluster.send(read).unwrap());
             thread::park_timeout(Duration::from_millis(300));
             office.switch.partition(HEALED);
             answer.join().unwrap()
         });
         let is_marked = answer.headers.contains_key("knot-behind");
-        assert!(is_marked || answer.json()["note"] == note["note"], "{answer:?}");
+        assert!(is_marked || answer.body["note"] == note["note"], "{answer:?}");
         (!is_marked).then_some(())
     });
 }
