@@ -40,7 +40,7 @@ thread_local! {
     static SHARE: RefCell<Share> = RefCell::default();
 }
 
-/// Takes the cost of this many servers at a time.
+/// Takes the cost of this many servers at a time. Call it if a test starts servers by hand.
 pub fn take_servers(count: usize) {
     take(|share| share.servers = share.servers.max(count));
 }

@@ -1,8 +1,8 @@
 //! The harness of real servers: up to three processes, with clients for them.
 //!
-//! By default, servers listen on loopback, run only local spaces, and have neither keepers nor a backup store. Peers
-//! reach each server through a forwarder, which a test can block. The closure of [`TestCluster::start_custom`] chooses
-//! an [engine](Server::use_engine), a [network](Server::place_on) or [keepers](Server::keepers) for each server.
+//! By default, servers listen on loopback, and have no Docker, no keepers and no backup store. Peers reach each server
+//! through a forwarder, which a test can block. The closure of [`TestCluster::start_custom`] chooses an
+//! [engine](Server::use_engine), a [network](Server::place_on) or [keepers](Server::keepers) for each server.
 //! [`TestCluster::set_up_store`] adds a store.
 
 mod api;
@@ -82,7 +82,7 @@ impl TestCluster {
         let mut cluster = Self { servers, directory, runtime, http_client, token };
         // The first release has no command `status`.
         cluster.servers[0].wait_for_log("server up");
-        cluster.reset_admin(0);
+        cluster.sign_in(0);
         cluster.wait_until_connected();
         // Until then, they allow it less than its user may do.
         eventually("all servers to know the API token", || {
@@ -96,17 +96,28 @@ impl TestCluster {
     /// Resets the admin on a server's machine, and uses a new API token from then on.
     pub fn sign_in_as_operator(&mut self, n: usize) {
         eventually("the server to run", || self.servers[n].try_command(&["status"]).ok());
-        self.reset_admin(n);
+        self.sign_in(n);
     }
 
-    fn reset_admin(&mut self, n: usize) {
-        let password = self.servers[n].succeed(&["admin", "admin"]);
+    fn sign_in(&mut self, n: usize) {
+        let credentials = Some(self.reset_admin(n, "admin"));
         self.token = eventually("a sign-in", || {
-            let credentials =
-                json!({"user": "admin", "password": password.trim(), "token_name": "t"});
-            let response = self.try_request(n, Method::POST, "/sign-in", Some(credentials))?;
+            let response = self.try_request(n, Method::POST, "/sign-in", credentials.clone())?;
             Some(response.body["token"].as_str()?.to_owned())
         });
+    }
+
+    /// Creates another admin on a server's machine, and returns an API token of that admin.
+    #[track_caller]
+    pub fn token_of_admin(&self, n: usize, name: &str) -> String {
+        let signed_in = self.post(n, "/sign-in", self.reset_admin(n, name)).ok();
+        signed_in["token"].as_str().unwrap().to_owned()
+    }
+
+    /// Creates or resets an admin, and returns the credentials for a sign-in.
+    fn reset_admin(&self, n: usize, name: &str) -> Value {
+        let password = self.servers[n].succeed(&["admin", name]);
+        json!({"user": name, "password": password.trim(), "token_name": "t"})
     }
 
     /// Runs requests of asynchronous clients.

@@ -87,14 +87,14 @@ pub fn on(prefix: &[String], program: &str) -> Command {
 
 /// Runs a command that must succeed, with `input` on its stdin. Returns its stdout.
 #[track_caller]
-pub(crate) fn succeed(command: &mut Command, input: &[u8]) -> Vec<u8> {
+pub fn succeed(command: &mut Command, input: &[u8]) -> Vec<u8> {
     let output = with_input(command, input).output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }
 
 /// Gives a command its stdin as a file, so that neither side has to wait for the other.
-pub(crate) fn with_input<'a>(command: &'a mut Command, input: &[u8]) -> &'a mut Command {
+pub fn with_input<'a>(command: &'a mut Command, input: &[u8]) -> &'a mut Command {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(input).unwrap();
     file.rewind().unwrap();

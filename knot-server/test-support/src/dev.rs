@@ -1,4 +1,6 @@
 //! A cluster that `knot-server dev` runs, for tests and benchmarks. Its servers are numbered from 1.
+//!
+//! It has only what `dev` offers. For other engines, networks or settings, use [`crate::cluster`].
 
 use std::{
     collections::BTreeMap,

@@ -3,10 +3,12 @@
 use std::{
     fs,
     os::unix::fs::symlink,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Output, Stdio},
     sync::OnceLock,
 };
+
+use crate::commands::{Process, Words};
 
 /// Returns the path of `knot-server`.
 pub fn server_program() -> PathBuf {
@@ -33,8 +35,20 @@ pub fn knot() -> &'static str {
 }
 
 /// Runs `knot-server`, and returns its output.
-pub fn knot_server(arguments: &[&str]) -> Output {
+pub fn knot_server(arguments: impl Words) -> Output {
+    server(arguments).output().unwrap()
+}
+
+/// Runs a server whose data directory a test has set up by hand, with these environment variables.
+pub fn run_server(data: impl AsRef<Path>, variables: &[(&str, &str)]) -> Process {
+    let mut run = server("run --http-drain-seconds=0 --data");
+    run.arg(data.as_ref()).envs(variables.iter().copied());
+    Process(run.stderr(Stdio::null()).spawn().unwrap())
+}
+
+fn server(arguments: impl Words) -> Command {
     let mut server = Command::new(server_program());
-    server.args(arguments).env_remove("KNOT_DATA").env_remove("KNOT_CONFIG");
-    server.stdin(Stdio::null()).output().unwrap()
+    server.args(arguments.words()).stdin(Stdio::null());
+    server.env_remove("KNOT_DATA").env_remove("KNOT_CONFIG");
+    server
 }

@@ -16,7 +16,7 @@ use crate::recovery::volumes::fixture::Site;
 fn wait_for_doctor(cluster: &TestCluster, texts: &[&str]) {
     let mut last = String::new();
     patiently(texts[0], || {
-        let report = cluster.servers[0].try_command(&["doctor"]).unwrap_or_else(|report| report);
+        let report = cluster.servers[0].doctor();
         if std::mem::replace(&mut last, report) != last {
             println!("{last}");
         }

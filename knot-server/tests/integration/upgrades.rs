@@ -13,6 +13,8 @@ use std::{
     process::{Command, Stdio},
 };
 
+use knot_test_support::commands::outcome;
+
 /// Returns the directory with the files of a release.
 fn release_files(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(commit)
@@ -60,7 +62,6 @@ fn import_busybox(host: Option<&str>, name: &str) {
 
 /// Runs a command. Returns its stdout, or all its output if it fails.
 fn output(command: &mut Command) -> Result<String, String> {
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    let [out, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
-    if output.status.success() { Ok(out) } else { Err(format!("{command:?}: {out}{errors}")) }
+    outcome(command.stdin(Stdio::null()).output().unwrap())
+        .map_err(|all| format!("{command:?}: {all}"))
 }

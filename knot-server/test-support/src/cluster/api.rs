@@ -156,12 +156,17 @@ impl TestCluster {
         self.send(request.json(body)).expect("the server must respond")
     }
 
-    /// Creates a space with this home, and waits until it is running. Returns its id.
+    /// Creates a space through its home, and requests its start. Returns its id.
+    #[track_caller]
+    pub fn create_space(&self, name: &str, template: &str, home: usize) -> String {
+        let server = &self.servers[home].name;
+        let request = json!({"name": name, "template": template, "start": true, "server": server});
+        self.post(home, "/spaces", request).ok()["id"].as_str().unwrap().to_owned()
+    }
+
+    /// Creates a space of the template `shell` with this home, and waits until it is running. Returns its id.
     pub fn create_running_space(&self, name: &str, home: usize) -> String {
-        let request = json!({
-            "name": name, "template": "shell", "start": true, "server": self.servers[home].name
-        });
-        let id = self.post(home, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+        let id = self.create_space(name, "shell", home);
         self.wait_for(home, &id, "observed", "running");
         id
     }

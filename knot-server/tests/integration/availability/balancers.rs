@@ -86,11 +86,8 @@ fn check(product: Product) {
 /// Starts a server from this executable on each machine of the switch.
 pub(crate) fn start_on(switch: &Switch, program: &str) -> TestCluster {
     TestCluster::start_custom(3, |n, server| {
-        let address = |port| format!("10.0.0.{}:{port}", n + 1).parse().unwrap();
-        (server.http, server.quic) = (address(3000), address(7300));
-        server.program = [switch.prefix(n), vec![program.to_owned()]].concat();
-        server.set("KNOT_QUIC_ADVERTISE", server.quic);
-        server.set("KNOT_HTTP_ALLOW_PLAIN", true);
+        server.program = vec![program.to_owned()];
+        server.place_on(switch, n);
         server.set("KNOT_HTTP_TRUSTED_PROXIES", "10.0.0.254");
         server.set("KNOT_HTTP_DRAIN_SECONDS", 5);
     })

@@ -10,7 +10,7 @@ use std::{
 use knot_test_support::{
     balancer::{Balancer, Product},
     cluster::TestCluster,
-    commands::{Process, describe},
+    commands::{Process, stdout},
     namespaces::Switch,
     terminal_user::TerminalUser,
     wait::{bounded, eventually},
@@ -58,12 +58,10 @@ fn choosing(cluster: &TestCluster, product: Product, n: usize) -> Option<Balance
     for host in 100..200_u8 {
         balancer.address.set_ip([10, 0, 0, host].into());
         let address = format!("10.0.0.{host}/32");
-        let added = Command::new("ip").args(["address", "replace", &address, "dev", "lo"]).status();
-        assert!(added.unwrap().success());
+        stdout(Command::new("ip").args(["address", "replace", &address, "dev", "lo"]));
         let url = format!("http://{}/api/v1/servers", balancer.address);
         let request = cluster.http_client.get(url).bearer_auth(cluster.token());
-        let list: Value =
-            cluster.block_on(async { request.send().await.unwrap().json().await.unwrap() });
+        let list = cluster.send(request).unwrap().body;
         let is_chosen =
             |one: &Value| one["is_self"] == true && one["name"] == cluster.servers[n].name;
         if list["servers"].as_array().unwrap().iter().any(is_chosen) {
@@ -125,8 +123,7 @@ fn begin_work(cluster: &TestCluster, address: SocketAddr) -> impl FnOnce() {
             format!("cp -r dev:{name} {name}"),
             "space logs dev".to_owned(),
         ] {
-            let output = knot(&line).output().unwrap();
-            assert!(output.status.success(), "{address}, {line}: {}", describe(&output));
+            stdout(&mut knot(&line));
         }
         for mut user in [terminal, TerminalUser::at(&mut knot("space terminal dev"))] {
             user.types("echo after-$((1 + 2))\n");

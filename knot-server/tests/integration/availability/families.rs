@@ -1,14 +1,10 @@
 //! Machines with IPv6, or with both families, in network namespaces.
 
-use std::{
-    fs,
-    io::Read as _,
-    net::{SocketAddr, TcpStream},
-    process::Command,
-};
+use std::{fs, io::Read as _, net::TcpStream};
 
 use knot_test_support::{
     cluster::{Server, TestCluster},
+    commands::{on, stdout},
     daemon::Daemon,
     engine::have_programs,
     files::path,
@@ -16,8 +12,6 @@ use knot_test_support::{
     namespaces::Switch,
     wait::{TIMEOUT, eventually},
 };
-
-use crate::ssh::client::stdout;
 
 /// Creates a network on which two machines also have fd00::1 and fd00::2.
 fn dual_stack() -> Option<Switch> {
@@ -32,22 +26,14 @@ fn dual_stack() -> Option<Switch> {
 }
 
 fn shell(prefix: &[String], script: &str) {
-    stdout(&Command::new("env").args(prefix).args(["sh", "-ec", script]).output().unwrap(), script);
+    stdout(on(prefix, "sh").args(["-ec", script]));
 }
 
 /// Lets the test reach a server over IPv6. The server listens for QUIC and SSH on its default addresses.
 fn place(server: &mut Server, n: usize, prefix: Vec<String>) {
-    let address = |port: u16| format!("[fd00::{}]:{port}", n + 1).parse::<SocketAddr>().unwrap();
-    (server.http, server.quic) = (address(3000), address(7300));
-    server.program = [prefix, vec![crate::SERVER.to_owned()]].concat();
+    server.run_after(prefix);
+    server.listen_on([0xfd00, 0, 0, 0, 0, 0, 0, u16::try_from(n + 1).unwrap()]);
     server.set("KNOT_QUIC_LISTEN", 7300);
-    server.set("KNOT_QUIC_ADVERTISE", server.quic);
-    server.set("KNOT_HTTP_ALLOW_PLAIN", true);
-}
-
-#[track_caller]
-fn knot(cluster: &TestCluster, line: &str) -> String {
-    stdout(&cluster.client(0).args(line.split(' ')).output().unwrap(), line)
 }
 
 #[test]
@@ -76,7 +62,7 @@ fn names_with_both_records_work_and_doctor_names_what_does_not_fit() {
 
     let token = cluster.servers[0].succeed(&["token"]);
     let mut ipv4_only = Server::new(cluster.directory.path(), "gamma");
-    ipv4_only.program = [switch.prefix(2), vec![crate::SERVER.to_owned()]].concat();
+    ipv4_only.run_after(switch.prefix(2));
     let join = ["join", "[fd00::1]", token.trim(), "--host", "10.0.0.3"];
     let refusal = ipv4_only.try_command(&join).unwrap_err();
     assert!(refusal.contains("no IPv6 route"), "{refusal}");
@@ -106,19 +92,15 @@ fn agents_gates_and_helpers_reach_a_home_that_has_only_ipv6() {
     import_base(Some(&daemon.host()), IMAGE);
     let cluster = TestCluster::start_custom(1, |n, server| {
         place(server, n, switch.prefix(n));
-        server.settings =
-            format!("[docker]\nhost = '{}'\n[podman]\nenabled = false\n", daemon.host());
+        server.use_engine("docker", Some(daemon.host()));
     });
-    eventually("the engine", || {
-        let servers = cluster.get(0, "/servers").ok();
-        servers["servers"][0]["platforms"].as_array()?.contains(&"docker".into()).then_some(())
-    });
+    cluster.wait_for_platform("docker");
     for (name, rest) in [("open", "persist: all"), ("gated", "outgoing: [a.test]")] {
         cluster.apply(0, &format!("name: {name}\nplatform: docker\nimage: {IMAGE}\n{rest}\n"));
-        knot(&cluster, &format!("space create {name} --template {name} --start"));
-        assert_eq!(knot(&cluster, &format!("space exec {name} -- echo in")), "in\n");
-        knot(&cluster, &format!("space stop {name}"));
+        cluster.knot(0, &format!("space create {name} --template {name} --start"));
+        assert_eq!(cluster.knot(0, &format!("space exec {name} -- echo in")), "in\n");
+        cluster.knot(0, &format!("space stop {name}"));
     }
     // A helper reads the files of a stopped space.
-    knot(&cluster, "space copy open second --no-start");
+    cluster.knot(0, "space copy open second --no-start");
 }

@@ -10,7 +10,7 @@ use std::{
 use knot_test_support::{
     balancer::{Balancer, Product},
     cluster::TestCluster,
-    commands::describe,
+    commands::{describe, stdout},
     files::path,
     namespaces::Switch,
     ports::port,
@@ -41,13 +41,6 @@ fn knot(cluster: &TestCluster, home: &str, arguments: &[&str]) -> Command {
     command.env("KNOT_URL", urls.join(",")).env("HOME", cluster.directory.path().join(home));
     command.args(arguments);
     command
-}
-
-#[track_caller]
-fn succeed(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {}", describe(&output));
-    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Opens a terminal, and sets the shell variable `n` to 41.
@@ -84,12 +77,12 @@ fn every_command_leaves_a_frozen_server_and_remembers_it() {
     std::thread::scope(|scope| {
         for (home, arguments) in commands {
             let mut command = knot(&cluster, home, arguments);
-            scope.spawn(move || succeed(&mut command));
+            scope.spawn(move || stdout(&mut command));
         }
     });
     cluster.servers[0].signal(Signal::CONT);
     let uses = |home, n| {
-        succeed(&mut knot(&cluster, home, &["whoami"])).contains(&cluster.http(n).to_string())
+        stdout(&mut knot(&cluster, home, &["whoami"])).contains(&cluster.http(n).to_string())
     };
     assert!(commands.iter().all(|(home, _)| uses(*home, 1)));
     // The write has reached only the second server, or the first would have created a namesake.
@@ -107,12 +100,12 @@ fn a_vanished_machine_is_left_and_remembered() {
     cluster.wait_for(0, &space, "observed", "running");
     let mut user = terminal(&mut knot(&cluster, "terminal", &[]));
     switch.set_connected(0, false);
-    succeed(&mut knot(&cluster, "write", &["group", "create", "once"]));
+    stdout(&mut knot(&cluster, "write", &["group", "create", "once"]));
     user.types("echo sum:$((n + 1))\r");
     user.sees("sum:42");
     switch.set_connected(0, true);
     for home in ["write", "terminal"] {
-        let shown = succeed(&mut knot(&cluster, home, &["whoami"]));
+        let shown = stdout(&mut knot(&cluster, home, &["whoami"]));
         assert!(!shown.contains(&cluster.http(0).to_string()), "{shown}");
     }
 }
@@ -146,7 +139,7 @@ fn open_streams_continue_through_another_server() {
     let mut received = [0; 9];
     service.accept().unwrap().0.read_exact(&mut received).unwrap();
     assert_eq!(&received, b"forwarded");
-    succeed(cluster.client(1).args(["space", "exec", "slow", "--", "sh", "-c", "touch ~/go"]));
+    stdout(cluster.client(1).args(["space", "exec", "slow", "--", "sh", "-c", "touch ~/go"]));
     assert!(bounded(waiting.child.id(), || waiting.child.wait().unwrap()).success());
 
     // The input that has waited in the frozen server must not arrive a second time.
@@ -164,7 +157,7 @@ fn a_copy_resumes_through_another_server_at_the_same_place() {
     fs::create_dir(&source).unwrap();
     write_random_file(&source.join("large"), 24 << 20);
     // The space can write there, since it is not isolated.
-    let remote = cluster.directory.path().join("remote");
+    let remote = cluster.path("remote");
     let in_space = format!("dev:{}", path(&remote));
     for (home, from, to, created) in [
         ("up", path(&source), in_space.as_str(), &remote),
@@ -222,7 +215,7 @@ fn an_open_command_ends_with_a_frozen_server_but_waits_if_no_other_one_answers()
     assert!(write.line().contains("late"));
     user.types("echo sum:$((n + 1))\r");
     assert!(!user.sees("sum:42").contains("continues through"));
-    assert!(!cluster.directory.path().join("paused/.config/knot/silent.json").exists());
+    assert!(!cluster.path("paused/.config/knot/silent.json").exists());
 }
 
 #[test]
@@ -257,7 +250,7 @@ fn terminals_and_reads_leave_a_frozen_server_behind_a_load_balancer() {
     cluster.servers[0].signal(Signal::STOP);
     std::thread::scope(|scope| {
         for mut command in [(); 3].map(|()| through()) {
-            scope.spawn(move || succeed(command.args(["space", "ls"])));
+            scope.spawn(move || stdout(command.args(["space", "ls"])));
         }
     });
     for user in &mut users {

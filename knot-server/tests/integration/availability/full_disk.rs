@@ -4,14 +4,13 @@ use std::{
     fs::{self, File},
     io::Write as _,
     path::PathBuf,
-    process::Command,
 };
 
 use knot_test_support::{
     cluster::{Server, TestCluster},
-    commands::describe,
-    engine::have,
-    leftovers::kill_all_below,
+    commands::stdout,
+    files::Tmpfs,
+    leftovers::Leftovers,
     wait::eventually,
 };
 use reqwest::Method;
@@ -22,7 +21,9 @@ use tempfile::TempDir;
 /// A file system in memory. It is unmounted on drop.
 pub(crate) struct SmallDisk {
     data: PathBuf,
-    directory: TempDir,
+    _leftovers: Leftovers,
+    _mount: Tmpfs,
+    _directory: TempDir,
 }
 
 impl SmallDisk {
@@ -31,10 +32,9 @@ impl SmallDisk {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
         fs::create_dir(&data).unwrap();
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=128m,nr_inodes=2000", "knot"]).arg(&data);
-        let is_mounted = mount.status().is_ok_and(|status| status.success());
-        have("the right to mount", is_mounted).then(|| Self { data, directory })
+        let _mount = Tmpfs::mount(data.clone(), "size=128m,nr_inodes=2000")?;
+        let _leftovers = Leftovers::below(directory.path());
+        Some(Self { data, _leftovers, _mount, _directory: directory })
     }
 
     /// Makes this the data directory of the first server.
@@ -65,13 +65,6 @@ impl SmallDisk {
     }
 }
 
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        kill_all_below(self.directory.path());
-        Command::new("umount").arg("--lazy").arg(&self.data).status().unwrap();
-    }
-}
-
 fn start_on(disk: &SmallDisk, count: usize) -> TestCluster {
     let cluster = TestCluster::start_custom(count, |n, server| disk.give_to_first(n, server));
     disk.wait_for_reserve();
@@ -91,8 +84,7 @@ fn a_full_disk_refuses_a_write_and_knot_moves_on() {
     );
     let mut knot = cluster.client(0);
     knot.env("KNOT_URL", format!("{},{}", cluster.http(0), cluster.http(1)));
-    let output = knot.args(["group", "create", "moved"]).output().unwrap();
-    assert!(output.status.success(), "{}", describe(&output));
+    stdout(knot.args(["group", "create", "moved"]));
 
     disk.free();
     eventually("writes to work again", || {
@@ -109,8 +101,7 @@ fn a_server_with_a_full_disk_starts_signs_users_in_and_deletes() {
     let mut cluster = start_on(&disk, 1);
     let password = cluster.servers[0].succeed(&["admin", "maya"]).trim().to_owned();
     let space = cluster.create_running_space("dev", 0);
-    let large = ["space", "exec", "dev", "--", "sh", "-c", "head -c 30000000 /dev/zero >~/large"];
-    assert!(cluster.client(0).args(large).status().unwrap().success());
+    cluster.user(0).shell("dev", "head -c 30000000 /dev/zero >~/large");
     for signal in [Signal::TERM, Signal::KILL, Signal::TERM] {
         disk.fill();
         cluster.servers[0].signal(signal);
@@ -146,8 +137,7 @@ fn a_deletion_through_another_server_makes_room_on_a_full_one() {
     let mut cluster = start_on(&disk, 2);
     let space = cluster.create_running_space("dev", 0);
     cluster.wait_for_space(1, &space);
-    let large = ["space", "exec", "dev", "--", "sh", "-c", "head -c 30000000 /dev/zero >~/large"];
-    assert!(cluster.client(0).args(large).status().unwrap().success());
+    cluster.user(0).shell("dev", "head -c 30000000 /dev/zero >~/large");
     // Without this, the padding of the database's log would have room for the deletion.
     cluster.servers[0].stop();
     disk.fill();

@@ -11,6 +11,7 @@ use std::{
 
 use knot_test_support::{
     cluster::TestCluster,
+    commands::{on, stdout},
     engine::have_programs,
     files::path,
     namespaces::Switch,
@@ -21,17 +22,11 @@ use serde_json::json;
 
 use super::{balancers::start_on, runbook::follow};
 use crate::ssh::{
-    client::{Piped, have_ssh, stdout},
+    client::{Piped, have_ssh},
     forwards::connect,
 };
 
 const PAUSE: Duration = Duration::from_secs(20);
-
-/// Runs `knot` through a server, and returns its output. It must succeed.
-#[track_caller]
-fn knot(cluster: &TestCluster, n: usize, arguments: &[&str]) -> String {
-    stdout(&cluster.client(n).args(arguments).output().unwrap(), &arguments.join(" "))
-}
 
 /// Starts three servers, and a space `dev` on the first. Returns the space's id.
 fn start_with_space(switch: &Switch) -> (TestCluster, String) {
@@ -45,11 +40,11 @@ fn start_with_space(switch: &Switch) -> (TestCluster, String) {
 
 /// Returns an `ssh` command for the space `dev`, once the n-th server accepts the key.
 fn ssh(cluster: &TestCluster, n: usize) -> Command {
-    let key = cluster.directory.path().join("key");
+    let key = cluster.path("key");
     if !key.exists() {
         let mut keygen = Command::new("ssh-keygen");
         keygen.args(["-q", "-t", "ed25519", "-N", "", "-f", path(&key)]).status().unwrap();
-        knot(cluster, 0, &["key", "add", path(&key.with_extension("pub"))]);
+        cluster.knot(0, &["key", "add", path(&key.with_extension("pub"))]);
     }
     let command = || {
         let mut ssh = Command::new("ssh");
@@ -160,7 +155,7 @@ fn twenty_seconds_without_a_network_end_no_session() {
         eventually("a direct route", || {
             (cluster.space(0, &id)["route"]["direct"] == true).then_some(())
         });
-        knot(&cluster, 0, &["space", "exec", "dev", "--", "touch", "go"]);
+        cluster.knot(0, &["space", "exec", "dev", "--", "touch", "go"]);
     });
 
     sessions.into_iter().for_each(Sessions::check);
@@ -176,15 +171,14 @@ fn logs_usage_and_commands_pass_through_a_third_server() {
     cluster.wait_for_doctor(1, "alpha is reachable only through other servers");
     // So the agent may be linked to its home alone.
     cluster.apply(0, "name: one\nplatform: local\nagent_links: 1\nstartup_script: echo hello\n");
-    let request = json!({"name": "dev", "template": "one", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space("dev", "one", 0);
     cluster.wait_for(1, &id, "observed", "running");
 
     assert!(cluster.text(1, &format!("/spaces/{id}/logs")).contains("hello"));
     cluster.get(1, &format!("/spaces/{id}/usage")).ok();
     for _ in 0..2 {
-        knot(&cluster, 1, &["space", "restart", "dev"]);
-        assert_eq!(knot(&cluster, 1, &["space", "exec", "dev", "--", "echo", "back"]), "back\n");
+        cluster.knot(1, &["space", "restart", "dev"]);
+        assert_eq!(cluster.knot(1, &["space", "exec", "dev", "--", "echo", "back"]), "back\n");
     }
 }
 
@@ -214,7 +208,7 @@ fn one_command_joins_servers_and_spaces_that_all_have_new_addresses() {
     follow(&mut cluster, "All servers have new addresses");
     for n in 0..3 {
         eventually("a route", || cluster.space(n, &id)["route"].as_object().map(drop));
-        assert_eq!(knot(&cluster, n, &["space", "exec", "dev", "--", "echo", "in"]), "in\n");
+        assert_eq!(cluster.knot(n, &["space", "exec", "dev", "--", "echo", "in"]), "in\n");
     }
     assert_eq!(cluster.space(0, &id)["generation"], "1.1");
 
@@ -229,26 +223,21 @@ fn one_command_joins_servers_and_spaces_that_all_have_new_addresses() {
 #[ignore = "slow"]
 fn the_agent_the_space_and_doctor_name_blocked_udp() {
     let Some(switch) = Switch::enter().filter(|_| have_programs(&["curl"])) else { return };
-    let cluster = TestCluster::start_custom(1, |_, server| {
-        (server.http, server.quic) =
-            ("10.0.0.254:3000".parse().unwrap(), "10.0.0.254:7300".parse().unwrap());
-        server.set("KNOT_QUIC_ADVERTISE", server.quic);
-        server.set("KNOT_HTTP_ALLOW_PLAIN", true);
-    });
+    let cluster = TestCluster::start_custom(1, |_, server| server.listen_on([10, 0, 0, 254]));
     cluster.apply(0, "name: own\nplatform: manual\n");
     let request = json!({"name": "dev", "template": "own", "start": true});
     let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
     cluster.wait_for(0, &id, "observed", "starting");
-    let command = knot(&cluster, 0, &["space", "agent-command", "dev"]);
+    let command = cluster.knot(0, &["space", "agent-command", "dev"]);
     let (download, start) = command.split_once("chmod +x knot-agent && ").unwrap();
-    let (directory, log) = (cluster.directory.path(), cluster.directory.path().join("agent.log"));
+    let (directory, log) = (cluster.directory.path(), cluster.path("agent.log"));
     let on_machine = |script: &str| {
-        let mut command = Command::new(&switch.prefix(0)[0]);
-        command.args(&switch.prefix(0)[1..]).args(["sh", "-c", script]);
+        let mut command = on(&switch.prefix(0), "sh");
+        command.args(["-c", script]);
         command.current_dir(directory).env("HOME", directory).stdin(Stdio::null());
         command
     };
-    stdout(&on_machine(&format!("{download} chmod +x knot-agent")).output().unwrap(), download);
+    stdout(&mut on_machine(&format!("{download} chmod +x knot-agent")));
     let cause = || cluster.space(0, &id)["cause"].as_str().unwrap_or_default().to_owned();
     let complaints = || fs::read_to_string(&log).unwrap().matches("firewall blocks UDP").count();
 
@@ -267,6 +256,6 @@ fn the_agent_the_space_and_doctor_name_blocked_udp() {
     switch.set_connected(0, false);
     assert!(cluster.wait_for_doctor(0, "reach no server: dev").contains("UDP"));
     assert!(cause().contains("UDP") && complaints() > before, "{}", cause());
-    let exec = cluster.client(0).args(["space", "exec", "dev", "--", "true"]).output().unwrap();
+    let exec = cluster.user(0).output("space exec dev -- true");
     assert!(String::from_utf8_lossy(&exec.stderr).contains("UDP"), "{exec:?}");
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use knot_test_support::{cluster::TestCluster, engine::have, wait::eventually};
+use knot_test_support::{cluster::TestCluster, engine::have, files::Tmpfs, wait::eventually};
 use serde_json::json;
 
 use super::{Damage as _, load::Load};
@@ -240,29 +240,11 @@ fn removed_server_helps() {
     assert!(cluster.written(0).is_empty());
 }
 
-/// A small file system. It is unmounted on drop.
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    fn mount(at: PathBuf) -> Self {
-        let mount =
-            Command::new("mount").args(["-ttmpfs", "-osize=128m", "none"]).arg(&at).status();
-        assert!(mount.unwrap().success());
-        Self(at)
-    }
-
-    /// Fills the disk until the result is dropped.
-    fn fill(&self) -> File {
-        let mut file = tempfile::tempfile_in(&self.0).unwrap();
-        io::copy(&mut io::repeat(1), &mut file).unwrap_err();
-        file
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        Command::new("umount").arg("--lazy").arg(&self.0).status().ok();
-    }
+/// Fills a disk until the result is dropped.
+fn fill(disk: &Tmpfs) -> File {
+    let mut file = tempfile::tempfile_in(&disk.0).unwrap();
+    io::copy(&mut io::repeat(1), &mut file).unwrap_err();
+    file
 }
 
 #[test]
@@ -272,13 +254,14 @@ fn all_disks_full() {
         return;
     }
     let mut disks = Vec::new();
-    let cluster =
-        TestCluster::start_custom(2, |_, server| disks.push(SmallDisk::mount(server.data.clone())));
-    let first = disks[0].fill();
+    let cluster = TestCluster::start_custom(2, |_, server| {
+        disks.push(Tmpfs::mount(server.data.clone(), "size=128m").unwrap())
+    });
+    let first = fill(&disks[0]);
     cluster.wait_for_readiness(0, 503, "disk: failed");
     cluster.wait_for_doctor(1, "alpha has a full disk");
     cluster.write(1, "meanwhile");
-    let second = disks[1].fill();
+    let second = fill(&disks[1]);
     for n in 0..2 {
         cluster.wait_for_readiness(n, 200, "ready for reads");
         for _ in 0..20 {

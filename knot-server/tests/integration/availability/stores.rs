@@ -74,13 +74,11 @@ fn a_server_starts_and_signs_users_in_while_its_database_is_down() {
     let signed_in = cluster.post(0, "/sign-in", sign_in).ok();
     assert_eq!(signed_in["temporary"], true);
     for n in 0..2 {
-        let mut exec = cluster.client(n);
-        exec.env("KNOT_TOKEN", signed_in["token"].as_str().unwrap());
-        let listed = exec.args(["user", "ls"]).output().unwrap();
-        assert!(String::from_utf8_lossy(&listed.stdout).contains("maya"), "{listed:?}");
+        let listed =
+            cluster.user(n).with_token(signed_in["token"].as_str().unwrap()).knot("user ls");
+        assert!(listed.contains("maya"), "{listed}");
     }
-    let entered = cluster.client(0).args(["space", "exec", "dev", "--", "true"]).output().unwrap();
-    assert!(entered.status.success(), "{entered:?}");
+    cluster.knot(0, "space exec dev -- true");
 
     redis.restart();
     cluster.servers[0].wait_for_log("the database is back");

@@ -28,8 +28,7 @@ fn unknown_frame() {
         cluster.create_running_space(name, home);
         cluster.wait_for(through, name, "observed", "running");
         cluster.get(through, &format!("/spaces/{name}/usage")).ok();
-        let exec = cluster.client(through).args(["space", "exec", name, "--", "true"]).status();
-        assert!(exec.unwrap().success());
+        cluster.knot(through, &["space", "exec", name, "--", "true"]);
     }
     cluster.wait_for_doctor(0, "older agents: old");
     cluster.wait_for_doctor(1, "different versions");

@@ -26,9 +26,7 @@ const NOTICE: &str =
 
 /// Runs `knot` with a home directory. Returns whether it succeeded, its stdout and its stderr.
 fn knot(cluster: &TestCluster, n: usize, line: &str) -> (bool, String, String) {
-    let mut command = cluster.client(n);
-    let output =
-        command.env("HOME", cluster.directory.path()).args(line.split(' ')).output().unwrap();
+    let output = cluster.user(n).at_home(cluster.path("")).output(line);
     let [out, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     (output.status.success(), out, errors)
 }
@@ -51,7 +49,7 @@ fn knot_tries_the_holder_or_prints_one_line() {
     // The refusal has not cost the token. Beta knows nothing of this space, but names its holder.
     let (ok, _, errors) = knot(&cluster, 1, "space show new");
     assert!(ok && errors.is_empty(), "{errors}");
-    let file = cluster.directory.path().join(".config/knot/seen.json");
+    let file = cluster.path(".config/knot/seen.json");
     let seen = fs::read(&file).unwrap();
     eventually("the holder to respond in time", || {
         fs::write(&file, &seen).unwrap();

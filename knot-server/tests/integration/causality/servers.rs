@@ -96,8 +96,7 @@ fn slow_holders_are_counted() {
 fn the_holder_was_restored_from_a_backup_and_lacks_the_change() {
     let mut cluster = TestCluster::start();
     create_web(&cluster);
-    let (database, backup) =
-        (cluster.servers[0].data.join("knot.db"), cluster.directory.path().join("backup"));
+    let (database, backup) = (cluster.servers[0].data.join("knot.db"), cluster.path("backup"));
     cluster.servers[0].stop();
     std::fs::copy(&database, &backup).unwrap();
     cluster.run(0);

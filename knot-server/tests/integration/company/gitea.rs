@@ -8,7 +8,7 @@ use std::{
 };
 
 use knot_test_support::{
-    commands::{Process, describe},
+    commands::{Process, stdout},
     engine::have_programs,
     logs::print_if_failed,
     ports::port,
@@ -76,9 +76,8 @@ impl Gitea {
         let mut curl = Command::new("curl");
         curl.args(["-sSk", "--fail-with-body", "--noproxy", "*", "-m", "120", "-X", method]);
         curl.args(["--user", &format!("{USER}:{PASSWORD}"), "--json", &body.to_string()]);
-        let output = curl.arg(format!("{}/api/v1{route}", self.direct)).output().unwrap();
-        assert!(output.status.success(), "{route}: {}", describe(&output));
-        serde_json::from_slice(&output.stdout).unwrap_or_default()
+        let text = stdout(curl.arg(format!("{}/api/v1{route}", self.direct)));
+        serde_json::from_str(&text).unwrap_or_default()
     }
 
     /// Creates a private repository whose branch `main` has the files of a directory. Returns its address.
@@ -92,8 +91,7 @@ impl Gitea {
         push.args(["-ec", PUSH, &format!("{remote}/{USER}/{name}")]).current_dir(files);
         push.env("GIT_DIR", self.directory.path().join(format!("{name}.git")));
         push.envs([("GIT_WORK_TREE", "."), ("GIT_CONFIG_GLOBAL", "/dev/null")]);
-        let output = push.output().unwrap();
-        assert!(output.status.success(), "{}", describe(&output));
+        stdout(&mut push);
         format!("{}/{USER}/{name}", self.url)
     }
 }

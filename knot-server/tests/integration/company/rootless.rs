@@ -3,18 +3,12 @@
 use std::{
     os::unix::net::UnixStream,
     path::Path,
-    process::{Child, Command, Output, Stdio},
+    process::{Child, Stdio},
 };
 
 use knot_test_support::{
-    budget,
-    cluster::TestCluster,
-    commands::{describe, output},
-    engine::have_programs,
-    images::import_base,
-    namespaces::Switch,
-    tools::tool,
-    wait::eventually,
+    budget, cluster::TestCluster, commands::on, engine::have_programs, images::import_base,
+    namespaces::Switch, tools::tool, wait::eventually,
 };
 use serde_json::json;
 use tempfile::TempDir;
@@ -32,8 +26,8 @@ impl Podman {
     fn start(prefix: &[String], helpers: &Path, installation: Option<&Path>) -> Self {
         budget::take_engine();
         let directory = tempfile::tempdir().unwrap();
-        let mut script = Command::new(&prefix[0]);
-        script.args(&prefix[1..]).arg(SCRIPT).arg(directory.path()).arg(helpers).args(installation);
+        let mut script = on(prefix, SCRIPT);
+        script.arg(directory.path()).arg(helpers).args(installation);
         let podman = Self { process: script.stdin(Stdio::piped()).spawn().unwrap(), directory };
         eventually("Podman", || UnixStream::connect(podman.directory.path().join("socket")).ok());
         podman
@@ -68,19 +62,11 @@ fn check(installation: Option<&Path>) {
     let host = format!("unix://{}/socket", podman.directory.path().display());
     import_base(Some(&host), IMAGE);
     let cluster = TestCluster::start_custom(1, |_, server| {
-        server.http = "10.0.0.1:3000".parse().unwrap();
-        server.quic = "10.0.0.1:7300".parse().unwrap();
-        server.program = [switch.prefix(0), vec![crate::SERVER.to_owned()]].concat();
-        server.set("KNOT_QUIC_ADVERTISE", server.quic);
-        server.set("KNOT_HTTP_ALLOW_PLAIN", true);
-        server.settings = format!(
-            "[docker]\nenabled = false\n[local]\nenabled = false\n[podman]\nhost = '{host}'\n"
-        );
+        server.place_on(&switch, 0);
+        server.use_engine("podman", Some(host.clone()));
+        server.settings += "[local]\nenabled = false\n";
     });
-    eventually("the platform", || {
-        let listed = cluster.get(0, "/servers").ok();
-        listed["servers"][0]["platforms"].as_array()?.contains(&json!("podman")).then_some(())
-    });
+    cluster.wait_for_platform("podman");
     let template = json!({
         "name": "kept", "platform": "podman", "image": IMAGE, "pull": "never", "persist": "all", "memory": "64m",
     });
@@ -90,17 +76,12 @@ fn check(installation: Option<&Path>) {
 }
 
 fn users_are_separated(cluster: &TestCluster) {
-    let password = cluster.servers[0].succeed(&["admin", "bert"]);
-    let login = json!({"user": "bert", "password": password.trim(), "token_name": "t"});
-    let (admin, signed_in) = (cluster.token(), cluster.post(0, "/sign-in", login).ok());
-    let (admin, bert) = (admin.as_str(), signed_in["token"].as_str().unwrap());
+    let admin = cluster.user(0);
+    let bert = admin.with_token(&cluster.token_of_admin(0, "bert"));
     let for_each = |command: &str| {
-        for (token, space) in [(admin, "web"), (admin, "own"), (bert, "other")] {
-            stdout(knot(cluster, token, &format!("space {command} {space}"), &[]));
+        for (user, space) in [(&admin, "web"), (&admin, "own"), (&bert, "other")] {
+            user.knot(&format!("space {command} {space}"));
         }
-    };
-    let shell = |token: &str, space: &str, script: &str| {
-        stdout(knot(cluster, token, &format!("space exec {space} -- sh -ec"), &[script]))
     };
     for_each("create --template kept");
     // Podman's namespace ends with its last container, and takes the rule along.
@@ -110,10 +91,10 @@ fn users_are_separated(cluster: &TestCluster) {
         }
         for_each("start");
         let serve = "echo hello >/tmp/index.html; httpd -p 8000 -h /tmp; hostname -i";
-        let address = shell(admin, "web", serve);
+        let address = admin.shell("web", serve);
         let fetch = format!("timeout 3 wget -qO- http://{}:8000/ || echo blocked", address.trim());
-        assert_eq!(shell(admin, "own", &fetch), "hello\n");
-        assert_eq!(shell(bert, "other", &fetch), "blocked\n");
+        assert_eq!(admin.shell("own", &fetch), "hello\n");
+        assert_eq!(bert.shell("other", &fetch), "blocked\n");
     }
 }
 
@@ -122,25 +103,14 @@ fn limits_are_reported(cluster: &TestCluster) {
     let space = cluster.text(0, "/spaces/web");
     assert!(space.contains(IGNORED), "{space}");
 
-    let create = "token create bot --confined --template kept";
-    let bot = stdout(knot(cluster, &cluster.token(), create, &[]));
-    let refused = knot(cluster, bot.trim(), "space create box --template kept --start", &[]);
-    let text = describe(&refused);
-    assert!(!refused.status.success() && text.contains(IGNORED), "{text}");
+    let bot = cluster.knot(0, "token create bot --confined --template kept");
+    let bot = cluster.user(0).with_token(bot.trim());
+    let text = bot.try_knot("space create box --template kept --start").unwrap_err();
+    assert!(text.contains(IGNORED), "{text}");
 
     let (Ok(report) | Err(report)) = cluster.servers[0].try_command(&["doctor", "--trial"]);
     assert!(report.contains("does not enforce"), "{report}");
     for words in ["cannot reach", "does not separate", "did not finish"] {
         assert!(!report.contains(words), "{report}");
     }
-}
-
-fn knot(cluster: &TestCluster, token: &str, line: &str, further: &[&str]) -> Output {
-    output(cluster.client(0).env("KNOT_TOKEN", token).args(line.split(' ')).args(further))
-}
-
-#[track_caller]
-fn stdout(output: Output) -> String {
-    assert!(output.status.success(), "{}", describe(&output));
-    String::from_utf8(output.stdout).unwrap()
 }

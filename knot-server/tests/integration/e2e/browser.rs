@@ -9,7 +9,7 @@ use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async, tungsten
 
 use self::chromium::Chromium;
 use knot_test_support::{
-    commands::describe,
+    commands::succeeded,
     dev::DevCluster,
     files::path,
     programs::knot_server,
@@ -233,8 +233,7 @@ async fn a_space_can_be_created_edited_and_shared_in_the_browser() {
         "name: lab\nplatform: local\nparameters:\n  branch: {pattern: '[a-z]+', required: true}\n  \
          size: {type: choice, choices: [small, large], default: small}\n",
     );
-    let created = knot_server(&["admin", "anna", "--data", path(&cluster.data(1))]);
-    assert!(created.status.success(), "{}", describe(&created));
+    succeeded(knot_server(&["admin", "anna", "--data", path(&cluster.data(1))]));
     let url = |path: &str| format!("{}{path}", cluster.url(1));
 
     // An invalid value is reported at its field, and the other input is kept.

@@ -11,7 +11,11 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use knot_test_support::{commands::describe, dev::DevCluster, files::path};
+use knot_test_support::{
+    commands::{describe, stdout},
+    dev::DevCluster,
+    files::path,
+};
 use rustix::process::Signal;
 
 /// Returns bytes that do not repeat, so that a misplaced part is noticed.
@@ -53,11 +57,9 @@ fn files_and_directories_are_copied_both_ways() {
     assert_eq!(cluster.json(2, &["cp", path(&local.join("one")), "dev:two"])["files"], 1);
     assert_eq!(cluster.knot(1, &["space", "exec", "dev", "--", "cat", "two"]), "another\n");
 
-    let output =
-        cluster.client(1).args(["cp", path(&local.join("src")), "dev:."]).output().unwrap();
+    let output = cluster.user(1).output(&["cp", path(&local.join("src")), "dev:."]);
     assert!(describe(&output).contains("add -r"), "{}", describe(&output));
-    let copied =
-        cluster.client(1).args(["cp", "-r", path(&local.join("src")), "dev:."]).output().unwrap();
+    let copied = cluster.user(1).output(&["cp", "-r", path(&local.join("src")), "dev:."]);
     assert!(copied.status.success(), "{}", describe(&copied));
     assert!(describe(&copied).contains("link: not a file or directory"), "{}", describe(&copied));
     assert_eq!(cluster.json(1, &["cp", "-r", path(&local.join("src")), "dev:."])["unchanged"], 2);
@@ -105,11 +107,7 @@ const CHECKSUMS: &str = "find . -type f -exec cksum {} + | LC_ALL=C sort | cat -
 fn odd_names_and_entries_are_copied_or_reported_with_both_servers() {
     let cluster = DevCluster::start(1);
     let local = |script: &str| {
-        let mut shell = Command::new("sh");
-        let output = shell.args(["-ec", script]).current_dir(cluster.directory.path()).output();
-        let output = output.unwrap();
-        assert!(output.status.success(), "{script}: {}", describe(&output));
-        String::from_utf8(output.stdout).unwrap()
+        stdout(Command::new("sh").args(["-ec", script]).current_dir(cluster.directory.path()))
     };
     let cp = |arguments: &[&[u8]], status: i32| {
         let mut client = cluster.client(1);

@@ -5,7 +5,6 @@ use std::{
     net::Ipv4Addr,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
 use futures_util::{StreamExt as _, stream};
@@ -14,10 +13,10 @@ use serde_json::json;
 
 use crate::api::fixture::http;
 use knot_test_support::{
-    commands::{Process, describe},
+    commands::{Process, describe, succeeded},
     files::path,
     ports::port,
-    programs::knot_server,
+    programs::{knot_server, run_server},
     wait::eventually,
 };
 
@@ -29,13 +28,8 @@ fn start(data: &Path) -> (Process, String) {
     let [http, quic, ssh] = [(); 3].map(|()| format!("127.0.0.1:{}", port()));
     let addresses = ["--http", &http, "--quic", &quic, "--ssh", &ssh];
     let arguments = ["init", "--data", path(data), "--http-trusted-proxies", "127.0.0.1"];
-    let init = knot_server(&[&arguments[..], &addresses].concat());
-    assert!(init.status.success(), "{}", describe(&init));
-    let mut run = Command::new(crate::SERVER);
-    run.args(["run", "--http-drain-seconds=0", "--data", path(data)])
-        .stdin(Stdio::null())
-        .stderr(Stdio::null());
-    let server = Process(run.spawn().unwrap());
+    succeeded(knot_server(&[&arguments[..], &addresses].concat()));
+    let server = run_server(data, &[]);
     eventually("the server to respond", || {
         knot_server(&["token", "--data", path(data)]).status.success().then_some(())
     });

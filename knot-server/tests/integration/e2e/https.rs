@@ -11,12 +11,12 @@ use std::{
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use knot_test_support::{
-    commands::{Process, describe},
+    commands::{describe, stdout, succeeded, with_input},
     engine::have,
     files::path,
     leftovers::Leftovers,
     ports::port,
-    programs::knot_server,
+    programs::{knot_server, run_server},
     wait::eventually,
 };
 
@@ -50,6 +50,12 @@ impl Authority {
         fs::write(self.file("server.pem"), certificate.pem()).unwrap();
         fs::write(self.file("server.key"), key.serialize_pem()).unwrap();
     }
+
+    /// Returns the flags with which a server uses the issued certificate.
+    fn flags(&self) -> String {
+        let [certificate, key] = ["server.pem", "server.key"].map(|name| self.file(name));
+        format!("--http-certificate {} --http-key {}", path(&certificate), path(&key))
+    }
 }
 
 #[test]
@@ -66,42 +72,15 @@ fn https_uses_a_renewed_certificate_without_a_restart() {
     let (http, ports) = (port(), port());
     let data = directory.path().join("data");
     let certificate = authority.file("server.pem");
-    let key = authority.file("server.key");
-    let (http_address, ports_address) = (format!("127.0.0.1:{http}"), format!("127.0.0.1:{ports}"));
-    let ssh = format!("127.0.0.1:{}", port());
-    let quic = format!("127.0.0.1:{}", port());
-    let init = knot_server(&[
-        "init",
-        "--data",
-        path(&data),
-        "--name",
-        "one",
-        "--http",
-        &http_address,
-        "--quic",
-        &quic,
-        "--ssh",
-        &ssh,
-        "--ports-listen",
-        &ports_address,
-        "--ports-url",
-        &format!("https://localhost:{ports}"),
-        "--http-certificate",
-        path(&certificate),
-        "--http-key",
-        path(&key),
-    ]);
-    assert!(init.status.success(), "{}", describe(&init));
-    // `run` reads the configuration that `init` wrote.
-    let server = Command::new(crate::SERVER)
-        .args(["run", "--http-drain-seconds=0", "--data", path(&data)])
-        // The test itself listens on the space's loopback interface.
-        .env("KNOT_LOCAL_ISOLATION", "none")
-        .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let _server = Process(server);
+    let [quic, ssh] = [(); 2].map(|()| port());
+    let (at, tls) = (path(&data), authority.flags());
+    let init = format!(
+        "init --data {at} --name one --http 127.0.0.1:{http} --quic 127.0.0.1:{quic} {tls}
+        --ssh 127.0.0.1:{ssh} --ports-listen 127.0.0.1:{ports} --ports-url https://localhost:{ports}"
+    );
+    succeeded(knot_server(&init));
+    // `run` reads the configuration that `init` wrote. The test listens on the space's loopback interface.
+    let _server = run_server(&data, &[("KNOT_LOCAL_ISOLATION", "none")]);
     let url = format!("https://127.0.0.1:{http}");
     let curl = |arguments: &[&str]| {
         let ca = authority.file("ca.pem");
@@ -126,17 +105,9 @@ fn https_uses_a_renewed_certificate_without_a_restart() {
         knot.env_remove("XDG_CONFIG_HOME").env_remove("KNOT_TOKEN").args(arguments);
         knot
     };
-    let mut login = knot(&["login", &url, "--user", "admin", "--password-stdin"])
-        .stdin(Stdio::piped())
-        .spawn()
-        .unwrap();
-    std::io::Write::write_all(&mut login.stdin.take().unwrap(), password.as_bytes()).unwrap();
-    assert!(login.wait().unwrap().success());
-    let run = |arguments: &[&str]| {
-        let output = knot(arguments).stdin(Stdio::null()).output().unwrap();
-        assert!(output.status.success(), "knot {arguments:?}: {}", describe(&output));
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let mut login = knot(&["login", &url, "--user", "admin", "--password-stdin"]);
+    stdout(with_input(&mut login, password.as_bytes()));
+    let run = |arguments: &[&str]| stdout(knot(arguments).stdin(Stdio::null()));
     run(&["space", "create", "dev", "--template", "shell", "--start"]);
     assert_eq!(run(&["space", "exec", "dev", "--", "echo", "hello"]), "hello\n");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -185,18 +156,8 @@ fn a_server_with_an_unusable_certificate_does_not_start() {
     authority.issue("127.0.0.1");
     let (certificate, key) = (authority.file("server.pem"), authority.file("server.key"));
     let data = directory.path().join("data");
-    let init = knot_server(&[
-        "init",
-        "--data",
-        path(&data),
-        "--quic",
-        "127.0.0.1:7",
-        "--http-certificate",
-        path(&certificate),
-        "--http-key",
-        path(&key),
-    ]);
-    assert!(init.status.success(), "{}", describe(&init));
+    let init = format!("init --data {} --quic 127.0.0.1:7 {}", path(&data), authority.flags());
+    succeeded(knot_server(&init));
     let old_key = fs::read_to_string(&key).unwrap();
     authority.issue("127.0.0.1");
     fs::write(&key, old_key).unwrap();

@@ -5,11 +5,13 @@ use std::process::Command;
 use serde_json::Value;
 
 use knot_test_support::{
-    commands::describe,
+    commands::succeeded,
+    debian::try_docker,
     dev::DevCluster,
-    engine::{EmptyImage, have_docker},
+    engine::{EmptyImage, have_docker, labelled},
     files::path,
     programs::knot_server,
+    user::exec,
     wait::eventually,
 };
 
@@ -32,11 +34,7 @@ fn a_space_is_listed_used_and_updated_through_any_server() {
     let listed = cluster.json(3, &["space", "ls"]);
     assert_eq!(listed["spaces"][0]["id"], created["id"]);
 
-    let output = cluster
-        .client(2)
-        .args(["space", "exec", "dev", "--", "sh", "-c", "echo out; echo err >&2; exit 7"])
-        .output()
-        .unwrap();
+    let output = cluster.user(2).output(&exec("dev", "echo out; echo err >&2; exit 7"));
     assert_eq!(
         (output.status.code(), &*output.stdout, &*output.stderr),
         (Some(7), &b"out\n"[..], &b"err\n"[..])
@@ -114,10 +112,8 @@ fn a_container_outlives_the_server_that_started_it() {
     );
     // The agent's links may still be changing, which ends the sessions on them.
     eventually("a command to run through the home", || {
-        let mut exec = cluster.client(1);
-        let output =
-            exec.args(["space", "exec", "box", "--", "/.knot/agent", "--version"]).output();
-        output.unwrap().stdout.starts_with(b"knot-agent ").then_some(())
+        let output = cluster.user(1).output("space exec box -- /.knot/agent --version");
+        output.stdout.starts_with(b"knot-agent ").then_some(())
     });
     cluster.knot(3, &["space", "delete", "box"]);
     let filter = format!("label=knot.space={}", id.as_str().unwrap());
@@ -129,13 +125,9 @@ fn a_container_outlives_the_server_that_started_it() {
 
 /// Removes the volumes of a deleted space, which the server would retain for a day.
 fn remove_volumes(space: &Value) {
-    let volumes = Command::new("docker")
-        .args(["volume", "ls", "--quiet", "--filter", "label=knot.home"])
-        .args(["--filter", &format!("label=knot.home={}", space["home_id"].as_str().unwrap())])
-        .output()
-        .unwrap();
-    for volume in String::from_utf8(volumes.stdout).unwrap().lines() {
-        Command::new("docker").args(["volume", "rm", volume]).output().unwrap();
+    let label = format!("knot.home={}", space["home_id"].as_str().unwrap());
+    for volume in labelled(None, "volume", &label) {
+        try_docker(None, &["volume", "rm", &volume]).ok();
     }
 }
 
@@ -143,8 +135,7 @@ fn remove_volumes(space: &Value) {
 fn a_removed_server_is_disconnected_and_rejects_writes() {
     let cluster = DevCluster::start(3);
     let removed = cluster.name(3).to_owned();
-    let output = knot_server(&["remove", &removed, "--data", path(cluster.directory.path())]);
-    assert!(output.status.success(), "{}", describe(&output));
+    succeeded(knot_server(&["remove", &removed, "--data", path(cluster.directory.path())]));
     for n in [1, 2] {
         eventually("the others to drop the removed server from their lists", || {
             let servers = cluster.json(n, &["server", "ls"]);
@@ -154,11 +145,8 @@ fn a_removed_server_is_disconnected_and_rejects_writes() {
     // The removed server keeps its database, but accepts no writes and receives no changes. Other
     // servers may have received what it accepted before it learned of the removal.
     eventually("the removed server to reject writes", || {
-        let output = cluster
-            .client(3)
-            .args(["--no-failover", "space", "create", "x", "--template", "shell"])
-            .output();
-        let message = String::from_utf8(output.unwrap().stderr).unwrap();
+        let output = cluster.user(3).output("--no-failover space create x --template shell");
+        let message = String::from_utf8(output.stderr).unwrap();
         message.contains("removed from its cluster").then_some(())
     });
     // A new home directory, so that the client sends no causality token: the removed server would

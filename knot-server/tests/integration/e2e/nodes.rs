@@ -1,15 +1,12 @@
 //! Tests of `init`, `token`, `join`, `run` and `admin`, with real server processes.
 
-use std::{
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{path::Path, process::Command};
 
 use knot_test_support::{
-    commands::{Process, describe},
+    commands::{describe, succeed, succeeded},
     files::path,
     ports::port,
-    programs::knot_server,
+    programs::{knot_server, run_server},
     wait::eventually,
 };
 
@@ -29,22 +26,6 @@ fn run(command: &[&str], flags: &[String]) -> std::process::Output {
     knot_server(&[command, &flags].concat())
 }
 
-fn start_server(flags: &[String]) -> Process {
-    let child = Command::new(crate::SERVER)
-        .args(["run", "--http-drain-seconds=0"])
-        .args(flags)
-        .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    Process(child)
-}
-
-fn succeed(output: std::process::Output) -> String {
-    assert!(output.status.success(), "{}", describe(&output));
-    String::from_utf8(output.stdout).unwrap()
-}
-
 /// Waits until the server of a data directory is running, and returns a join token for its cluster.
 fn wait_for_join_token(flags: &[String]) -> String {
     eventually("a join token", || {
@@ -55,16 +36,9 @@ fn wait_for_join_token(flags: &[String]) -> String {
 
 /// Signs in as `admin`, and returns the API token that the client stored.
 fn sign_in(home: &Path, url: &str, password: &str) -> String {
-    let mut login = Command::new(crate::knot())
-        .args(["login", url, "--user", "admin", "--password-stdin"])
-        .env("HOME", home)
-        .env_remove("XDG_CONFIG_HOME")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    std::io::Write::write_all(&mut login.stdin.take().unwrap(), password.as_bytes()).unwrap();
-    assert!(login.wait().unwrap().success(), "the sign-in failed");
+    let mut login = Command::new(crate::knot());
+    login.args(["login", url, "--user", "admin", "--password-stdin"]);
+    succeed(login.env("HOME", home).env_remove("XDG_CONFIG_HOME"), password.as_bytes());
     let config = std::fs::read_to_string(home.join(".config/knot/config.toml")).unwrap();
     let config: toml::Table = config.parse().unwrap();
     config["tokens"][url].as_str().unwrap().to_owned()
@@ -77,18 +51,18 @@ fn two_servers_form_a_cluster() {
     let [http, quic] = [(); 2].map(|()| [port(), port()]);
     let one = flags(&directory.path().join("one"), "one", http[0], quic[0]);
     let two = flags(&directory.path().join("two"), "two", http[1], quic[1]);
-    let output = succeed(run(&["init"], &one));
+    let output = succeeded(run(&["init"], &one));
     assert!(output.contains("Account `admin`"), "{output}");
     // `run` reads the configuration that `init` and `join` wrote.
-    let _one = start_server(&one[..2]);
+    let _one = run_server(&one[1], &[]);
     let token = wait_for_join_token(&one);
     let address = format!("127.0.0.1:{}", quic[0]);
-    succeed(run(&["join", &address, token.trim()], &two));
-    let _two = start_server(&two[..2]);
+    succeeded(run(&["join", &address, token.trim()], &two));
+    let _two = run_server(&two[1], &[]);
 
     // An API token of the second server is valid on the first.
     wait_for_join_token(&two);
-    let password = succeed(run(&["admin", "admin"], &two[..2]));
+    let password = succeeded(run(&["admin", "admin"], &two[..2]));
     let signed_in = sign_in(directory.path(), &format!("http://127.0.0.1:{}", http[1]), &password);
     eventually("the first server to list both as live", || {
         let servers = Command::new(crate::knot())
@@ -116,7 +90,7 @@ fn an_admin_can_be_created_while_no_server_runs() {
     let directory = tempfile::tempdir().unwrap();
     let flags = flags(directory.path(), "one", 9, 0);
     // A running server could not use QUIC port 0, but none runs here.
-    succeed(run(&["init"], &flags));
-    let password = succeed(run(&["admin", "somebody"], &flags));
+    succeeded(run(&["init"], &flags));
+    let password = succeeded(run(&["admin", "somebody"], &flags));
     assert_eq!(password.trim().len(), 24);
 }

@@ -129,11 +129,11 @@ fn port_forward_works_through_any_server() {
     }
 
     // An unknown space and a local port in use are errors.
-    let output = cluster.client(1).args(["port-forward", "nothing", "80"]).output().unwrap();
+    let output = cluster.user(1).output("port-forward nothing 80");
     assert_eq!(output.status.code(), Some(4), "{}", describe(&output));
     let used_port = TcpListener::bind("127.0.0.1:0").unwrap();
     let pair = format!("{}:80", used_port.local_addr().unwrap().port());
-    let output = cluster.client(1).args(["port-forward", "dev", &pair]).output().unwrap();
+    let output = cluster.user(1).output(&["port-forward", "dev", &pair]);
     assert!(describe(&output).contains("choose another local port"));
 }
 
@@ -141,7 +141,7 @@ fn port_forward_works_through_any_server() {
 fn port_forward_starts_a_stopped_space_once_if_its_template_allows_it() {
     let cluster = start_with_stopped_spaces();
     let pair = format!("0:{}", uppercase_server());
-    let output = cluster.client(2).args(["port-forward", "strict", &pair]).output().unwrap();
+    let output = cluster.user(2).output(&["port-forward", "strict", &pair]);
     let message = describe(&output);
     assert_eq!(output.status.code(), Some(5), "{message}");
     assert!(
@@ -296,7 +296,6 @@ fn a_space_can_forward_a_port_to_another_space() {
     });
     cluster.knot(1, &["space", "forward", "web", &port, "--remove"]);
     eventually("the agent to close the port", || TcpStream::connect(address).err().map(drop));
-    let output =
-        cluster.client(1).args(["space", "forward", "web", &port, "nothing:1"]).output().unwrap();
+    let output = cluster.user(1).output(&["space", "forward", "web", &port, "nothing:1"]);
     assert_eq!(output.status.code(), Some(4), "{}", describe(&output));
 }

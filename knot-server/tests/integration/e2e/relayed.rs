@@ -280,7 +280,7 @@ fn port_forward_fails_over_to_another_server() {
         assert_eq!(exchange(address, b"again"), b"AGAIN");
     }
     // Other commands fail over too, because the client has stored the other servers.
-    let output = cluster.client(1).args(["space", "show", "dev", "--json"]).output().unwrap();
+    let output = cluster.user(1).output("space show dev --json");
     let space: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     assert_eq!(space["name"], "dev", "{}", describe(&output));
 }

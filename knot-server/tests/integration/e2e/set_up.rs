@@ -1,16 +1,13 @@
 //! Tests of what goes wrong in the first hour. The module `install` has the path without mistakes.
 
-use std::{
-    fs,
-    process::{Command, Stdio},
-};
+use std::{fs, process::Command};
 
 use knot_test_support::{
     cluster::TestCluster,
-    commands::{Process, describe},
+    commands::{describe, stdout},
     files::path,
     ports::port,
-    programs::knot_server,
+    programs::{knot_server, run_server},
     wait::eventually,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
@@ -73,9 +70,7 @@ fn tls_can_be_turned_on_after_init_and_its_mistakes_are_named() {
     let file = data.join("knot.toml");
     let tls = format!("[http]\nlisten = '{http}'\ncertificate = {certificate:?}\nkey = {key:?}\n");
     fs::write(&file, fs::read_to_string(&file).unwrap() + &tls).unwrap();
-    let mut run = Command::new(crate::SERVER);
-    run.args(["run", "--http-drain-seconds=0", "--data", path(&data)]).stderr(Stdio::null());
-    let _server = Process(run.stdin(Stdio::null()).spawn().unwrap());
+    let _server = run_server(&data, &[]);
     eventually("`doctor` to list only the other steps", || {
         let doctor = knot_server(&["doctor", "--data", path(&data)]);
         let text = describe(&doctor);
@@ -101,11 +96,7 @@ fn both_programs_describe_themselves() {
         (crate::knot(), "port-forward", "knot-space-create.1"),
         (crate::SERVER, "doctor", "knot-server-init.1"),
     ] {
-        let run = |arguments: &[&str]| {
-            let output = Command::new(program).args(arguments).env_clear().output().unwrap();
-            assert!(output.status.success(), "{}", describe(&output));
-            String::from_utf8(output.stdout).unwrap()
-        };
+        let run = |arguments: &[&str]| stdout(Command::new(program).args(arguments).env_clear());
         for shell in ["bash", "zsh", "fish"] {
             assert!(run(&["completion", shell]).contains(command), "{shell}");
         }

@@ -19,8 +19,7 @@ fn desired(cluster: &DevCluster, space: &str) -> String {
 #[test]
 fn a_command_starts_a_stopped_space_and_then_runs_in_it() {
     let cluster = start_with_stopped_spaces();
-    let refused =
-        cluster.client(2).args(["space", "exec", "strict", "--", "echo", "in"]).output().unwrap();
+    let refused = cluster.user(2).output("space exec strict -- echo in");
     let message = describe(&refused);
     assert_eq!(refused.status.code(), Some(125), "{message}");
     assert!(
@@ -29,8 +28,7 @@ fn a_command_starts_a_stopped_space_and_then_runs_in_it() {
     );
     assert_eq!(desired(&cluster, "strict"), "stopped");
 
-    let output =
-        cluster.client(2).args(["space", "exec", "lazy", "--", "echo", "in"]).output().unwrap();
+    let output = cluster.user(2).output("space exec lazy -- echo in");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "in\n", "{}", describe(&output));
     assert_eq!(desired(&cluster, "lazy"), "running");
 }

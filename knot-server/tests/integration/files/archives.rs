@@ -14,20 +14,13 @@ fn start(retentions: [u32; 2]) -> (TestCluster, String) {
         server.settings.insert_str(0, &format!("volume_retention_hours = {}\n", retentions[n]));
     });
     cluster.apply(0, TEMPLATE);
-    let request = json!({"name": "dev", "template": "box", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space("dev", "box", 0);
     cluster.wait_for(1, &id, "observed", "running");
     for directory in [".", "a", "b", "c"] {
         let file = cluster.servers[0].data.join(format!("spaces/{id}/home/{directory}/file"));
         fs::write(file, vec![1; 2 << 20]).unwrap();
     }
     (cluster, id)
-}
-
-#[track_caller]
-fn knot(cluster: &TestCluster, n: usize, line: &str) {
-    let output = cluster.client(n).args(line.split(' ')).output().unwrap();
-    assert!(output.status.success(), "{line}: {output:?}");
 }
 
 /// Waits for this number of archived volumes in a space, and returns their ids on the engine.
@@ -62,27 +55,27 @@ fn wait_for_usage(cluster: &TestCluster, mebibytes: u64) {
 #[ignore = "slow"]
 fn archives_count_and_stay_until_the_last_home_ends_the_retention() {
     let (mut cluster, id) = start([0, 24]);
-    knot(&cluster, 1, "space stop dev");
+    cluster.knot(1, "space stop dev");
     cluster.post(1, "/spaces/dev/move", json!({"server": "beta"})).ok();
     let all = archives(&cluster, &id, 3);
     wait_for_usage(&cluster, 16);
 
     let volumes = cluster.servers[0].data.join("volumes");
-    let (pruned, away) = (volumes.join(&all[0]), cluster.directory.path().join("away"));
+    let (pruned, away) = (volumes.join(&all[0]), cluster.path("away"));
     fs::rename(&pruned, &away).unwrap();
     assert_eq!(archives(&cluster, &id, 2), all[1..]);
     wait_for_usage(&cluster, 14);
     fs::rename(&away, &pruned).unwrap();
 
-    knot(&cluster, 1, "space delete dev");
-    knot(&cluster, 1, &format!("volume delete dev:c --archived {}", all[2]));
+    cluster.knot(1, "space delete dev");
+    cluster.knot(1, &format!("volume delete dev:c --archived {}", all[2]));
     eventually("the archive to go", || (!volumes.join(&all[2]).exists()).then_some(()));
 
     // The former home learns of the undelete only together with the end of the old documents.
     cluster.kill(0);
-    knot(&cluster, 1, "undelete space dev");
+    cluster.knot(1, "undelete space dev");
     let again = cluster.get(1, "/spaces").ok()["spaces"][0]["id"].as_str().unwrap().to_owned();
-    knot(&cluster, 1, &format!("space start {again}"));
+    cluster.knot(1, &format!("space start {again}"));
     cluster.run(0);
     assert_eq!(archives(&cluster, &again, 2), all[..2]);
     assert_eq!(held(&cluster, 0).len(), 3, "two volumes and the home directory");
@@ -100,7 +93,7 @@ fn archives_count_and_stay_until_the_last_home_ends_the_retention() {
 #[ignore = "slow"]
 fn a_former_home_that_was_away_removes_the_files_of_a_deleted_space() {
     let (mut cluster, id) = start([24, 0]);
-    knot(&cluster, 1, "space stop dev");
+    cluster.knot(1, "space stop dev");
     cluster.kill(0);
     // The new home never creates the volumes.
     eventually("the recovery", || {

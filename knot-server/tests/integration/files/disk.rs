@@ -25,7 +25,7 @@ fn wait_for_usage(scene: &Scene, what: &str, holds: impl Fn(u64) -> bool) -> u64
 #[track_caller]
 fn wait_for_doctor(scene: &Scene, what: &str, holds: impl Fn(&str) -> bool) {
     eventually(what, || {
-        let (Ok(report) | Err(report)) = scene.site.cluster.servers[0].try_command(&["doctor"]);
+        let report = scene.site.cluster.servers[0].doctor();
         holds(&report).then_some(())
     });
 }

@@ -3,7 +3,6 @@
 use std::fs;
 
 use knot_test_support::{nomad::Nomad, wait::eventually};
-use serde_json::json;
 
 use super::small_engine::{self, leave_free};
 use crate::repositories::{
@@ -145,13 +144,9 @@ fn a_local_space_opens_through_any_server_and_only_for_its_owner() {
         upload(&scene, "new\n", &format!("{space}:new")).unwrap();
     });
 
-    let password = scene.site.cluster.servers[1].succeed(&["admin", "bert"]);
-    let credentials = json!({"user": "bert", "password": password.trim(), "token_name": "t"});
-    let guest = scene.site.cluster.post(1, "/sign-in", credentials).ok();
+    let guest = scene.with_token(&scene.site.cluster.token_of_admin(1, "bert"));
     scene.knot(&format!("space share {space} bert"));
-    let owner = std::mem::replace(&mut scene.token, guest["token"].as_str().unwrap().to_owned());
-    assert_has(scene.try_knot(&format!("rm {space}:new")).unwrap_err(), &["not running"]);
-    scene.token = owner;
+    assert_has(guest.try_knot(&format!("rm {space}:new")).unwrap_err(), &["not running"]);
 
     scene.knot(&format!("space start {space}"));
     assert_eq!(scene.shell(&space, "echo more >> new; cat new"), "new\nmore\n");

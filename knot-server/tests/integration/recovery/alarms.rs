@@ -14,10 +14,7 @@ use tokio::{
     net::TcpListener,
 };
 
-use crate::{
-    api::fixture::{Cluster, Server, http, start_server},
-    ssh::client::stdout,
-};
+use crate::api::fixture::{Cluster, Server, http, start_server};
 
 type Received<T> = Arc<Mutex<Vec<T>>>;
 
@@ -165,16 +162,17 @@ fn each_chat_gets_its_format_and_a_channel_that_fails_is_reported() {
     });
     let ((url, accepted), (smtp, mail)) =
         (cluster.block_on(chat_server()), cluster.block_on(mail_server()));
-    let run = |arguments: &[&str]| cluster.client(0).args(arguments).output().unwrap();
+    let run = |arguments: &[&str]| cluster.knot(0, arguments);
     let set = |name: &str, options: &[&str]| {
         let url = format!("{url}/{name}/t0ps3cret?key=als0s3cret");
-        stdout(&run(&[&["channel", "set", name, "webhook", &url], options].concat()), name)
+        run(&[&["channel", "set", name, "webhook", &url], options].concat())
     };
     set("slack", &["--format", "slack", "--delay", "0"]);
     set("teams", &["--format", "teams"]);
     set("google-chat", &[]);
 
-    let refusal = String::from_utf8(run(&["channel", "test", "google-chat"]).stderr).unwrap();
+    let refusal =
+        String::from_utf8(cluster.user(0).output("channel test google-chat").stderr).unwrap();
     assert!(
         refusal.contains("400 Bad Request: Unknown name at /") && refusal.contains("--format"),
         "{refusal}"
@@ -192,12 +190,12 @@ fn each_chat_gets_its_format_and_a_channel_that_fails_is_reported() {
     });
 
     set("google-chat", &["--format", "google-chat"]);
-    assert!(stdout(&run(&["channel", "ls"]), "ls").contains("webhook (google-chat)"));
+    assert!(run(&["channel", "ls"]).contains("webhook (google-chat)"));
     let addresses = ["--from", "knot@example.org", "--to", "ops@example.org"];
     for (name, url) in [("mail", smtp.clone()), ("named", smtp + "/relay.example.com")] {
-        stdout(&run(&[&["channel", "set", name, "email", &url], &addresses[..]].concat()), name);
+        run(&[&["channel", "set", name, "email", &url], &addresses[..]].concat());
     }
-    stdout(&run(&["notify", "<!channel> R&D"]), "notify");
+    run(&["notify", "<!channel> R&D"]);
     let first_line = |service: &str, pointer: &str| {
         let accepted = accepted.lock();
         let (_, body) = accepted
@@ -221,7 +219,7 @@ fn both_sides_of_a_partition_raise_alarms_and_resolve_them() {
     let cluster = TestCluster::start();
     let (url, requests) = cluster.block_on(web_server());
     let set = ["channel", "set", "pager", "webhook", &url, "--delay", "4"];
-    stdout(&cluster.client(0).args(set).output().unwrap(), "channel set");
+    cluster.knot(0, &set);
     eventually("all servers to know the channel", || {
         (1..3).all(|n| cluster.text(n, "/channels").contains("pager")).then_some(())
     });

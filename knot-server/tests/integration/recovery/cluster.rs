@@ -43,7 +43,7 @@ impl Backups for TestCluster {
     fn saved_space(&self, home: usize) -> String {
         let id = self.create_running_space("web", home);
         self.in_web(home, "echo saved > notes.txt");
-        assert!(self.client(home).args(["backup", "now", "web"]).status().unwrap().success());
+        self.knot(home, "backup now web");
         self.wait_for_cut(home);
         id
     }

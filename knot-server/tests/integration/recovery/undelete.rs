@@ -9,7 +9,6 @@ use crate::{
     accounts::{scim::Directory, second_factor::Phone},
     api::fixture::{Client, Cluster, PASSWORD, start_server},
     e2e::browser::Browser,
-    ssh::client::stdout,
 };
 
 const TEMPLATE: &str = "
@@ -20,14 +19,10 @@ parameters: {token: {type: secret}}
 environment: {TOKEN: '${{ .param.token }}'}
 ";
 
-fn knot(cluster: &TestCluster, n: usize, arguments: &[&str]) -> String {
-    stdout(&cluster.client(n).args(arguments).output().unwrap(), &arguments.join(" "))
-}
-
 /// Starts a space, and runs a shell command in it.
 fn run_in(cluster: &TestCluster, space: &str, line: &str) -> String {
-    knot(cluster, 0, &["space", "start", space]);
-    knot(cluster, 0, &["space", "exec", space, "--", "sh", "-c", line])
+    cluster.knot(0, &["space", "start", space]);
+    cluster.knot(0, &["space", "exec", space, "--", "sh", "-c", line])
 }
 
 /// Creates the space `db` at alpha, with a secret and two files. Returns its id.
@@ -68,25 +63,23 @@ fn undelete_complete() {
     });
     set_up_backups(&mut cluster);
     let old = create_db(&cluster);
-    knot(&cluster, 0, &["space", "create", "web", "--template", "shell"]);
+    cluster.knot(0, &["space", "create", "web", "--template", "shell"]);
     let admin = Client::admin(&cluster, 0);
     cluster.block_on(admin.patch("/spaces/web", json!({"depends_on": ["db"]}))).ok();
     cluster
         .block_on(admin.put("/spaces/web/forwards/5432", json!({"space": "db", "port": 5432})))
         .ok();
     cluster.delete_space(0, &old).ok();
-    knot(&cluster, 0, &["space", "create", "db", "--template", "shell"]);
+    cluster.knot(0, &["space", "create", "db", "--template", "shell"]);
     eventually("the volume to be removed", || {
         (cluster.get(0, "/volumes").ok()["volumes"] == json!([])).then_some(())
     });
     eventually("beta to list the space", || {
-        knot(&cluster, 1, &["undelete"]).contains("backup of").then_some(())
+        cluster.knot(1, &["undelete"]).contains("backup of").then_some(())
     });
 
     for n in 0..2 {
-        assert!(
-            knot(&cluster, n, &["undelete", "space", "db"]).starts_with("Undeleted space db-2.")
-        );
+        assert!(cluster.knot(n, &["undelete", "space", "db"]).starts_with("Undeleted space db-2."));
     }
     assert_eq!(cluster.get(1, "/spaces").ok()["spaces"].as_array().unwrap().len(), 3);
     assert_eq!(cluster.space(0, "db-2")["desired"], "stopped");
@@ -105,10 +98,8 @@ fn without_backups_a_space_gets_the_volumes_that_still_exist() {
     create_db(&cluster);
     let undelete = |cluster: &TestCluster, n| {
         cluster.delete_space(n, "db").ok();
-        let output = eventually("an undelete", || {
-            let output = cluster.client(n).args(["undelete", "space", "db"]).output().unwrap();
-            output.status.success().then(|| stdout(&output, "undelete"))
-        });
+        let undelete = || cluster.user(n).try_knot("undelete space db").ok();
+        let output = eventually("an undelete", undelete);
         assert!(output.contains("Files: volumes, without the home directory"), "{output}");
     };
     let wait_for_one_volume = |cluster: &TestCluster| {

@@ -100,12 +100,7 @@ fn neighbours_image() {
         (scene.own_images().remove(0), scene.docker(&["inspect", "--format={{.Id}}", &image]));
 
     // This user has no login, and the engine has the image.
-    let password = scene.site.cluster.servers[0].succeed(&["admin", &scene.name]);
-    let credentials = json!({"user": scene.name, "password": password.trim(), "token_name": "t"});
-    scene.token = scene.site.cluster.post(0, "/sign-in", credentials).ok()["token"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    scene.token = scene.site.cluster.token_of_admin(0, &scene.name);
     let space = scene.create();
     assert_has(scene.wait_for_notice(&space), &[&image]);
     scene.shell(&space, "test ! -e /unique");

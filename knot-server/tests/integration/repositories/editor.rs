@@ -208,9 +208,7 @@ fn only_the_users_of_a_space_reach_its_editor_and_an_image_without_glibc_says_so
     assert_eq!(open(&scene, "own", &scene.token).0, 200);
     assert_has(scene.try_knot("port share own 0 --with public").unwrap_err(), &["port"]);
     assert_eq!(open(&scene, "own", "none").0, 401);
-    let password = scene.site.cluster.servers[0].succeed(&["admin", "bo"]);
-    let credentials = json!({"user": "bo", "password": password.trim(), "token_name": "t"});
-    let other = scene.site.cluster.post(0, "/sign-in", credentials).ok();
+    let other = &scene.site.cluster.token_of_admin(0, "bo");
     let demoted = scene.site.cluster.try_request(
         0,
         reqwest::Method::PATCH,
@@ -218,7 +216,6 @@ fn only_the_users_of_a_space_reach_its_editor_and_an_image_without_glibc_says_so
         Some(json!({"roles": ["user"]})),
     );
     demoted.unwrap().ok();
-    let other = other["token"].as_str().unwrap();
     assert_eq!(open(&scene, "own", other).0, 404);
     scene.knot("space share own bo");
     assert_eq!(open(&scene, "own", other).0, 200);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use knot_test_support::{
-    commands::{Process, describe, output},
+    commands::{Process, describe, stdout},
     tools::tool,
     wait::{bounded, eventually},
 };
@@ -91,8 +91,7 @@ fn both_official_sdks_accept_the_tools() {
     let mut node = Command::new("node");
     node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/sandboxes/mcp_client.cjs"));
     give_knot(&mut node, &world, &token);
-    let judged = output(node.arg(sdk).env("UNCONFINED_TOKEN", world.cluster.token()));
-    assert!(judged.status.success(), "{}", describe(&judged));
+    stdout(node.arg(sdk).env("UNCONFINED_TOKEN", world.cluster.token()));
     play(&mut world, &token, &["tools"]);
 }
 

@@ -11,7 +11,7 @@ use knot_core::{
 };
 use knot_facts::journal::{Journals, masked};
 use knot_test_support::{
-    commands::{describe, output},
+    commands::{output, stdout},
     wait::eventually,
 };
 use serde_json::{Value, json};
@@ -168,9 +168,7 @@ fn the_owner_reviews_and_fetches_the_work() {
     let git =
         |arguments: &[&str]| output(Command::new("git").current_dir(clone.path()).args(arguments));
     git(&["init"]);
-    let mut knot = world.command("");
-    let fetched = output(knot.current_dir(clone.path()).args(["space", "fetch", "box"]));
-    assert!(fetched.status.success(), "{}", describe(&fetched));
+    stdout(world.command("space fetch box").current_dir(clone.path()));
     assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"42\n");
 
     world.cluster.kill(HOME);

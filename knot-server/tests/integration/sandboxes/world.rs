@@ -60,9 +60,8 @@ impl World {
             server.use_engine(if n == HOME { platform } else { "none" }, engine.clone());
             let is_local = n == HOME && platform == "local";
             let local = if is_local { "isolation = 'full'" } else { "enabled = false" };
-            server
-                .settings
-                .insert_str(0, &format!("volume_retention_hours = 0\n[local]\n{local}\n"));
+            let first = format!("volume_retention_hours = 0\n[local]\n{local}\n");
+            server.settings.insert_str(0, &first);
         });
         if engine.is_some() {
             import_base(engine.as_deref(), IMAGE);

@@ -11,7 +11,7 @@ use std::{
 use crate::ssh::client::{Client, Piped, stdout};
 use crate::ssh::forwards::{connect, echo_server, exchange, try_exchange};
 use knot_test_support::{
-    commands::describe, files::path, ports::port, programs::knot_server, wait::eventually,
+    commands::succeeded, files::path, ports::port, programs::knot_server, wait::eventually,
 };
 
 /// The routes from the servers to the agent of the space `dev`.
@@ -201,8 +201,7 @@ fn a_removed_server_ends_all_sessions_and_rejects_new_ones() {
 
     let name = client.cluster.name(removed);
     let started = Instant::now();
-    let output = knot_server(&["remove", name, "--data", path(&client.cluster.data(remaining))]);
-    assert!(output.status.success(), "{}", describe(&output));
+    succeeded(knot_server(&["remove", name, "--data", path(&client.cluster.data(remaining))]));
     let output = stderr_after_disconnect(ssh_session);
     assert!(output.contains("knot: this server was removed from its cluster"), "{output}");
     let mut output = String::new();

@@ -11,8 +11,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::ssh::client::{Client, Piped, stdout};
-use knot_test_support::ports::port;
-use knot_test_support::wait::eventually;
+use knot_test_support::{commands::succeed, ports::port, wait::eventually};
 
 /// Starts a server that reads one connection at a time to its end, and sends everything back.
 pub(crate) fn echo_server() -> (JoinHandle<()>, SocketAddr) {
@@ -165,12 +164,8 @@ fn an_ssh_agent_can_be_forwarded_into_the_space() {
     let socket = client.directory.join("agent.sock");
     let mut agent = Piped::start(Command::new("ssh-agent").arg("-D").arg("-a").arg(&socket));
     eventually("the SSH agent to start", || UnixStream::connect(&socket).ok());
-    let added = Command::new("ssh-add")
-        .arg(client.directory.join("key"))
-        .env("SSH_AUTH_SOCK", &socket)
-        .output()
-        .unwrap();
-    assert!(added.status.success(), "{added:?}");
+    let key = client.directory.join("key");
+    succeed(Command::new("ssh-add").arg(key).env("SSH_AUTH_SOCK", &socket), &[]);
     let mut command = client.ssh(&["-A", "space", "ssh-add -l; test -S \"$SSH_AUTH_SOCK\""]);
     let output = stdout(&command.env("SSH_AUTH_SOCK", &socket).output().unwrap(), "ssh-add");
     assert!(output.contains("laptop (ED25519)"), "{output}");

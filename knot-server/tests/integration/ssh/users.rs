@@ -9,7 +9,7 @@ use knot_core::{
     replica::Service,
     store::sqlite::SqliteStore,
 };
-use knot_test_support::{commands::describe, files::path, programs::knot_server};
+use knot_test_support::{commands::succeeded, files::path, programs::knot_server};
 use reqwest::StatusCode;
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -66,8 +66,7 @@ pub(crate) fn import_namesake(client: &Client, name: &'static str) {
     std::fs::create_dir(&data).unwrap();
     Runtime::new().unwrap().block_on(create_namesake(client, &data, name));
     let first = client.cluster.data(1);
-    let output = knot_server(&["import", path(&data), "--data", path(&first)]);
-    assert!(output.status.success(), "{}", describe(&output));
+    succeeded(knot_server(&["import", path(&data), "--data", path(&first)]));
 }
 
 async fn create_namesake(client: &Client, data: &Path, name: &'static str) {

@@ -3,14 +3,11 @@
 use std::{
     io::{BufRead as _, BufReader},
     net::TcpStream,
-    process::Command,
 };
 
 use serde_json::{Value, json};
 
-use knot_test_support::{
-    cluster::TestCluster, commands::describe, terminal_user::TerminalUser, wait::eventually,
-};
+use knot_test_support::{cluster::TestCluster, terminal_user::TerminalUser, wait::eventually};
 
 /// The home stores the logs of a space, and every server can read them.
 #[test]
@@ -18,8 +15,7 @@ fn logs_can_be_read_through_any_server() {
     let cluster = TestCluster::start();
     let file = "name: loud\nplatform: local\nstartup_script: echo good morning\n";
     cluster.apply(0, file);
-    let request = json!({"name": "dev", "template": "loud", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space("dev", "loud", 0);
     for n in 0..3 {
         cluster.wait_for(n, &id, "observed", "running");
         let log = cluster.text(n, &format!("/spaces/{id}/logs?kind=provision"));
@@ -55,15 +51,9 @@ fn knot_leaves_a_server_that_is_cut_off() {
     open.sees("before-2");
     cluster.isolate(cut_off);
 
-    let knot = |line: &str| {
-        cluster
-            .client(cut_off)
-            .args(line.split(' '))
-            .current_dir(&cluster.directory)
-            .output()
-            .unwrap()
-    };
-    assert!(!knot("--no-failover space logs dev").status.success());
+    let mut user = cluster.user(cut_off);
+    user.directory = Some(cluster.path(""));
+    user.refused("--no-failover space logs dev");
     // A second `mkdir` would fail.
     for line in [
         "space exec dev -- mkdir once",
@@ -71,8 +61,7 @@ fn knot_leaves_a_server_that_is_cut_off() {
         "space logs dev",
         "space terminals dev",
     ] {
-        let output = knot(line);
-        assert!(output.status.success(), "{line}: {}", describe(&output));
+        user.knot(line);
     }
     for mut user in [open, terminal()] {
         user.types("echo after-$((1 + 2))\n");
@@ -90,12 +79,6 @@ fn knot_leaves_a_server_that_is_cut_off() {
     }
 }
 
-/// Returns the content of the file `mark` in the space, or `None` if the command fails.
-fn read_mark(mut client: Command, space: &str) -> Option<String> {
-    let output = client.args(["space", "exec", space, "--", "cat", "mark"]).output().unwrap();
-    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
-}
-
 /// Servers that know of a recovery connect users only to the new instance, even if the old one is
 /// still running and its agent connects to them.
 #[test]
@@ -104,8 +87,7 @@ fn servers_that_know_of_a_recovery_connect_only_to_the_new_instance() {
     // With fewer links, the agent might be connected only to the two other servers, and could not
     // be reached at its home.
     cluster.apply(0, "name: linked\nplatform: local\nagent_links: 3\n");
-    let request = json!({"name": "dev", "template": "linked", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space("dev", "linked", 0);
     for n in 0..3 {
         eventually("the agent to connect to the server", || {
             (cluster.space(n, &id)["route"]["direct"] == true).then_some(())
@@ -115,11 +97,11 @@ fn servers_that_know_of_a_recovery_connect_only_to_the_new_instance() {
         let home = cluster.servers[n].data.join(format!("spaces/{id}/home"));
         std::fs::write(home.join("mark"), text).unwrap();
     };
+    let read_mark = |n| cluster.user(n).try_knot(&format!("space exec {id} -- cat mark")).ok();
     write_mark(0, "old");
     cluster.wait_for(1, &id, "observed", "running");
     cluster.isolate(0);
-    let old =
-        eventually("the space to respond through its home", || read_mark(cluster.client(0), &id));
+    let old = eventually("the space to respond through its home", || read_mark(0));
     assert_eq!(old, "old");
     let recover = json!({"server": "gamma", "volumes": "empty"});
     cluster.post(2, &format!("/spaces/{id}/recover"), recover).ok();
@@ -131,20 +113,15 @@ fn servers_that_know_of_a_recovery_connect_only_to_the_new_instance() {
     // recovery reject it; its own home does not.
     for n in [1, 2] {
         for _ in 0..5 {
-            let new =
-                eventually("the new instance to respond", || read_mark(cluster.client(n), &id));
+            let new = eventually("the new instance to respond", || read_mark(n));
             assert_eq!(new, "new", "{}", cluster.servers[n].name);
         }
     }
-    let old = eventually("the old instance to respond through its home", || {
-        read_mark(cluster.client(0), &id)
-    });
+    let old = eventually("the old instance to respond through its home", || read_mark(0));
     assert_eq!(old, "old");
     cluster.heal();
     eventually("the old instance to stop", || (cluster.instances(&id).len() == 1).then_some(()));
-    let new = eventually("the new instance to respond through the old home", || {
-        read_mark(cluster.client(0), &id)
-    });
+    let new = eventually("the new instance to respond through the old home", || read_mark(0));
     assert_eq!(new, "new");
 }
 

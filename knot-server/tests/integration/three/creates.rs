@@ -12,7 +12,6 @@ use futures_util::future::join_all;
 use knot_test_support::{
     cluster::TestCluster,
     engine::{EmptyImage, have_docker},
-    files::path,
     wait::eventually,
 };
 use serde_json::{Value, json};
@@ -31,12 +30,9 @@ fn list(cluster: &TestCluster, n: usize, what: &str) -> Vec<Value> {
 
 /// Waits until all servers know the template `box`, and have an engine for it.
 fn wait_for_template(cluster: &TestCluster, platform: &str) {
-    let has_engine = |server: &Value| server["platforms"].to_string().contains(platform);
-    let is_ready = |n| {
-        cluster.get(n, "/templates/box").status.is_success()
-            && list(cluster, n, "servers").iter().all(has_engine)
-    };
-    eventually("the template and its engine", || (0..3).all(is_ready).then_some(()));
+    let knows = |n| cluster.get(n, "/templates/box").status.is_success();
+    eventually("the template", || (0..3).all(knows).then_some(()));
+    cluster.wait_for_platform(platform);
 }
 
 fn local_cluster() -> TestCluster {
@@ -259,9 +255,7 @@ fn the_copy_in_which_the_user_worked_loses() {
 #[test]
 fn a_loser_that_is_down_while_the_partition_heals_archives_and_backs_up_its_files_later() {
     let mut cluster = local_cluster();
-    let [store, kit] = ["store", "kit"].map(|name| cluster.directory.path().join(name));
-    fs::create_dir(&store).unwrap();
-    cluster.servers[0].succeed(&["backup", "setup", path(&store), "--kit", path(&kit)]);
+    cluster.set_up_store();
     let [loser, winner] = loser_and_winner(&cluster);
     cluster.isolate(winner);
     let id = work_on(&cluster, loser);
@@ -274,8 +268,7 @@ fn a_loser_that_is_down_while_the_partition_heals_archives_and_backs_up_its_file
     // The loser's agent still runs, but no server leads to it.
     assert_eq!(cluster.instances(&id).len(), 2);
     eventually("a command to reach the winner", || {
-        let mut cat = cluster.client(2);
-        let output = cat.args(["space", "exec", "both", "--", "cat", "note"]).output().unwrap();
+        let output = cluster.user(2).output("space exec both -- cat note");
         (output.stdout == cluster.servers[winner].name.as_bytes()).then_some(())
     });
 

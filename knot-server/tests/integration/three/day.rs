@@ -14,12 +14,6 @@ threading.Thread(target=web.handle_request).start()
 print('ports', web.server_address[1], raw.getsockname()[1], 'end', flush=True)
 while True: one = raw.accept()[0]; one.recv(9999); one.sendall(b'+hello\\n')";
 
-fn knot(cluster: &TestCluster, line: &str) -> Result<String, String> {
-    let output = cluster.client(1).args(line.split(' ')).output().unwrap();
-    let [out, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
-    if output.status.success() { Ok(out) } else { Err(errors) }
-}
-
 #[test]
 fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     if !have_programs(&["/usr/bin/python3"]) {
@@ -32,17 +26,10 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
         cluster.apply(1, &format!("name: day\nplatform: local\nany_port: true\n{lines}"))
     };
     apply("");
-    knot(&cluster, "space create dev --template day --server alpha --start").unwrap();
-    let mut user = TerminalUser::at(cluster.client(1).args([
-        "space",
-        "exec",
-        "-t",
-        "dev",
-        "--",
-        "/usr/bin/python3",
-        "-c",
-        SERVERS,
-    ]));
+    let admin = cluster.user(1);
+    admin.knot("space create dev --template day --server alpha --start");
+    let python = ["space", "exec", "-t", "dev", "--", "/usr/bin/python3", "-c", SERVERS];
+    let mut user = TerminalUser::at(&mut admin.command(&python));
     let printed = user.sees(" end");
     let numbers: Vec<u16> =
         printed.split_whitespace().filter_map(|word| word.parse().ok()).collect();
@@ -67,7 +54,7 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     };
     assert!(visit(numbers[0]).headers()["server"].as_bytes().starts_with(b"SimpleHTTP"));
     assert_eq!(visit(numbers[1]).status().as_u16(), 502);
-    let listed = knot(&cluster, "port list dev").unwrap();
+    let listed = admin.knot("port list dev");
     assert!(listed.contains(&format!("knot port-forward dev {}", numbers[1])), "{listed}");
     assert_eq!(listed.matches("python3").count(), 2, "{listed}");
     assert_eq!(cluster.get(1, "/spaces/dev").ok()["heads"], heads);
@@ -78,27 +65,27 @@ fn ports_appear_with_their_programs_and_a_stop_is_announced_and_postponed() {
     };
     assert_eq!([numbers[0], 9].map(may_get_certificate), [true, false]);
 
-    assert!(knot(&cluster, "space postpone dev").unwrap_err().contains("none is planned"));
+    assert!(admin.refused("space postpone dev").contains("none is planned"));
     apply("max_uptime: 9m\nmax_postponement: 30m\n");
     user.sees("because it reaches its maximum uptime. Save your work, or postpone the stop on the space's page.");
     eventually("the plan", || {
-        knot(&cluster, "space show dev").ok().filter(|shown| shown.contains("because it reaches"))
+        admin.try_knot("space show dev").ok().filter(|shown| shown.contains("because it reaches"))
     });
-    assert!(knot(&cluster, "space postpone dev --by 31m").unwrap_err().contains("at most 30 min"));
-    let inside = |words: &str| knot(&cluster, &format!("space exec dev -- knot-space {words}"));
-    assert!(inside("status").unwrap().contains("because it reaches"));
-    assert!(inside("ports").unwrap().contains(&format!("//{}--dev--admin.", numbers[0])));
-    assert!(inside("port share").unwrap_err().contains("/spaces/"));
-    assert!(inside("postpone --by 31m").unwrap_err().contains("at most 30 min"));
+    assert!(admin.refused("space postpone dev --by 31m").contains("at most 30 min"));
+    let inside = |words: &str| format!("space exec dev -- knot-space {words}");
+    assert!(admin.knot(&inside("status")).contains("because it reaches"));
+    assert!(admin.knot(&inside("ports")).contains(&format!("//{}--dev--admin.", numbers[0])));
+    assert!(admin.refused(&inside("port share")).contains("/spaces/"));
+    assert!(admin.refused(&inside("postpone --by 31m")).contains("at most 30 min"));
     // Each command builds on the one before.
-    let five = "for n in 1 2 3 4 5; do knot-space postpone --by 1m; done".replace(' ', "\t");
-    let said = knot(&cluster, &format!("space exec dev -- sh -c {five}")).unwrap();
+    let five = "for n in 1 2 3 4 5; do knot-space postpone --by 1m; done";
+    let said = admin.knot(&["space", "exec", "dev", "--", "sh", "-c", five]);
     assert!(said.contains("dev now stops in"), "{said}");
-    assert!(inside("postpone --by 26m").unwrap_err().contains("at most 25 min"));
-    knot(&cluster, "space postpone dev --by 20m").unwrap();
-    eventually("the rest of the postponement", || knot(&cluster, "space postpone dev").ok());
+    assert!(admin.refused(&inside("postpone --by 26m")).contains("at most 25 min"));
+    admin.knot("space postpone dev --by 20m");
+    eventually("the rest of the postponement", || admin.try_knot("space postpone dev").ok());
     eventually("the limit", || {
-        knot(&cluster, "space postpone dev").err().filter(|why| why.contains("no later time"))
+        admin.try_knot("space postpone dev").err().filter(|why| why.contains("no later time"))
     });
     apply("max_uptime: 1s\nmax_postponement: 0s\n");
     cluster.wait_for(1, "dev", "observed", "stopped");
@@ -127,15 +114,7 @@ fn a_link_to_localhost_opens_a_page_that_loads_its_parts_from_another_port() {
     });
     let Some(mut browser) = cluster.block_on(Browser::start()) else { return };
     cluster.apply(0, &json!({"name": "day", "platform": "local", "any_port": true, "environment": {"CODE": PAGE_WITH_PARTS}}).to_string());
-    assert!(
-        cluster
-            .client(0)
-            .args(["space", "create", "dev", "--template", "day", "--start"])
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    cluster.knot(0, "space create dev --template day --start");
     let password = cluster.servers[0].succeed(&["admin", "admin"]);
     cluster.block_on(async {
         let knot = format!("http://knot.team.localhost:{}", cluster.http(0).port());

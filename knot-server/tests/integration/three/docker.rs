@@ -38,13 +38,7 @@ fn shared_engine_dev() {
     let mut cluster = TestCluster::start_with("volume_retention_hours = 0\n");
     let template =
         format!("name: box\nplatform: docker\nimage: {}\nvolumes:\n  data: /data\n", image.name());
-    eventually("all servers to list the engine", || {
-        let servers = cluster.get(0, "/servers").ok();
-        let has = |server: &serde_json::Value| {
-            server["platforms"].as_array().unwrap().contains(&json!("docker"))
-        };
-        servers["servers"].as_array().unwrap().iter().all(has).then_some(())
-    });
+    cluster.wait_for_platform("docker");
     cluster.apply(0, &template);
     let create_space = |cluster: &TestCluster, name: &str, home: usize| {
         let request = json!({

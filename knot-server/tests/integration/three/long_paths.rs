@@ -15,12 +15,12 @@ fn commands_and_moves_carry_every_byte_over_a_long_path() {
     for server in &cluster.servers {
         server.forwarder.set_delay(Duration::from_millis(40));
     }
-    let file = cluster.directory.path().join("sent");
+    let file = cluster.path("sent");
     let data = Vec::from_iter((0..3_u32 << 20).flat_map(u32::to_be_bytes));
     fs::write(&file, &data).unwrap();
     let run = |n, line: &str| {
-        let mut command = cluster.client(n);
-        command.args(["space", "exec", "far", "--", "sh", "-c", line]);
+        let mut command =
+            cluster.user(n).command(&["space", "exec", "far", "--", "sh", "-c", line]);
         let output = command.stdin(fs::File::open(&file).unwrap()).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout

@@ -90,8 +90,7 @@ impl Drop for SharedNomad {
 
 /// Creates a space on `alpha`, and waits until all servers show it as running.
 fn create_running_space(cluster: &TestCluster, name: &str) -> String {
-    let request = json!({"name": name, "template": "box", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space(name, "box", 0);
     for n in 0..3 {
         cluster.wait_for_space(n, &id);
         cluster.wait_for(n, &id, "observed", "running");

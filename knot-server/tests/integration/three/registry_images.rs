@@ -1,30 +1,20 @@
 //! Tests of spaces whose image is in a registry: the progress of the download, its errors, and a
 //! start after they are corrected.
 
-use std::{
-    io::Write as _,
-    process::{Command, Stdio},
-};
+use std::process::Command;
 
-use serde_json::json;
 use uuid::Uuid;
 
 use knot_test_support::{
-    cluster::TestCluster,
+    cluster::{TestCluster, offers},
+    commands::succeed,
     podman,
     registry::{self, PASSWORD, USER},
     wait::eventually,
 };
 
 fn docker(arguments: &[&str], input: &[u8]) {
-    let mut docker = Command::new("docker")
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    docker.stdin.take().unwrap().write_all(input).unwrap();
-    assert!(docker.wait().unwrap().success(), "docker {arguments:?}");
+    succeed(Command::new("docker").args(arguments), input);
 }
 
 /// Pushes an image to the registry, and removes it from this machine. Returns its name without a
@@ -67,18 +57,12 @@ fn check_image_download(platform: &str) {
     podman::start();
     let socket = podman::address();
     let cluster = TestCluster::start_with(&format!("[podman]\nhost = \"{socket}\"\n"));
-    eventually("the engine to respond", || {
-        let servers = cluster.get(0, "/servers").ok();
-        let alpha =
-            servers["servers"].as_array().unwrap().iter().find(|server| server["name"] == "alpha");
-        alpha.unwrap()["platforms"].as_array().unwrap().contains(&json!(platform)).then_some(())
-    });
+    cluster.wait_for_servers("the engine", |one| one["name"] != "alpha" || offers(one, platform));
     let name = publish();
     let (first, missing) = (format!("{name}:1"), format!("{name}:2"));
 
     cluster.apply(0, &template(platform, &first, "close sesame"));
-    let request = json!({"name": "dev", "template": "box", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space("dev", "box", 0);
     let failed =
         cluster.wait_for(0, &id, "observed", "failed")["cause"].as_str().unwrap().to_owned();
     assert!(failed.contains(&first) && failed.contains("check its name"), "{failed}");

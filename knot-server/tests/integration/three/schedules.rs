@@ -139,8 +139,7 @@ fn an_archived_volume_is_listed_and_can_be_discarded() {
     let cluster = TestCluster::start();
     let file = "name: data\nplatform: local\nvolumes:\n  work: /work\n";
     cluster.apply(0, file);
-    let request = json!({"name": "dev", "template": "data", "start": true, "server": "alpha"});
-    let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+    let id = cluster.create_space("dev", "data", 0);
     cluster.wait_for(0, &id, "observed", "running");
     fs::write(cluster.servers[0].data.join(format!("spaces/{id}/home/work/kept")), "x").unwrap();
     let volume = eventually("the volume to be listed", || volume_in_state(&cluster, 1, "present"));
@@ -253,7 +252,7 @@ fn old_data_fencing() {
     let mut cluster = TestCluster::start();
     let old = cluster.create_running_space("old", 0);
     // The backup is older than the restart of one space and the creation of another.
-    let backup = cluster.directory.path().join("saved.db");
+    let backup = cluster.path("saved.db");
     cluster.kill(0);
     copy_database(&cluster.servers[0].data, &backup);
     cluster.run(0);

@@ -4,6 +4,7 @@ use std::{fs, process::Command};
 
 use knot_test_support::{
     cluster::{Server, TestCluster},
+    commands::stdout,
     wait::eventually,
 };
 
@@ -13,8 +14,7 @@ fn the_rejected_run_is_not_ready_and_every_doctor_names_both() {
     cluster.servers[1].stop();
     let mut copy = Server::new(cluster.directory.path(), "copy");
     fs::remove_dir(&copy.data).unwrap();
-    let mut cp = Command::new("cp");
-    assert!(cp.arg("-a").args([&cluster.servers[1].data, &copy.data]).status().unwrap().success());
+    stdout(Command::new("cp").arg("-a").args([&cluster.servers[1].data, &copy.data]));
     copy.name = "beta".to_owned();
     copy.write_config();
     copy.run();

@@ -17,6 +17,7 @@ use knot_core::{
 use knot_test_support::{
     budget,
     cluster::Server,
+    commands::Words,
     daemon::Daemon,
     engine::{have, have_programs},
     leftovers::Leftovers,
@@ -70,7 +71,7 @@ impl Site {
         let prefix =
             ["unshare", "--mount", "sh", "-c", &script, self.directory.path().to_str().unwrap()];
         for server in &mut self.servers {
-            server.program.splice(..0, prefix.map(str::to_owned));
+            server.run_after(prefix);
         }
     }
 
@@ -83,15 +84,15 @@ impl Site {
     }
 
     /// Runs `knot` with the API token and the causality token that the release has stored for anna.
-    fn try_knot(&self, n: usize, arguments: &[&str]) -> Result<String, String> {
+    fn try_knot(&self, n: usize, arguments: impl Words) -> Result<String, String> {
         let mut knot = Command::new(crate::knot());
         knot.env_clear().env("HOME", self.path("home/anna"));
-        output(knot.args(["--no-failover", "--url", &url(n)]).args(arguments))
+        output(knot.args(["--no-failover", "--url", &url(n)]).args(arguments.words()))
     }
 
     #[track_caller]
     fn knot(&self, n: usize, line: &str) -> String {
-        self.try_knot(n, &line.split(' ').collect::<Vec<_>>()).unwrap()
+        self.try_knot(n, line).unwrap()
     }
 
     #[track_caller]
@@ -103,13 +104,7 @@ impl Site {
         let password = fs::read_to_string(self.path("home").join(password)).unwrap();
         let body = json!({"user": user, "password": password.trim()}).to_string();
         let mut curl = Command::new("curl");
-        curl.env_clear().args([
-            "--fail",
-            "--header",
-            "content-type: application/json",
-            "--data",
-            &body,
-        ]);
+        curl.env_clear().args(["--fail", "-H", "content-type: application/json", "-d", &body]);
         output(curl.arg(format!("{}/api/v1/sign-in", url(n)))).is_ok()
     }
 
@@ -348,7 +343,7 @@ fn kill(call: &str, n: usize, expected: &str) -> bool {
     let server = &mut site.servers[0];
     let (trace, inject) = (format!("trace={call}"), format!("inject={call}:signal=KILL:when={n}"));
     let strace = ["strace", "-f", "-o", "/dev/null", "-e", &trace, "-e", &inject];
-    server.program.splice(..0, strace.map(str::to_owned));
+    server.run_after(strace);
     if server.try_command(&OPEN).is_ok() {
         return false;
     }

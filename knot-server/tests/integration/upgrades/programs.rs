@@ -2,7 +2,9 @@
 
 use std::{fs, path::Path, process::Command};
 
-use knot_test_support::{cluster::TestCluster, engine::have_docker, ports::port, wait::eventually};
+use knot_test_support::{
+    cluster::TestCluster, commands::Words, engine::have_docker, ports::port, wait::eventually,
+};
 use serde_json::json;
 
 use super::{import_busybox, output, releases};
@@ -34,20 +36,15 @@ impl Knot {
         Self { program: program(commit, "knot"), environment }
     }
 
-    fn try_run(&self, arguments: &[&str]) -> Result<String, String> {
-        output(
-            Command::new(&self.program).env_clear().envs(self.environment.clone()).args(arguments),
-        )
-    }
-
     #[track_caller]
-    pub(super) fn run(&self, line: &str) -> String {
-        self.try_run(&line.split(' ').collect::<Vec<_>>()).unwrap()
+    pub(super) fn run(&self, arguments: impl Words) -> String {
+        let mut knot = Command::new(&self.program);
+        output(knot.env_clear().envs(self.environment.clone()).args(arguments.words())).unwrap()
     }
 
     #[track_caller]
     pub(super) fn shell(&self, space: &str, script: &str) -> String {
-        self.try_run(&["space", "exec", space, "--", "sh", "-c", script]).unwrap()
+        self.run(&["space", "exec", space, "--", "sh", "-c", script])
     }
 }
 
@@ -121,8 +118,7 @@ fn stopped_cluster_migrates_with_its_containers() {
     {
         cluster.wait_for(0, space, "generation", "1.2");
         cluster.wait_for(0, space, "observed", "running");
-        let mut cat = cluster.client(0);
-        assert_eq!(output(cat.args(["space", "exec", space, "--", "cat", file])).unwrap(), text);
+        assert_eq!(cluster.knot(0, &["space", "exec", space, "--", "cat", file]), text);
     }
     assert_eq!(containers(&id).len(), 1);
     let old_agent = cluster.servers[2].data.join("agent");

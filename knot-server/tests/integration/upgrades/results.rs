@@ -121,8 +121,7 @@ fn the_archives_of_31251c1_stay_until_an_admin_deletes_them() {
         ["archive", "volumes"].map(|name| fs::read_dir(data.join(name)).map_or(0, Iterator::count))
     };
     let leave_archives = |cluster: &TestCluster, name: &str, count: usize| {
-        let request = json!({"name": name, "template": "box", "start": true, "server": "alpha"});
-        let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
+        let id = cluster.create_space(name, "box", 0);
         cluster.wait_for(1, &id, "observed", "running");
         for file in ["file", "a/file"] {
             fs::write(data.join(format!("spaces/{id}/home/{file}")), vec![1; 10 << 20]).unwrap();

@@ -185,8 +185,7 @@ fn upgrade_one_by_one(commit: &str) {
             let space = format!("new-{n}");
             cluster.create_running_space(&space, n);
             cluster.wait_for((n + 1) % 3, &space, "observed", "running");
-            output(cluster.client((n + 1) % 3).args(["space", "exec", &space, "--", "true"]))
-                .unwrap();
+            cluster.knot((n + 1) % 3, &["space", "exec", &space, "--", "true"]);
         }
     });
     assert_eq!(load.failures(), [""; 0]);
@@ -204,7 +203,7 @@ fn check_versions(cluster: &TestCluster, upgraded: usize) {
             let page = cluster.block_on(fetch(request.bearer_auth(cluster.token()))).text;
             (page.matches("Outdated</span>").count() == 3 - upgraded).then_some(())
         });
-        let report = cluster.servers[n].try_command(&["doctor"]).unwrap_or_else(|report| report);
+        let report = cluster.servers[n].doctor();
         assert_eq!(report.contains("different versions"), upgraded < 3, "{report}");
     }
 }

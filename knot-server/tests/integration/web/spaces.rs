@@ -11,17 +11,13 @@ use crate::e2e::browser::Browser;
 /// JavaScript expression: the names in the list.
 const NAMES: &str = "[...document.querySelectorAll('#spaces tr')].map((row) => row.dataset.name)";
 
-fn knot(cluster: &DevCluster, n: usize, command: &str) -> String {
-    cluster.knot(n, command)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn many_spaces_are_paged_filtered_and_started_with_the_keyboard() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
     for n in 0..62 {
-        knot(&cluster, 1, &format!("space create s{n:02} --template shell"));
+        cluster.knot(1, &format!("space create s{n:02} --template shell"));
     }
     browser.sign_in(&cluster, &format!("{}/?sort=name", cluster.url(1))).await;
     browser.loaded("#spaces [tabindex='-1']").await;
@@ -32,8 +28,8 @@ async fn many_spaces_are_paged_filtered_and_started_with_the_keyboard() {
     browser.until(&format!("{page}.encodedBodySize * 5 < {page}.decodedBodySize")).await;
 
     // Neither a new space nor a new name moves a row.
-    knot(&cluster, 1, "space create a --template shell");
-    knot(&cluster, 1, "space edit s00 --name z");
+    cluster.knot(1, "space create a --template shell");
+    cluster.knot(1, "space edit s00 --name z");
     browser
         .until(&format!("{NAMES}[0] === 'z' && results.innerText.includes('1 new space')"))
         .await;
@@ -66,7 +62,7 @@ async fn many_spaces_are_paged_filtered_and_started_with_the_keyboard() {
 async fn a_double_click_on_start_only_starts() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
-    knot(&cluster, 1, "space create web --template shell");
+    cluster.knot(1, "space create web --template shell");
     browser.sign_in(&cluster, cluster.url(1)).await;
     browser.loaded("button.go").await;
     browser.value("globalThis.clicks = 0; main.onclick = () => clicks++").await;
@@ -88,11 +84,11 @@ async fn a_space_can_be_undeleted_right_after_its_deletion() {
         1,
         "name: slow\nplatform: local\nshutdown_script: until [ -e ~/end ]; do sleep 0.1; done\n",
     );
-    knot(&cluster, 1, "space create web --template slow --start");
-    let home = knot(&cluster, 1, "space exec web -- printenv HOME");
+    cluster.knot(1, "space create web --template slow --start");
+    let home = cluster.knot(1, "space exec web -- printenv HOME");
     browser.sign_in(&cluster, &format!("{}/deleted", cluster.url(1))).await;
     browser.loaded("#deleted .empty").await;
-    knot(&cluster, 1, "space delete web --no-wait");
+    cluster.knot(1, "space delete web --no-wait");
     browser.loaded("#deleted .go").await;
     browser.click("#deleted .go").await;
     // The space stops only after the first request has been refused.
@@ -109,15 +105,15 @@ async fn a_space_can_be_undeleted_right_after_its_deletion() {
 async fn a_space_is_copied_from_its_settings() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
-    knot(&cluster, 1, "space create web --template shell --start");
-    knot(&cluster, 1, "space exec web -- touch notes");
+    cluster.knot(1, "space create web --template shell --start");
+    cluster.knot(1, "space exec web -- touch notes");
     browser.sign_in(&cluster, &format!("{}/spaces/web/settings", cluster.url(1))).await;
     browser.loaded("#copy-name").await;
     browser.fill("#copy-name", "twin").await;
     browser.click("#copy .actions button").await;
     browser.until("document.title.includes('twin')").await;
-    knot(&cluster, 1, "space start twin");
-    knot(&cluster, 1, "space exec twin -- test -e notes");
+    cluster.knot(1, "space start twin");
+    cluster.knot(1, "space exec twin -- test -e notes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,17 +121,17 @@ async fn a_space_is_copied_from_its_settings() {
 async fn typed_text_survives_a_reload_another_edit_and_the_end_of_the_session() {
     let Some(mut browser) = Browser::start().await else { return };
     let cluster = DevCluster::start(1);
-    knot(&cluster, 1, "space create web --template shell");
+    cluster.knot(1, "space create web --template shell");
     let page = format!("{}/spaces/web/settings", cluster.url(1));
     browser.sign_in(&cluster, &page).await;
     browser.loaded("#note").await;
     browser.fill("#note", "mine").await;
     browser.open(&page).await;
     browser.until("note.value === 'mine'").await;
-    knot(&cluster, 1, "space edit web --description theirs");
+    cluster.knot(1, "space edit web --description theirs");
     browser.until("settings.textContent.includes('admin changed this to theirs')").await;
 
-    knot(&cluster, 1, "user sign-out admin");
+    cluster.knot(1, "user sign-out admin");
     browser.loaded("#signed-out:not([hidden])").await;
     browser.click("#settings .actions button").await;
     browser.loaded("#again-password").await;
@@ -152,7 +148,7 @@ async fn an_offline_home_is_one_banner_and_its_running_space_stays_usable() {
     let mut cluster = DevCluster::start(3);
     cluster.apply(1, "name: linked\nplatform: local\nagent_links: 3\n");
     for space in ["web --start", "a", "b"] {
-        knot(&cluster, 1, &format!("space create {space} --template linked --server knot-3"));
+        cluster.knot(1, &format!("space create {space} --template linked --server knot-3"));
     }
     eventually("the agent to connect to the first server", || {
         (cluster.json(1, &["space", "show", "web"])["route"]["direct"] == true).then_some(())
@@ -193,7 +189,7 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
         return;
     }
     cluster.knot(1, &["key", "add", path(&key.with_extension("pub"))]);
-    knot(&cluster, 1, "space exec shell -- touch mark");
+    cluster.knot(1, "space exec shell -- touch mark");
     browser.open(&format!("{}/spaces/shell", cluster.url(1))).await;
     browser.loaded("#ssh").await;
     // The page of a new space changes its own address, maybe during its only refresh.

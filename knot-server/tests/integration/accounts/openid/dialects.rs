@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
 
 use super::{assert_refused, provider::Provider};
-use crate::{api::fixture::Client, ssh::client::stdout};
+use crate::api::fixture::Client;
 
 /// Returns the provider's form for a sign-in in a dialect.
 fn form(login: &str, dialect: &Value) -> String {
@@ -166,16 +166,7 @@ fn doctor_and_the_log_name_the_cause_of_failing_sign_ins() {
     let zitadel = json!({"token": {"aud": ["knot", "2578"], "azp": "knot"}});
     assert!(sign_in(zitadel.clone()).is_err());
     cluster.wait_for_doctor(0, "audiences 2578; if you trust them, add each with `--audience`");
-    let trust = |id| {
-        stdout(
-            &cluster
-                .client(0)
-                .args(["provider", "set", "acme", "--audience", id])
-                .output()
-                .unwrap(),
-            id,
-        )
-    };
+    let trust = |id| cluster.knot(0, &["provider", "set", "acme", "--audience", id]);
     trust("2578");
     sign_in(zitadel.clone()).unwrap();
     trust("");

@@ -6,6 +6,7 @@ use std::{
     process::Command,
 };
 
+use knot_test_support::commands::stdout;
 use reqwest::{RequestBuilder, Url, header};
 use serde_json::{Value, json};
 
@@ -156,10 +157,7 @@ async fn add_provider(Site { admin, provider, .. }: &Site, name: &str) -> Direct
 fn create_keys(directory: &Path, name: &str) {
     fs::create_dir(directory).unwrap();
     let keygen = |arguments: &[&str]| {
-        let mut keygen = Command::new("ssh-keygen");
-        assert!(
-            keygen.arg("-q").args(arguments).current_dir(directory).status().unwrap().success()
-        );
+        stdout(Command::new("ssh-keygen").arg("-q").args(arguments).current_dir(directory));
     };
     for (file, label) in [("key", "laptop"), ("certified", "desktop"), ("authority", name)] {
         keygen(&["-t", "ed25519", "-N", "", "-f", file, "-C", label]);

@@ -111,21 +111,11 @@ impl Site {
 
     fn restore(&mut self) {
         self.cluster.begin_backups();
-        assert!(
-            self.cluster
-                .client(0)
-                .args(["backup", "now", "dev"])
-                .output()
-                .unwrap()
-                .status
-                .success()
-        );
+        self.cluster.knot(0, "backup now dev");
         self.cluster.wait_for_cut(0);
         self.cluster.lose_all();
         self.cluster.restore_server(0, &["--all-lost", "--all-spaces"]);
-        let mut exec = self.cluster.client(0);
-        exec.args(["space", "exec", "dev", "--", "true"]);
-        eventually("the space", || exec.output().unwrap().status.success().then_some(()));
+        eventually("the space", || self.cluster.user(0).try_knot("space exec dev -- true").ok());
         self.wait_for_gateway();
     }
 

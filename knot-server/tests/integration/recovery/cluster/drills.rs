@@ -25,9 +25,7 @@ fn listen(cluster: &TestCluster) -> (u16, Arc<Mutex<String>>) {
     let note = async move |uri: Uri, body: String| *all.lock() += &format!("{uri} {body}\n");
     cluster.runtime.spawn(axum::serve(listener, Router::new().fallback(note)).into_future());
     for kind in ["webhook", "heartbeat"] {
-        let arguments =
-            ["channel", "set", kind, kind, &format!("http://{address}/{kind}"), "--delay=1"];
-        assert!(cluster.client(0).args(arguments).status().unwrap().success());
+        cluster.knot(0, &format!("channel set {kind} {kind} http://{address}/{kind} --delay=1"));
     }
     (address.port(), received)
 }

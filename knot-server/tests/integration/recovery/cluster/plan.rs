@@ -107,7 +107,7 @@ fn the_spaces_of_a_lost_server_continue_on_their_keepers() {
     let cluster = TestCluster::start_custom(3, |_, server| server.keepers = true);
     let web = cluster.create_running_space("web", 2);
     cluster.in_web(2, "echo saved > notes.txt");
-    assert!(cluster.client(2).args(["backup", "now", "web"]).status().unwrap().success());
+    cluster.knot(2, "backup now web");
     let list = |n| cluster.get(n, "/spaces/web/backups").body;
     eventually("the record of the backup", || (list(0) == list(2)).then_some(()));
     let mut disaster =

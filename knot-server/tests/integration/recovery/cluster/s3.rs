@@ -53,7 +53,7 @@ fn behind_proxy(s3: &S3) -> (TestCluster, Proxy) {
     cluster.begin_backups_at(&proxy.endpoint);
     cluster.create_running_space("web", 0);
     cluster.in_web(0, &format!("for n in $(seq {FILES}); do echo $n > file-$n; done"));
-    assert!(cluster.client(0).args(["backup", "now", "web"]).status().unwrap().success());
+    cluster.knot(0, "backup now web");
     cluster.wait_for_cut(0);
     (cluster, proxy)
 }
@@ -94,7 +94,7 @@ fn a_store_without_conditional_writes_refuses_and_throttles() {
         (reads_pack(request) && counter.fetch_add(1, Relaxed) < refusals)
             .then_some((503, "SlowDown"))
     });
-    assert!(cluster.client(0).args(["space", "start", "web"]).status().unwrap().success());
+    cluster.knot(0, "space start web");
     assert_has_files(&cluster);
     let served = requests.load(Relaxed) - refusals;
     assert!(served < 10, "{served} requests for {FILES} files");

@@ -1,6 +1,6 @@
 //! Spaces whose home is lost get the files of their backups on other servers.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{fs, process::Command};
 
 use futures_util::{StreamExt as _, stream};
 use knot_core::{
@@ -8,7 +8,7 @@ use knot_core::{
     model::{DesiredState, Incoming, Placement, ServerStatus, Source, Space, SpaceStatus, Stage},
     schema::Edit,
 };
-use knot_test_support::{engine::have, wait::eventually};
+use knot_test_support::{files::Tmpfs, wait::eventually};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -49,25 +49,6 @@ fn recover_newer_files() {
     assert_eq!(checksum(&site), backed_up, "the files were merged");
 }
 
-/// A file system of 1 MiB, which is unmounted on drop.
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    fn mount(path: PathBuf) -> Option<Self> {
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"])
-            .arg(&path)
-            .status();
-        have("the right to mount", mounted.is_ok_and(|status| status.success())).then(|| Self(path))
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        Command::new("umount").arg("--lazy").arg(&self.0).status().ok();
-    }
-}
-
 #[test]
 #[ignore = "slow"]
 fn recover_interrupted() {
@@ -77,7 +58,7 @@ fn recover_interrupted() {
     site.cluster.kill(0);
     let directory = site.cluster.servers[1].data.join("volumes");
     fs::create_dir_all(&directory).unwrap();
-    let Some(disk) = SmallDisk::mount(directory) else { return };
+    let Some(disk) = Tmpfs::mount(directory, "size=1m") else { return };
     eventually("the loss", || site.try_knot("space recover dev --no-wait").ok());
     eventually("the restore", || volumes(&site, 1).pop());
     site.cluster.kill(1);
