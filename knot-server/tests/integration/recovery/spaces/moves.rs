@@ -85,3 +85,26 @@ fn a_move_to_the_home_cancels_a_move() {
     site.knot("space move dev --to alpha");
     assert!(site.knot("space show dev").contains("the move ended: it was cancelled"));
 }
+
+/// The simulation kills servers at each step of a move, but its engine has no home directories.
+#[test]
+#[ignore = "slow"]
+fn a_home_directory_arrives_although_both_servers_are_killed() {
+    let mut site = site(2);
+    let id = space_id(&site);
+    // Each step is a line in the log of alpha, which is first the old home and then the new one.
+    for (to, step) in [("beta", "handed over"), ("alpha", "files installed")] {
+        site.shell("dev", &format!("echo {to} | tee -a note > data/{to}"));
+        let (before, request) = (checksum(&site), format!("space move dev --to {to} --no-wait"));
+        eventually("the request", || site.try_knot(&request).ok());
+        site.cluster.servers[0].wait_for_log(step);
+        (0..2).for_each(|n| site.cluster.kill(n));
+        (0..2).for_each(|n| site.cluster.run(n));
+        assert!(site.cluster.instances(&id).len() <= 1, "{step}");
+        wait_for_arrival(&site, to);
+        assert_eq!(checksum(&site), before, "{step}");
+    }
+    eventually("all helpers to be gone", || {
+        (site.cluster.all_instances().len() == 1).then_some(())
+    });
+}
