@@ -1,5 +1,6 @@
 //! The handles and helpers that all tasks of the home share.
 
+pub(crate) mod attempt;
 pub(crate) mod builds;
 pub mod engines;
 pub(crate) mod given_secrets;

@@ -25,10 +25,11 @@ use uuid::Uuid;
 use self::storage::Location;
 pub(crate) use self::{
     storage::{Archived, Storage},
-    stream::{BUFFER, Reader, WriteError, Writer, buffered, receive, shorten, write_item},
+    stream::{BUFFER, Reader, Writer, buffered, receive, shorten, write_item},
 };
 use crate::context::{
     Context,
+    attempt::AttemptError,
     helpers::{Helper, Reservation},
 };
 
@@ -51,7 +52,7 @@ impl From<OpenError> for Failure {
     }
 }
 
-impl From<OpenError> for WriteError {
+impl From<OpenError> for AttemptError {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::Missing(_) => Self::Failed(Failure::from(error).0),

@@ -20,6 +20,8 @@ use tokio::{
 };
 use uuid::Uuid;
 
+use crate::context::attempt::AttemptError;
+
 /// Size of the buffer of a stream, in bytes. Many small files share one write.
 pub(crate) const BUFFER: usize = 128 << 10;
 /// How long an agent may take to answer a request.
@@ -122,20 +124,6 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 }
 
-/// Files were not written.
-pub(crate) enum WriteError {
-    /// Another attempt may succeed.
-    Interrupted(String),
-    /// Another attempt would fail too, for example because the disk is full.
-    Failed(String),
-}
-
-impl From<Failure> for WriteError {
-    fn from(Failure(why): Failure) -> Self {
-        Self::Interrupted(why)
-    }
-}
-
 /// Sends the items of one tree to a helper.
 pub(crate) struct Writer {
     to: BufWriter<SendStream>,
@@ -148,7 +136,7 @@ impl Writer {
     }
 
     /// Sends any item except for [`Item::End`].
-    pub(crate) async fn send(&mut self, item: &Item) -> Result<(), WriteError> {
+    pub(crate) async fn send(&mut self, item: &Item) -> Result<(), AttemptError> {
         let sent = within(STALL_TIMEOUT, write_item(&mut self.to, item)).await?;
         if matches!(sent, Err(wire::Error::Stream(_))) {
             // A helper that fails stops the stream, and replies with the cause.
@@ -158,18 +146,18 @@ impl Writer {
     }
 
     /// Waits until all files are on disk. Returns the first ones whose metadata is not exact.
-    pub(crate) async fn finish(mut self) -> Result<Vec<Problem>, WriteError> {
+    pub(crate) async fn finish(mut self) -> Result<Vec<Problem>, AttemptError> {
         self.send(&Item::End).await?;
         // If this fails, the outcome has the cause.
         within(STALL_TIMEOUT, self.to.flush()).await?.ok();
         self.outcome().await
     }
 
-    async fn outcome(&mut self) -> Result<Vec<Problem>, WriteError> {
+    async fn outcome(&mut self) -> Result<Vec<Problem>, AttemptError> {
         match receive(&mut self.reply).await? {
             Written::Done { inexact } => Ok(inexact),
             Written::Failed(problem) => {
-                Err(WriteError::Failed(shorten(&format!("cannot write {problem}"))))
+                Err(AttemptError::Failed(shorten(&format!("cannot write {problem}"))))
             }
         }
     }

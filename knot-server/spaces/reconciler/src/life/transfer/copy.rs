@@ -20,8 +20,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::progress::Transfer;
 use crate::{
-    context::Context,
-    files::{self, Files, Storage, WriteError, shorten},
+    context::{Context, attempt::AttemptError},
+    files::{self, Files, Storage, shorten},
     plan::MOVE_DEADLINE,
     record::{self, FilesEvent},
 };
@@ -69,8 +69,8 @@ async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Fa
         };
         let why = match copied {
             Ok(()) => return Ok(()),
-            Err(WriteError::Failed(why)) => return Err(Failure(why)),
-            Err(WriteError::Interrupted(why)) => why,
+            Err(AttemptError::Failed(why)) => return Err(Failure(why)),
+            Err(AttemptError::Interrupted(why)) => why,
         };
         if first_failure.get_or_insert_with(Instant::now).elapsed() > MOVE_DEADLINE {
             return Err(Failure(why));
@@ -111,7 +111,7 @@ fn lost_right(space: &Space) -> Failure {
     Failure(why.to_owned())
 }
 
-async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteError> {
+async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), AttemptError> {
     let context = transfer.context;
     let driver = Storage::of(context, original).await?.driver;
     let before = record::read(context, original);
@@ -140,7 +140,7 @@ async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), WriteE
     }
     let now = record::read(context, original);
     if now.generation != before.generation && before.is_usable() {
-        return Err(WriteError::Interrupted("the original was restarted".to_owned()));
+        return Err(AttemptError::Interrupted("the original was restarted".to_owned()));
     }
     tokio::join!(rounds.from.close(), rounds.to.close());
     let noted =
@@ -153,14 +153,14 @@ async fn pause(
     driver: &dyn Driver,
     space: Id<Space>,
     status: &SpaceStatus,
-) -> Result<DropGuard, WriteError> {
+) -> Result<DropGuard, AttemptError> {
     let thaw = CancellationToken::new();
     let guard = thaw.clone().drop_guard();
     if status.is_usable() {
         driver
             .pause(space.uuid(), thaw)
             .await
-            .map_err(|error| WriteError::Failed(knot_core::with_causes(&error)))?;
+            .map_err(|error| AttemptError::Failed(knot_core::with_causes(&error)))?;
     }
     Ok(guard)
 }
@@ -179,7 +179,7 @@ impl Rounds<'_> {
         driver: &dyn Driver,
         original: Id<Space>,
         status: &SpaceStatus,
-    ) -> Result<(), WriteError> {
+    ) -> Result<(), AttemptError> {
         let mut previous = Duration::MAX;
         for _ in 0..MAX_ROUNDS {
             let began = Instant::now();
@@ -196,14 +196,14 @@ impl Rounds<'_> {
         tracing::info!(space = %original, paused = ?(read - began), "space paused for a copy");
         match read - began < MAX_PAUSE {
             true => Ok(()),
-            false => Err(WriteError::Failed(
+            false => Err(AttemptError::Failed(
                 "the original changes too many files; stop it first".to_owned(),
             )),
         }
     }
 
     /// If a round finds no file changed, the files of the previous one are from one moment.
-    async fn end_quiet(&mut self) -> Result<(), WriteError> {
+    async fn end_quiet(&mut self) -> Result<(), AttemptError> {
         for _ in 0..MAX_ROUNDS {
             if !self.round(false, None).await?.0 {
                 return Ok(());
@@ -211,7 +211,7 @@ impl Rounds<'_> {
             sleep(SETTLING_TIME).await;
         }
         let why = "the original keeps changing its files, and its platform cannot pause it; stop it first";
-        Err(WriteError::Failed(why.to_owned()))
+        Err(AttemptError::Failed(why.to_owned()))
     }
 
     /// Copies all trees, and drops `paused` once they are read. Returns whether a file had changed, and that time.
@@ -219,7 +219,7 @@ impl Rounds<'_> {
         &mut self,
         last: bool,
         mut paused: Option<DropGuard>,
-    ) -> Result<(bool, Instant), WriteError> {
+    ) -> Result<(bool, Instant), AttemptError> {
         let (mut has_news, mut read, mut left) = (false, Instant::now(), self.known.len());
         for (tree, known) in &mut self.known {
             let (reader, mut writer) =

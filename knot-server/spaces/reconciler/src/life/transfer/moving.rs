@@ -36,8 +36,8 @@ use uuid::Uuid;
 
 use super::{progress::Transfer, reply::Reply};
 use crate::{
-    context::Context,
-    files::{self, BUFFER, Files, OpenError, Reader, Storage, WriteError, buffered, shorten},
+    context::{Context, attempt::AttemptError},
+    files::{self, BUFFER, Files, OpenError, Reader, Storage, buffered, shorten},
     images::Arrival,
     plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
     record::{self, FilesEvent},
@@ -225,8 +225,8 @@ impl Receiver<'_> {
             let began = Instant::now();
             let why = match self.round(last).await {
                 Ok(()) => return Ok(began.elapsed()),
-                Err(WriteError::Failed(why)) => return Err(Failure(why)),
-                Err(WriteError::Interrupted(why)) => why,
+                Err(AttemptError::Failed(why)) => return Err(Failure(why)),
+                Err(AttemptError::Interrupted(why)) => why,
             };
             let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
             if failing > MOVE_DEADLINE {
@@ -238,7 +238,7 @@ impl Receiver<'_> {
         }
     }
 
-    async fn round(&mut self, last: bool) -> Result<(), WriteError> {
+    async fn round(&mut self, last: bool) -> Result<(), AttemptError> {
         let (mut send, mut receive, reply) = self.request(last).await?;
         let trees = reply.trees()?;
         let files = match self.files.take().filter(|files| files.trees() == trees) {

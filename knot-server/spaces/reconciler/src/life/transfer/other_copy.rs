@@ -15,8 +15,8 @@ use knot_facts::failure::Failure;
 
 use super::{install, progress::Transfer};
 use crate::{
-    context::Context,
-    files::{self, Archived, Files, WriteError, shorten},
+    context::{Context, attempt::AttemptError},
+    files::{self, Archived, Files, shorten},
     record::{self, notices},
 };
 
@@ -35,8 +35,8 @@ pub(super) async fn restore(
     }
     let transfer = Transfer::new(context, id, placement);
     let written = transfer.report(write_all(&transfer, &archives)).await;
-    let unreadable =
-        written.map_err(|(WriteError::Interrupted(why) | WriteError::Failed(why))| Failure(why))?;
+    let unreadable = written
+        .map_err(|(AttemptError::Interrupted(why) | AttemptError::Failed(why))| Failure(why))?;
     if let Some(first) = unreadable {
         record::warn(context, id, notices::files_unreadable(&first)).await?;
     }
@@ -55,7 +55,7 @@ fn archive_name(space: Id<Space>, tree: &Tree, copy: Placement) -> String {
 async fn write_all(
     transfer: &Transfer<'_>,
     archives: &[Archived],
-) -> Result<Option<String>, WriteError> {
+) -> Result<Option<String>, AttemptError> {
     let trees: Vec<_> = archives.iter().map(|one| one.tree.clone()).collect();
     let to = transfer.open(&trees).await?;
     let from = files::open_archived(transfer.context, transfer.space, archives).await?;
@@ -71,7 +71,7 @@ async fn write(
     from: &Files,
     to: &Files,
     tree: &Tree,
-) -> Result<Option<String>, WriteError> {
+) -> Result<Option<String>, AttemptError> {
     let (mut reader, mut writer) = (from.read(tree, &[]).await?, to.write(tree).await?);
     let mut unreadable = None;
     while let Some(item) = reader.next().await? {

@@ -24,8 +24,8 @@ use tokio::{
 };
 
 use crate::{
-    context::Context,
-    files::{self, Files, Reader, Storage, WriteError, Writer, shorten},
+    context::{Context, attempt::AttemptError},
+    files::{self, Files, Reader, Storage, Writer, shorten},
     record::{self, FilesEvent},
 };
 
@@ -105,7 +105,7 @@ impl<'a> Transfer<'a> {
         mut reader: Reader<impl AsyncRead + Unpin>,
         writer: &mut Writer,
         last: bool,
-    ) -> Result<Sent, WriteError> {
+    ) -> Result<Sent, AttemptError> {
         let (mut sent, mut stamped) = (Sent::default(), None);
         while let Some(item) = reader.next().await? {
             sent.has_news |= matches!(
@@ -121,7 +121,7 @@ impl<'a> Transfer<'a> {
                 }
                 Item::Problem(problem) if last => {
                     let file = shorten(&format!("{tree}{problem}"));
-                    return Err(WriteError::Failed(format!(
+                    return Err(AttemptError::Failed(format!(
                         "cannot read {file}; make it readable or remove it"
                     )));
                 }

@@ -45,7 +45,7 @@ mod tests {
     use knot_core::wire::{decode, encode};
 
     use super::*;
-    use crate::files::WriteError;
+    use crate::context::attempt::AttemptError;
 
     type Released = Result<Vec<Tree>, String>;
 
@@ -67,11 +67,12 @@ mod tests {
 
     #[test]
     fn only_a_missing_tree_ends_a_move_at_once() {
-        let read = |bytes: &[u8]| decode::<Reply>(bytes).unwrap().trees().map_err(WriteError::from);
+        let read =
+            |bytes: &[u8]| decode::<Reply>(bytes).unwrap().trees().map_err(AttemptError::from);
         for bytes in [missing(true), missing(false)] {
-            assert!(matches!(read(&bytes), Err(WriteError::Failed(why)) if why == MISSING));
+            assert!(matches!(read(&bytes), Err(AttemptError::Failed(why)) if why == MISSING));
         }
         let busy = encode(&Released::Err("the space is starting".to_owned())).unwrap();
-        assert!(matches!(read(&busy), Err(WriteError::Interrupted(_))));
+        assert!(matches!(read(&busy), Err(AttemptError::Interrupted(_))));
     }
 }

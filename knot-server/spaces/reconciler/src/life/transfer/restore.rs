@@ -17,8 +17,8 @@ use tokio::sync::mpsc;
 
 use super::{belongs_to, copy_original, install, other_copy, progress::Transfer};
 use crate::{
-    context::Context,
-    files::{Files, Storage, WriteError},
+    context::{Context, attempt::AttemptError},
+    files::{Files, Storage},
     record::{self, notices},
 };
 
@@ -84,11 +84,11 @@ pub(super) async fn write_patiently(
     for attempt in 1.. {
         match transfer.report(write_all(transfer, reader, trees)).await {
             Ok(()) => break,
-            Err(WriteError::Interrupted(why)) if attempt < MAX_ATTEMPTS => {
+            Err(AttemptError::Interrupted(why)) if attempt < MAX_ATTEMPTS => {
                 tracing::warn!(%space, why, "restoring files was interrupted");
                 transfer.retry_after(&why);
             }
-            Err(WriteError::Interrupted(why) | WriteError::Failed(why)) => {
+            Err(AttemptError::Interrupted(why) | AttemptError::Failed(why)) => {
                 return Err(Failure(why));
             }
         }
@@ -172,7 +172,7 @@ async fn write_all(
     transfer: &Transfer<'_>,
     reader: &Layers,
     trees: &[Tree],
-) -> Result<(), WriteError> {
+) -> Result<(), AttemptError> {
     let files = transfer.open(trees).await?;
     for tree in trees {
         write(transfer, reader, &files, tree).await?;
@@ -185,11 +185,11 @@ async fn write(
     reader: &Layers,
     files: &Files,
     tree: &Tree,
-) -> Result<(), WriteError> {
+) -> Result<(), AttemptError> {
     let mut writer = files.write(tree).await?;
     let (sender, mut items) = mpsc::channel(QUEUE_CAPACITY);
     let read = async {
-        reader.send(tree, sender).await.map_err(|error| WriteError::Failed(with_causes(&error)))
+        reader.send(tree, sender).await.map_err(|error| AttemptError::Failed(with_causes(&error)))
     };
     let written = async {
         while let Some(item) = items.recv().await.filter(|item| *item != Item::End) {
