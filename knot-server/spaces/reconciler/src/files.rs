@@ -149,7 +149,7 @@ pub(crate) async fn open_archived(
     context: &Context,
     id: Id<Space>,
     archives: &[Archived],
-) -> Result<Files, Failure> {
+) -> Result<Files, AttemptError> {
     let storage = Storage::of(context, id).await?;
     let trees = archives.iter().map(|one| (one.tree.clone(), one.location.clone())).collect();
     Files::new(&storage, context.helpers.reserve(None), trees, Vec::new()).await
@@ -160,7 +160,7 @@ pub(crate) async fn open_incoming(
     storage: &Storage<'_>,
     placement: Placement,
     trees: &[Tree],
-) -> Result<Files, Failure> {
+) -> Result<Files, AttemptError> {
     let Storage { context, space, template, .. } = storage;
     let locate = |tree: &Tree| {
         let spec = volumes::incoming(context, space.id(), template, tree, placement);
@@ -177,7 +177,7 @@ impl Files {
         reservation: Reservation,
         trees: BTreeMap<Tree, Location>,
         mounted: Vec<Uuid>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, AttemptError> {
         let (mut volumes, mut systems, mut helpers) = (Vec::new(), Vec::new(), Vec::new());
         for location in trees.values().filter(|tree| !mounted.contains(&tree.id())) {
             match storage.unpacked(location).await? {
@@ -205,9 +205,9 @@ impl Files {
     }
 
     /// Reads a tree, without the content of the files that have one of the `known` stamps.
-    pub(crate) async fn read(&self, tree: &Tree, known: &[Stamp]) -> Result<Reader, Failure> {
+    pub(crate) async fn read(&self, tree: &Tree, known: &[Stamp]) -> Result<Reader, AttemptError> {
         let (mut send, receive) = self.request(tree, |tree| Request::Read { tree }).await?;
-        Reader::start(&mut send, buffered(receive), known).await
+        Ok(Reader::start(&mut send, buffered(receive), known).await?)
     }
 
     /// Returns whether [`Self::freeze`] can pause a service for a tree.
@@ -230,7 +230,7 @@ impl Files {
     }
 
     /// Replaces the content of a tree.
-    pub(crate) async fn write(&self, tree: &Tree) -> Result<Writer, Failure> {
+    pub(crate) async fn write(&self, tree: &Tree) -> Result<Writer, AttemptError> {
         Ok(Writer::new(self.request(tree, |tree| Request::Write { tree }).await?))
     }
 
@@ -243,12 +243,12 @@ impl Files {
         &self,
         tree: &Tree,
         request: fn(Uuid) -> Request,
-    ) -> Result<(SendStream, RecvStream), Failure> {
+    ) -> Result<(SendStream, RecvStream), AttemptError> {
         let id =
             self.trees.get(tree).ok_or_else(|| Failure(format!("the space has no {tree}")))?.id();
         let streams = match self.helpers.iter().find(|(_, trees)| trees.contains(&id)) {
-            Some((helper, _)) => helper.connection.open_bi().await?,
-            None => self.agents.open(self.space.uuid()).await?,
+            Some((helper, _)) => helper.connection.open_bi().await.map_err(Failure::from)?,
+            None => self.agents.open(self.space.uuid()).await.map_err(Failure::from)?,
         };
         stream::request(streams, request(id)).await
     }

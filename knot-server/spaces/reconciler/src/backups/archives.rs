@@ -60,5 +60,5 @@ pub(super) async fn open(
 ) -> Result<Files, Failure> {
     let mut archives: Vec<Archived> = files::archives(context, space).await?;
     archives.retain(|one| names.contains(&one.name));
-    files::open_archived(context, space, &archives).await
+    Ok(files::open_archived(context, space, &archives).await?)
 }

@@ -43,7 +43,7 @@ use tokio_util::{
 };
 use uuid::Uuid;
 
-use super::engines::Engines;
+use super::{attempt::AttemptError, engines::Engines};
 use crate::plan::LINK_DEADLINE;
 
 /// The label that tells a helper from a space, in place of a config hash.
@@ -196,8 +196,8 @@ impl Helpers {
         net: &Net,
         driver: Arc<dyn Driver>,
         spec: InstanceSpec,
-    ) -> Result<Helper, Failure> {
-        let (key, replica) = (KeyPair::generate()?, net.keyring().replica());
+    ) -> Result<Helper, AttemptError> {
+        let (key, replica) = (KeyPair::generate().map_err(Failure::from)?, net.keyring().replica());
         let mut servers = server_addresses(replica).await;
         servers.retain(|server| server.id == replica.me().0);
         let launch = Launch {
@@ -294,7 +294,7 @@ async fn run(
     spec: InstanceSpec,
     expected: ExpectedHelper,
     setback: Setback,
-    started: oneshot::Sender<Result<Connection, Failure>>,
+    started: oneshot::Sender<Result<Connection, AttemptError>>,
 ) {
     let stop = &reservation.state.stop;
     if let Some(result) =
@@ -315,12 +315,12 @@ async fn connect(
     spec: &InstanceSpec,
     expected: ExpectedHelper,
     setback: Setback,
-) -> Result<Connection, Failure> {
+) -> Result<Connection, AttemptError> {
     let late = |_| Failure("the helper did not start in time: check the engine".to_owned());
     timeout(START_DEADLINE, driver.start(spec, &Progress::ignored())).await.map_err(late)??;
     setback.send_replace(Some(NOT_CONNECTED.to_owned()));
     timeout(LINK_DEADLINE, expected.connection()).await.ok().flatten().ok_or_else(|| {
-        Failure(
+        AttemptError::Interrupted(
             "the helper did not connect: check that no firewall blocks UDP from containers to the \
              server's `quic.advertise`"
                 .to_owned(),

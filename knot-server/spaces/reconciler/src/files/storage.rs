@@ -28,6 +28,7 @@ use super::{last_run, volumes};
 use crate::{
     context::{
         Context,
+        attempt::AttemptError,
         helpers::{Helper, Reservation},
     },
     record,
@@ -240,7 +241,7 @@ impl<'a> Storage<'a> {
         reservation: &Reservation,
         system: Option<&VolumeSpec>,
         trees: &[&Location],
-    ) -> Result<Helper, Failure> {
+    ) -> Result<Helper, AttemptError> {
         let Context { helpers, net, .. } = self.context;
         let system = system.map(|one| SystemSpec { volume: one.clone(), ..SystemSpec::default() });
         let start = |base| {
@@ -248,13 +249,15 @@ impl<'a> Storage<'a> {
             let reservation = reservation.another().serving(self.space.id());
             Box::pin(helpers.start(reservation, net, Arc::clone(&self.driver), spec))
         };
-        let (first, second) = self.bases().await?;
+        let (first, second) =
+            self.bases().await.map_err(|Failure(why)| AttemptError::Failed(why))?;
         let mut started = start(first.clone()).await;
         if started.is_err() && !reservation.is_interrupted() && self.frees_reserve().await {
             started = start(first).await;
         }
         match (started, second) {
-            (Err(Failure(why)), Some(second)) if !reservation.is_interrupted() => {
+            (Err(error), Some(second)) if !reservation.is_interrupted() => {
+                let Failure(why) = error.into();
                 tracing::warn!(space = %self.space.id(), why, "a helper failed, trying other settings");
                 start(second).await
             }

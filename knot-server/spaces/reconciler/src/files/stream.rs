@@ -64,20 +64,20 @@ async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Result<T, 
 pub(super) async fn request(
     (mut send, mut receive): Streams,
     request: Request,
-) -> Result<Streams, Failure> {
+) -> Result<Streams, AttemptError> {
     let answer = within(ANSWER_TIMEOUT, async {
         write_frame(&mut send, &Open::Files { request }, MAX_AGENT_FRAME).await?;
         read_frame(&mut receive, MAX_AGENT_FRAME).await
     });
-    let why = match answer.await? {
-        Ok(Some(Answer::Ready)) => return Ok((send, receive)),
-        Ok(Some(Answer::Refused { why, .. })) => shorten(&why),
+    let failed = |why: &str| format!("opening the files failed: {}", shorten(why));
+    match answer.await? {
+        Ok(Some(Answer::Ready)) => Ok((send, receive)),
+        Ok(Some(Answer::Refused { why, .. })) => Err(AttemptError::Failed(failed(&why))),
         Ok(_) | Err(wire::Error::Unknown(_)) => {
-            "the agent is too old; restart the space".to_owned()
+            Err(AttemptError::Interrupted(failed("the agent is too old; restart the space")))
         }
-        Err(error) => shorten(&error.to_string()),
-    };
-    Err(Failure(format!("opening the files failed: {why}")))
+        Err(error) => Err(AttemptError::Interrupted(failed(&error.to_string()))),
+    }
 }
 
 /// Cuts a text from an agent to a length that suits a record.

@@ -4,10 +4,11 @@
 //! They become the space's volumes only when all files are on disk. Only the space's worker may
 //! call the functions that change its record.
 //!
-//! An interrupted restore begins again in the same volumes.
+//! An interrupted transfer begins again in the same volumes. [`fill`] decides for how long.
 
 mod compat;
 mod copy;
+mod fill;
 mod missing;
 mod moving;
 mod other_copy;

@@ -32,4 +32,5 @@ mod moves;
 mod restored;
 mod spaces;
 mod store;
+mod transfers;
 mod volumes;

@@ -21,8 +21,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::progress::Transfer;
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, Files, Storage, shorten},
-    plan::MOVE_DEADLINE,
+    files::{self, Files, Storage},
     record::{self, FilesEvent},
 };
 
@@ -32,8 +31,6 @@ const SHORT_ROUND: Duration = Duration::from_secs(2);
 const MAX_ROUNDS: usize = 4;
 /// How long a copy may take. An agent could send files forever.
 const DEADLINE: Duration = Duration::from_secs(12 * 3_600);
-/// Delay before an interrupted copy begins again.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a changed file counts as changed in each round.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
@@ -43,47 +40,29 @@ pub(crate) async fn copy_original(
     space: &Doc<Space>,
 ) -> Result<Stage, EditError> {
     let transfer = Transfer::new(context, space.id(), space.fill.placement);
-    transfer.set_stage(Stage::Copying).await?;
-    // Boxed, because the futures of all workers would otherwise have room for it.
-    let copied =
-        transfer.report(Box::pin(timeout(DEADLINE, copy_patiently(&transfer, space)))).await;
-    let stage = match copied {
-        Ok(Ok(())) => Stage::Ready,
-        Ok(Err(Failure(why))) => Stage::Failed(shorten(&why)),
-        Err(_) => Stage::Failed("it took too long; remove files from the original".to_owned()),
+    let copied = async {
+        let late = |_| Failure("it took too long; remove files from the original".to_owned());
+        timeout(DEADLINE, transfer.fill(|| attempt(&transfer, space))).await.map_err(late)?
     };
-    transfer.set_stage(stage.clone()).await.map(|()| stage)
+    // Boxed, because the futures of all workers would otherwise have room for it.
+    transfer.record_outcome(Box::pin(copied)).await
 }
 
-/// Repeats a copy that the original interrupts, for example by starting or stopping.
-async fn copy_patiently(transfer: &Transfer<'_>, space: &Space) -> Result<(), Failure> {
-    let (_permit, mut first_failure) = (transfer.context.moves.acquire().await?, None);
-    loop {
-        let original = check_original(transfer.context, space)?;
-        let copied = tokio::select! {
-            biased;
-            refusal = right_ended(transfer.context, space, original) => return Err(refusal),
-            copied = copy(transfer, original) => copied,
-            // The helper that reads the files reports to the original.
-            never = setbacks::relay(&transfer.context.replica, original, transfer.space) => match never {},
-        };
-        let why = match copied {
-            Ok(()) => return Ok(()),
-            Err(AttemptError::Failed(why)) => return Err(Failure(why)),
-            Err(AttemptError::Interrupted(why)) => why,
-        };
-        if first_failure.get_or_insert_with(Instant::now).elapsed() > MOVE_DEADLINE {
-            return Err(Failure(why));
-        }
-        tracing::info!(space = %transfer.space, why, "copying the original was interrupted");
-        transfer.retry_after(&why);
-        sleep(RETRY_DELAY).await;
+/// Copies the original while the copy has the right to. A start or a stop of the original interrupts that.
+async fn attempt(transfer: &Transfer<'_>, space: &Space) -> Result<(), AttemptError> {
+    let original = check_original(transfer.context, space)?;
+    tokio::select! {
+        biased;
+        refusal = right_ended(transfer.context, space, original) => Err(refusal),
+        copied = copy(transfer, original) => copied,
+        // The helper that reads the files reports to the original.
+        never = setbacks::relay(&transfer.context.replica, original, transfer.space) => match never {},
     }
 }
 
 /// Returns the original, if the copy may have its files now.
-fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure> {
-    let refuse = |why: &str| Err(Failure(format!("the original {why}")));
+fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, AttemptError> {
+    let refuse = |why: &str| Err(AttemptError::Failed(format!("the original {why}")));
     match space.original.and_then(|id| context.replica.get(id)) {
         None => refuse("no longer exists"),
         Some(original) if !reaches(space, &original) => Err(lost_right(space)),
@@ -93,7 +72,7 @@ fn check_original(context: &Context, space: &Space) -> Result<Id<Space>, Failure
 }
 
 /// Returns as soon as the original is taken over or given away. What is written from then on is not for the copy.
-async fn right_ended(context: &Context, space: &Space, original: Id<Space>) -> Failure {
+async fn right_ended(context: &Context, space: &Space, original: Id<Space>) -> AttemptError {
     let mut changes = context.replica.watch_where(
         move |changed| matches!(changed, Changed::Document(doc) if doc.uuid == original.uuid()),
     );
@@ -103,12 +82,12 @@ async fn right_ended(context: &Context, space: &Space, original: Id<Space>) -> F
     lost_right(space)
 }
 
-fn lost_right(space: &Space) -> Failure {
+fn lost_right(space: &Space) -> AttemptError {
     let why = match space.confined_to {
         Some(_) => "the original no longer belongs to the same confined token",
         None => "the original has another owner",
     };
-    Failure(why.to_owned())
+    AttemptError::Failed(why.to_owned())
 }
 
 async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), AttemptError> {

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::{
     discard,
     progress::Transfer,
-    restore::{open_filled, write_patiently},
+    restore::{fill_from, open_filled},
 };
 use crate::{
     context::Context,
@@ -80,8 +80,7 @@ async fn restore(
     // No move has this placement. The plan discards its volume if the restore is interrupted.
     let placement = Placement { term: 0, server: ServerId(Uuid::new_v4()) };
     let reader = open_filled(context, id, snapshot).await?;
-    write_patiently(&Transfer::new(context, id, placement), &reader, std::slice::from_ref(tree))
-        .await?;
+    fill_from(&Transfer::new(context, id, placement), &reader, std::slice::from_ref(tree)).await?;
     context.helpers.interrupt(id).await;
     let Storage { template, driver, .. } = Storage::of(context, id).await?;
     let volume = volumes::incoming(context, id, &template, tree, placement);

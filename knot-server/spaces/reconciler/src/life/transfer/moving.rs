@@ -27,19 +27,20 @@ use knot_core::{
     wire::{MAX_AGENT_FRAME, MAX_UNAUTHENTICATED_FRAME, write_frame},
 };
 use knot_facts::failure::Failure;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter},
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use uuid::Uuid;
 
 use super::{progress::Transfer, reply::Reply};
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, BUFFER, Files, OpenError, Reader, Storage, buffered, shorten},
+    files::{self, BUFFER, Files, OpenError, Reader, Storage, buffered},
     images::Arrival,
-    plan::{MOVE_DEADLINE, STOP_DEADLINE, copying_move},
+    plan::{STOP_DEADLINE, copying_move},
     record::{self, FilesEvent},
 };
 
@@ -49,8 +50,6 @@ const SHORT_ROUND: Duration = Duration::from_secs(10);
 const MAX_ROUNDS: usize = 5;
 /// Maximum time for all rounds while the space runs. Its agent could send files forever.
 const ROUNDS_DEADLINE: Duration = Duration::from_secs(12 * 3600);
-/// Delay before an interrupted round is repeated.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The request of a move's target for one round of files.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -141,28 +140,21 @@ pub(crate) async fn receive(
     placement: Placement,
 ) -> Result<(), EditError> {
     let transfer = Transfer::new(context, space, placement);
-    transfer.set_stage(Stage::Copying).await?;
-    let mut copy = Receiver { transfer: &transfer, files: None, known: BTreeMap::new() };
+    let copy = Receiver { transfer: &transfer, files: Mutex::default(), known: Mutex::default() };
     // Boxed, because the futures of all workers would otherwise have room for it.
-    let copied = transfer.report(Box::pin(copy.run())).await;
-    transfer
-        .set_stage(
-            copied.map_or_else(|Failure(why)| Stage::Failed(shorten(&why)), |()| Stage::Ready),
-        )
-        .await
+    transfer.record_outcome(Box::pin(copy.run())).await.map(drop)
 }
 
 struct Receiver<'a> {
     transfer: &'a Transfer<'a>,
     /// The new volumes. They stay open between rounds, which shortens the stop.
-    files: Option<Files>,
+    files: Mutex<Option<Files>>,
     /// The files that earlier rounds have written.
-    known: BTreeMap<Tree, Vec<Stamp>>,
+    known: Mutex<BTreeMap<Tree, Vec<Stamp>>>,
 }
 
 impl Receiver<'_> {
-    async fn run(&mut self) -> Result<(), Failure> {
-        let _permit = self.transfer.context.moves.acquire().await?;
+    async fn run(&self) -> Result<(), Failure> {
         let late =
             |_| Failure("copying took too long; remove files, and move the space again".to_owned());
         timeout(ROUNDS_DEADLINE, self.prepare()).await.map_err(late)??;
@@ -174,7 +166,7 @@ impl Receiver<'_> {
             }
         });
         stopped.await.map_err(|_| Failure("the home did not stop the space in time".to_owned()))?;
-        self.complete_round(true).await?;
+        self.transfer.fill(|| self.round(true)).await?;
         // With these, the new home announces a reset even before its first start.
         let Transfer { context, space, .. } = *self.transfer;
         let home: SpaceStatus = context.replica.record(space, self.home()).unwrap_or_default();
@@ -182,7 +174,7 @@ impl Receiver<'_> {
     }
 
     /// Gets the images and most files, while the space runs.
-    async fn prepare(&mut self) -> Result<(), Failure> {
+    async fn prepare(&self) -> Result<(), Failure> {
         let Transfer { context, space, placement, .. } = *self.transfer;
         let storage = Storage::of(context, space).await?;
         let Some(arrival) = Arrival::new(context, &storage, placement)? else {
@@ -191,16 +183,18 @@ impl Receiver<'_> {
         arrival.provide_named().await?;
         self.catch_up().await?;
         // Only its files tell which image a system has.
-        let trees = Vec::from_iter(self.known.keys().cloned());
+        let trees = Vec::from_iter(self.known.lock().keys().cloned());
         if arrival.provide_bases(&trees).await? {
             self.catch_up().await?;
         }
         arrival.check_room(&trees).await
     }
 
-    async fn catch_up(&mut self) -> Result<(), Failure> {
+    async fn catch_up(&self) -> Result<(), Failure> {
         for _ in 0..MAX_ROUNDS {
-            if self.home_has_stopped() || self.complete_round(false).await? < SHORT_ROUND {
+            if self.home_has_stopped()
+                || self.transfer.fill(|| self.round(false)).await? < SHORT_ROUND
+            {
                 break;
             }
         }
@@ -218,45 +212,27 @@ impl Receiver<'_> {
         has_stopped(context, space, self.home(), placement)
     }
 
-    /// Repeats a round until it succeeds, for a limited time. Returns how long it then took.
-    async fn complete_round(&mut self, last: bool) -> Result<Duration, Failure> {
-        let mut first_failure = None;
-        loop {
-            let began = Instant::now();
-            let why = match self.round(last).await {
-                Ok(()) => return Ok(began.elapsed()),
-                Err(AttemptError::Failed(why)) => return Err(Failure(why)),
-                Err(AttemptError::Interrupted(why)) => why,
-            };
-            let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
-            if failing > MOVE_DEADLINE {
-                return Err(Failure(why));
-            }
-            tracing::info!(space = %self.transfer.space, why, "copying files was interrupted");
-            self.transfer.retry_after(&why);
-            sleep(RETRY_DELAY + failing / 10).await;
-        }
-    }
-
-    async fn round(&mut self, last: bool) -> Result<(), AttemptError> {
+    /// Copies the files that have changed. Returns how long that took.
+    async fn round(&self, last: bool) -> Result<Duration, AttemptError> {
+        let began = Instant::now();
         let (mut send, mut receive, reply) = self.request(last).await?;
         let trees = reply.trees()?;
-        let files = match self.files.take().filter(|files| files.trees() == trees) {
+        let open = self.files.lock().take().filter(|files| files.trees() == trees);
+        let files = match open {
             Some(files) => files,
             None => self.transfer.open(&trees).await?,
         };
         for tree in trees {
             // An interrupted stream may have replaced any file, so its stamps are not put back.
-            let known = self.known.remove(&tree).unwrap_or_default();
+            let known = self.known.lock().remove(&tree).unwrap_or_default();
             let reader = Reader::start(&mut send, &mut receive, &known).await?;
             let mut writer = files.write(&tree).await?;
             let sent = self.transfer.pass_on(&tree, reader, &mut writer, last).await?;
             self.transfer.note(&tree, writer.finish().await?);
-            self.known.insert(tree, sent.stamps);
+            self.known.lock().insert(tree, sent.stamps);
         }
-        self.files = Some(files);
-        self.transfer.end_setback();
-        Ok(())
+        *self.files.lock() = Some(files);
+        Ok(began.elapsed())
     }
 
     async fn request(

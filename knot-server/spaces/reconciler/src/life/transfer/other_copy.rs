@@ -5,7 +5,6 @@
 //! limits on its side.
 
 use knot_core::{
-    agent::files::Item,
     id::Id,
     model::{Placement, Space, Stage, Tree, Volume},
     replica::Doc,
@@ -16,7 +15,7 @@ use knot_facts::failure::Failure;
 use super::{install, progress::Transfer};
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, Archived, Files, shorten},
+    files::{self, Archived},
     record::{self, notices},
 };
 
@@ -34,9 +33,7 @@ pub(super) async fn restore(
         return Err(Failure("this server no longer has the files of that copy".to_owned()));
     }
     let transfer = Transfer::new(context, id, placement);
-    let written = transfer.report(write_all(&transfer, &archives)).await;
-    let unreadable = written
-        .map_err(|(AttemptError::Interrupted(why) | AttemptError::Failed(why))| Failure(why))?;
+    let unreadable = transfer.report(transfer.fill(|| write_all(&transfer, &archives))).await?;
     if let Some(first) = unreadable {
         record::warn(context, id, notices::files_unreadable(&first)).await?;
     }
@@ -61,26 +58,10 @@ async fn write_all(
     let from = files::open_archived(transfer.context, transfer.space, archives).await?;
     let mut unreadable = None;
     for tree in &trees {
-        unreadable = unreadable.or(write(transfer, &from, &to, tree).await?);
+        let (reader, mut writer) = (from.read(tree, &[]).await?, to.write(tree).await?);
+        let sent = transfer.pass_on(tree, reader, &mut writer, false).await?;
+        transfer.note(tree, writer.finish().await?);
+        unreadable = unreadable.or(sent.unreadable);
     }
-    Ok(unreadable)
-}
-
-async fn write(
-    transfer: &Transfer<'_>,
-    from: &Files,
-    to: &Files,
-    tree: &Tree,
-) -> Result<Option<String>, AttemptError> {
-    let (mut reader, mut writer) = (from.read(tree, &[]).await?, to.write(tree).await?);
-    let mut unreadable = None;
-    while let Some(item) = reader.next().await? {
-        if let Item::Problem(problem) = &item {
-            unreadable.get_or_insert_with(|| shorten(&format!("{tree}{problem}")));
-        }
-        transfer.count(&item);
-        writer.send(&item).await?;
-    }
-    transfer.note(tree, writer.finish().await?);
     Ok(unreadable)
 }

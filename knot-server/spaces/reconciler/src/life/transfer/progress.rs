@@ -54,6 +54,8 @@ pub(super) struct Sent {
     pub(super) stamps: Vec<Stamp>,
     /// Whether a file has changed since the previous round.
     pub(super) has_news: bool,
+    /// The first file that could not be read.
+    pub(super) unreadable: Option<String>,
 }
 
 impl<'a> Transfer<'a> {
@@ -77,11 +79,11 @@ impl<'a> Transfer<'a> {
     }
 
     /// Records the volumes for these trees, then creates and opens them.
-    pub(super) async fn open(&self, trees: &[Tree]) -> Result<Files, Failure> {
+    pub(super) async fn open(&self, trees: &[Tree]) -> Result<Files, AttemptError> {
         let storage = Storage::of(self.context, self.space).await?;
         self.incoming.lock().platform.clone_from(&storage.template.platform);
         self.incoming.lock().trees = trees.iter().cloned().collect();
-        self.publish().await?;
+        self.publish().await.map_err(Failure::from)?;
         self.context.helpers.interrupt(self.space).await;
         self.context.helpers.remove_unused(&*storage.driver).await;
         files::open_incoming(&storage, self.placement, trees).await
@@ -119,14 +121,17 @@ impl<'a> Transfer<'a> {
                         stamped = Some(entry.path.clone());
                     }
                 }
-                Item::Problem(problem) if last => {
+                Item::Problem(problem) => {
                     let file = shorten(&format!("{tree}{problem}"));
-                    return Err(AttemptError::Failed(format!(
-                        "cannot read {file}; make it readable or remove it"
-                    )));
-                }
-                Item::Problem(problem) if stamped.as_ref() == Some(&problem.path) => {
-                    sent.stamps.pop();
+                    if last {
+                        return Err(AttemptError::Failed(format!(
+                            "cannot read {file}; make it readable or remove it"
+                        )));
+                    }
+                    sent.unreadable.get_or_insert(file);
+                    if stamped.as_ref() == Some(&problem.path) {
+                        sent.stamps.pop();
+                    }
                 }
                 _ => self.count(&item),
             }
@@ -148,6 +153,23 @@ impl<'a> Transfer<'a> {
         tracing::info!(space = %self.space, ?stage, "transfer of files");
         self.incoming.lock().stage = stage;
         self.publish().await
+    }
+
+    /// Carries out a move or a copy in its turn, and records that the volumes are ready or why they are not.
+    pub(super) async fn record_outcome(
+        &self,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<Stage, EditError> {
+        self.set_stage(Stage::Copying).await?;
+        let in_turn = async {
+            let _permit = self.context.moves.acquire().await?;
+            work.await
+        };
+        let stage = match self.report(in_turn).await {
+            Ok(()) => Stage::Ready,
+            Err(Failure(why)) => Stage::Failed(shorten(&why)),
+        };
+        self.set_stage(stage.clone()).await.map(|()| stage)
     }
 
     /// Publishes the progress while `work` runs.

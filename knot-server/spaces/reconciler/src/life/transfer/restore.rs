@@ -22,8 +22,6 @@ use crate::{
     record::{self, notices},
 };
 
-/// How often to try if the connection to the helper fails.
-const MAX_ATTEMPTS: usize = 3;
 /// Maximum number of items between the repository and the helper.
 const QUEUE_CAPACITY: usize = 64;
 
@@ -69,31 +67,18 @@ async fn restore_snapshot(transfer: &Transfer<'_>, snapshot: &SnapshotRef) -> Re
             "the backup has a home directory, but platform `{platform}` has none"
         )));
     }
-    write_patiently(transfer, &reader, &trees).await?;
+    fill_from(transfer, &reader, &trees).await?;
     transfer.set_stage(Stage::Ready).await?;
     install(context, space, placement).await
 }
 
-/// Fills the new volumes of these trees, and starts again if the connection to the helper fails.
-pub(super) async fn write_patiently(
+/// Fills the new volumes of these trees from a snapshot.
+pub(super) async fn fill_from(
     transfer: &Transfer<'_>,
     reader: &Layers,
     trees: &[Tree],
 ) -> Result<(), Failure> {
-    let space = transfer.space;
-    for attempt in 1.. {
-        match transfer.report(write_all(transfer, reader, trees)).await {
-            Ok(()) => break,
-            Err(AttemptError::Interrupted(why)) if attempt < MAX_ATTEMPTS => {
-                tracing::warn!(%space, why, "restoring files was interrupted");
-                transfer.retry_after(&why);
-            }
-            Err(AttemptError::Interrupted(why) | AttemptError::Failed(why)) => {
-                return Err(Failure(why));
-            }
-        }
-    }
-    Ok(())
+    transfer.report(transfer.fill(|| write_all(transfer, reader, trees))).await
 }
 
 /// Returns an access that waits for a store or a keeper, and shows the users of a space why.

@@ -1,0 +1,146 @@
+//! Each kind of transfer continues after interruptions, and ends at once if another attempt would not help.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use knot_core::model::{ObservedState, Space, Stage};
+
+use crate::{
+    faults::{Call, Fault},
+    world::{World, play},
+};
+
+/// How often to look for a new volume. The engine takes longer to confirm the start of the volume's helper.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How often to look for it at most.
+const MAX_POLLS: usize = 30_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Move,
+    Copy,
+    Restore,
+    OtherCopy,
+}
+
+impl Kind {
+    const ALL: [Self; 4] = [Self::Move, Self::Copy, Self::Restore, Self::OtherCopy];
+
+    /// Returns the server that gets the files, and the number of helpers that one attempt starts there.
+    fn target(self) -> (usize, usize) {
+        match self {
+            Self::Move | Self::Restore => (1, 1),
+            Self::Copy | Self::OtherCopy => (0, 2),
+        }
+    }
+
+    /// Requests a transfer of the file `note`, from a stopped space. The world then acts on the space that gets it.
+    async fn request(self, world: &mut World) {
+        world.story.add(format_args!("{self:?}"));
+        world.start().await;
+        world.write("note", "work");
+        world.stop().await;
+        let (server, files) = (self.target().0, world.oracle.lock().files(world.space.uuid()));
+        world.engines[server].faults.lock().calls.clear();
+        match self {
+            Self::Move => world.request_move(server).await,
+            Self::Copy => {
+                world.space = world.request_copy("copy").await;
+                world.oracle.lock().chosen(world.space.uuid(), files);
+            }
+            Self::Restore => {
+                world.enable_store().await;
+                let snapshot = world.back_up().await;
+                world.recover(server, Some(&snapshot)).await;
+                world.request_start().await;
+            }
+            Self::OtherCopy => {
+                let edit = world.replica().edit(world.space, world.author(), |edit| {
+                    Space::restore_copy(edit, edit.placement.server, edit.volumes_reset_at);
+                    Ok(())
+                });
+                edit.await.unwrap();
+                world.request_start().await;
+            }
+        }
+    }
+}
+
+/// Waits until a server has created a volume for the transfer. No file has reached that volume yet.
+async fn new_volume(world: &mut World, server: usize) -> PathBuf {
+    for _ in 0..MAX_POLLS {
+        if let Some(new) = world.volumes(server).into_iter().find(|one| !one.join("note").exists())
+        {
+            return new;
+        }
+        world.pass(POLL_INTERVAL).await;
+    }
+    panic!("the transfer has not begun");
+}
+
+/// Waits until the transfer has ended, without another request. Returns the message about a failure.
+async fn outcome(world: &mut World, server: usize) -> Result<(), String> {
+    let ended = world.until("the end of the transfer", |world| {
+        let (space, status) = (world.doc(), world.status());
+        match status.files.incoming(space.fill.placement).map(|one| &one.stage) {
+            _ if space.moving_to().is_some() => None,
+            _ if world.home() != server => Some(Err(world.notice())),
+            _ if status.state == ObservedState::Failed => status.cause.clone().map(Err),
+            Some(Stage::Failed(why)) => Some(Err(why.clone())),
+            _ => space.pending_fill().is_none().then_some(Ok(())),
+        }
+    });
+    ended.await
+}
+
+fn started_helpers(world: &World, server: usize) -> usize {
+    let faults = world.engines[server].faults.lock();
+    faults.calls.iter().filter(|call| **call == Call::StartHelper).count()
+}
+
+#[test]
+fn each_transfer_survives_a_dead_helper_and_an_engine_that_fails_for_a_while() {
+    for kind in Kind::ALL {
+        play(1, async |world| {
+            let (server, _) = kind.target();
+            kind.request(world).await;
+            new_volume(world, server).await;
+            world.engines[server].lose_power();
+            for fault in [Fault::Fails, Fault::LosesAnswer, Fault::Fails, Fault::Fails] {
+                world.inject(server, Call::StartHelper, 0, fault);
+            }
+            assert_eq!(outcome(world, server).await, Ok(()));
+            assert!(!world.engines[server].faults.lock().withdraw(), "a fault has not happened");
+            world.settle().await;
+            world.assert_files(&[("note", "work")]);
+        });
+    }
+}
+
+#[test]
+fn no_transfer_repeats_an_attempt_that_cannot_write() {
+    for kind in Kind::ALL {
+        play(2, async |world| {
+            let (server, helpers) = kind.target();
+            kind.request(world).await;
+            let volume = new_volume(world, server).await;
+            fs::remove_dir(&volume).unwrap();
+            fs::write(volume, "not a directory").unwrap();
+            let why = outcome(world, server).await.unwrap_err();
+            assert!(why.contains("opening the files failed: Not a directory"), "{why}");
+            assert_eq!(started_helpers(world, server), helpers);
+        });
+    }
+}
+
+#[test]
+fn a_transfer_that_is_always_interrupted_ends_with_the_cause() {
+    play(3, async |world| {
+        Kind::OtherCopy.request(world).await;
+        (0..1_000).for_each(|_| world.inject(0, Call::StartHelper, 0, Fault::Fails));
+        let why = outcome(world, 0).await.unwrap_err();
+        assert!(why.starts_with("restoring the files failed: docker does not respond"), "{why}");
+        assert!(world.engines[0].faults.lock().withdraw());
+        world.settle().await;
+        world.assert_files(&[("note", "work")]);
+    });
+}
