@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod keeper_tests;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use knot_backups::{keepers::keeper_of, volumes::catalogue};
 use knot_core::{
@@ -14,8 +14,8 @@ use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
     model::{
-        BackupFailure, BackupReason, DesiredState, ObservedState, Snapshot, SnapshotRef, Space,
-        SpaceBackups, SpaceStatus, Template,
+        BackupFailure, BackupReason, DesiredState, ObservedState, Snapshot, Space, SpaceBackups,
+        SpaceStatus, Template,
     },
 };
 
@@ -39,6 +39,8 @@ const FIRST_RETRY: Duration = Duration::from_secs(5);
 pub const LASTING_FAILURES: u32 = 2;
 /// How long the files of a deleted space wait for a keeper.
 const MAX_DELETION_WAIT: Duration = Duration::from_secs(60);
+/// The value of [`SpaceBackups::checked`] while the current files lack a backup.
+pub const NEVER_CHECKED: Timestamp = Timestamp(0);
 /// The time of jobs that precede all others.
 const AT_ONCE: Timestamp = Timestamp(0);
 
@@ -217,7 +219,7 @@ impl Facts {
                 && (one.files_of, one.owner) == (space.volumes_reset_at, Some(space.owner()))
                 && one.generation.term >= last_use(&self.status).term
         };
-        record.checked == Timestamp::default() || !self.newest().is_some_and(is_current)
+        record.checked == NEVER_CHECKED || !self.newest().is_some_and(is_current)
     }
 
     /// Returns what the space needs from this server's keeper; `None` if it needs no keeper.
@@ -265,16 +267,6 @@ impl Facts {
         let is_current = |term| term >= self.space.volumes_reset_at.term;
         self.space.pending_fill().is_none() && self.status.files_term().is_some_and(is_current)
     }
-}
-
-/// Removes snapshots that keepers no longer have. Without the newest one, the files need another backup.
-pub fn remove_snapshots(record: &mut SpaceBackups, gone: &BTreeSet<SnapshotRef>, now: Timestamp) {
-    let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
-    if newest.is_some_and(|one| gone.contains(&one.reference)) {
-        (record.checked, record.ended) = Default::default();
-        record.keeper_since = now;
-    }
-    record.snapshots.retain(|one| !gone.contains(&one.reference));
 }
 
 /// Returns the end of a delay. A `time` in the future means that the clock was set back.

@@ -18,7 +18,11 @@ use knot_core::{
 use knot_facts::{backups::members::document, failure::Failure};
 use tokio::time::Instant;
 
-use super::{pruning::Garbage, record, trimming::awaited};
+use super::{
+    pruning::Garbage,
+    record::{self, Event},
+    trimming::awaited,
+};
 use crate::context::Context;
 
 /// How long a snapshot stays that no record names. A crash or a keeper's old disk leaves such strays, but each new
@@ -70,8 +74,7 @@ impl Audit {
             }
             for (space, lost) in lost {
                 tracing::warn!(%space, %keeper, copies = lost.len(), "a keeper has lost copies");
-                let now = context.replica.now();
-                record::change(context, space, |record| record::lose(record, &lost, now)).await?;
+                record::write(context, space, Event::Lost(lost)).await?;
             }
             let unnamed =
                 listed.iter().filter(|id| are_all_readable && !recorded.contains_key(*id));

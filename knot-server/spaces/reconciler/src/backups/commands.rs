@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::record;
+use super::record::{self, Event};
 use crate::context::{Context, given_secrets};
 
 /// How long a command may run.
@@ -35,15 +35,15 @@ enum Outcome {
 /// Runs the first command, and returns its problem if it failed. From now on, the second one is due.
 pub(super) async fn before(context: &Context, facts: &Facts) -> Result<Option<String>, Failure> {
     wait_for_agent(context, facts).await?;
-    let is_due = !facts.template.backup_after.is_empty();
-    record::change(context, facts.id, |record| record.after_due = is_due).await?;
+    let has_second = !facts.template.backup_after.is_empty();
+    record::write(context, facts.id, Event::CommandsBegan { has_second }).await?;
     run(context, facts, "before", &facts.template.backup_before).await
 }
 
 /// Runs the second command, and returns its problem if it failed. After an error, it remains due.
 pub(super) async fn after(context: &Context, facts: &Facts) -> Result<Option<String>, Failure> {
     let problem = run(context, facts, "after", &facts.template.backup_after).await?;
-    record::change(context, facts.id, |record| record.after_due = false).await?;
+    record::write(context, facts.id, Event::CommandsEnded).await?;
     Ok(problem)
 }
 

@@ -9,7 +9,6 @@ use std::{
 
 use knot_backups::keepers::keeper_of;
 use knot_core::{
-    clock::Timestamp,
     id::{Id, ServerId},
     model::{BackupSettings, KeeperSettings, Server, Space, SpaceBackups, Template},
     replica::{Changed, Doc},
@@ -29,7 +28,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     choice::{Candidate, Contact, choose},
-    record,
+    record::{self, Event},
 };
 use crate::context::Context;
 
@@ -187,8 +186,7 @@ async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), 
     if keeper != before.keeper {
         tracing::info!(%space, ?keeper, "keeper chosen");
     }
-    let now = context.replica.now();
-    record::change(context, *space, |record| note(record, keeper, away, now)).await
+    record::write(context, *space, Event::KeeperChosen { keeper, away }).await
 }
 
 /// Returns the present and earlier keepers of a space that do not answer.
@@ -201,42 +199,4 @@ fn away(record: &SpaceBackups, keeper: Option<ServerId>, peers: &[Peer]) -> BTre
     };
     let holders = record.snapshots.iter().filter_map(|one| keeper_of(&one.reference));
     holders.chain(keeper).filter(is_away).collect()
-}
-
-/// Writes a choice into the record. A keeper that is new or has returned does not wait for earlier failures.
-fn note(
-    record: &mut SpaceBackups,
-    keeper: Option<ServerId>,
-    away: BTreeSet<ServerId>,
-    now: Timestamp,
-) {
-    let before = record.present_keeper();
-    (record.keeper, record.away_keepers) = (keeper, away);
-    if let Some(new) = record.present_keeper().filter(|new| Some(*new) != before) {
-        record.keeper_since = now;
-        if !record.failed_keepers.contains(&new) {
-            (record.failure, record.failures) = (None, 0);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    #[test]
-    fn only_a_keeper_that_has_not_failed_ends_the_wait_for_a_retry() {
-        let [a, b, c] = [1, 2, 3].map(|n| ServerId(Uuid::from_u128(n)));
-        let mut record =
-            SpaceBackups { failures: 4, failed_keepers: vec![a, b], ..SpaceBackups::default() };
-        let mut failures_with = |keeper, away: Option<ServerId>| {
-            note(&mut record, Some(keeper), away.into_iter().collect(), Timestamp(1));
-            record.failures
-        };
-        assert_eq!(failures_with(a, None), 4);
-        assert_eq!(failures_with(c, Some(c)), 4);
-        assert_eq!(failures_with(c, None), 0);
-    }
 }

@@ -6,18 +6,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_backups::volumes::{Draft, Writer, gaps::has_all_trees, retention::add};
+use knot_backups::volumes::{Draft, Writer, gaps::has_all_trees};
 use knot_core::{
     clock::Timestamp,
+    id::ServerId,
     model::{
-        BackupFailure, BackupProgress, BackupReason, Ownership, Placement, Snapshot, SnapshotGaps,
-        Source, SpaceBackups,
+        BackupProgress, BackupReason, Ownership, Placement, Snapshot, SnapshotGaps, Source,
+        SpaceBackups,
     },
 };
 use knot_facts::{
     backups::{
         coverage::Coverage,
-        due::{Facts, Job, LASTING_FAILURES, last_use},
+        due::{Facts, Job, last_use},
     },
     failure::Failure,
 };
@@ -26,7 +27,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    archives, commands, healing, left_behind, listing::Listings, record, retention, source::Counted,
+    archives, commands, healing, left_behind,
+    listing::Listings,
+    record::{self, Attempt, Event},
+    retention,
+    source::Counted,
 };
 use crate::{
     context::Context,
@@ -123,7 +128,7 @@ impl Backup<'_> {
         if let Some(one) = snapshot.as_mut().filter(|_| !is_interrupted) {
             one.newer_work = left_behind::is_newer(self.context, self.facts, one).await;
             if one.newer_work {
-                // The notice names this placement.
+                // The notice about newer work names the server and the term of these files.
                 one.files_of = Placement { term: one.generation.term, server: self.context.me };
             }
         }
@@ -136,7 +141,17 @@ impl Backup<'_> {
         let listings =
             (cause.is_none() && self.is_live()).then(|| std::mem::take(&mut *self.listings.lock()));
         let added = snapshot.as_ref().map_or(0, |snapshot| snapshot.added);
-        record::change(self.context, space, |record| self.note(record, snapshot, cause)).await?;
+        let attempt = Attempt {
+            reason,
+            began: self.began,
+            request: self.facts.space.backup_request,
+            archives: self.facts.record.queued.first().cloned(),
+            ended: (!self.is_live()).then(|| last_use(&self.facts.status)),
+            snapshot,
+            failure: cause,
+            failed_keeper: self.failed_keeper(),
+        };
+        record::write(self.context, space, Event::Attempted(Box::new(attempt))).await?;
         Ok(Outcome { listings, added })
     }
 
@@ -332,49 +347,11 @@ impl Backup<'_> {
         self.written(draft.commit(facts.space.name.clone(), snapshot).await).map(Some)
     }
 
-    /// Writes the result into the record. With a `cause`, the backup is repeated later.
-    fn note(&self, record: &mut SpaceBackups, snapshot: Option<Snapshot>, cause: Option<String>) {
-        let has_snapshot = snapshot.is_some();
-        if let Some(snapshot) = snapshot {
-            if snapshot.newer_work {
-                record.newer_archives = self.facts.record.queued.first().cloned();
-            }
-            add(&mut record.snapshots, snapshot);
-        }
-        record.failures = if cause.is_some() { record.failures.saturating_add(1) } else { 0 };
-        // A request stays open until each keeper has had its chance.
-        if !self.blame_keeper(record) && self.reason == BackupReason::Requested {
-            record.served = self.facts.space.backup_request;
-        }
-        let time = self.context.replica.now();
-        record.failure = cause.map(|cause| BackupFailure { time, cause });
-        if record.failure.is_some() {
-            return;
-        }
-        record.failed_keepers.clear();
-        if self.reason == BackupReason::Archived {
-            record.queued.retain(|set| Some(set) != self.facts.record.queued.first());
-            return;
-        }
-        (record.checked, record.found_no_files) = (self.began, !has_snapshot);
-        if !self.is_live() {
-            record.ended = last_use(&self.facts.status);
-        }
-    }
-
-    /// Notes a failing keeper, so that another one is preferred. Returns whether that is news.
-    fn blame_keeper(&self, record: &mut SpaceBackups) -> bool {
-        let counts = self.facts.uses_keepers
-            && self.has_write_failed.load(Ordering::Relaxed)
-            && (record.failures >= LASTING_FAILURES || self.reason == BackupReason::Requested);
-        let Some(keeper) = self.facts.record.keeper.filter(|_| counts) else { return false };
-        // The choice has its own patience with absent keepers, but a user has none.
-        if self.reason != BackupReason::Requested && !self.context.net.links().is_linked(keeper) {
-            return false;
-        }
-        let is_news = !record.failed_keepers.contains(&keeper);
-        record.failed_keepers.retain(|other| *other != keeper);
-        record.failed_keepers.push(keeper);
-        is_news
+    /// Returns the keeper if it has failed. The choice has its own patience with absent keepers, but a user has none.
+    fn failed_keeper(&self) -> Option<ServerId> {
+        let has_failed = self.facts.uses_keepers && self.has_write_failed.load(Ordering::Relaxed);
+        let keeper = self.facts.record.keeper.filter(|_| has_failed)?;
+        let is_linked = self.context.net.links().is_linked(keeper);
+        (is_linked || self.reason == BackupReason::Requested).then_some(keeper)
     }
 }

@@ -1,45 +1,67 @@
-//! Reads and changes this server's record about the backups of a space.
+//! This server's record about the backups of a space, and its only writer.
+//!
+//! Other modules report what has happened as an [`Event`]. The pure function [`apply()`] decides what that means for
+//! the record. Several tasks report events, so a write takes a lock.
 
-use std::collections::BTreeSet;
+mod apply;
+mod event;
+#[cfg(test)]
+mod tests;
 
 use knot_core::{
-    clock::Timestamp,
     id::Id,
-    model::{SnapshotRef, Space, SpaceBackups},
+    model::{Space, SpaceBackups},
     replica::UnreadableRecord,
 };
-use knot_facts::{backups::due::remove_snapshots, failure::Failure};
+use knot_facts::failure::Failure;
+use tokio::sync::MutexGuard;
 
+use self::apply::apply;
+pub(super) use self::event::{Attempt, Event};
 use crate::context::Context;
 
 pub(super) fn read(context: &Context, space: Id<Space>) -> SpaceBackups {
     context.replica.record(SpaceBackups::subject(space), context.me).unwrap_or_default()
 }
 
-/// Like [`remove_snapshots`], for snapshots that should have stayed. Archives with newer work are queued again.
-pub(super) fn lose(record: &mut SpaceBackups, lost: &BTreeSet<SnapshotRef>, now: Timestamp) {
-    let newer = record.snapshots.iter().rfind(|one| one.newer_work);
-    if newer.is_some_and(|one| lost.contains(&one.reference)) {
-        record.queued.extend(record.newer_archives.take());
-    }
-    remove_snapshots(record, lost, now);
-}
-
-pub(super) async fn change<T>(
+/// Applies an event, and publishes the record if it has changed.
+pub(super) async fn write(
     context: &Context,
     space: Id<Space>,
-    update: impl FnOnce(&mut SpaceBackups) -> T,
-) -> Result<T, Failure> {
-    let subject = SpaceBackups::subject(space);
-    let _guard = context.volumes.lock().await;
-    let before: SpaceBackups = match context.replica.try_record(subject, context.me) {
+    event: Event,
+) -> Result<(), Failure> {
+    lock(context, space).await?.write(event).await
+}
+
+/// Reads the record for an event that depends on it. No other task writes in between.
+pub(super) async fn lock(context: &Context, space: Id<Space>) -> Result<Locked<'_>, Failure> {
+    let guard = context.volumes.lock().await;
+    let record = match context.replica.try_record(SpaceBackups::subject(space), context.me) {
         Err(newer @ UnreadableRecord::Unknown) => return Err(newer.into()),
         record => record.ok().flatten().unwrap_or_default(),
     };
-    let mut record = before.clone();
-    let result = update(&mut record);
-    if record != before {
-        context.replica.publish_record(subject, &record).await?;
+    Ok(Locked { context, space, record, _guard: guard })
+}
+
+/// The right to write one event.
+pub(super) struct Locked<'a> {
+    context: &'a Context,
+    space: Id<Space>,
+    record: SpaceBackups,
+    _guard: MutexGuard<'a, ()>,
+}
+
+impl Locked<'_> {
+    pub(super) fn record(&self) -> &SpaceBackups {
+        &self.record
     }
-    Ok(result)
+
+    pub(super) async fn write(self, event: Event) -> Result<(), Failure> {
+        let replica = &self.context.replica;
+        let record = apply(self.record.clone(), event, replica.now());
+        if record != self.record {
+            replica.publish_record(SpaceBackups::subject(self.space), &record).await?;
+        }
+        Ok(())
+    }
 }

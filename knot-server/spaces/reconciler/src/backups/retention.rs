@@ -19,7 +19,7 @@ use knot_core::{
 use knot_facts::failure::Failure;
 use tokio::time::{Instant, sleep};
 
-use super::record;
+use super::record::{self, Event};
 use crate::context::Context;
 
 /// How often retention is applied to all spaces, in addition to each backup.
@@ -27,8 +27,6 @@ const INTERVAL: Duration = Duration::from_secs(60 * 60);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long all snapshots of a deleted space are kept.
 const KEEP_DELETED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// The number of snapshots above which a record drops those that the store does not delete.
-const MAX_RECORDED: usize = 200;
 
 /// Applies retention and prunes. Never returns.
 pub(super) async fn run(context: &Context) {
@@ -72,38 +70,27 @@ pub(super) async fn apply(
     space: Id<Space>,
     named: &BTreeSet<SnapshotRef>,
 ) -> Result<(), Failure> {
-    let due = record::change(context, space, |record| {
-        let mut stored: Vec<_> =
-            record.snapshots.iter().filter(|one| is_stored(one)).cloned().collect();
-        let mut kept = kept(&context.replica, space, &stored, named);
-        if let Some(kept) = kept.as_mut().filter(|_| !stored.is_empty()) {
-            kept.extend(needed(&context.replica, space, &stored, kept, named));
-        }
-        let is_kept =
-            |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
-        let has_passed = |since, age| context.replica.has_passed(since, age);
-        let due = retention::mark_with(&mut stored, is_kept, context.replica.now(), has_passed);
-        for (one, judged) in record.snapshots.iter_mut().filter(|one| is_stored(one)).zip(stored) {
-            one.marked = judged.marked;
-        }
-        due
-    });
-    let due = due.await?;
+    let (replica, locked) = (&context.replica, record::lock(context, space).await?);
+    let mut stored = locked.record().snapshots.clone();
+    stored.retain(is_stored);
+    let mut kept = kept(replica, space, &stored, named);
+    if let Some(kept) = kept.as_mut().filter(|_| !stored.is_empty()) {
+        kept.extend(needed(replica, space, &stored, kept, named));
+    }
+    let is_kept =
+        |one: &_| named.contains(one) || kept.as_ref().is_none_or(|all| all.contains(one));
+    let has_passed = |since, age| replica.has_passed(since, age);
+    let due = retention::mark_with(&mut stored, is_kept, replica.now(), has_passed);
+    locked.write(Event::judged(stored)).await?;
     let mut removed = BTreeSet::new();
     for snapshot in &due {
         if let Err(error) = context.backups.forget(snapshot).await {
             tracing::warn!(%space, %error, "removing an old backup failed");
             break;
         }
-        removed.insert(snapshot);
+        removed.insert(snapshot.clone());
     }
-    record::change(context, space, |record| {
-        if record.snapshots.len() > MAX_RECORDED {
-            removed.extend(&due);
-        }
-        record.snapshots.retain(|one| !removed.contains(&one.reference));
-    })
-    .await
+    record::write(context, space, Event::Expired { due, removed }).await
 }
 
 /// Returns the snapshots under one id of a space that must remain; `None` for all of them.

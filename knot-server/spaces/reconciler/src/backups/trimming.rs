@@ -12,14 +12,14 @@ use knot_core::{
     replica::Replica,
 };
 use knot_facts::{
-    backups::{coverage::template_of, due::remove_snapshots, members::document},
+    backups::{coverage::template_of, members::document},
     failure::Failure,
 };
 
 use super::{
     history::{self, Situation},
     pruning::Garbage,
-    record,
+    record::{self, Event},
     retention::is_recently_deleted,
 };
 use crate::context::Context;
@@ -40,15 +40,15 @@ pub(super) async fn trim(
         return Ok(());
     }
     // Under the lock, so that the catalogue has each snapshot of the record.
-    let marked = record::change(context, space, |record| {
-        let situation = situation(replica, space, record)?;
-        let has_passed = |since, age| replica.has_passed(since, age);
-        let due = history::mark(&mut record.snapshots, &situation, replica.now(), has_passed);
-        Some((due, situation))
-    });
-    let Some((due, situation)) = marked.await?.filter(|(due, _)| !due.is_empty()) else {
+    let locked = record::lock(context, space).await?;
+    let Some(situation) = situation(replica, space, locked.record()) else { return Ok(()) };
+    let mut snapshots = locked.record().snapshots.clone();
+    let has_passed = |since, age| replica.has_passed(since, age);
+    let due = history::mark(&mut snapshots, &situation, replica.now(), has_passed);
+    locked.write(Event::judged(snapshots)).await?;
+    if due.is_empty() {
         return Ok(());
-    };
+    }
     let mut pinned = awaited(replica);
     if let Some(space) = replica.get(lineage::last_id(replica, space)) {
         pinned.extend(newer_work::pending(replica, &space).into_iter().map(|one| one.reference));
@@ -72,7 +72,7 @@ pub(super) async fn trim(
             }
         }
     }
-    record::change(context, space, |record| remove_snapshots(record, &removed, replica.now())).await
+    record::write(context, space, Event::Trimmed(removed)).await
 }
 
 /// Returns the snapshots from which spaces have yet to get their files.

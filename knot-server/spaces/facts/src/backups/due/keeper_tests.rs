@@ -26,13 +26,22 @@ fn due(facts: &Facts) -> Option<Timestamp> {
 
 #[test]
 fn unchanged_files_are_copied_again_if_their_copy_no_longer_counts() {
-    let changes: [fn(&mut Facts); 6] = [
+    let changes: [fn(&mut Facts); 7] = [
         |facts| facts.record.keeper = Some(B),
         |facts| facts.uses_keepers = false,
         |facts| facts.record.snapshots.push(in_store(3)),
         |facts| facts.space.ownership.user = Id::from_uuid(B.0),
         |facts| facts.status.generation.term = 2,
-        |facts| remove_snapshots(&mut facts.record, &[on(A, 2).reference].into(), NOW),
+        |facts| facts.record.checked = NEVER_CHECKED,
+        |facts| {
+            let snapshots = facts.record.snapshots[..1].to_vec();
+            facts.record = SpaceBackups {
+                snapshots,
+                keeper: Some(A),
+                keeper_since: NOW,
+                ..SpaceBackups::default()
+            };
+        },
     ];
     for change in changes {
         let [mut running, mut stopped] = [ObservedState::Running, ObservedState::Stopped].map(kept);
@@ -47,7 +56,7 @@ fn unchanged_files_are_copied_again_if_their_copy_no_longer_counts() {
 #[test]
 fn lost_history_and_a_space_without_volumes_cause_no_copy() {
     let mut facts = kept(ObservedState::Stopped);
-    remove_snapshots(&mut facts.record, &[on(A, 1).reference].into(), NOW);
+    facts.record.snapshots.remove(0);
     assert_eq!(due(&facts), None);
     (facts.record.snapshots, facts.record.found_no_files) = (Vec::new(), true);
     assert_eq!(due(&facts), None);

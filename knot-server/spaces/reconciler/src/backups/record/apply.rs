@@ -1,0 +1,131 @@
+//! Computes the record about the backups of a space after an event. This is a pure function.
+
+use std::{collections::BTreeSet, mem::replace};
+
+use knot_backups::volumes::retention::add;
+use knot_core::{
+    clock::Timestamp,
+    generation::Generation,
+    id::ServerId,
+    model::{BackupFailure, BackupReason, SnapshotRef, SpaceBackups, Tree},
+};
+use knot_facts::backups::due::{LASTING_FAILURES, NEVER_CHECKED};
+
+use super::{Attempt, Event};
+
+/// The number of snapshots above which a record drops those that the store does not delete.
+pub(super) const MAX_RECORDED: usize = 200;
+
+/// Returns the record after an event.
+pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> SpaceBackups {
+    match event {
+        Event::CommandsBegan { has_second } => record.after_due = has_second,
+        Event::CommandsEnded => record.after_due = false,
+        Event::Attempted(attempt) => conclude(&mut record, *attempt, now),
+        Event::KeeperChosen { keeper, away } => choose(&mut record, keeper, away, now),
+        Event::ArchivesListed { all, last, left } => queue(&mut record, all, last, left),
+        Event::Judged(marks) => {
+            for one in &mut record.snapshots {
+                one.marked = marks.get(&one.reference).copied().unwrap_or(one.marked);
+            }
+        }
+        Event::Expired { due, mut removed } => {
+            if record.snapshots.len() > MAX_RECORDED {
+                removed.extend(due);
+            }
+            record.snapshots.retain(|one| !removed.contains(&one.reference));
+        }
+        Event::Trimmed(removed) => remove_from_keepers(&mut record, &removed, now),
+        Event::Lost(lost) => {
+            let newer = record.snapshots.iter().rfind(|one| one.newer_work);
+            if newer.is_some_and(|one| lost.contains(&one.reference)) {
+                record.queued.extend(record.newer_archives.take());
+            }
+            remove_from_keepers(&mut record, &lost, now);
+        }
+    }
+    record
+}
+
+fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
+    let Attempt { reason, began, request, archives, ended, snapshot, failure, failed_keeper } =
+        attempt;
+    let (is_requested, found_no_files) = (reason == BackupReason::Requested, snapshot.is_none());
+    if let Some(snapshot) = snapshot {
+        if snapshot.newer_work {
+            record.newer_archives.clone_from(&archives);
+        }
+        add(&mut record.snapshots, snapshot);
+    }
+    record.failures = if failure.is_some() { record.failures.saturating_add(1) } else { 0 };
+    let blamed = failed_keeper.filter(|_| is_requested || record.failures >= LASTING_FAILURES);
+    // A request stays open until each keeper has had its chance.
+    if is_requested && blamed.is_none_or(|keeper| record.failed_keepers.contains(&keeper)) {
+        record.served = request;
+    }
+    record.failed_keepers.retain(|other| Some(*other) != blamed);
+    record.failed_keepers.extend(blamed);
+    record.failure = failure.map(|cause| BackupFailure { time: now, cause });
+    if record.failure.is_some() {
+        return;
+    }
+    record.failed_keepers.clear();
+    if reason == BackupReason::Archived {
+        record.queued.retain(|set| Some(set) != archives.as_ref());
+    } else {
+        (record.checked, record.found_no_files) = (began, found_no_files);
+        record.ended = ended.unwrap_or(record.ended);
+    }
+}
+
+/// A keeper that is new or has returned does not wait for earlier failures.
+fn choose(
+    record: &mut SpaceBackups,
+    keeper: Option<ServerId>,
+    away: BTreeSet<ServerId>,
+    now: Timestamp,
+) {
+    let before = record.present_keeper();
+    (record.keeper, record.away_keepers) = (keeper, away);
+    if let Some(new) = record.present_keeper().filter(|new| Some(*new) != before) {
+        record.keeper_since = now;
+        if !record.failed_keepers.contains(&new) {
+            (record.failure, record.failures) = (None, 0);
+        }
+    }
+}
+
+/// Queues the archives that are new since the last listing. The files that take their place have no backup yet.
+fn queue(
+    record: &mut SpaceBackups,
+    mut all: Vec<(Tree, String)>,
+    last: Generation,
+    left: Vec<String>,
+) {
+    all.sort_by(|(a, _), (b, _)| a.cmp(b));
+    let known = replace(&mut record.archives, all.iter().map(|(_, name)| name.clone()).collect());
+    all.retain(|(_, name)| !known.contains(name) && !left.contains(name));
+    // A snapshot has only one archive of each tree.
+    let by_tree: Vec<_> = all.chunk_by(|(a, _), (b, _)| a == b).collect();
+    for n in 0..by_tree.iter().map(|all| all.len()).max().unwrap_or_default() {
+        let set = by_tree.iter().filter_map(|all| all.get(n)).map(|(_, name)| name.clone());
+        record.queued.push((last, set.collect()));
+        record.checked = NEVER_CHECKED;
+    }
+    // The archives of a recovery need one snapshot, even if they are created in several steps.
+    if left.iter().any(|name| !known.contains(name)) {
+        record.queued.retain(|(_, set)| !set.iter().all(|name| left.contains(name)));
+        record.queued.push((last, left));
+        record.checked = NEVER_CHECKED;
+    }
+}
+
+/// Without their newest snapshot, the files need another backup, even if they have not been used since.
+fn remove_from_keepers(record: &mut SpaceBackups, gone: &BTreeSet<SnapshotRef>, now: Timestamp) {
+    let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
+    if newest.is_some_and(|one| gone.contains(&one.reference)) {
+        (record.checked, record.ended) = (NEVER_CHECKED, Generation::default());
+        record.keeper_since = now;
+    }
+    record.snapshots.retain(|one| !gone.contains(&one.reference));
+}

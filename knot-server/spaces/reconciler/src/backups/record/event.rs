@@ -1,0 +1,60 @@
+//! The events that change the record about the backups of a space.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_core::{
+    clock::Timestamp,
+    generation::Generation,
+    id::ServerId,
+    model::{BackupReason, Snapshot, SnapshotRef, Tree},
+};
+
+/// Something that has happened to the backups of a space on this server.
+pub(crate) enum Event {
+    /// The template's first command is about to run.
+    CommandsBegan { has_second: bool },
+    /// The template's second command has run.
+    CommandsEnded,
+    /// A backup has ended, with or without success.
+    Attempted(Box<Attempt>),
+    /// The home has chosen a keeper, or has found which of its present and earlier keepers are `away`.
+    KeeperChosen { keeper: Option<ServerId>, away: BTreeSet<ServerId> },
+    /// The server has listed `all` its archives. Generation `last` has used those that a recovery has `left` behind.
+    ArchivesListed { all: Vec<(Tree, String)>, last: Generation, left: Vec<String> },
+    /// Retention has judged these snapshots. Each has the time of its mark for removal, if it has a mark.
+    Judged(BTreeMap<SnapshotRef, Option<Timestamp>>),
+    /// These snapshots were `due` for removal from the store, which has deleted the `removed` ones.
+    Expired { due: Vec<SnapshotRef>, removed: BTreeSet<SnapshotRef> },
+    /// The server has removed these snapshots from keepers.
+    Trimmed(BTreeSet<SnapshotRef>),
+    /// Keepers have lost these snapshots.
+    Lost(BTreeSet<SnapshotRef>),
+}
+
+impl Event {
+    /// Returns the event that records the marks of these snapshots.
+    pub(crate) fn judged(snapshots: Vec<Snapshot>) -> Self {
+        let mut marks = BTreeMap::new();
+        marks.extend(snapshots.into_iter().map(|one| (one.reference, one.marked)));
+        Self::Judged(marks)
+    }
+}
+
+/// One backup, and its result.
+#[derive(Clone, Default)]
+pub(crate) struct Attempt {
+    pub(crate) reason: BackupReason,
+    pub(crate) began: Timestamp,
+    /// The space's last request for a backup, at the beginning.
+    pub(crate) request: u64,
+    /// The first queued set of archives, at the beginning.
+    pub(crate) archives: Option<(Generation, Vec<String>)>,
+    /// The last generation that has used the files, if it had ended.
+    pub(crate) ended: Option<Generation>,
+    /// The new snapshot. An interrupted backup can have one, and a space without volumes has none.
+    pub(crate) snapshot: Option<Snapshot>,
+    /// Why the backup must be repeated.
+    pub(crate) failure: Option<String>,
+    /// The keeper, if it has caused the failure.
+    pub(crate) failed_keeper: Option<ServerId>,
+}

@@ -1,0 +1,159 @@
+//! Tests of the effect of each event.
+
+use knot_core::{
+    clock::Timestamp,
+    generation::Generation,
+    id::ServerId,
+    model::{BackupReason, Snapshot, SpaceBackups, Tree},
+};
+use knot_facts::backups::due::NEVER_CHECKED;
+use uuid::Uuid;
+
+use super::{
+    Attempt, Event,
+    apply::{MAX_RECORDED, apply},
+};
+use crate::backups::samples::{A, B, in_store, on};
+
+const BEGAN: Timestamp = Timestamp(1_000);
+const NOW: Timestamp = Timestamp(2_000);
+const LAST: Generation = Generation { term: 1, n: 1 };
+
+fn after(record: SpaceBackups, events: impl IntoIterator<Item = Event>) -> SpaceBackups {
+    events.into_iter().fold(record, |record, event| apply(record, event, NOW))
+}
+
+fn ended(attempt: Attempt) -> Event {
+    Event::Attempted(Box::new(Attempt { began: BEGAN, ..attempt }))
+}
+
+fn failed(reason: BackupReason, keeper: Option<ServerId>) -> Event {
+    let failure = Some("no room".to_owned());
+    ended(Attempt { reason, request: 7, failure, failed_keeper: keeper, ..Attempt::default() })
+}
+
+/// Returns the record of a stopped space with two snapshots.
+fn kept() -> SpaceBackups {
+    let stopped = |n| Attempt { ended: Some(LAST), snapshot: Some(on(A, n)), ..Attempt::default() };
+    after(SpaceBackups::default(), [1, 2].map(stopped).map(ended))
+}
+
+/// Returns a listing of archives. The first letter of each name is that of its volume.
+fn listed(all: &[&str], left: &[&str]) -> Event {
+    let all = all.iter().map(|&name| (Tree::Volume(name[..1].to_owned()), name.to_owned()));
+    let left = left.iter().map(|&name| name.to_owned()).collect();
+    Event::ArchivesListed { all: all.collect(), last: LAST, left }
+}
+
+fn queued(record: &SpaceBackups) -> Vec<String> {
+    record.queued.iter().map(|(_, set)| set.join(" ")).collect()
+}
+
+#[test]
+fn a_success_ends_all_failures_and_a_failure_changes_nothing_else() {
+    let failing = after(kept(), [None, Some(A)].map(|one| failed(BackupReason::Changed, one)));
+    assert_eq!(failing.failure.as_ref().map(|one| one.time), Some(NOW));
+    let failure = failing.failure.clone();
+    assert_eq!(failing, SpaceBackups { failure, failures: 2, failed_keepers: vec![A], ..kept() });
+    assert_eq!((failing.checked, failing.ended, failing.found_no_files), (BEGAN, LAST, false));
+    let record = after(failing, [ended(Attempt::default())]);
+    assert_eq!(record, SpaceBackups { found_no_files: true, ..kept() });
+}
+
+#[test]
+fn one_failure_of_a_keeper_counts_only_if_a_user_waits() {
+    let blamed = |reason| after(kept(), [failed(reason, Some(A))]).failed_keepers;
+    assert_eq!([BackupReason::Changed, BackupReason::Requested].map(blamed), [vec![], vec![A]]);
+}
+
+#[test]
+fn a_request_stays_open_until_each_keeper_has_failed() {
+    let fail = |keeper| failed(BackupReason::Requested, keeper);
+    let record = after(kept(), [Some(A), Some(B)].map(fail));
+    assert_eq!(record.served, 0);
+    let record = after(record, [fail(Some(A))]);
+    assert_eq!((record.served, record.failed_keepers), (7, vec![B, A]));
+    assert_eq!(after(kept(), [fail(None)]).served, 7);
+}
+
+#[test]
+fn only_a_keeper_that_has_not_failed_ends_the_wait_for_a_retry() {
+    let c = ServerId(Uuid::max());
+    let mut record =
+        SpaceBackups { failures: 4, failed_keepers: vec![A, B], ..SpaceBackups::default() };
+    let mut failures_with = |keeper, away: Option<ServerId>| {
+        let chosen = Event::KeeperChosen { keeper: Some(keeper), away: away.into_iter().collect() };
+        record = apply(record.clone(), chosen, NOW);
+        record.failures
+    };
+    assert_eq!(failures_with(A, None), 4);
+    assert_eq!(failures_with(c, Some(c)), 4);
+    assert_eq!(failures_with(c, None), 0);
+}
+
+#[test]
+fn the_second_command_is_due_until_it_has_run() {
+    let began = |has_second| after(kept(), [Event::CommandsBegan { has_second }]);
+    assert!(began(true).after_due);
+    assert_eq!([began(false), after(began(true), [Event::CommandsEnded])], [kept(), kept()]);
+}
+
+#[test]
+fn new_archives_are_queued_once_with_one_of_each_tree_in_a_set() {
+    let record = after(kept(), [listed(&["b1", "a1", "a2"], &[])]);
+    assert_eq!(queued(&record), ["a1 b1", "a2"]);
+    assert_eq!(record.checked, NEVER_CHECKED);
+    let record = SpaceBackups { checked: BEGAN, ..record };
+    assert_eq!(after(record.clone(), [listed(&["b1", "a1", "a2"], &[])]), record);
+}
+
+#[test]
+fn the_archives_of_a_recovery_share_one_set() {
+    let steps = [listed(&["a1", "a2"], &["a2"]), listed(&["a1", "a2", "b2"], &["a2", "b2"])];
+    assert_eq!(queued(&after(kept(), steps)), ["a1", "a2 b2"]);
+}
+
+#[test]
+fn archives_with_newer_work_are_queued_again_only_if_their_snapshot_is_lost() {
+    let (record, reason) = (after(kept(), [listed(&["a1"], &["a1"])]), BackupReason::Archived);
+    let snapshot = Some(Snapshot { reason, newer_work: true, ..on(A, 3) });
+    let archives = record.queued.first().cloned();
+    let record =
+        after(record, [ended(Attempt { reason, archives, snapshot, ..Attempt::default() })]);
+    assert_eq!((record.queued.len(), record.checked), (0, NEVER_CHECKED));
+    let queued_after = |event| queued(&after(record.clone(), [event]));
+    assert_eq!(queued_after(Event::Lost([on(A, 3).reference].into())), ["a1"]);
+    assert!(queued_after(Event::Lost([on(A, 2).reference].into())).is_empty());
+    assert!(queued_after(Event::Trimmed([on(A, 3).reference].into())).is_empty());
+}
+
+#[test]
+fn the_files_need_another_backup_only_if_their_newest_snapshot_goes() {
+    for gone in [Event::Lost, Event::Trimmed] {
+        let without = |n| after(kept(), [gone([on(A, n).reference].into())]);
+        assert_eq!(without(1), SpaceBackups { snapshots: vec![on(A, 2)], ..kept() });
+        let snapshots = vec![on(A, 1)];
+        assert_eq!(
+            without(2),
+            SpaceBackups { snapshots, keeper_since: NOW, ..SpaceBackups::default() }
+        );
+    }
+}
+
+#[test]
+fn a_judgement_changes_only_the_marks_of_its_snapshots() {
+    let judged = |n, marked| Event::judged(vec![Snapshot { marked, files: 9, ..on(A, n) }]);
+    let record = after(kept(), [judged(1, Some(NOW)), judged(2, None), judged(3, Some(NOW))]);
+    assert_eq!(record.snapshots, [Snapshot { marked: Some(NOW), ..on(A, 1) }, on(A, 2)]);
+    assert_eq!(after(record, [judged(1, None)]), kept());
+}
+
+#[test]
+fn only_a_long_record_drops_snapshots_that_the_store_has_not_deleted() {
+    for (count, left) in [(MAX_RECORDED, MAX_RECORDED - 1), (MAX_RECORDED + 1, MAX_RECORDED - 1)] {
+        let snapshots = (0..).map(in_store).take(count).collect();
+        let [first, second] = [0, 1].map(|n| in_store(n).reference);
+        let expired = Event::Expired { due: vec![first.clone(), second], removed: [first].into() };
+        assert_eq!(after(SpaceBackups { snapshots, ..kept() }, [expired]).snapshots.len(), left);
+    }
+}
