@@ -8,6 +8,7 @@ pub(crate) mod helpers;
 pub mod logs;
 pub(crate) mod outbound;
 pub(crate) mod own_images;
+pub(crate) mod rounds;
 pub mod usage;
 
 use std::{collections::BTreeMap, sync::Arc};

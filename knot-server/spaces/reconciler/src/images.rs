@@ -7,16 +7,19 @@ mod keep;
 mod kept;
 mod needs;
 mod prefetch;
-mod rounds;
 mod stream;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use knot_core::{
     agent::system::Origin,
-    id::ServerId,
-    model::{PullPolicy, Space, SystemVolume},
+    id::{Kind, ServerId},
+    model::{KeeperSettings, PullPolicy, Space, SystemVolume},
     replica::Doc,
+    schema::Entity as _,
 };
 use knot_engine::{
     Cargo, Driver, Images, InstanceSpec, Progress, Shipping, StartError, VolumeSpec,
@@ -29,7 +32,19 @@ pub(crate) use self::arrival::Arrival;
 use self::holders::Holder;
 pub use self::stream::ImageRequest;
 pub(crate) use self::{keep::keep_images, needs::publish_needs, stream::serve};
-use crate::context::{Context, own_images::registry_of};
+use crate::context::{Context, own_images::registry_of, rounds::Rounds};
+
+/// How long changes are collected for one round.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Follows spaces, the settings of keepers, and the subjects of these kinds.
+fn rounds(Context { replica, .. }: &Context, kinds: &[Kind]) -> Rounds {
+    Rounds::new(
+        replica,
+        replica.watch(&[kinds, &[Space::KIND, KeeperSettings::KIND]].concat()),
+        PAUSE,
+    )
+}
 
 /// The sources of one space's images, for this server's engine.
 pub(crate) struct Supply<'a> {

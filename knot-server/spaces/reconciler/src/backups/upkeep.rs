@@ -2,15 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use knot_backups::volumes::catalogue;
 use knot_core::{
-    id::{Id, ServerId},
+    id::ServerId,
     model::{KeeperStatus, Space, SpaceBackups},
     replica::Changed,
     schema::Entity as _,
 };
 use knot_facts::{backups::AuditRequest, failure::Failure};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::{
     audit::Audit,
@@ -19,7 +18,7 @@ use super::{
     retention,
     trimming::trim,
 };
-use crate::context::Context;
+use crate::context::{Context, rounds::Rounds};
 
 /// How often all keepers are audited, in addition to each new link.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -48,36 +47,26 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
         // A keeper's presence changes with each start of it, and with each new link.
         Changed::Record(doc) => [SpaceBackups::KIND, KeeperStatus::KIND].contains(&doc.kind),
     });
-    let mut changes = changes.ignoring(&Space::REMARKS).relaxed();
+    let mut rounds = Rounds::new(replica, changes.ignoring(&Space::REMARKS).relaxed(), PAUSE);
     let (mut audit, mut failed) = (Audit::default(), BTreeSet::<ServerId>::new());
-    let (mut next_audit, mut next_thorough) = (Instant::now(), Instant::now() + AUDIT_INTERVAL);
+    let mut next_thorough = Instant::now() + AUDIT_INTERVAL;
     loop {
-        let first = tokio::select! {
-            changed = changes.next() => Some(changed),
-            () = requests.0.notified() => None,
-            () = sleep_until(next_audit) => None,
-        };
-        sleep(PAUSE).await;
-        context.freshness.watch().wait_for(|freshness| freshness.may_act()).await.ok();
-        let (mut needs_audit, mut spaces) = (first.is_none(), BTreeSet::<Id<Space>>::new());
-        for changed in first.into_iter().chain(std::iter::from_fn(|| changes.try_next())) {
-            match changed.subject().kind {
-                Space::KIND | SpaceBackups::KIND => {
-                    spaces.insert(Id::from_uuid(changed.subject().uuid));
-                }
-                _ => needs_audit = true,
-            }
+        tokio::select! {
+            () = rounds.wait() => {}
+            () = requests.0.notified() => rounds.complete_by(Instant::now()),
         }
+        let (spaces, needs_audit) = rounds.next().await;
+        context.freshness.watch().wait_for(|freshness| freshness.may_act()).await.ok();
         if needs_audit {
             let is_thorough = next_thorough <= Instant::now();
             if is_thorough {
                 next_thorough = Instant::now() + AUDIT_INTERVAL;
             }
-            (next_audit, failed) = (next_thorough, BTreeSet::new());
+            rounds.complete_by(next_thorough);
+            failed.clear();
             if let Err(Failure(why)) = audit.run(context, is_thorough, garbage, &mut failed).await {
                 tracing::warn!(why, "checking the copies on keepers failed");
             }
-            spaces.extend(catalogue::spaces(replica));
         }
         for space in spaces {
             if let Err(Failure(why)) = trim(context, space, garbage, &mut failed).await {
@@ -85,7 +74,7 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
             }
         }
         if !failed.is_empty() {
-            next_audit = next_audit.min(Instant::now() + RETRY_DELAY);
+            rounds.complete_by(Instant::now() + RETRY_DELAY);
         }
     }
 }

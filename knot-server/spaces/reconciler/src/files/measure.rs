@@ -1,11 +1,6 @@
 //! Keeps this server's [`Stored`] records up to date. It measures files only once if they cannot change.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem::take,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use knot_core::{
     generation::Generation,
@@ -21,41 +16,27 @@ use knot_facts::{
     stored::{Stored, has_run},
     volumes::engine_id,
 };
-use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::volumes;
-use crate::context::Context;
+use crate::context::{Context, rounds::Rounds};
 
-/// The time between two rounds, which examine the spaces that have changed.
-const INTERVAL: Duration = Duration::from_secs(5);
-/// One of this many rounds examines all spaces. That repeats what has failed, and notices deletions by hand.
-const ROUNDS_PER_SURVEY: u32 = 120;
+/// How long changes are collected for one round.
+const PAUSE: Duration = Duration::from_secs(5);
 
 /// The state of a space at the last search for layers.
 type Stamp = (Generation, ObservedState, u64, u64);
 
-/// Measures spaces until the server stops.
+/// Measures spaces until the server stops. A round over all spaces repeats what has failed, and notices deletions by hand.
 pub(crate) async fn measure(context: Arc<Context>) {
     let replica = &context.replica;
-    let mut changes = replica.watch(&[Space::KIND, Volume::KIND]).ignoring(&Space::REMARKS);
-    let (mut due, mut stamps) = (BTreeSet::new(), BTreeMap::new());
-    let rounds = async {
-        for round in (0..ROUNDS_PER_SURVEY).cycle() {
-            sleep(INTERVAL).await;
-            if round == 0 {
-                due.extend(replica.list::<Space>().iter().map(Doc::id));
-            }
-            while let Some(changed) = changes.try_next() {
-                let id = changed.subject().uuid;
-                due.extend(match changed.subject().kind {
-                    Volume::KIND => replica.get(Id::<Volume>::from_uuid(id)).map(|one| one.space),
-                    _ => Some(Id::from_uuid(id)),
-                });
-            }
-            for space in take(&mut due) {
+    let changes = replica.watch(&[Space::KIND, Volume::KIND]).ignoring(&Space::REMARKS);
+    let (mut rounds, mut stamps) = (Rounds::new(replica, changes, PAUSE), BTreeMap::new());
+    let work = async {
+        loop {
+            for space in rounds.next().await.0 {
                 if !context.freshness.of(space).may_act() {
-                    due.insert(space);
+                    rounds.include(space);
                 } else if let Err(Failure(why)) = update(&context, space, &mut stamps).await {
                     tracing::debug!(%space, why, "measuring the files of a space failed");
                 }
@@ -63,7 +44,7 @@ pub(crate) async fn measure(context: Arc<Context>) {
             }
         }
     };
-    context.stop.run_until_cancelled(rounds).await;
+    context.stop.run_until_cancelled(work).await;
 }
 
 async fn update(

@@ -17,15 +17,14 @@ use knot_facts::{
     image_stock::{Held, KEPT, Needed},
 };
 
-use super::{duty::Duty, prefetch, rounds::Rounds};
+use super::{duty::Duty, prefetch, rounds};
 use crate::{context::Context, files::shorten};
 
 /// Fetches and releases images, one at a time, until the server stops.
 pub(crate) async fn keep_images(context: Arc<Context>) {
     let work = async {
         context.freshness.watch().wait_for(|freshness| freshness.may_act()).await.ok();
-        let mut rounds =
-            Rounds::new(&context.replica, &[SpaceBackups::KIND, Needed::KIND, Held::KIND]);
+        let mut rounds = rounds(&context, &[SpaceBackups::KIND, Needed::KIND, Held::KIND]);
         loop {
             let (spaces, is_complete) = rounds.next().await;
             let mut must_sweep = is_complete && keepers::mode(&context.replica) == Mode::On;

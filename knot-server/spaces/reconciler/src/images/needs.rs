@@ -18,7 +18,7 @@ use knot_facts::{
     volumes::engine_id,
 };
 
-use super::{Supply, named_in, needs_image, rounds::Rounds};
+use super::{Supply, named_in, needs_image, rounds};
 use crate::{
     context::{Context, own_images::is_built_for},
     files::Storage,
@@ -32,7 +32,7 @@ const MAX_IMAGES: usize = 128;
 pub(crate) async fn publish_needs(context: Arc<Context>) {
     let work = async {
         context.freshness.watch().wait_for(|freshness| freshness.may_act()).await.ok();
-        let mut rounds = Rounds::new(&context.replica, &[]);
+        let mut rounds = rounds(&context, &[]);
         loop {
             let (spaces, _) = rounds.next().await;
             let is_on = keepers::mode(&context.replica) == Mode::On;
