@@ -51,7 +51,7 @@ pub(super) struct Context {
     pub(super) moves: Semaphore,
     /// The streams with the files of spaces that move away.
     pub(super) departures: knot_core::net::lanes::Widenable,
-    /// Held while the record of a volume, or of a space's backups, is changed.
+    /// Held while the record of a volume, or of a space's backups or archives, is changed.
     pub(super) volumes: Mutex<()>,
     /// The names of the volumes that have disappeared from this server's engines, by space.
     pub(super) lost: watch::Sender<BTreeMap<Id<Space>, Vec<String>>>,

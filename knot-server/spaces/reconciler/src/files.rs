@@ -2,6 +2,7 @@
 
 mod last_run;
 pub(crate) mod measure;
+pub(crate) mod origins;
 pub(crate) mod rescue;
 mod storage;
 mod stream;

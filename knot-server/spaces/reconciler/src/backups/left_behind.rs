@@ -2,20 +2,21 @@
 //!
 //! The comparison needs a backup of the archives. So a space with neither a keeper nor a backup store gets no notice.
 
-use std::time::Duration;
+mod compat;
+
+use std::{collections::BTreeMap, time::Duration};
 
 use knot_backups::volumes::{lineage, newer_work};
 use knot_core::{
     generation::Generation,
-    model::{BackupReason, Fill, Placement, Snapshot, Source, Tree},
+    model::{BackupReason, Fill, Placement, Snapshot, Source},
 };
-use knot_engine::HomeDirectory;
 use knot_facts::{backups::due::Facts, failure::Failure};
 use tokio::time::timeout;
 
 use crate::{
     context::Context,
-    files::{self, Archived},
+    files::{self, Archived, origins::Origins},
 };
 
 /// How long a comparison may take.
@@ -28,35 +29,32 @@ pub(super) fn names(
     last: Generation,
     archives: &[Archived],
 ) -> Vec<String> {
-    let (space, used) = (&facts.space, Placement { term: last.term, server: context.me });
-    if space.recovery_after(used).is_none() {
+    if facts.space.recovery_after(Placement { term: last.term, server: context.me }).is_none() {
         return Vec::new();
     }
-    let keys = space.recoveries.keys().filter_map(|key| key.parse::<Placement>().ok());
-    // The volumes are named after this placement, or else after the one that the recovery has noted.
-    let placements = [Some(used), keys.filter(|key| *key < used).max()];
-    // Files that never ran here are archived under the term of the previous run.
-    let term = if last.n > 0 { last.term } else { facts.status.generation.term };
-    let name = |tree: &Tree, placement: Placement| {
-        if *tree == Tree::Home {
-            return Some(HomeDirectory::archive_name(facts.id.uuid(), term));
-        }
-        let id = tree.volume(facts.id);
-        Some(context.replica.get(id)?.engine_id_since(id, placement).to_string())
-    };
-    let mut archives = Vec::from_iter(archives);
-    archives.sort_by(|a, b| a.tree.cmp(&b.tree));
-    let choose = |all: &[&Archived]| {
-        let first = all.first()?;
-        let mut expected = placements.iter().filter_map(|one| name(&first.tree, (*one)?));
-        // Attached volumes have ids of their own.
-        expected
-            .find(|name| all.iter().any(|one| one.name == *name))
-            .or_else(|| (all.len() == 1 && first.tree != Tree::Home).then(|| first.name.clone()))
-    };
-    let mut names = Vec::from_iter(archives.chunk_by(|a, b| a.tree == b.tree).filter_map(choose));
+    let (origins, mut by_tree) = (Origins::read(context, facts.id), BTreeMap::<_, Vec<_>>::new());
+    for one in archives {
+        by_tree.entry(&one.tree).or_default().push(one.name.as_str());
+    }
+    let used = by_tree.into_iter().filter_map(|(tree, all)| {
+        used_in(&origins, last.term, &all, compat::guess(context, facts, last, tree, &all))
+    });
+    let mut names = Vec::from_iter(used.map(str::to_owned));
     names.sort();
     names
+}
+
+/// Returns the archive that was used last in a term, among `all` those of a tree. The `guess` counts only if it has no
+/// recorded origin.
+fn used_in<'a>(
+    Origins { terms }: &'a Origins,
+    term: u64,
+    all: &[&str],
+    guess: Option<&'a str>,
+) -> Option<&'a str> {
+    let recorded = terms.iter().rfind(|(name, of)| *of == term && all.contains(&name.as_str()));
+    let guess = guess.filter(|guess| terms.iter().all(|(name, _)| name != guess));
+    recorded.map(|(name, _)| name.as_str()).or(guess)
 }
 
 /// Returns whether a new snapshot has work that a recovery has missed. In doubt it has, so that nothing is hidden.
@@ -115,4 +113,18 @@ fn recovery_of_undeleted(context: &Context, facts: &Facts) -> Option<Fill> {
     let undeleted = context.replica.get(lineage::last_id(&context.replica, facts.id))?;
     let is_new = |fill: &&Fill| facts.space.recoveries.values().all(|old| old != *fill);
     undeleted.recoveries.values().filter(is_new).min_by_key(|fill| fill.placement).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recorded_origin_beats_a_guess() {
+        let terms = [("a", 1), ("b", 3), ("c", 3), ("other tree", 3)];
+        let origins = Origins { terms: terms.map(|(name, term)| (name.to_owned(), term)).into() };
+        let used = |term, guess| used_in(&origins, term, &["a", "b", "c", "old"], Some(guess));
+        assert_eq!([used(1, "old"), used(3, "b")], [Some("a"), Some("c")]);
+        assert_eq!([used(2, "old"), used(2, "a")], [Some("old"), None]);
+    }
 }

@@ -39,6 +39,7 @@ pub(crate) use self::{
         note_image_path, replace, spec_of,
     },
 };
+use super::origins;
 use crate::context::Context;
 
 /// The name of the volume with the home directory of a development container's user.
@@ -502,6 +503,12 @@ async fn change(
     update(&mut now);
     if now == before {
         return Ok(());
+    }
+    // First, so that no crash leaves an archive without its origin.
+    if let Some(name) = before.engine_id.filter(|name| now.archived.contains(name))
+        && let Some(volume) = context.replica.get(id).filter(|one| !one.space.uuid().is_nil())
+    {
+        origins::note(context, volume.space, &name).await?;
     }
     context.replica.publish_record(id, &now).await
 }

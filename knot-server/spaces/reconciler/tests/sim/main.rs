@@ -24,6 +24,7 @@ mod story;
 mod user;
 mod world;
 
+mod archives;
 mod interruptions;
 mod keepers;
 mod lifecycle;

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     backups,
     context::{given_secrets, own_images},
-    files::volumes,
+    files::{origins, volumes},
     plan::{self, Cause, restart},
     record::{Event, FilesEvent, notices},
 };
@@ -167,7 +167,8 @@ impl Worker {
             platform(&status.driver).and_then(|platform| self.context.engines.driver(platform))
         {
             let term = status.generation.term;
-            if let Err(error) = driver.archive(self.space.uuid(), term).await {
+            let archived = origins::archive_home(&self.context, self.space, &**driver, term).await;
+            if let Err(Failure(error)) = archived {
                 tracing::warn!(space = %self.space, %error, "archiving the data of a space failed");
                 return Ok(Next::Retry(format!("archiving its earlier files failed: {error}")));
             }

@@ -1,0 +1,39 @@
+//! A home knows which of its archives have the last files of a space.
+
+use crate::{
+    user::files,
+    world::{World, play},
+};
+
+/// Lets the home restore the volume from its backup. The new one is not named after a placement.
+async fn replace_volume(world: &mut World) {
+    world.stop().await;
+    world.back_up().await;
+    world.prune("data");
+    world.settle().await;
+}
+
+#[test]
+fn newer_work_is_found_in_a_restored_volume_next_to_an_older_archive() {
+    play(1, async |world| {
+        world.enable_store().await;
+        world.back_up_only_on_request().await;
+        world.start().await;
+        world.write("old", "old");
+        let snapshot = world.back_up().await;
+        world.restore(&snapshot).await;
+        replace_volume(world).await;
+        world.write("unsaved", "unsaved");
+        world.spread().await;
+        world.power_off(0).await;
+
+        world.recover(1, Some(&snapshot)).await;
+        world.settle().await;
+        // The volume's document then no longer names the one on the old home.
+        replace_volume(world).await;
+        world.run(0);
+        let work = world.until("the notice", |world| world.newer_work().pop()).await;
+        let expected = files(&[("old", "old"), ("unsaved", "unsaved")]);
+        assert_eq!(world.read(&work).await.unwrap(), expected);
+    });
+}
