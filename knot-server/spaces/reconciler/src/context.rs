@@ -9,6 +9,7 @@ pub mod logs;
 pub(crate) mod outbound;
 pub(crate) mod own_images;
 pub(crate) mod rounds;
+pub(crate) mod task;
 pub mod usage;
 
 use std::{collections::BTreeMap, sync::Arc};

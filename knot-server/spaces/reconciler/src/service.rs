@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use knot_backups::volumes::Repositories;
 use knot_core::{
     id::Id,
@@ -98,28 +99,29 @@ impl Service {
             lost: Default::default(),
             stop: CancellationToken::new(),
         });
-        let mut tasks = JoinSet::new();
-        tasks.spawn(context.engines.clone().poll(context.stop.clone()));
-        tasks.spawn(manage(Arc::clone(&context)));
-        tasks.spawn(context.journals.clone().maintain(context.stop.clone()));
-        tasks.spawn(survey::run(Arc::clone(&context)));
-        tasks.spawn(volumes::reconcile(Arc::clone(&context), data.to_owned()));
-        tasks.spawn(setup::find_old_services(Arc::clone(&context)));
-        tasks.spawn(measure(Arc::clone(&context)));
-        tasks.spawn(crate::context::own_images::sweep(Arc::clone(&context)));
-        tasks.spawn(images::publish_needs(Arc::clone(&context)));
-        tasks.spawn(images::keep_images(Arc::clone(&context)));
-        tasks.spawn(editor_copies::spread(Arc::clone(&context)));
-        tasks.spawn(backups::schedule(Arc::clone(&context)));
-        tasks.spawn(backups::maintain(Arc::clone(&context)));
         let (freshness, usages) = (context.freshness.clone(), context.usages.clone());
         let (replica, net, stop) =
             (context.replica.clone(), context.net.clone(), context.stop.clone());
-        tasks.spawn(freshness.follow_peers(net.clone(), stop.clone()));
-        tasks.spawn(setbacks::publish(replica.clone(), stop.clone()));
-        tasks.spawn(publish_status(Arc::clone(&context)));
-        tasks.spawn(supervise_helpers(Arc::clone(&context)));
-        tasks.spawn(usages.record_samples(replica, net, stop));
+        let tasks = JoinSet::from_iter([
+            context.engines.clone().poll(context.stop.clone()).boxed(),
+            manage(Arc::clone(&context)).boxed(),
+            context.journals.clone().maintain(context.stop.clone()).boxed(),
+            survey::run(Arc::clone(&context)).boxed(),
+            volumes::reconcile(Arc::clone(&context), data.to_owned()).boxed(),
+            setup::find_old_services(Arc::clone(&context)).boxed(),
+            measure(Arc::clone(&context)).boxed(),
+            crate::context::own_images::sweep(Arc::clone(&context)).boxed(),
+            images::publish_needs(Arc::clone(&context)).boxed(),
+            images::keep_images(Arc::clone(&context)).boxed(),
+            editor_copies::spread(Arc::clone(&context)).boxed(),
+            backups::schedule(Arc::clone(&context)).boxed(),
+            backups::maintain(Arc::clone(&context)).boxed(),
+            freshness.follow_peers(net.clone(), stop.clone()).boxed(),
+            setbacks::publish(replica.clone(), stop.clone()).boxed(),
+            publish_status(Arc::clone(&context)).boxed(),
+            supervise_helpers(Arc::clone(&context)).boxed(),
+            usages.record_samples(replica, net, stop).boxed(),
+        ]);
         Self { context, tasks }
     }
 

@@ -15,12 +15,12 @@ use bytes::Bytes;
 use knot_core::agent::files::{Entry, Item, Kind, Problem};
 use knot_facts::failure::Failure;
 use tokio::time::sleep;
-use tokio_util::{
-    sync::{CancellationToken, DropGuard},
-    task::AbortOnDropHandle,
-};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::files::Reader;
+use crate::{
+    context::task::{Task, spawn},
+    files::Reader,
+};
 
 /// How long paused services wait for the repository in one reading, in total.
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -34,21 +34,15 @@ pub(super) struct Paused {
     is_held_up: Arc<AtomicBool>,
     resumed: CancellationToken,
     doubt: Doubt,
-    _limit: AbortOnDropHandle<()>,
+    _limit: Task,
 }
 
 impl Paused {
     /// Takes over a pause, which ends with this value at the latest.
     pub(super) fn new(reader: Reader, pause: DropGuard) -> Self {
         let (is_held_up, resumed) = (Arc::new(AtomicBool::new(true)), CancellationToken::new());
-        let task = tokio::spawn(limit(pause, Arc::clone(&is_held_up), resumed.clone()));
-        Self {
-            reader,
-            is_held_up,
-            resumed,
-            doubt: Doubt::None,
-            _limit: AbortOnDropHandle::new(task),
-        }
+        let task = spawn(limit(pause, Arc::clone(&is_held_up), resumed.clone()));
+        Self { reader, is_held_up, resumed, doubt: Doubt::None, _limit: task }
     }
 
     /// Returns the next item, like [`Reader::next`].

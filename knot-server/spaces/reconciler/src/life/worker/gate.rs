@@ -17,9 +17,9 @@ use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{RETRY_DELAY, Worker, decide::Observation};
+use crate::context::task::{Task, spawn};
 
 /// The number of refusals that a record names.
 const MAX_RECORDED: usize = 10;
@@ -32,7 +32,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct GateWatch {
     instance: Instance,
     refused: watch::Receiver<Vec<String>>,
-    _task: AbortOnDropHandle<()>,
+    _task: Task,
 }
 
 /// Returns the rules for the spaces of a template, if it limits their outgoing traffic.
@@ -76,14 +76,14 @@ impl Worker {
             let (replica, wake) = (self.context.replica.clone(), Arc::clone(&self.wake));
             let (template, followed) = (template.id(), instance.clone());
             let outbound = Arc::clone(&self.context.engines.outbound);
-            let task = tokio::spawn(async move {
+            let task = spawn(async move {
                 let Some(gates) = driver.gates() else { return };
                 tokio::join!(
                     keep_rules(gates, &followed, &replica, template, &outbound),
                     collect_refusals(gates, &followed, &sender, &wake),
                 );
             });
-            GateWatch { instance: instance.clone(), refused, _task: AbortOnDropHandle::new(task) }
+            GateWatch { instance: instance.clone(), refused, _task: task }
         });
         Some(watch.refused.borrow().clone())
     }

@@ -7,15 +7,15 @@ use knot_core::{id::Id, model::Space};
 use knot_engine::{Gates, Instance};
 use knot_facts::journal::{Journals, Kind, Line};
 use tokio::time::sleep;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{RETRY_DELAY, Worker, decide::Observation};
+use crate::context::task::{Task, spawn};
 
 /// A worker's progress with the journal.
 #[derive(Default)]
 pub(super) struct JournalWatch {
     has_base: bool,
-    gate: Option<(Instance, AbortOnDropHandle<()>)>,
+    gate: Option<(Instance, Task)>,
 }
 
 impl Worker {
@@ -42,12 +42,12 @@ impl Worker {
             && let Some(driver) = self.context.engines.driver(*platform)
         {
             let (driver, followed) = (Arc::clone(driver), instance.clone());
-            let task = tokio::spawn(async move {
+            let task = spawn(async move {
                 if let Some(gates) = driver.gates() {
                     follow(gates, &followed, &journals, id, &about).await;
                 }
             });
-            self.journal.gate = Some((instance.clone(), AbortOnDropHandle::new(task)));
+            self.journal.gate = Some((instance.clone(), task));
         }
     }
 }

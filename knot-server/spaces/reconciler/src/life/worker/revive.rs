@@ -6,10 +6,10 @@ use knot_core::{model::SpaceStatus, replica::EditError};
 use knot_engine::{Instance, Platform, State};
 use knot_facts::failure::Failure;
 use tokio::time::sleep;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::Worker;
 use crate::{
+    context::task::{Task, spawn},
     plan::{
         Interruption,
         restart::{MAX_REVIVALS, revival_delay},
@@ -26,7 +26,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A place among the spaces that the home restarts at the same time. It ends on drop, or after
 /// [`MAX_TURN`].
 pub(super) struct Turn {
-    _holder: AbortOnDropHandle<()>,
+    _holder: Task,
 }
 
 impl Worker {
@@ -71,10 +71,10 @@ impl Worker {
     pub(super) async fn wait_for_turn(&self) -> Option<Turn> {
         self.context.freshness.wait_for_peer_within(&self.context.replica, PEER_TIMEOUT).await;
         let permit = Arc::clone(&self.context.revivals).acquire_owned().await.ok()?;
-        let holder = tokio::spawn(async move {
+        let holder = spawn(async move {
             sleep(MAX_TURN).await;
             drop(permit);
         });
-        Some(Turn { _holder: AbortOnDropHandle::new(holder) })
+        Some(Turn { _holder: holder })
     }
 }

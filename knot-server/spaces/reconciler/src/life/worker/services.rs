@@ -8,13 +8,15 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Worker,
     decide::{Observation, ServiceCheck, ServiceStates},
 };
-use crate::setup::{self, ServiceNews};
+use crate::{
+    context::task::{Task, spawn},
+    setup::{self, ServiceNews},
+};
 
 /// The waits between checks for failed services. Most services fail at their start.
 const SERVICE_CHECKS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -33,20 +35,20 @@ pub(super) struct ServiceWatch {
 /// Measures the systems of an instance's services, until it is dropped.
 struct Measurement {
     sizes: watch::Receiver<Option<u64>>,
-    _task: AbortOnDropHandle<()>,
+    _task: Task,
 }
 
 impl Measurement {
     fn start(driver: Arc<dyn Driver>, instance: Instance) -> Self {
         let (sender, sizes) = watch::channel(None);
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let (Some(engine), mut pauses) = (driver.services(), MEASUREMENTS) else { return };
             loop {
                 sender.send_replace(engine.measure_services(&instance).await.ok());
                 sleep(pauses.next_delay()).await;
             }
         });
-        Self { sizes, _task: AbortOnDropHandle::new(task) }
+        Self { sizes, _task: task }
     }
 }
 

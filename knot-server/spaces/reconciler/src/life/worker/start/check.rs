@@ -19,11 +19,13 @@ use knot_facts::{
 };
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::check_limits;
 use crate::{
-    context::{Context, given_secrets},
+    context::{
+        Context, given_secrets,
+        task::{Task, spawn},
+    },
     life::worker::{
         Worker,
         decide::{Request, Verdict},
@@ -39,7 +41,7 @@ const MAX_LINES: usize = 200;
 pub(in crate::life::worker) struct RestartCheck {
     request: Request,
     state: Arc<Mutex<State>>,
-    _task: AbortOnDropHandle<()>,
+    _task: Task,
 }
 
 struct State {
@@ -53,7 +55,7 @@ impl Worker {
         let state = Arc::new(Mutex::new(State { verdict: Verdict::Pending, lines: Vec::new() }));
         let checker = Self::new(Arc::clone(&self.context), self.space, Arc::clone(&self.wake));
         let shared = Arc::clone(&state);
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let verdict =
                 match checker.judge(&space, space.placement.term, Arc::clone(&shared)).await {
                     Ok(()) => Verdict::Passed,
@@ -62,7 +64,7 @@ impl Worker {
             shared.lock().verdict = verdict;
             checker.wake.notify_one();
         });
-        self.check = Some(RestartCheck { request, state, _task: AbortOnDropHandle::new(task) });
+        self.check = Some(RestartCheck { request, state, _task: task });
     }
 
     /// Returns why a space of this home could not start on the same engine in its next term.
