@@ -21,7 +21,7 @@ use knot_core::{
     replica::Doc,
     schema::Entity as _,
 };
-use knot_facts::journal::{Kind, Line};
+use knot_facts::journal::{Kind, Line, review_mask};
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
     access::{
@@ -78,13 +78,17 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
         reads_all || line.owner == caller.user || matches!(line.kind, Kind::Base | Kind::Gap)
     });
     let has_withheld = lines.len() < count;
+    let mask = review_mask(app.keys.keyring(), space).await;
+    for line in &mut lines {
+        (line.text, line.detail) = (mask.text(&line.text), mask.text(&line.detail));
+    }
     let mut review = entries::arrange(lines);
     review.has_withheld = has_withheld;
     (review.name, review.unreachable) = (space.name.clone(), unreachable);
     review.removed = removed_servers(app, &sources);
     review.has_gaps |= sources.len() > MAX_SOURCES;
     if with_diff {
-        let found = diff::of(app, caller, space, review.base.as_deref()).await;
+        let found = diff::of(app, caller, space, review.base.as_deref(), &mask).await;
         (review.diff, review.diff_problem) = found;
     }
     review

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use self::store::Store;
 pub use self::{
     line::{Kind, Line, MAX_RAW_TEXT, quote},
-    mask::masked,
+    mask::review_mask,
 };
 use crate::secrets::git::Recorder;
 
@@ -115,7 +115,7 @@ impl Inner {
         let queue = std::mem::take(&mut *self.queue.lock());
         for (id, lines) in queue {
             let Some(space) = replica.get(id).or_else(|| replica.deleted(id)) else { continue };
-            let mask = mask::of(&self.keyring, &space);
+            let mask = mask::present(&self.keyring, &space);
             for mut line in lines {
                 (line.text, line.detail) = (mask.text(&line.text), mask.text(&line.detail));
                 line.shorten(line::MAX_TEXT);

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Batch,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use knot_facts::journal::{Journals, masked};
+use knot_facts::journal::{Journals, review_mask};
 use knot_test_support::{
     commands::{output, stdout},
     wait::eventually,
@@ -109,7 +109,14 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
 async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     let server = start_server().await;
     let (root, anna) = (server.root().await, server.create_user("anna").await);
-    root.apply("name: sandbox\nplatform: docker\nimage: x\n").await.ok();
+    root.post("/groups", json!({"name": "science"})).await.ok();
+    let set = |name: &str, value: &str| (format!("/variables/{name}"), json!({"value": value, "secret": true}));
+    for (path, body) in [set("licence", "first-licence"), set("other", "never-given")] {
+        root.put(&path, body).await.ok();
+    }
+    let plain = "name: sandbox\nplatform: docker\nimage: x\n";
+    let file = format!("{plain}environment:\n  LICENCE: ${{{{ var.licence }}}}\n");
+    root.apply(&file).await.ok();
     let secret = json!({"name": "KEY", "kind": "variable", "value": "first-value", "scope": ["*"]});
     anna.post("/me/secrets", secret).await.ok();
     let token = json!({"name": "bot", "confined": {"templates": ["sandbox"], "secrets": ["KEY"]}});
@@ -120,9 +127,16 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     let check = async |response: HttpResponse, after: &str| {
         assert!(response.status.is_success(), "{after}: {}", response.text);
         let space = server.replica.get::<Space>(id).unwrap();
-        let diff = masked(server.app.keys.keyring(), &space, b"+KEY=first-value").await;
-        assert_eq!(diff, "+KEY=***", "after {after}");
+        let mask = review_mask(server.app.keys.keyring(), &space).await;
+        // The owner must not be able to test her guesses of other secrets.
+        let diff = mask.text("first-value first-licence never-given");
+        assert_eq!(diff, "*** *** never-given", "after {after}");
     };
+    check(root.apply(&format!("{file}groups: [science]\n")).await, "the loss of the template").await;
+    let (path, body) = set("licence", "second-licence");
+    check(root.put(&path, body).await, "a change of the variable").await;
+    check(root.apply(plain).await, "a template without the variable").await;
+    check(root.delete(&path).await, "the deletion of the variable").await;
     let token = format!("/me/tokens/{}", token["id"].as_str().unwrap());
     check(anna.delete(&token).await, "the deletion of the token").await;
     check(anna.patch("/me/secrets/KEY", json!({"value": "second-value"})).await, "a change").await;

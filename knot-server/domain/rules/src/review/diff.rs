@@ -10,7 +10,7 @@ use knot_core::{
     replica::Doc,
     wire::{MAX_AGENT_FRAME, read_frame},
 };
-use knot_facts::journal::masked;
+use knot_facts::mask::Mask;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup},
     app::{App, agent_stream},
@@ -39,6 +39,7 @@ pub(super) async fn of(
     caller: &Caller,
     space: &Doc<Space>,
     base: Option<&str>,
+    mask: &Mask,
 ) -> (Option<String>, Option<String>) {
     let mut output = Vec::new();
     let ran = timeout(TIME_LIMIT, run(app, caller, space, base, &mut output)).await;
@@ -48,14 +49,10 @@ pub(super) async fn of(
         // The mask would miss a secret in an incomplete line.
         output.truncate(output.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
     }
-    let keyring = app.keys.keyring();
-    let diff = masked(keyring, space, &output).await;
+    let diff = mask.text(&String::from_utf8_lossy(&output));
     match problem {
         None => (Some(diff), None),
-        Some(why) => {
-            let why = masked(keyring, space, why.as_bytes()).await;
-            (Some(diff).filter(|diff| !diff.is_empty()), Some(why))
-        }
+        Some(why) => (Some(diff).filter(|diff| !diff.is_empty()), Some(mask.text(&why))),
     }
 }
 

@@ -1,58 +1,89 @@
 //! The mask for all that a review shows. It depends on no right, because a space keeps what it was given.
 //! No token can read the result, and so none can test its guesses with it.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
-    id::Id,
-    model::{Secret, Space},
-    replica::Doc,
-    schema::FieldValue as _,
-    secrets::{Keyring, Sealed},
+    id::DocId,
+    model::{Space, Template, Variable},
+    replica::{Doc, Replica},
+    schema::{Entity, FieldValue as _, Fields, Scalar},
+    secrets::{Keyring, Sealed, SecretLocation},
 };
+use knot_templates::render;
+use tokio::task::spawn_blocking;
 
 use super::line;
 use crate::{mask::Mask, resolved_template::secret_values, secrets::ever_given};
 
-/// How many of a secret's latest changes are searched for earlier values.
-const MAX_CHANGES: usize = 100;
-
-/// Returns the mask for what a space does now.
-pub(super) fn of(keyring: &Keyring, space: &Doc<Space>) -> Mask {
-    of_secrets(keyring, space, &ever_given(keyring.replica(), space))
-}
-
-fn of_secrets(keyring: &Keyring, space: &Doc<Space>, secrets: &[Doc<Secret>]) -> Mask {
-    let mut mask = Mask::default();
-    for secret in secrets {
-        add_sealed(&mut mask, keyring, secret.id(), &secret.value);
+/// Returns the mask for the present values of a space's secrets.
+pub(super) fn present(keyring: &Keyring, space: &Doc<Space>) -> Mask {
+    let (replica, mut mask) = (keyring.replica(), Mask::default());
+    let template = template(replica, space);
+    let variables = template.iter().flat_map(|template| render::variables(template).into_keys());
+    for (doc, fields) in holders(replica, space, &variables.collect()) {
+        add_sealed(&mut mask, keyring, doc, fields);
     }
-    if let Some(template) = keyring.replica().get(space.template) {
-        secret_values(keyring, space, &template).into_iter().for_each(|one| add(&mut mask, &one));
+    // The default of a secret parameter is not sealed.
+    for value in template.iter().flat_map(|template| secret_values(keyring, space, template)) {
+        add(&mut mask, &value);
     }
     mask
 }
 
-/// Replaces the secrets in text from the files of a space. These can also have values that were replaced since.
-pub async fn masked(keyring: &Keyring, space: &Doc<Space>, output: &[u8]) -> String {
-    let replica = keyring.replica();
-    let secrets = ever_given(replica, space);
-    let mut mask = of_secrets(keyring, space, &secrets);
-    for secret in secrets {
-        let Ok(history) = replica.history(secret.id()).await else { continue };
-        let changes = history.page(None, MAX_CHANGES).unwrap_or_default();
-        for (key, value) in changes.iter().flat_map(|change| &change.fields) {
-            if key == Secret::value.key()
-                && let Some(sealed) = Sealed::from_scalar(value)
-            {
-                add_sealed(&mut mask, keyring, secret.id(), &sealed);
-            }
-        }
+/// Returns the mask for a review. The files and the environment of a space can also have values that were replaced
+/// since, and those of variables that its template no longer names.
+pub async fn review_mask(keyring: &Keyring, space: &Doc<Space>) -> Mask {
+    let (replica, mut mask) = (keyring.replica(), present(keyring, space));
+    let mut variables = BTreeSet::new();
+    for (_, value) in ever_written(replica, space.template.into()).await {
+        let Scalar::Text(text) = value else { continue };
+        let names = render::names_in(&text).into_iter();
+        variables.extend(names.filter_map(|name| Some(name.strip_prefix("var.")?.to_owned())));
     }
-    mask.text(&String::from_utf8_lossy(output))
+    for (doc, _) in holders(replica, space, &variables) {
+        add_sealed(&mut mask, keyring, doc, ever_written(replica, doc).await);
+    }
+    mask
 }
 
-fn add_sealed(mask: &mut Mask, keyring: &Keyring, secret: Id<Secret>, sealed: &Sealed) {
-    if let Ok(opened) = keyring.open(Secret::location(secret), sealed) {
-        add(mask, opened.expose_text().unwrap_or_default());
+fn template(replica: &Replica, space: &Space) -> Option<Doc<Template>> {
+    replica.get(space.template).or_else(|| replica.deleted(space.template))
+}
+
+/// Returns the documents whose sealed values a space may have: itself, for its parameters, its secrets, and the
+/// variables with these names, in any zone.
+fn holders(replica: &Replica, space: &Doc<Space>, names: &BTreeSet<String>) -> Vec<(DocId, Fields)> {
+    fn holder<E: Entity>(doc: &Doc<E>) -> (DocId, Fields) {
+        (doc.id().into(), doc.fields().clone())
+    }
+    let mut variables = replica.all_deleted::<Variable>();
+    variables.extend(replica.list::<Variable>().iter().cloned());
+    let mut all = vec![holder(space)];
+    all.extend(ever_given(replica, space).iter().map(holder));
+    all.extend(variables.iter().filter(|one| names.contains(&one.name)).map(holder));
+    all
+}
+
+/// Returns each value in the history of a document, with its key.
+async fn ever_written(replica: &Replica, doc: DocId) -> Vec<(String, Scalar)> {
+    let Ok(history) = replica.history(doc).await else { return Vec::new() };
+    let changes = spawn_blocking(move || history.page(None, usize::MAX).unwrap_or_default());
+    changes.await.into_iter().flatten().flat_map(|change| change.fields).collect()
+}
+
+fn add_sealed(
+    mask: &mut Mask,
+    keyring: &Keyring,
+    doc: DocId,
+    values: impl IntoIterator<Item = (String, Scalar)>,
+) {
+    for (field, value) in values {
+        if let Some(sealed) = Sealed::from_scalar(&value)
+            && let Ok(opened) = keyring.open(SecretLocation { doc, field: &field }, &sealed)
+        {
+            add(mask, opened.expose_text().unwrap_or_default());
+        }
     }
 }
 
