@@ -113,6 +113,20 @@ async fn new_spaces_get_a_home_that_has_answered() {
 }
 
 #[tokio::test]
+async fn spaces_that_were_created_during_the_wait_count() {
+    let scene = Scene::start().await;
+    let on_gamma = json!({"name": "first", "template": "box", "server": "gamma"});
+    scene.anna.post("/spaces", on_gamma).await.ok();
+    let fill_beta = async {
+        scene.create_on_beta("second").await;
+        scene.create_on_beta("third").await;
+        scene.anna.get("/spaces/third").await
+    };
+    let created = scene.overtake(create_with_key(&scene.anna, "dev"), fill_beta).await;
+    assert_eq!(created.ok()["home"], "gamma");
+}
+
+#[tokio::test]
 async fn without_an_answer_only_a_named_server_gets_a_space() {
     let scene = Scene::start().await;
     scene.set(&scene.cluster.b, Answer::Lost);

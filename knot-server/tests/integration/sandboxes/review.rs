@@ -110,7 +110,9 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     let server = start_server().await;
     let (root, anna) = (server.root().await, server.create_user("anna").await);
     root.post("/groups", json!({"name": "science"})).await.ok();
-    let set = |name: &str, value: &str| (format!("/variables/{name}"), json!({"value": value, "secret": true}));
+    let set = |name: &str, value: &str| {
+        (format!("/variables/{name}"), json!({"value": value, "secret": true}))
+    };
     for (path, body) in [set("licence", "first-licence"), set("other", "never-given")] {
         root.put(&path, body).await.ok();
     }
@@ -132,7 +134,8 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
         let diff = mask.text("first-value first-licence never-given");
         assert_eq!(diff, "*** *** never-given", "after {after}");
     };
-    check(root.apply(&format!("{file}groups: [science]\n")).await, "the loss of the template").await;
+    check(root.apply(&format!("{file}groups: [science]\n")).await, "the loss of the template")
+        .await;
     let (path, body) = set("licence", "second-licence");
     check(root.put(&path, body).await, "a change of the variable").await;
     check(root.apply(plain).await, "a template without the variable").await;

@@ -156,7 +156,7 @@ pub(super) async fn create_with(
     let variables = resolved_template::variables_token(&app.replica, &template);
     new_names::check(app, caller, &wanted.name)?;
     let new = place::NewSpace { app, caller, template: &template, needed: &needed, wish: &wish };
-    let placement = new.place(&present)?;
+    let placement = new.place(&present, key)?;
     let server = placement.server;
     let copy = key.and_then(|_| copies::first_placement(app, &template, server));
     let placement = copy.unwrap_or(placement);

@@ -54,25 +54,31 @@ pub(super) struct NewSpace<'a> {
 }
 
 impl NewSpace<'_> {
-    /// Asks the possible homes at once, and returns those that have answered, the best one first.
+    /// Asks the possible homes at once, and returns those that have answered.
     ///
     /// `key` is the id that follows from an idempotency key. With one, the order does not depend on which server
     /// receives the request.
     pub(super) async fn ask(&self, key: Option<Id<model::Space>>) -> Vec<ServerId> {
         let (servers, until) = match *self.wish {
             Wish::Named(_) => return Vec::new(),
-            Wish::Any => (self.order(key), Until::First),
+            Wish::Any => (self.order(self.able(), key), Until::Prompt),
             Wish::Only(home) => (vec![home], Until::All),
             Wish::Preferred(home) => {
-                let others = self.order(key).into_iter().filter(|other| *other != home);
+                let others =
+                    self.order(self.able(), key).into_iter().filter(|other| *other != home);
                 (std::iter::once(home).chain(others).collect(), Until::All)
             }
         };
         call(self.app, &servers, until).await.present
     }
 
-    /// Chooses the first server in `present` that can still be the home, or else this server.
-    pub(super) fn place(&self, present: &[ServerId]) -> Result<Placement, Problem> {
+    /// Chooses the best server in `present` that can still be the home, or else this server. The loads are read again,
+    /// because all requests that have waited together would otherwise choose the same one.
+    pub(super) fn place(
+        &self,
+        present: &[ServerId],
+        key: Option<Id<model::Space>>,
+    ) -> Result<Placement, Problem> {
         let Self { app, needed, wish, .. } = *self;
         let check = |key: &str| check_home(app, key, needed).map_err(|why| why.of_field("server"));
         let server = match wish {
@@ -85,10 +91,12 @@ impl NewSpace<'_> {
                 );
                 return Err(Problem::new(Code::HomeUnreachable, detail));
             }
+            Wish::Preferred(home) if present.contains(home) && self.able().contains(home) => *home,
             Wish::Any | Wish::Preferred(_) => {
                 let able = self.able();
-                let mut up = present.iter().copied().chain([app.replica.me()]);
-                up.find(|server| able.contains(server)).ok_or_else(|| self.no_home(&able))?
+                let up = present.iter().copied().filter(|server| able.contains(server)).collect();
+                let own = Some(app.replica.me()).filter(|me| able.contains(me));
+                self.order(up, key).first().copied().or(own).ok_or_else(|| self.no_home(&able))?
             }
         };
         Ok(Placement { term: 1, server })
@@ -104,9 +112,9 @@ impl NewSpace<'_> {
         able
     }
 
-    /// Returns the best homes, the healthy ones first. Each is the choice among the servers that are left, so a server
+    /// Returns the best of `homes`, the healthy ones first. Each is the choice among those that are left, so a server
     /// that knows of a death agrees with one that finds out by asking.
-    fn order(&self, key: Option<Id<model::Space>>) -> Vec<ServerId> {
+    fn order(&self, homes: Vec<ServerId>, key: Option<Id<model::Space>>) -> Vec<ServerId> {
         let (replica, lookup) = (&self.app.replica, Lookup::new(self.app));
         let candidate = |server: ServerId| {
             let status = replica.shared_record::<ServerStatus>(server.document(), server);
@@ -120,7 +128,7 @@ impl NewSpace<'_> {
             Vitals::of(replica, one.server).is_some_and(|vitals| vitals.is_healthy())
         };
         let (healthy, others): (Vec<_>, Vec<_>) =
-            self.able().into_iter().map(candidate).partition(is_healthy);
+            homes.into_iter().map(candidate).partition(is_healthy);
         let (me, wanted, draw) = (replica.me(), reservation(Some(self.template)), Uuid::now_v7());
         let choose = |left: Vec<Candidate>| match key {
             Some(id) => placement::choose_by_key(id.uuid(), wanted, left),

@@ -53,7 +53,11 @@ fn template(replica: &Replica, space: &Space) -> Option<Doc<Template>> {
 
 /// Returns the documents whose sealed values a space may have: itself, for its parameters, its secrets, and the
 /// variables with these names, in any zone.
-fn holders(replica: &Replica, space: &Doc<Space>, names: &BTreeSet<String>) -> Vec<(DocId, Fields)> {
+fn holders(
+    replica: &Replica,
+    space: &Doc<Space>,
+    names: &BTreeSet<String>,
+) -> Vec<(DocId, Fields)> {
     fn holder<E: Entity>(doc: &Doc<E>) -> (DocId, Fields) {
         (doc.id().into(), doc.fields().clone())
     }

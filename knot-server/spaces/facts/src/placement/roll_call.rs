@@ -30,8 +30,8 @@ pub struct Question<'a> {
 /// The end of a roll call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// One server has answered, and those before it are late or lost. For servers that could all do the job.
-    First,
+    /// One server has answered, and each other one has too, or is late or lost. For servers that could all do the job.
+    Prompt,
     /// Each server has answered or is lost. For servers that must not be passed over because they are slow.
     All,
 }
@@ -65,10 +65,7 @@ pub async fn call<'a>(
     for &server in servers {
         if server == me {
             states.insert(server, State::Present);
-            match until {
-                Until::First => break,
-                Until::All => continue,
-            }
+            continue;
         }
         states.insert(server, State::Awaited);
         let Question { round_trip, answer } = ask(server);
@@ -78,7 +75,7 @@ pub async fn call<'a>(
         events.push(patience.map(move |()| (server, State::Late)).boxed());
     }
     let answers = async {
-        while !is_over(servers, &states, until)
+        while !is_over(&states, until)
             && let Some((server, new)) = events.next().await
         {
             states.entry(server).and_modify(|state| *state = new.max(*state));
@@ -90,11 +87,10 @@ pub async fn call<'a>(
     Answers { present, silent }
 }
 
-fn is_over(servers: &[ServerId], states: &BTreeMap<ServerId, State>, until: Until) -> bool {
-    let mut in_order = servers.iter().filter_map(|server| states.get(server));
-    let first = in_order.find(|state| matches!(state, State::Awaited | State::Present));
-    (until == Until::First && first == Some(&State::Present))
-        || states.values().all(|state| *state >= State::Lost)
+fn is_over(states: &BTreeMap<ServerId, State>, until: Until) -> bool {
+    let one_will_do = until == Until::Prompt && states.values().any(|one| *one == State::Present);
+    let enough = if one_will_do { State::Late } else { State::Lost };
+    states.values().all(|state| *state >= enough)
 }
 
 /// Calls all `servers` over a network, and returns those that do not answer.
@@ -189,33 +185,32 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_server_after_this_one_is_asked() {
-        assert_eq!(run(&[Me, Dead], Until::First).await, (vec![0], vec![]));
-        assert_eq!(run(&[Dead, Me, Near(1)], Until::First).await, (vec![1], vec![0]));
+    async fn this_server_is_present_without_a_question() {
+        assert_eq!(run(&[Dead, Me, Near(1)], Until::Prompt).await, (vec![1, 2], vec![0, 2]));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_answer_in_order_ends_the_wait() {
-        assert_eq!(present(&[Near(10), Near(20), Dead], Until::First).await, [0]);
-        assert_eq!(present(&[Near(400), Near(1)], Until::First).await, [0, 1]);
+    async fn each_prompt_answer_counts() {
+        assert_eq!(present(&[Near(10), Near(20), Dead], Until::Prompt).await, [0, 1]);
+        assert_eq!(present(&[Near(400), Near(1)], Until::Prompt).await, [0, 1]);
     }
 
     /// The last server would have answered if each silent one had cost its own wait.
     #[tokio::test(start_paused = true)]
     async fn dead_hung_and_slow_servers_are_passed_over_together() {
         let peers = [Dead, Hung, Near(900), Near(1), Near(600)];
-        assert_eq!(present(&peers, Until::First).await, [3]);
+        assert_eq!(present(&peers, Until::Prompt).await, [3]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn distance_is_not_held_against_a_server() {
-        assert_eq!(present(&[Distant(900), Me], Until::First).await, [0, 1]);
+        assert_eq!(present(&[Distant(900), Me], Until::Prompt).await, [0, 1]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_server_is_better_than_none_but_the_wait_ends() {
-        assert_eq!(present(&[Dead, Near(4_000), Hung], Until::First).await, [1]);
-        for until in [Until::First, Until::All] {
+        assert_eq!(present(&[Dead, Near(4_000), Hung], Until::Prompt).await, [1]);
+        for until in [Until::Prompt, Until::All] {
             assert!(present(&[Dead, Hung, Near(6_000)], until).await.is_empty());
             assert!(present(&[], until).await.is_empty());
         }
