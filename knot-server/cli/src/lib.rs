@@ -63,7 +63,6 @@ mod login;
 mod logs;
 mod mcp;
 mod mistyped;
-mod nearest;
 mod notifications;
 mod offers;
 mod output;

@@ -6,16 +6,13 @@ use std::time::Duration;
 
 use knot_api::{
     User,
+    nearest::{nearest, question},
     routes::{self, Entry},
 };
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::{
-    context::Context,
-    failure::Failure,
-    nearest::{nearest, question},
-};
+use crate::{context::Context, failure::Failure};
 
 /// How long the list may delay an error message.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -61,9 +58,13 @@ async fn suggestion(context: &Context, message: &str) -> Option<String> {
     }
     let response = client.get::<Value>(&list.at([])).await.ok()?;
     let items = response.value.get(field)?.as_array()?;
-    let names = items.iter().filter_map(|item| item.get("name")?.as_str());
-    question(nearest(
-        typed,
-        names.filter(|name| *name != typed).map(|name| (name, name.to_owned())),
-    ))
+    let name = |item: &Value| {
+        let text = |field| item.get(field)?.as_str();
+        match typed.contains('+') {
+            true => Some(format!("{}+{}", text("owner")?, text("name")?)),
+            false => text("name").map(str::to_owned),
+        }
+    };
+    let names = items.iter().filter_map(name).filter(|name| name != typed);
+    question(nearest(typed, names.map(|name| (name.clone(), name))))
 }

@@ -33,6 +33,7 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
     let client = context.client()?;
     let directory = context.config_dir.as_ref();
     let directory = directory.ok_or_else(|| Failure::local("HOME is not set"))?;
+    let name = name.strip_suffix(".knot").unwrap_or(name);
     let space = client.get::<Space>(&routes::GET_SPACE.at([name])).await?.value;
     let gateways = ssh_config::gateways(&client).await?;
     let known_hosts = pin(directory, &gateways)?;

@@ -7,7 +7,7 @@ use clap::{
     error::{ContextKind, ContextValue, Error, ErrorKind},
 };
 
-use crate::nearest::{nearest, question};
+use knot_api::nearest::{nearest, question};
 
 /// Adds a tip to the error for an unknown command, and returns other errors as they are.
 pub(super) fn add(

@@ -53,6 +53,8 @@ mod host_policy;
 mod keys;
 mod limits;
 mod list;
+#[doc(hidden)]
+pub mod nearest;
 mod notifications;
 mod other_copies;
 pub mod ports;

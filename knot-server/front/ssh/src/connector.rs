@@ -296,15 +296,6 @@ impl SpaceConnector {
     }
 }
 
-/// Returns the message for a space that does not exist, or that the caller may not know of.
-pub(super) fn space_not_found(login: &str) -> String {
-    let name: String = login.chars().filter(|c| !c.is_control()).take(80).collect();
-    format!(
-        "there is no space `{name}` that you can use: `knot space ls` lists your spaces; \
-         connect with `ssh SPACE.knot` or `ssh SPACE@SERVER`"
-    )
-}
-
 /// State of one generation of a space.
 #[derive(Debug, PartialEq, Eq)]
 enum RunStatus {

@@ -95,15 +95,15 @@ async fn open(
     }
 }
 
-/// Opens a nested connection to this gateway if `host` can only mean a space, or names one that the user may use.
-/// For an unknown space, the nested connection explains the problem.
+/// Opens a nested connection to this gateway if `host` names a space that the user may use. A login without a space
+/// has no other hosts, so there the nested connection explains an unknown name.
 fn jump(connection: &Arc<Connection>, host: &str) -> Option<(AgentReader, AgentWriter)> {
     let login = connection.login.get()?;
     if connection.peer.depth >= MAX_JUMPS {
         return None;
     }
     let name = host.strip_suffix(".knot").unwrap_or(host);
-    if name == host && login.space.is_ok() {
+    if login.space.is_ok() {
         login::find_space(&connection.app, &login.caller, name).ok()?;
     }
     connection.has_jumps.store(true, Relaxed);

@@ -28,7 +28,7 @@ use super::{
     WINDOW_SIZE,
     channel::{ChannelWriter, signal_number},
     connection::{Connection, Listening, Login},
-    connector::{SpaceConnector, space_not_found},
+    connector::SpaceConnector,
     forward,
     inbox::{FULL_DELAY, TRICKLE},
     keys::{self, Permissions},
@@ -71,7 +71,9 @@ impl Handler {
             Ok((space, name)) => Ok(SpaceConnector::new(app.clone(), caller.clone(), space, name)),
             // The login succeeds anyway: a command can explain the problem, a failed authentication
             // cannot.
-            Err(problem) if problem.code == Code::NotFound => Err(space_not_found(name)),
+            Err(problem) if problem.code == Code::NotFound => {
+                Err(login::not_found(app, &caller, name))
+            }
             Err(problem) => Err(problem.detail),
         };
         let found = space.is_ok();

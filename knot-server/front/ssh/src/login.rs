@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use knot_api::nearest::{nearest, question};
 use knot_core::{
     id::Id,
     model::{Authority, Space},
@@ -10,7 +11,7 @@ use knot_core::{
 };
 use knot_server_rules::accounts::keys;
 use knot_server_state::{
-    access::{Caller, Lookup},
+    access::{Caller, Lookup, lookup::user_name, permissions::may_see},
     app::App,
     auth::{self, Credential},
     names::users::stored_as,
@@ -82,4 +83,21 @@ pub(super) fn find_space(
     let space = lookup.find_for_login(caller, owner, name)?;
     lookup.check_entry(caller, &space)?;
     Ok((space.id(), lookup.name_for(caller, &space)))
+}
+
+/// Returns the message for a login name that refers to no space. It offers the nearest of the caller's own and shared
+/// spaces.
+pub(super) fn not_found(app: &App, caller: &Caller, login: &str) -> String {
+    let typed: String = login.chars().filter(|c| !c.is_control()).take(80).collect();
+    let lookup = Lookup::new(app);
+    let spaces = lookup.of_user(caller.user).into_iter().filter(|space| may_see(caller, space));
+    let names = spaces.map(|space| match typed.contains('+') {
+        true => format!("{}+{}", user_name(app, space.owner()), lookup.space_name(&space)),
+        false => lookup.space_name(&space),
+    });
+    let advice = question(nearest(&typed, names.map(|name| (name.clone(), name))));
+    let advice = advice.as_deref().unwrap_or(
+        "`knot space ls` lists your spaces; connect with `ssh SPACE.knot` or `ssh SPACE@SERVER`",
+    );
+    format!("there is no space `{typed}` that you can use: {advice}")
 }

@@ -151,6 +151,7 @@ async fn mistyped_names_get_the_nearest_one_that_the_user_may_see() {
     };
     for (token, line, end) in [
         (&anna.token, "space show shpo", "did you mean `shop`?"),
+        (&root.token, "start anna+shpo", "did you mean `anna+shop`?"),
         (&anna.token, "create blog --template rsut", "did you mean `rust`?"),
         (&anna.token, "space show hiden", "check the list"),
         (&root.token, "space show hiden", "did you mean `hidden`?"),

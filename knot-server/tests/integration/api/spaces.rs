@@ -232,7 +232,8 @@ async fn spaces_of_other_users_are_not_found() {
     );
     bert.create_space("api", "rust").await;
     anna.create_space("api", "rust").await;
-    root.get("/spaces/api").await.problem("ambiguous_name");
+    let problem = root.get("/spaces/api").await.problem("ambiguous_name");
+    assert!(problem["detail"].as_str().unwrap().ends_with("`anna+api` or `bert+api`"), "{problem}");
 }
 
 #[tokio::test]

@@ -185,14 +185,22 @@ fn a_space_can_be_reached_through_a_jump_host() {
         client.ssh(&["-J", "dev@gate", "admin+other.knot", "echo $KNOT_SPACE; exit 4"]);
     let output = command_as_admin.output().unwrap();
     assert_eq!((output.status.code(), &*output.stdout), (Some(4), &b"other\n"[..]));
-    for (gate, host) in
-        [("gate", "nowhere"), ("gate", "nowhere.knot"), ("dev@gate", "nowhere.knot")]
-    {
+    let refusal = |gate: &str, host: &str| {
         let unknown = client.ssh(&["-J", gate, host, "true"]).output().unwrap();
-        let message = String::from_utf8_lossy(&unknown.stderr);
         assert_eq!(unknown.status.code(), Some(255));
-        assert!(message.contains("there is no space `nowhere`"), "{gate} {host}: {message}");
+        String::from_utf8_lossy(&unknown.stderr).into_owned()
+    };
+    for (host, part) in [
+        ("nowhere", "there is no space `nowhere` that you can use: `knot space ls`"),
+        ("ohter.knot", "there is no space `ohter` that you can use: did you mean `other`?"),
+        ("admin+ohter.knot", "did you mean `admin+other`?"),
+    ] {
+        let message = refusal("gate", host);
+        assert!(message.contains(part), "{host}: {message}");
     }
+    // Through a space, any other name is a host in its network. This one is too long to be sent to a name server.
+    let message = refusal("dev@gate", &format!("{}.knot", "a".repeat(64)));
+    assert!(message.contains("forwarding failed") && !message.contains("no space"), "{message}");
 }
 
 /// Sends a signal to all processes of a space, including its agent.

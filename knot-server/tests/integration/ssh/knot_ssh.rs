@@ -22,7 +22,7 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
     let first = knot(&["ssh", "dev", "echo", "$SSH_CONNECTION", "-n"]);
     assert!(stdout(&first, "the first use").ends_with(" -n\n"));
     assert!(String::from_utf8_lossy(&first.stderr).contains("added the SSH key"));
-    let second = knot(&["ssh", "dev", "-T", "exit 7"]);
+    let second = knot(&["ssh", "dev.knot", "-T", "exit 7"]);
     assert_eq!((second.status.code(), second.stderr.as_slice()), (Some(7), [].as_slice()));
     assert_eq!(keys().len(), 1);
     assert!(!home.join(".ssh").exists());

@@ -27,8 +27,7 @@ use knot_server_state::{
         permissions::{self, Action, OfferState, SpaceAction, offer_state},
     },
     app::App,
-    names,
-    names::spaces::TypedName,
+    names::{self, spaces::TypedName},
     problem::{Code, Problem},
 };
 use knot_templates::template_file::notation::is_sealed;

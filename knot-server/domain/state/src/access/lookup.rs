@@ -1,5 +1,7 @@
 //! Finds users, spaces, templates and servers by name or id, and returns their display names.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
@@ -26,6 +28,9 @@ use crate::{
     names::{self, lookup_problem, spaces, users},
     problem::{Code, Problem},
 };
+
+/// How many names a message offers.
+const MAX_OFFERS: usize = 5;
 
 /// Looks up spaces and their display names.
 pub struct Lookup<'a> {
@@ -104,7 +109,7 @@ impl<'a> Lookup<'a> {
                 };
                 let id = found.map_err(|error| match error {
                     LookupError::NotFound(_) => self.not_found(caller, key),
-                    error => lookup_problem("space", &error),
+                    error => self.ambiguous(caller, &error),
                 })?;
                 if purpose == Purpose::Writing {
                     spaces::rule_out_nameless(replica, name, id)?;
@@ -115,6 +120,28 @@ impl<'a> Lookup<'a> {
         let space =
             self.space(Id::from_uuid(id)).filter(|space| permissions::may_see(caller, space));
         space.ok_or_else(|| self.not_found(caller, key))
+    }
+
+    /// Returns the problem for a name of several spaces. If their owners tell them apart, it offers `USER+NAME`.
+    fn ambiguous(&self, caller: &Caller, error: &LookupError) -> Problem {
+        let LookupError::Ambiguous { name, ids } = error else {
+            return lookup_problem("space", error);
+        };
+        let visible = |id: &Uuid| {
+            self.space(Id::from_uuid(*id)).filter(|space| permissions::may_see(caller, space))
+        };
+        let with_owner =
+            |space: Doc<model::Space>| format!("`{}+{name}`", user_name(self.app, space.owner()));
+        let offers = BTreeSet::from_iter(ids.iter().filter_map(visible).map(with_owner));
+        if offers.len() < ids.len() {
+            return lookup_problem("space", error);
+        }
+        let offers = Vec::from_iter(offers.into_iter().take(MAX_OFFERS)).join(" or ");
+        let detail = format!(
+            "`{name}` is ambiguous: {} users have a space of this name; add the owner, as in {offers}",
+            ids.len()
+        );
+        Problem::new(Code::AmbiguousName, detail)
     }
 
     /// Returns what a caller types to mean a space. That is only its id if the caller may not see it.

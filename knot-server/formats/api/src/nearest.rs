@@ -7,7 +7,7 @@ const MIN_PREFIX_LEN: usize = 3;
 ///
 /// A name is near if a third of its letters at most are wrong, missing or swapped, or else if it
 /// begins with `typed`. Case does not count.
-pub(crate) fn nearest<T, N: AsRef<str>>(
+pub fn nearest<T, N: AsRef<str>>(
     typed: &str,
     candidates: impl IntoIterator<Item = (N, T)>,
 ) -> Vec<T> {
@@ -30,7 +30,7 @@ pub(crate) fn nearest<T, N: AsRef<str>>(
 }
 
 /// Returns the question that offers the first few of these names; `None` if there is none.
-pub(crate) fn question(names: impl IntoIterator<Item = String>) -> Option<String> {
+pub fn question(names: impl IntoIterator<Item = String>) -> Option<String> {
     const MAX_OFFERED: usize = 3;
     let mut offered = Vec::new();
     for name in names.into_iter().map(|name| format!("`{name}`")) {
