@@ -125,6 +125,8 @@ async fn a_key_ends_with_its_token_even_if_another_partition_deletes_that() {
     at_alpha.delete(&format!("/me/tokens/{}", token["id"].as_str().unwrap())).await.ok();
     let added = laptop.post("/me/keys", json!({"key": KEY, "ends_with_token": true})).await.ok();
     assert_eq!((&added["token"], &added["expires"]), (&token["id"], &token["expires"]));
+    let again = laptop.post("/me/keys", json!({"key": KEY, "days": 30})).await.ok();
+    assert_eq!((&again["token"], &again["expires"]), (&token["id"], &token["expires"]));
     assert!(signs_in(&cluster.b));
     cluster.heal().await;
     assert!(!signs_in(&cluster.a) && !signs_in(&cluster.b));
@@ -153,4 +155,26 @@ async fn an_undeleted_user_has_no_key_of_a_former_token() {
     root.delete("/users/anna").await.ok();
     root.post("/users/anna/undelete", json!({})).await.ok();
     assert!(server.replica.list::<User>().iter().all(|user| user.keys.is_empty()));
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_scope_if_only_the_token_lacks_it() {
+    let server = start_server().await;
+    let (root, anna) = (server.root().await, server.create_user("anna").await);
+    root.create_template("rust").await;
+    root.create_space("web", "rust").await;
+    let with_scope = async |user: &Client, scope: &str| {
+        let token = user.post("/me/tokens", json!({"name": scope, "scopes": [scope]})).await.ok();
+        Client { token: token["secret"].as_str().map(str::to_owned), ..user.clone() }
+    };
+    let (reader, of_anna) =
+        (with_scope(&root, "see-spaces").await, with_scope(&anna, "own-spaces").await);
+    for (response, advice) in [
+        (reader.get("/users").await, "use a token or key with the scope `users`"),
+        (reader.delete("/spaces/web").await, "use a token or key with the scope `own-spaces`"),
+        (of_anna.get("/users").await, "ask an admin for the permission `users`"),
+    ] {
+        let problem = response.problem("forbidden");
+        assert!(problem["detail"].as_str().unwrap().ends_with(advice), "{problem}");
+    }
 }

@@ -38,6 +38,8 @@ pub struct Caller {
     pub withheld: Permissions,
     /// What the user's roles grant in addition, if the credential's scopes are not known yet.
     pub(crate) unconfirmed: Permissions,
+    /// What the user's roles grant in addition, outside the credential's scopes.
+    pub(crate) out_of_scope: Permissions,
     /// The user's groups.
     pub groups: Arc<BTreeSet<Id<Group>>>,
     /// What identified the user.
@@ -165,6 +167,7 @@ impl Caller {
             name: user.name.clone(),
             permissions: permissions.limited_to(allowed),
             withheld: rights.permissions(true).without(permissions),
+            out_of_scope: permissions.without(allowed),
             groups: Arc::new(rights.groups),
             replica: app.replica.clone(),
             credential,

@@ -196,7 +196,8 @@ pub fn check_space(
     name: &str,
     action: SpaceAction,
 ) -> Result<(), Problem> {
-    let (what, permission) = (action.description(), action.permission());
+    let (what, is_own) = (action.description(), space.owner() == caller.user);
+    let permission = if is_own { Permission::OwnSpaces } else { action.permission() };
     if may(caller, space, action) {
         Ok(())
     } else if !may_see(caller, space) {
@@ -206,6 +207,9 @@ pub fn check_space(
     } else if shares(caller, space) {
         let detail =
             format!("{name} is only shared with you, so you may not {what}: ask its owner");
+        Err(Problem::new(Code::Forbidden, detail))
+    } else if is_own || caller.out_of_scope.contains(permission) {
+        let detail = format!("you may not {what}: {}", remedy(caller, permission));
         Err(Problem::new(Code::Forbidden, detail))
     } else {
         let detail = format!(
@@ -282,11 +286,19 @@ pub fn check(caller: &Caller, action: Action) -> Result<(), Problem> {
         return Err(Problem::behind(UNKNOWN_SCOPES));
     }
     let what = action.description();
-    let detail = match caller.withheld.contains(permission) {
-        true => format!("you may not {what}: {NEEDS_SECOND_FACTOR}"),
-        false => format!("you may not {what}: ask an admin for the permission {permission}"),
-    };
+    let detail = format!("you may not {what}: {}", remedy(caller, permission));
     Err(Problem::new(Code::Forbidden, detail))
+}
+
+/// Returns how a caller gets a missing permission.
+fn remedy(caller: &Caller, permission: Permission) -> String {
+    if caller.withheld.contains(permission) {
+        NEEDS_SECOND_FACTOR.to_owned()
+    } else if caller.out_of_scope.contains(permission) {
+        format!("use a token or key with the scope {permission}")
+    } else {
+        format!("ask an admin for the permission {permission}")
+    }
 }
 
 /// Returns an error if a caller lacks one of these permissions. `what` completes "you may not …".
@@ -299,8 +311,12 @@ pub fn check_all(caller: &Caller, permissions: Permissions, what: &str) -> Resul
     }
     let lacking = permissions.iter().filter(|permission| !caller.may(*permission));
     let lacking: Vec<_> = lacking.map(|permission| permission.to_string()).collect();
+    let advice = match caller.out_of_scope.includes(permissions.without(caller.permissions)) {
+        true => "use a token or key whose scopes include",
+        false => "ask an admin who has",
+    };
     let detail = format!(
-        "you may not {what}, because it involves permissions that you lack: ask an admin who has {}",
+        "you may not {what}, because it involves permissions that you lack: {advice} {}",
         lacking.join(", ")
     );
     Err(Problem::new(Code::Forbidden, detail))
@@ -340,6 +356,7 @@ mod tests {
             claims: None,
             confinement: None,
             unconfirmed: Permissions::default(),
+            out_of_scope: Permissions::default(),
         }
     }
 
