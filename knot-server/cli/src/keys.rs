@@ -79,12 +79,16 @@ async fn list(context: &Context) -> Result<(), Failure> {
 /// Formats SSH keys as a table. `now` is the server's time.
 pub(crate) fn key_table(keys: Vec<SshKey>, now: Option<i64>, colour: bool) -> String {
     let rows = keys.into_iter().map(|key| {
+        let expires = match key.token.is_some() && !key.expired {
+            true => "with its API token".to_owned(),
+            false => expiry_or_never(key.expires.as_deref(), now),
+        };
         [
             key.label.into(),
             key.kind.into(),
             key.fingerprint.into(),
             key.scopes.join(", ").into(),
-            expiry_or_never(key.expires.as_deref(), now).into(),
+            expires.into(),
         ]
     });
     table(["LABEL", "KIND", "FINGERPRINT", "SCOPES", "EXPIRES"], rows.collect(), colour)

@@ -34,8 +34,8 @@ pub(crate) async fn change(context: &Context) -> Result<(), Failure> {
     }
     context.output.show(&user.raw, |_| {
         format!(
-            "Changed the password of {name}. All other sessions and API tokens have ended; SSH keys \
-             stay valid\n"
+            "Changed the password of {name}. All other sessions and API tokens have ended; the SSH \
+             keys that you have added yourself stay valid\n"
         )
     })
 }

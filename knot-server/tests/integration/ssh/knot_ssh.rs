@@ -25,6 +25,7 @@ fn knot_ssh_needs_no_set_up_and_exits_like_the_command() {
     let second = knot(&["ssh", "dev.knot", "-T", "exit 7"]);
     assert_eq!((second.status.code(), second.stderr.as_slice()), (Some(7), [].as_slice()));
     assert_eq!(keys().len(), 1);
+    assert!(stdout(&knot(&["key", "ls"]), "the list").contains("with its API token"));
     assert!(!home.join(".ssh").exists());
 
     let removed = keys()[0]["fingerprint"].clone();

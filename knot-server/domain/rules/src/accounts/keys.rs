@@ -26,8 +26,8 @@ use super::{restriction, token_keys, users};
 /// Maximum number of keys per user.
 const MAX_KEYS: usize = 64;
 
-/// Adds an SSH key to the caller's account, or replaces its label and restriction. Returns the
-/// restriction that it gets.
+/// Adds an SSH key to the caller's account, or replaces its label and restriction. A key that ends with an API
+/// token still does so. Returns the restriction that it gets.
 pub async fn add(
     app: &App,
     caller: &Caller,
@@ -52,8 +52,13 @@ pub async fn add(
     let strong = caller.credential.has_second_factor(&user);
     let limits = wanted.restriction.clone();
     let mut restriction = restriction::of_new_key(app, caller, &user, limits, "add this SSH key")?;
-    if wanted.ends_with_token {
-        restriction = restriction::until_token_ends(app, caller, restriction)?;
+    let token = match wanted.ends_with_token {
+        true => Some(restriction::own_token(caller)?),
+        false if ended.contains(&fingerprint) => None,
+        false => user.key(&fingerprint).and_then(|key| key.restriction.token),
+    };
+    if let Some(token) = token {
+        restriction = restriction::until_token_ends(app, token, restriction)?;
     }
     let (added, basis) = ((fingerprint.clone(), restriction.clone()), user.basis());
     let edit = app.replica.edit(caller.user, caller.author(), move |user| {

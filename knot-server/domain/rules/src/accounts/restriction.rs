@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, time::Duration};
 use knot_api::KeyRestriction;
 use knot_core::{
     clock::Timestamp,
-    model::{Restriction, User},
+    id::Id,
+    model::{Restriction, Token, User},
     replica::Doc,
 };
 use knot_server_state::{
@@ -55,18 +56,23 @@ pub(crate) fn of_new_key(
     })
 }
 
-/// Returns a restriction that also ends with the caller's API token.
-pub(super) fn until_token_ends(
-    app: &App,
-    caller: &Caller,
-    restriction: Restriction,
-) -> Result<Restriction, Problem> {
+/// Returns the API token of the request, for a key that ends with it.
+pub(super) fn own_token(caller: &Caller) -> Result<Id<Token>, Problem> {
     let Credential::Token { token, .. } = caller.credential else {
         let detail = "this request has no API token that the key could end with: send one";
         return Err(Problem::new(Code::InvalidValue, detail).of_field("ends_with_token"));
     };
+    Ok(token)
+}
+
+/// Returns a restriction that also ends with an API token.
+pub(super) fn until_token_ends(
+    app: &App,
+    token: Id<Token>,
+    restriction: Restriction,
+) -> Result<Restriction, Problem> {
     let document = app.replica.get(token).ok_or_else(|| {
-        Problem::behind("this server has not received your API token yet: try again in a moment")
+        Problem::behind("this server has not received the API token yet: try again in a moment")
     })?;
     let expires = restriction.expires.into_iter().chain(document.expires).min();
     Ok(Restriction { expires, token: Some(token), ..restriction })
