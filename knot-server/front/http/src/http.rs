@@ -4,6 +4,7 @@ pub mod body;
 pub mod causality;
 pub mod compression;
 pub mod copies;
+pub mod erased;
 pub mod etag;
 pub mod extract;
 pub mod idempotency;

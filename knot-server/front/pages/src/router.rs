@@ -3,12 +3,17 @@
 use axum::{
     Router,
     extract::{Request, State},
+    handler::Handler,
     middleware::{self, Next},
     response::Response,
-    routing::get,
+    routing::{self, MethodRouter},
 };
+use futures_util::future::BoxFuture;
 use knot_api::routes::outside;
-use knot_server_http::html::{asset_set, foreign_asset, security_headers, static_router};
+use knot_server_http::{
+    html::{asset_set, foreign_asset, security_headers, static_router},
+    http::erased::Erased,
+};
 use knot_server_rules::accounts::providers::CALLBACK;
 use knot_server_state::app::App;
 
@@ -80,6 +85,10 @@ pub fn router(app: &App) -> Router<App> {
         .fallback(not_found)
         .layer(middleware::map_response(security_headers))
         .layer(middleware::from_fn_with_state(app.clone(), failover::allow_targets))
+}
+
+fn get<T>(page: impl Handler<T, App, Future = BoxFuture<'static, Response>>) -> MethodRouter<App> {
+    routing::get(Erased::new(page))
 }
 
 /// Fetches a static file from a peer if its address is that of another release. Behind a load

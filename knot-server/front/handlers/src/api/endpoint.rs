@@ -39,9 +39,10 @@ macro_rules! handlers {
                 fn _described() {}
 
                 let route = knot_api::routes::$route.route;
+                let handler = knot_server_http::http::erased::Erased::new(self::$handler);
                 all.push($crate::api::endpoint::Endpoint {
                     route,
-                    handler: axum::routing::on($crate::api::endpoint::filter(route), self::$handler),
+                    handler: axum::routing::on($crate::api::endpoint::filter(route), handler),
                     operation: <Described as utoipa::Path>::operation,
                     schemas: <Described as utoipa::__dev::SchemaReferences>::schemas,
                 });
