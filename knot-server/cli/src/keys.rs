@@ -79,10 +79,11 @@ async fn list(context: &Context) -> Result<(), Failure> {
 /// Formats SSH keys as a table. `now` is the server's time.
 pub(crate) fn key_table(keys: Vec<SshKey>, now: Option<i64>, colour: bool) -> String {
     let rows = keys.into_iter().map(|key| {
-        let expires = match key.token.is_some() && !key.expired {
-            true => "with its API token".to_owned(),
-            false => expiry_or_never(key.expires.as_deref(), now),
-        };
+        let mut expires = expiry_or_never(key.expires.as_deref(), now);
+        if key.token.is_some() && !key.expired {
+            let time = key.expires.as_ref().map_or_else(String::new, |_| format!("{expires}, or "));
+            expires = format!("{time}with its API token");
+        }
         [
             key.label.into(),
             key.kind.into(),

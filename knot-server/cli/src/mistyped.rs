@@ -46,7 +46,8 @@ pub(crate) async fn add_to(context: &Context, failure: Failure) -> Failure {
 /// Servers of all releases name the resource and the key in the same words, and in no field.
 async fn suggestion(context: &Context, message: &str) -> Option<String> {
     let (what, rest) = message.strip_prefix("there is no ")?.split_once(" `")?;
-    let (typed, _) = rest.split_once('`')?;
+    // `knot undelete` looks in another list.
+    let (typed, _) = rest.split_once('`').filter(|(_, rest)| !rest.contains("undelete"))?;
     let (_, list, field) = LISTS.into_iter().find(|(known, ..)| *known == what)?;
     let client = context.client().ok()?;
     // All users name others, but few may list them, and the activity log would show the refusal.
@@ -66,5 +67,6 @@ async fn suggestion(context: &Context, message: &str) -> Option<String> {
         }
     };
     let names = items.iter().filter_map(name).filter(|name| name != typed);
+    let typed = typed.strip_suffix(".knot").unwrap_or(typed);
     question(nearest(typed, names.map(|name| (name.clone(), name))))
 }

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::client::{ApiResponse, EMPTY};
+use super::client::{ApiResponse, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::age;
+use knot_api::nearest::{nearest, question};
 use knot_api::{Deleted, DeletedList, Undeleted, routes};
 
 /// How long to wait for the home of a deleted space to stop it and back it up.
@@ -52,9 +53,22 @@ async fn undelete(
                 progress.report("waiting for its home to complete the deletion");
                 tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
             }
+            Err(failure) if failure.has_code("not_found") && context.shows_progress() => {
+                return Err(match suggestion(&client, kind, name).await {
+                    Some(question) => failure.with_advice(&question),
+                    None => failure,
+                });
+            }
             result => return result,
         }
     }
+}
+
+/// Returns the question that offers the nearest names of deleted objects.
+async fn suggestion(client: &Client, kind: &str, typed: &str) -> Option<String> {
+    let list = client.get::<DeletedList>(&routes::LIST_DELETED.at([])).await.ok()?.value;
+    let others = list.deleted.into_iter().filter(|one| one.kind == kind && one.name != typed);
+    question(nearest(typed, others.map(|one| (one.name.clone(), one.name))))
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {

@@ -11,7 +11,11 @@ use knot_core::{
 };
 use knot_server_rules::accounts::keys;
 use knot_server_state::{
-    access::{Caller, Lookup, lookup::user_name, permissions::may_see},
+    access::{
+        Caller, Lookup,
+        lookup::user_name,
+        permissions::{may_see, scope_to_see},
+    },
     app::App,
     auth::{self, Credential},
     names::users::stored_as,
@@ -96,6 +100,7 @@ pub(super) fn not_found(app: &App, caller: &Caller, login: &str) -> String {
         false => lookup.space_name(&space),
     });
     let advice = question(nearest(&typed, names.map(|name| (name.clone(), name))));
+    let advice = advice.or_else(|| scope_to_see(caller));
     let advice = advice.as_deref().unwrap_or(
         "`knot space ls` lists your spaces; connect with `ssh SPACE.knot` or `ssh SPACE@SERVER`",
     );

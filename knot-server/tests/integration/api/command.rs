@@ -143,6 +143,8 @@ async fn mistyped_names_get_the_nearest_one_that_the_user_may_see() {
     root.create_template("rust").await;
     root.create_space("hidden", "rust").await;
     anna.create_space("shop", "rust").await;
+    anna.create_space("old-shop", "rust").await;
+    anna.delete("/spaces/old-shop").await.ok();
     let errors = async |token: &Option<String>, line: &str| {
         let words = ["--token", token.as_deref().unwrap()].into_iter().chain(line.split(' '));
         let result = knot(&server, home.path(), &Vec::from_iter(words), "").await;
@@ -152,6 +154,9 @@ async fn mistyped_names_get_the_nearest_one_that_the_user_may_see() {
     for (token, line, end) in [
         (&anna.token, "space show shpo", "did you mean `shop`?"),
         (&root.token, "start anna+shpo", "did you mean `anna+shop`?"),
+        (&anna.token, "stop shop.knot", "did you mean `shop`?"),
+        (&anna.token, "undelete space odl-shop", "did you mean `old-shop`?"),
+        (&anna.token, "undelete space shpo", "`knot undelete` lists them"),
         (&anna.token, "create blog --template rsut", "did you mean `rust`?"),
         (&anna.token, "space show hiden", "check the list"),
         (&root.token, "space show hiden", "did you mean `hidden`?"),

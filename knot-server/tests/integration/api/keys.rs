@@ -177,4 +177,16 @@ async fn a_refusal_names_the_scope_if_only_the_token_lacks_it() {
         let problem = response.problem("forbidden");
         assert!(problem["detail"].as_str().unwrap().ends_with(advice), "{problem}");
     }
+
+    let blind = with_scope(&root, "account").await;
+    let hidden = blind.get("/spaces/web").await.problem("not_found");
+    assert!(
+        hidden["detail"].as_str().unwrap().ends_with("`own-spaces` or `see-spaces`"),
+        "{hidden}"
+    );
+    let wide = blind.post("/me/tokens", json!({"name": "wide", "scopes": ["all"]})).await;
+    assert!(wide.problem("forbidden")["detail"].as_str().unwrap().ends_with("the scope `all`"));
+    blind.post("/me/keys", json!({"key": KEY})).await.problem("forbidden");
+    let key = blind.post("/me/keys", json!({"key": KEY, "ends_with_token": true})).await.ok();
+    assert_eq!(key["scopes"], json!(["account"]));
 }

@@ -50,7 +50,12 @@ pub async fn add(
         ));
     }
     let strong = caller.credential.has_second_factor(&user);
-    let limits = wanted.restriction.clone();
+    let mut limits = wanted.restriction.clone();
+    let has_scopes = caller.credential.scopes(caller.claims, &app.replica, &user).is_some();
+    if wanted.ends_with_token && has_scopes {
+        let of_token = caller.permissions.iter().map(|permission| permission.as_str().to_owned());
+        limits.scopes.get_or_insert_with(|| of_token.collect());
+    }
     let mut restriction = restriction::of_new_key(app, caller, &user, limits, "add this SSH key")?;
     let token = match wanted.ends_with_token {
         true => Some(restriction::own_token(caller)?),

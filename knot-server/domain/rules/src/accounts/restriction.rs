@@ -41,7 +41,8 @@ pub(crate) fn of_new_key(
         None => {
             let rights = Rights::of(&app.replica, user);
             let strong = caller.credential.has_second_factor(user);
-            permissions::check_all(caller, rights.permissions(strong), what)?;
+            let what = format!("{what} without naming its scopes");
+            permissions::check_all(caller, rights.permissions(strong), &what)?;
             // The user may get further permissions later.
             caller.credential.scopes(caller.claims, &app.replica, user)
         }
@@ -127,5 +128,11 @@ pub(crate) fn check_scopes(
     {
         return Ok(());
     }
-    permissions::check_all(caller, Permissions::of_scopes(scopes), what)
+    match permissions::check_all(caller, Permissions::of_scopes(scopes), what) {
+        Err(problem) if scopes.contains(ALL_SCOPES) => {
+            let detail = format!("you may not {what}: use a token with the scope `{ALL_SCOPES}`");
+            Err(Problem { detail, ..problem })
+        }
+        result => result,
+    }
 }

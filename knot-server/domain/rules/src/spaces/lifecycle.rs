@@ -145,7 +145,18 @@ pub(super) async fn create_with(
         Box::pin(repeated::check(app, &space, &what, fits)).await?;
         return Ok(Created::Before(space));
     }
-    let template = template_for(app, caller, named, source.as_ref())?;
+    let template = template_for(app, caller, named, source.as_ref());
+    let template = template.map_err(|problem| match origin {
+        // The caller has not named the template.
+        Some(origin) if problem.code == Code::NotFound => {
+            let detail = format!(
+                "the template of {} is deleted, or you may not use it: ask an admin",
+                origin.name
+            );
+            Problem { detail, ..problem }
+        }
+        _ => problem,
+    })?;
     parameters::check_template(app, &template).await?;
     confined::admit(app, caller, &template)?;
     let ttl = lifetime::of_new_space(caller, &template, wanted.ttl)

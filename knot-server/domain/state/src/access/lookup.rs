@@ -162,6 +162,9 @@ impl<'a> Lookup<'a> {
     /// Returns the problem for a space that does not exist or that the caller may not see. It tells
     /// users whose acceptance of the space lost against another one.
     pub fn not_found(&self, caller: &Caller, key: &str) -> Problem {
+        if let Some(advice) = permissions::scope_to_see(caller) {
+            return Problem::new(Code::NotFound, format!("you may not see any space: {advice}"));
+        }
         let offered = Among::OfferedTo(caller.user).list(&self.app.replica);
         let mut spaces = offered.iter().filter(|space| match key.parse() {
             Ok(id) => space.id() == id,

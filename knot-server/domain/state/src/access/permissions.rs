@@ -91,7 +91,7 @@ impl Action {
             Self::HostPolicy => "see or change what templates may ask of the host",
             Self::Users => "see or change users, groups and roles",
             Self::ReadActivity => "read the activity log",
-            Self::Account => "change your account",
+            Self::Account => "see or change your account",
         }
     }
 }
@@ -162,6 +162,18 @@ pub fn may_see(caller: &Caller, space: &Space) -> bool {
         || owns(caller, space)
         || shares(caller, space)
         || has_created(caller, space)
+}
+
+/// Returns the advice for a caller whose credential's scopes hide every space.
+#[doc(hidden)]
+pub fn scope_to_see(caller: &Caller) -> Option<String> {
+    let both = [Permission::OwnSpaces, Permission::SeeSpaces];
+    if caller.is_confined() || both.iter().any(|one| caller.may(*one)) {
+        return None;
+    }
+    let scopes = both.iter().filter(|one| caller.out_of_scope.contains(**one));
+    let scopes = Vec::from_iter(scopes.map(ToString::to_string)).join(" or ");
+    (!scopes.is_empty()).then(|| format!("use a token or key with the scope {scopes}"))
 }
 
 /// Returns whether a caller may perform an action on a space. Pages use it to hide what is not

@@ -95,5 +95,32 @@ fn add(mask: &mut Mask, value: &str) {
     for part in value.lines() {
         mask.add_whole(part);
         mask.add_whole(&line::escape(part));
+        mask.add_whole(&as_in_a_path(part));
+    }
+}
+
+/// Returns text as git's diff prints it within the name of a file.
+fn as_in_a_path(text: &str) -> String {
+    let escape = |c: char| match "\x07\x08\t\x0b\x0c\r\"\\"
+        .chars()
+        .zip("abtvfr\"\\".chars())
+        .find(|pair| pair.0 == c)
+    {
+        Some((_, letter)) => format!("\\{letter}"),
+        None if c.is_ascii_control() => format!("\\{:03o}", u32::from(c)),
+        None => c.to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_hidden_in_a_name_that_git_quotes() {
+        let mut mask = Mask::default();
+        add(&mut mask, "it's\t\"é\"\\\x1b!");
+        assert_eq!(mask.text(r#"+++ "b/it's\t\"é\"\\\033!""#), r#"+++ "b/***""#);
     }
 }
