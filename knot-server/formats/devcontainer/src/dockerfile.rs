@@ -4,6 +4,12 @@
 //! cannot resolve a variable or a name in another way than the checks did. Like BuildKit, knot builds
 //! only the stages that the target needs.
 //!
+//! In the rewritten file, a stage `knot-stage-files-N` prepares the files for one `COPY`. Further steps
+//! of the form `RUN ["/bin/sh","-ec",…]` set owners and modes, and replace mounts.
+//!
+//! In a stage without a shell, a user without a group gets the group of the same name. The build fails
+//! if that group does not exist. The directories that `COPY --chmod` creates there have the mode 755.
+//!
 //! Unlike with BuildKit, here-documents end their lines with a line feed even in a file with
 //! CRLF, and `CMD` or `ENTRYPOINT` without arguments sets no command. A file that `ADD` downloads
 //! does not get the server's modification time.

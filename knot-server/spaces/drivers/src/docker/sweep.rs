@@ -1,5 +1,7 @@
 //! The sweep: removes this server's orphans among scratch containers, services and gates, and then the networks and
 //! agent volumes that no container uses. It never removes an instance or a system; the reconciler decides about those.
+//!
+//! It runs every minute, after each stop, and before each trial.
 
 #[cfg(test)]
 mod tests;

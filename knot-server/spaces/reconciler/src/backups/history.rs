@@ -4,9 +4,10 @@
 //! history than a store.
 //!
 //! If the template's zones exclude a keeper, it loses all snapshots once an allowed server has the
-//! files. A keeper frees the room of a snapshot about two hours after its removal, or within
-//! minutes if it is full. A snapshot always stays while a space waits for it, or while it has newer
-//! work.
+//! files. A snapshot always stays while a space waits for it, or while it has newer work.
+//!
+//! The server that wrote a snapshot removes it, as soon as it reaches the keeper. It frees the room
+//! about two hours later, or within minutes if the keeper is full or loses all snapshots of the space.
 
 #[cfg(test)]
 mod tests;

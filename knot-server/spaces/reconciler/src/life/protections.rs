@@ -31,6 +31,8 @@ pub(crate) async fn try_engine(net: &Net, driver: &dyn Driver) -> Result<Option<
 }
 
 /// Returns the notices about the limits that the engine ignores. Fails if a confined space would lack a protection.
+///
+/// If a check cannot be made, a confined space does not start, and any other space starts without a notice.
 pub(crate) async fn check(
     driver: &dyn Driver,
     spec: &InstanceSpec,

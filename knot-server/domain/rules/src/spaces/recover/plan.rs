@@ -235,6 +235,8 @@ impl<'a> Planner<'a> {
         })
     }
 
+    /// Chooses the newest files that still exist, unless the request names a backup. The complete copy
+    /// from an unfinished move comes before the last backup, which may be incomplete.
     fn files(
         &self,
         space: &Doc<Space>,

@@ -1,5 +1,8 @@
 //! Copies the files of a moving space from its home to the target, in rounds.
 //!
+//! The volumes move with the space, including attached ones, and so does the home directory of a
+//! local space.
+//!
 //! Each round is one stream between the two servers. The target sends a [`CopyRequest`], and the
 //! home replies with the list of trees. For each tree, the target then sends the stamps of the
 //! files that it has, and the home sends the items.
