@@ -3,6 +3,9 @@
 //! A daemon has left its parent and its session. So a [`Job`] gets a *mark*, which its processes inherit: a large,
 //! random soft limit on file locks. Linux has not enforced this limit since 2.4. Unlike a variable, the limit survives
 //! `env -i`, and every user can read it. A cgroup would also hold hostile programs, but containers cannot create one.
+//!
+//! `ulimit -x` shows the mark. A program or `sudo` can reset it, and so hide a daemon. A program can also let a service
+//! or a startup script work for it.
 
 use std::{collections::HashSet, env, fs, ops::Range, time::Duration};
 

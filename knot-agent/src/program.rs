@@ -33,6 +33,8 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// terminal.
 const DEFAULT_TERM: &str = "xterm-256color";
 /// Value of `LANG` if nothing names a locale. glibc and musl have it without a package.
+/// A locale that the client sends wins, as with `sshd`, even if the image lacks it. Other variables come from the
+/// image and the template, because images are made for `docker exec`.
 const DEFAULT_LANG: &str = "C.UTF-8";
 /// The home directory that a driver creates for a user who has none.
 const SPARE_HOME: &str = "/.knot/home";

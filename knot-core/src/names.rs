@@ -49,6 +49,7 @@ pub fn check_name(what: &str, name: &str) -> Result<(), String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named<S> {
     /// The document's id. Of two documents, the one with the smaller id is older.
+    /// It keeps a shared name, even if an idempotency key has chosen an id that says nothing about age.
     pub id: Uuid,
     /// The scope in which names should be unique, such as the owner.
     pub scope: S,

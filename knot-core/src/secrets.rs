@@ -7,6 +7,7 @@
 //! A new data key re-encrypts nothing: a value is sealed with the newest key at its next edit. So a
 //! key rotation and an edit in different partitions do not conflict, and it is possible to list the
 //! values that a lost server could open.
+//! A data key itself never changes.
 //!
 //! The newest key is the one with the highest number, then the highest id. Each creator chooses a
 //! number above all that it knows.

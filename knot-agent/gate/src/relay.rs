@@ -1,4 +1,6 @@
 //! Carries the agent's QUIC packets to the servers and back. No datagram reaches any other address.
+//!
+//! Root in the space can act as the agent, and so send its own packets to the servers' QUIC ports.
 
 use std::{
     collections::HashMap,

@@ -3,6 +3,9 @@
 //! A socket file from an earlier start or a dead connection must not block the next connection. So
 //! a socket on which nothing listens is replaced, and the listeners of one user share a socket: the
 //! newest one gets the connections.
+//!
+//! `sshd` replaces a socket only with `StreamLocalBindUnlink`. But in a volume, sockets survive a crash, and a
+//! sleeping laptop holds its connection for a minute.
 
 use std::{
     collections::HashMap,

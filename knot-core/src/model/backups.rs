@@ -12,6 +12,7 @@ crate::entity! {
         /// The public age keys that backups of cluster data are encrypted for, each with a label.
         recipients: Map<String, String> [RemovalWins],
         /// The secret age key with which servers open backups for drills.
+        /// It opens the cluster data, which every server holds anyway.
         drill_key: Field<Sealed>,
         /// The passwords of the volume repositories. New backups use the one with the largest name.
         /// None is ever removed, because older repositories need it.

@@ -1,5 +1,7 @@
 //! A small file in the data directory, from which the next run learns whether the database has lost
 //! commits. Each database has its own file.
+//!
+//! The server notes its last commit there every second, and when it stops.
 
 use std::{
     fs::{self, File},

@@ -2,6 +2,7 @@
 //!
 //! It serves nobody and starts nothing. It may share an engine with its successor, so it stops only
 //! instances whose spaces have a higher term by now, and archives their files.
+//! Without any member to ask for the terms, it leaves them running.
 
 use std::{convert::Infallible, time::Duration};
 

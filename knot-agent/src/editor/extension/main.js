@@ -50,6 +50,7 @@ exports.activate = (context) => {
     }
   });
   // `active` follows keys and clicks in the whole window. It keeps its last value if the browser disappears.
+  // Each key or click counts as use of the space for about a minute.
   const report = async () => {
     if (window.state.active && !roundTrip && (await hasBrowser())) send(agent, { work: { has_focus: window.state.focused } });
   };

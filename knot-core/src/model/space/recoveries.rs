@@ -2,6 +2,8 @@
 //!
 //! A move or a restore replaces files with their home's knowledge. A recovery does not, so the old home may have
 //! newer work. So may the new home, if a concurrent placement wins.
+//!
+//! Release 0.2.0 records no recoveries. So a space that it has recovered gets no notice of newer work.
 
 use super::{Fill, Placement, Source, Space};
 use crate::schema::Edit;

@@ -6,6 +6,8 @@
 //! The commits go to `refs/knot/NAME`, and replace an earlier fetch. Submodules and the files of
 //! Git LFS are not fetched. Like any remote, the space learns the ids of the clone's recent
 //! commits.
+//!
+//! The confined token of the space needs no right to push.
 
 use std::{collections::BTreeMap, env, process::Stdio};
 

@@ -105,6 +105,9 @@ fn sources(app: &App, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
 }
 
 /// Returns the other space whose files or backup a space began with.
+///
+/// For a backup, the answer ends when the backup expires, or when the space moves or is restored again. Without the
+/// entries of the original, the diff leaves out the commits that the space began with.
 fn origin(app: &App, space: &Doc<Space>) -> Option<Id<Space>> {
     space.original.or_else(|| {
         let Source::Snapshot(restored) = &space.fill.source else { return None };

@@ -4,6 +4,9 @@
 //! `SSH_CONNECTION` ends with `0.0.0.0 22`, because the gateway is not in the space. When a space
 //! stops, the gateway closes the connection, unless that serves as a jump to other spaces. A jump
 //! ignores both user names, and identifies the user by the key.
+//!
+//! Only SSH sessions get `SSH_CLIENT` and `SSH_CONNECTION`; `knot exec` and knot's terminals do not. `ssh` reports its
+//! closed output with a request that the library drops. So `ssh app.knot yes | head` does not end, unlike `knot exec`.
 
 use std::{
     collections::HashMap,

@@ -2,6 +2,7 @@
 //
 // The address names the active terminal, with `new` until that exists. So a reload never opens another shell. The layout
 // is stored for this window, and for windows that the browser opens later.
+// A tab holds up to four splits. On a phone, each split is a tab.
 
 import { delay } from "./api.js";
 import { acceptOnClick, watchOffer } from "./continuation.js";

@@ -3,6 +3,8 @@
 //! Each server writes and prunes a repository of its own, and reads those of all servers. A snapshot
 //! has all trees of one space. The [`catalogue`] lists snapshots without a request to the store.
 //! The name of a repository says whether it lies in the backup store or on a [keeper](crate::keepers).
+//! In the store, the name is `SERVER-NUMBER-KEY`. `NUMBER` is the server's restore number, so a restored server
+//! begins a new repository.
 
 mod backend;
 mod batch;

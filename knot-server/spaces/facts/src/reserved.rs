@@ -2,6 +2,8 @@
 //!
 //! No other user can become the owner of a space that has one. An owner who has lost the right to the template can still
 //! start the space, and so reach its files.
+//!
+//! The platform `local` is not reserved: the isolation of its home decides who may use a local space.
 
 use std::collections::BTreeSet;
 

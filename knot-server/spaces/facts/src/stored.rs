@@ -2,6 +2,8 @@
 //!
 //! Servers measure archives, dropped volumes, and the files of a space that has not run since its
 //! copy, move or undelete. On Nomad, only agents measure.
+//!
+//! A volume that belongs to no space does not count towards a user's limit.
 
 use std::collections::BTreeMap;
 

@@ -12,6 +12,7 @@ pub(crate) fn load_with(flags: &Flags, outbound: &OutboundSettings) -> Result<Co
 }
 
 /// Warns if git would decode a part of the proxy's password, as it decodes the login twice.
+/// Clones then fail with status 407.
 pub(crate) fn warn_of_password() {
     let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
     let current = outbound::current();

@@ -119,6 +119,8 @@ fn body(format: WebhookFormat, message: &Message) -> Value {
 }
 
 /// Returns an Adaptive Card with a block for each line, because Teams ignores single line breaks.
+///
+/// A workflow of Teams accepts a request before it reads the card. So only the chat shows that a message has arrived.
 fn card(text: &str) -> Value {
     let lines = text.lines().filter(|line| !line.is_empty());
     let blocks: Vec<_> =

@@ -43,6 +43,7 @@ struct Session {
 
 impl Recorder {
     /// Records a command that is about to be sent to the agent.
+    /// The command gets no exit code if its client disconnects before the end.
     pub fn command(app: &App, caller: &Caller, space: &Doc<Space>, run: &CommandSpec) -> Self {
         Self(Session::new(app, caller, space).inspect(|session| session.begin(run)))
     }

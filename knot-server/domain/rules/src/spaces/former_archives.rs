@@ -3,6 +3,8 @@
 //! An archive records no owner. So histories tell which volumes the space has used since it changed hands.
 //! Once a deleted space is purged, its history is gone. Then only an admin can use the archives from before its
 //! undelete.
+//!
+//! The new owner can still delete these archives, and can use later ones.
 
 use knot_backups::volumes::lineage;
 use knot_core::{

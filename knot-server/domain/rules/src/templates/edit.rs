@@ -38,6 +38,7 @@ pub async fn create(app: &App, caller: &Caller, text: &str) -> Result<Written, P
 }
 
 /// Saves what has changed in a template's file, merged with the edits since its basis.
+/// A changed `name` renames the template.
 pub async fn edit(
     app: &App,
     caller: &Caller,

@@ -5,6 +5,8 @@
 //! needs its owner and its template first. It gets the first of these that exists: a complete
 //! backup from after its last stop, its volumes, or its newest backup. A `local` space prefers any
 //! backup to its volumes, because its home directory was removed with it.
+//!
+//! Spaces that got a new owner at a user's deletion stay with that owner, who can give them back.
 
 use std::time::Duration;
 

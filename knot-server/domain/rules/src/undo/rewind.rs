@@ -1,6 +1,9 @@
 //! Returns the documents that users edit to their state at a time.
 //!
 //! Servers, the cluster's keys, volumes, and the settings of backups, keepers and alarms stay as they are.
+//!
+//! A restore first merges the later changes too, and the rewind then undoes them with new ones. So an old disk cannot
+//! bring them back. Edits of that disk that no backup had are kept; on an undone field, they show as a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -18,6 +18,7 @@ tokio::task_local! {
 }
 
 /// Handles a request. Only if it may repeat a change, its names may mean deleted documents.
+/// So deleted documents never count for reads, commands and terminals.
 pub fn scope<F: Future>(may_repeat_change: bool, request: F) -> impl Future<Output = F::Output> {
     MAY_BE_MEANT.scope(may_repeat_change, request)
 }

@@ -41,6 +41,8 @@ pub struct Ceiling {
     /// Whether its containers are privileged.
     pub privileged: bool,
     /// Whether it selects a runtime, in which Docker can run.
+    /// With `sysbox-runc` or the runtime of Kata, Docker needs only the rights of an ordinary space. Operators install
+    /// the runtime on each engine. Neither runtime is tested.
     pub has_runtime: bool,
     /// Whether users can open every port.
     pub any_port: bool,

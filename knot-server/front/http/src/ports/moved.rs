@@ -6,6 +6,8 @@
 //! get that space. Nothing redirects from the old name of a renamed account, or from a name that an
 //! operator has reverted. `curl -L` keeps a token in `Knot-Authorization`, but not in
 //! `Authorization`.
+//!
+//! If an old address does not redirect, a restart gives the space its current addresses.
 
 use axum::{http::StatusCode, response::Response};
 use knot_server_rules::spaces::former_names;

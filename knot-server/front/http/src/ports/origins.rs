@@ -10,6 +10,8 @@
 //!
 //! If knot's own address is in the same registered domain as its ports, a frame, a plain script, a
 //! style or an image can get a pass. Otherwise the user must open the port in a tab.
+//!
+//! Below `localhost`, browsers send no cookies between ports. So a page there can request only public ports.
 
 use axum::http::{
     header::{ORIGIN, REFERER},

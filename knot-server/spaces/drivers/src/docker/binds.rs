@@ -8,6 +8,8 @@
 //! the checkout, it gets nothing. A writable directory at or below a `VOLUME` of the image becomes
 //! a volume. A target that lies in a volume, or contains a `VOLUME` or another bind, gets a copy at
 //! each start.
+//!
+//! Such a target becomes a volume instead if the bind is writable and the build finds no source.
 
 use std::path::Path;
 

@@ -19,6 +19,7 @@ use super::{
 };
 
 /// The home directory of a user for whom the image names none.
+/// It survives a stop only with `persist: all`.
 pub(super) const SPARE_HOME: &str = "/.knot/home";
 /// Where engines mount file systems of the kernel.
 const KERNEL_MOUNTS: [&str; 3] = ["/dev", "/proc", "/sys"];

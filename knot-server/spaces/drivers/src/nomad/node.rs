@@ -2,6 +2,7 @@
 //!
 //! Nomad cannot tell a dead node from one that it merely cannot reach. So what ran there counts as
 //! running, until the node reports its end or an admin gives the node up.
+//! Terminals, SSH and ports keep working there for as long as the containers reach a knot server.
 //!
 //! The server that receives such a request purges the node itself, and leaves the restarts to the
 //! homes.

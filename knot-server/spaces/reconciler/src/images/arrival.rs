@@ -1,4 +1,6 @@
 //! Gets the images of a moving space on its target, while the space still runs. A failure here ends the move.
+//!
+//! To accept a reset of the system instead, users run `knot backup now` and then `knot space recover --force`.
 
 use knot_core::{
     generation::Generation,

@@ -3,6 +3,7 @@
 //! After a prune with `--all`, the keeper fetches them again within ten minutes. It fetches nothing
 //! for a template that the host policy refuses, and leaves a tenth of the engine's disk free, from
 //! 1 to 10 GiB. It removes the tags once the next keeper has the images.
+//! It also removes them if the space has no kept copy. An image from a registry then stays like any fetched image.
 
 use std::sync::Arc;
 

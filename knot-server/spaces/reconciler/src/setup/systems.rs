@@ -5,6 +5,8 @@
 //! If a new name turns out to be the same image, the system stays. If the host policy denies an
 //! image of a repository, the space runs the template's image, and its systems wait unused. A
 //! system that returns has the files that its `/.previous` directory has by then.
+//!
+//! Once the policy allows a denied image again, a restart gives the space its systems back.
 
 mod dormant;
 

@@ -364,7 +364,7 @@ pub(crate) struct Backup {
     /// Whether another server keeps backups while the cluster has no backup store; true by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keepers: Option<bool>,
-    /// The time between two backups of a running space. By default 20s while files change, or 1d with `before` or `after`.
+    /// The time between two backups of a running space. By default 20s while files change, or 1d with `before` or `after` (1h with keepers).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) interval: Option<Duration>,

@@ -1,6 +1,7 @@
 //! Corrects the address or the ref of a repository that could not be cloned.
 //!
 //! Both decide which secrets a space gets. So they are fixed once the space has a repository's code.
+//! A token that the owner has stored for the old address keeps its scope.
 
 use knot_api::EditSpace;
 use knot_core::{

@@ -121,6 +121,7 @@ fn is_issuer(expected: &str, named: &str) -> bool {
 
 fn check_audiences(claims: &Claims, registration: &Registration) -> Result<(), OpenIdError> {
     let client = &registration.client_id;
+    // ZITADEL's tokens name the project and all its applications. So knot needs a project of its own there.
     let audiences = match claims.get("aud") {
         Some(Value::Array(all)) => all.iter().collect(),
         one => Vec::from_iter(one),

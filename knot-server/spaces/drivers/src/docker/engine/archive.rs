@@ -47,6 +47,7 @@ impl Access {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Skeleton {
     /// Podman does not reveal owners: it reports the container's user for all files.
+    /// So there, an empty directory at a volume's path goes to that user, even if the image gave it to another one.
     pub(crate) access: Access,
     /// The relative paths of all directories in it.
     pub(crate) directories: Vec<String>,

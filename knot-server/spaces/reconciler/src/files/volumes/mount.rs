@@ -92,6 +92,8 @@ fn attached(
 
 /// Marks the volumes that an earlier start has declared and this `template` does not. Returns the names of
 /// those that have files, and that the space does not mount.
+///
+/// The files of such a volume stay on the engine and in backups, until its owner deletes it.
 pub(crate) async fn mark_dropped(
     context: &Context,
     space: &Doc<Space>,

@@ -55,6 +55,7 @@ async fn download(
     let (size, content) = reader.file(&unescape(&path)).await.map_err(problem)?;
     let name = path.rsplit('/').next().unwrap_or_default();
     let name: String = name.bytes().map(percent_encode_byte).collect();
+    // The body ends before its `content-length` if the data is damaged, or if the caller loses access to the space.
     // The space chose the content, so no browser may render it or run it as a script.
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
