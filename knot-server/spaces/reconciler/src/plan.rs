@@ -380,8 +380,21 @@ fn run(inputs: &Inputs<'_>, space: &Space) -> Step {
         ObservedState::Starting | ObservedState::Running => check_instance(inputs),
         ObservedState::Failed if status.left_running => check_end(inputs).unwrap_or(Step::Idle),
         // A failed start stays failed until a user requests a restart, or a retry is due.
-        _ => retry_delay(inputs).map_or(Step::Idle, Step::IdleFor),
+        ObservedState::Failed => {
+            retry_delay(inputs).map_or_else(|| clean_up_after_failure(inputs), Step::IdleFor)
+        }
+        _ => Step::Idle,
     }
+}
+
+/// Removes the instance that a failure has left, for example because the engine's answer was lost. While it exists,
+/// no helper reads the files, so the space is neither backed up nor moved.
+fn clean_up_after_failure(inputs: &Inputs<'_>) -> Step {
+    let status = inputs.status;
+    // The first releases recorded no kind, and did not say whether they had left an instance running on purpose.
+    let is_due =
+        status.cause_kind.is_some() && remaining(inputs, status.since, STOP_DEADLINE).is_some();
+    inputs.instances.first().filter(|_| is_due).cloned().map_or(Step::Idle, Step::Stop)
 }
 
 /// Returns the generation that should run.

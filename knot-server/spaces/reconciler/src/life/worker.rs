@@ -275,7 +275,11 @@ impl Worker {
                     self.stop_instance(&instance, &status, found).await.result
                 {
                     let cause = format!("stopping the container failed: {cause}");
-                    self.record(Event::StepFailed(CauseKind::Stop, cause)).await?;
+                    match status.state {
+                        // Users need the cause of the failure more.
+                        ObservedState::Failed => tracing::warn!(space = %self.space, cause),
+                        _ => self.record(Event::StepFailed(CauseKind::Stop, cause)).await?,
+                    }
                     return Ok(Next::WaitAtMost(RETRY_DELAY));
                 }
             }

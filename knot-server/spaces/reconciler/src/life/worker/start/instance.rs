@@ -38,7 +38,7 @@ impl Worker {
         };
         setup.remove_builder();
         if let Err(failure) = setup.start_services(&instance, &layout.services).await {
-            // The plan removes no instance of a generation that has failed to start.
+            // Before the failure is recorded, so that no user finds the space running without its services.
             driver.stop(&instance, layout.spec.launch.stop_limit()).await.ok();
             return Err(failure.into());
         }
