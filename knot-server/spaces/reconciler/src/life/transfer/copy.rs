@@ -12,7 +12,7 @@ use knot_core::{
     model::{Space, SpaceStatus, Stage, Tree},
     replica::{Changed, Doc, EditError},
 };
-use knot_engine::{Driver, MAX_PAUSE};
+use knot_engine::{Driver, Error, MAX_PAUSE};
 use knot_facts::{failure::Failure, setbacks};
 use knot_rights::principal::reaches;
 use tokio::time::{Instant, sleep, timeout};
@@ -127,6 +127,21 @@ async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), Attemp
     Ok(noted.await.map_err(Failure::from)?)
 }
 
+/// Resumes the original of a copy that was deleted before its end. A killed server may have left the original paused.
+///
+/// Fails only if the engine does not respond.
+pub(crate) async fn resume_original(context: &Context, copy: Id<Space>) -> Result<(), Failure> {
+    let Some(original) = context.replica.deleted(copy).and_then(|copy| copy.awaited_original())
+    else {
+        return Ok(());
+    };
+    let Ok(Storage { driver, .. }) = Storage::of(context, original).await else { return Ok(()) };
+    match pause(&*driver, original, &record::read(context, original)).await {
+        Err(AttemptError::Interrupted(why)) => Err(Failure(why)),
+        Ok(_) | Err(AttemptError::Failed(_)) => Ok(()),
+    }
+}
+
 /// Pauses a space that runs, until the result is dropped.
 async fn pause(
     driver: &dyn Driver,
@@ -136,10 +151,10 @@ async fn pause(
     let thaw = CancellationToken::new();
     let guard = thaw.clone().drop_guard();
     if status.is_usable() {
-        driver
-            .pause(space.uuid(), thaw)
-            .await
-            .map_err(|error| AttemptError::Failed(knot_core::with_causes(&error)))?;
+        driver.pause(space.uuid(), thaw).await.map_err(|error| match error {
+            Error::Unreachable { .. } => AttemptError::Interrupted(knot_core::with_causes(&error)),
+            _ => AttemptError::Failed(knot_core::with_causes(&error)),
+        })?;
     }
     Ok(guard)
 }
