@@ -26,6 +26,8 @@ use tokio::{
 
 /// How often the watchdog checks the threads, in real time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The same after a step, which is rarely the last one.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// How far the watchdog advances the clock at once. A thread can wake another during a check, so this is far below
 /// each of knot's timeouts.
 const STEP: Duration = Duration::from_millis(50);
@@ -51,10 +53,13 @@ pub(crate) fn run<T>(simulation: impl Future<Output = T>) -> T {
         let (_running, ended) = mpsc::sync_channel::<()>(0);
         let watched = Arc::clone(&stuck);
         scope.spawn(move || {
-            while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let mut interval = CHECK_INTERVAL;
+            while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                interval = CHECK_INTERVAL;
                 // A thread that has ended its work during the check has woken the runtime.
                 if sleeps(&own) && all_others_sleep() && sleeps(&own) {
                     watched.notify_one();
+                    interval = RECHECK_INTERVAL;
                 }
             }
         });

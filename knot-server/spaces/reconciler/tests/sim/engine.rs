@@ -1,31 +1,32 @@
 //! A container engine in memory, whose volumes are directories. It outlives its server.
 //!
-//! It is stricter than Docker: a space shares its volumes with no other running instance, and cannot be paused.
+//! It passes the drivers' conformance suite, and is stricter than Docker: no space starts while another instance
+//! runs with one of its volumes.
+
+mod client;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    future::pending,
     net::SocketAddr,
     path::PathBuf,
     sync::Arc,
-    time::Duration,
 };
 
-use futures_util::future::BoxFuture;
-use knot_core::sim::quic::Network;
+use knot_core::{agent::Launch, sim::quic::Network};
 use knot_engine::{
-    Driver, Ended, Error, FoundVolume, Instance, InstanceSpec, Labels, LeftoversError, Owner,
-    Platform, Progress, StartError, State, StopError, Stopped, VolumeError, VolumeSpec,
+    Driver, Ended, Error, Instance, InstanceSpec, Labels, MAX_PAUSE, Owner, Platform, StartError,
+    State, StopError, Stopped, VolumeError, error::EngineErrorExt as _,
 };
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use self::client::Client;
 use crate::{
     agent::Agent,
-    faults::{Call, Fault, Faults},
+    faults::Faults,
     oracle::{Oracle, read_files},
     story::{NAMES, Story},
 };
@@ -34,12 +35,10 @@ use crate::{
 pub(crate) const PLATFORM: Platform = Platform::Docker;
 /// The mount point of the volume with which users work.
 pub(crate) const DATA: &str = "/data";
-/// How long a request takes to reach the engine, and an answer to return.
-const LATENCY: Duration = Duration::from_millis(10);
-/// How long a call hangs. Real drivers limit their requests too.
-const HANG: Duration = Duration::from_secs(45);
 /// The exit status of a container that was running when its machine lost power.
 const MISSED_END: i32 = 255;
+/// The exit status of a container whose agent was killed.
+const KILLED: i32 = 137;
 
 /// The engine of one machine.
 pub(crate) struct Engine {
@@ -59,40 +58,87 @@ pub(crate) struct Engine {
 pub(crate) struct Contents {
     containers: Vec<Container>,
     volumes: BTreeSet<Uuid>,
+    /// The volumes with which an instance has run. All others are empty.
+    used: BTreeSet<Uuid>,
+    /// Whether the programs of a space write a file when they are stopped.
+    pub(crate) writes_at_stops: bool,
     /// The number of agents so far. Each one gets its own port.
     agents: u16,
+}
+
+impl Contents {
+    /// Returns whether the volume has existed.
+    fn forget(&mut self, volume: Uuid) -> bool {
+        self.used.remove(&volume);
+        self.volumes.remove(&volume)
+    }
 }
 
 struct Container {
     labels: Labels,
     is_helper: bool,
-    volumes: BTreeMap<Uuid, PathBuf>,
-    /// The directories of the volumes, by their mount points.
-    mounts: BTreeMap<String, PathBuf>,
-    /// `None` after a loss of power.
-    agent: Option<Agent>,
+    /// The volumes, by their mount points.
+    mounts: BTreeMap<String, Uuid>,
+    program: Program,
+    /// The number of callers that need it paused. The last one resumes it, unless its server is killed.
+    pauses: usize,
+    is_paused: bool,
+}
+
+enum Program {
+    Created(Box<Launch>),
+    Started(Agent),
+    /// With this exit status.
+    Killed(i32),
 }
 
 impl Container {
     fn instance(&self) -> Instance {
         let ended = |status| State::Ended(Ended { status: Some(status), ..Ended::default() });
-        let state = match &self.agent {
-            None => ended(MISSED_END),
-            Some(agent) if agent.has_exited() => ended(i32::from(!self.is_helper)),
-            Some(_) => State::Running,
+        let state = match &self.program {
+            Program::Created(_) => State::Created,
+            Program::Started(agent) if agent.has_exited() => ended(i32::from(!self.is_helper)),
+            Program::Started(_) => State::Running,
+            Program::Killed(status) => ended(*status),
         };
         Instance { id: self.labels.instance_id(), labels: self.labels.clone(), state }
     }
 
+    fn agent(&self) -> Option<&Agent> {
+        match &self.program {
+            Program::Started(agent) => Some(agent),
+            _ => None,
+        }
+    }
+
+    fn has(&self, volume: Uuid) -> bool {
+        self.mounts.values().any(|mounted| *mounted == volume)
+    }
+
     fn runs(&self) -> bool {
-        self.instance().state == State::Running
+        self.agent().is_some_and(|agent| !agent.has_exited())
     }
 }
 
 impl Engine {
     /// Returns a driver for one run of the server. Once `killed` is cancelled, its calls neither act nor return.
     pub(crate) fn driver(self: &Arc<Self>, killed: CancellationToken) -> Arc<dyn Driver> {
-        Arc::new(Client { engine: Arc::clone(self), killed })
+        self.driver_of(self.owner, killed)
+    }
+
+    /// Like [`Engine::driver`], for any server.
+    pub(crate) fn driver_of(
+        self: &Arc<Self>,
+        owner: Owner,
+        killed: CancellationToken,
+    ) -> Arc<dyn Driver> {
+        Arc::new(Client { engine: Arc::clone(self), owner, killed })
+    }
+
+    /// Returns the address of an instance's agent, which no other agent has had.
+    pub(crate) fn address(&self, instance: &Instance) -> Option<SocketAddr> {
+        let containers = &self.contents.lock().containers;
+        Some(containers.iter().find(|one| one.labels == instance.labels)?.agent()?.address)
     }
 
     /// Returns all instances, including helpers and those that have ended.
@@ -100,7 +146,7 @@ impl Engine {
         self.contents.lock().containers.iter().map(Container::instance).collect()
     }
 
-    /// Enters the copy of a space that counts, if it runs here. Returns the directory of its volume.
+    /// Enters the copy of a space that counts, if it runs here and is not paused. Returns the directory of its volume.
     pub(crate) fn enter(&self, space: Uuid) -> Option<PathBuf> {
         self.mounts(space)?.remove(DATA)
     }
@@ -109,38 +155,53 @@ impl Engine {
     pub(crate) fn mounts(&self, space: Uuid) -> Option<BTreeMap<String, PathBuf>> {
         let contents = self.contents.lock();
         let container = contents.containers.iter().find(|one| {
-            let is_wanted = one.labels.space == space && one.runs();
+            let is_wanted = one.labels.space == space && one.runs() && !one.is_paused;
             is_wanted && self.oracle.lock().counts(space, one.labels.generation)
         })?;
-        container.agent.as_ref()?.activity.touch();
-        Some(container.mounts.clone())
+        container.agent()?.activity.touch();
+        Some(container.mounts.iter().map(|(at, id)| (at.clone(), self.path(*id))).collect())
     }
 
     /// Ends all containers without a word to their servers.
     pub(crate) fn lose_power(&self) {
-        for container in &mut self.contents.lock().containers {
-            if let Some(agent) = container.agent.take() {
-                self.network.disconnect(agent.address);
-                self.oracle.lock().ended(container.labels.space, container.labels.generation);
-            }
+        self.contents.lock().containers.iter_mut().for_each(|one| self.kill(one, MISSED_END));
+    }
+
+    /// Kills the agent of a space, if it runs here.
+    pub(crate) fn crash(&self, space: Uuid) {
+        let containers = &mut self.contents.lock().containers;
+        if let Some(found) =
+            containers.iter_mut().find(|one| one.labels.space == space && one.runs())
+        {
+            self.tell_of(space, format!("{} crashes", found.labels.generation));
+            self.kill(found, KILLED);
         }
+    }
+
+    fn kill(&self, container: &mut Container, status: i32) {
+        let Some(agent) = container.agent() else { return };
+        self.network.disconnect(agent.address);
+        self.oracle.lock().ended(container.labels.space, container.labels.generation);
+        container.program = Program::Killed(status);
     }
 
     /// Deletes all containers and volumes of an engine without power.
     pub(crate) fn lose_disk(&self) {
         let mut contents = self.contents.lock();
         contents.containers.clear();
+        contents.used.clear();
         for volume in std::mem::take(&mut contents.volumes) {
+            self.oracle.lock().volume_lost(&read_files(&self.path(volume)));
             self.delete(volume);
         }
-        self.oracle.lock().disk_lost();
+        self.oracle.lock().keeper_lost(self.server);
     }
 
     /// Deletes a volume without a word to the server, as a prune does.
     pub(crate) fn lose_volume(&self, volume: Uuid) {
-        assert!(self.contents.lock().volumes.remove(&volume), "the engine lacks the volume");
+        assert!(self.contents.lock().forget(volume), "the engine lacks the volume");
+        self.oracle.lock().volume_lost(&read_files(&self.path(volume)));
         self.delete(volume);
-        self.oracle.lock().disk_lost();
     }
 
     fn path(&self, volume: Uuid) -> PathBuf {
@@ -157,45 +218,77 @@ impl Engine {
         self.story.add(format_args!("{}: {event}", NAMES[self.server]));
     }
 
-    fn start(&self, spec: &InstanceSpec) -> Result<Instance, StartError> {
+    /// Tells an event that concerns only one space or volume.
+    fn tell_of(&self, subject: Uuid, event: String) {
+        self.story.add_about(Some(subject), format_args!("{}: {event}", NAMES[self.server]));
+    }
+
+    fn check_room(&self) -> Result<(), Error> {
+        match self.faults.lock().is_full {
+            true => Err(Error::DiskFull { platform: PLATFORM, cause: "no room".to_owned() }),
+            false => Ok(()),
+        }
+    }
+
+    /// Creates a container, unless it exists.
+    fn create(&self, labels: &Labels, spec: &InstanceSpec) -> Result<(), StartError> {
         spec.check()?;
-        let (labels, is_helper) = (spec.labels(self.owner), spec.launch.helper);
         if let Some(found) =
             self.instances().into_iter().find(|one| one.labels.space == labels.space)
         {
-            return reuse(found, labels);
+            return check_reuse(found, labels);
         }
-        let ids = spec.mounts.iter().map(|mount| mount.volume.id);
-        let volumes = BTreeMap::from_iter(ids.map(|id| (id, self.ensure_volume(id))));
-        let mut contents = self.contents.lock();
-        let is_in_the_way = |other: &&Container| {
-            let shares = other.volumes.keys().any(|id| volumes.contains_key(id));
-            shares && other.runs() && !(is_helper && other.is_helper)
+        self.check_room()?;
+        self.contents.lock().containers.push(Container {
+            labels: labels.clone(),
+            is_helper: spec.launch.helper,
+            mounts: spec.mounts.iter().map(|mount| (mount.path.clone(), mount.volume.id)).collect(),
+            program: Program::Created(Box::new(spec.launch.clone())),
+            pauses: 0,
+            is_paused: false,
+        });
+        Ok(())
+    }
+
+    /// Starts the agent of a container, unless it has been started.
+    fn run(&self, labels: &Labels) -> Result<Instance, StartError> {
+        let Contents { containers, used, agents, .. } = &mut *self.contents.lock();
+        let Some(at) = containers.iter().position(|one| one.labels == *labels) else {
+            return Err(PLATFORM.unknown("start a container", "it was removed").into());
         };
-        if let Some(other) = contents.containers.iter().find(is_in_the_way) {
-            self.tell("a start finds its volume in use".to_owned());
-            return Err(StartError::Mount { cause: format!("{} uses the volume", other.labels) });
+        let Container { program: Program::Created(launch), mounts, is_helper, .. } =
+            &containers[at]
+        else {
+            return Ok(containers[at].instance());
+        };
+        let Labels { space, generation, .. } = *labels;
+        let is_in_the_way = |other: &&Container| {
+            let shares = mounts.values().any(|volume| other.has(*volume));
+            shares && other.runs() && !is_helper
+        };
+        if let Some(other) = containers.iter().find(is_in_the_way) {
+            let cause = format!("{} uses the volume", other.labels);
+            self.tell_of(space, "a start finds its volume in use".to_owned());
+            containers.remove(at);
+            return Err(StartError::Mount { cause });
         }
-        contents.agents += 1;
-        let address = ([10, 255, 0, u8::try_from(self.server).unwrap()], contents.agents);
-        let (address, launch) = (SocketAddr::from(address), spec.launch.clone());
-        let agent = Agent::start(&self.network, self.server, address, launch, volumes.clone());
-        let mounts = spec.mounts.iter().map(|one| (one.path.clone(), self.path(one.volume.id)));
-        let mounts = BTreeMap::from_iter(mounts);
-        let files = mounts.get(DATA).map(|volume| read_files(volume)).unwrap_or_default();
-        let container = Container { labels, is_helper, volumes, mounts, agent: Some(agent) };
-        let instance = container.instance();
         if !is_helper {
-            let Labels { space, generation, .. } = instance.labels;
-            self.tell(format!("{generation} starts"));
+            self.tell_of(space, format!("{generation} starts"));
+            let volume = mounts.get(DATA).filter(|volume| used.contains(*volume));
+            let files = volume.map(|volume| read_files(&self.path(*volume)));
             self.oracle.lock().started(space, generation, files);
         }
-        contents.containers.push(container);
-        Ok(instance)
+        used.extend(mounts.values());
+        *agents += 1;
+        let address = SocketAddr::from(([10, 255, 0, u8::try_from(self.server).unwrap()], *agents));
+        let volumes = mounts.values().map(|id| (*id, self.path(*id))).collect();
+        let agent = Agent::start(&self.network, self.server, address, (**launch).clone(), volumes);
+        containers[at].program = Program::Started(agent);
+        Ok(containers[at].instance())
     }
 
     fn stop(&self, wanted: &Instance) -> Result<Stopped, StopError> {
-        let containers = &mut self.contents.lock().containers;
+        let Contents { containers, writes_at_stops, .. } = &mut *self.contents.lock();
         let Some(at) = containers.iter().position(|one| one.instance().id == wanted.id) else {
             return Ok(Stopped::Gone);
         };
@@ -206,160 +299,78 @@ impl Engine {
         let container = containers.remove(at);
         if !container.is_helper {
             let Labels { space, generation, .. } = container.labels;
-            self.tell(format!("{generation} is removed"));
+            if *writes_at_stops && container.runs() && self.oracle.lock().counts(space, generation)
+            {
+                let content = format!("{:.4}/{generation}", space.to_string());
+                fs::write(self.path(container.mounts[DATA]).join("stop"), &content).unwrap();
+                self.oracle.lock().written(space, "stop", &content);
+            }
+            self.tell_of(space, format!("{generation} is removed"));
             self.oracle.lock().ended(space, generation);
         }
-        Ok(Stopped::Ended(match container.instance().state {
-            State::Ended(ended) => ended,
-            _ => Ended { status: Some(0), ..Ended::default() },
-        }))
+        Ok(match container.instance().state {
+            State::Created => Stopped::NeverStarted,
+            State::Running => Stopped::Ended(Ended { status: Some(0), ..Ended::default() }),
+            State::Ended(ended) => Stopped::Ended(ended),
+        })
     }
 
-    fn ensure_volume(&self, volume: Uuid) -> PathBuf {
-        if self.contents.lock().volumes.insert(volume) {
-            self.tell(format!("volume {:.8} is created", volume.to_string()));
+    fn pause(self: Arc<Self>, space: Uuid, thaw: CancellationToken, killed: CancellationToken) {
+        let containers = &mut self.contents.lock().containers;
+        let Some(found) = containers.iter_mut().find(|one| one.labels.space == space && one.runs())
+        else {
+            return;
+        };
+        (found.pauses, found.is_paused) = (found.pauses + 1, true);
+        self.tell_of(space, format!("{} is paused", found.labels.generation));
+        let (engine, labels) = (Arc::clone(&self), found.labels.clone());
+        tokio::spawn(async move {
+            killed.run_until_cancelled(timeout(MAX_PAUSE, thaw.cancelled())).await;
+            let containers = &mut engine.contents.lock().containers;
+            let Some(found) = containers.iter_mut().find(|one| one.labels == labels) else {
+                return;
+            };
+            found.pauses -= 1;
+            found.is_paused = found.pauses > 0 || killed.is_cancelled();
+        });
+    }
+
+    fn ensure_volume(&self, volume: Uuid) -> Result<(), VolumeError> {
+        if !self.contents.lock().volumes.contains(&volume) {
+            self.check_room()?;
+            self.tell_of(volume, format!("volume {:.8} is created", volume.to_string()));
             fs::create_dir_all(self.path(volume)).unwrap();
+            self.contents.lock().volumes.insert(volume);
         }
-        self.path(volume)
+        Ok(())
     }
 
     fn remove_volume(&self, volume: Uuid) -> Result<(), VolumeError> {
         let mut contents = self.contents.lock();
-        if let Some(user) = contents.containers.iter().find(|one| one.volumes.contains_key(&volume))
-        {
+        if let Some(user) = contents.containers.iter().find(|one| one.has(volume)) {
             return Err(VolumeError::InUse { volume, by: user.labels.to_string() });
         }
-        if contents.volumes.remove(&volume) {
-            self.tell(format!("volume {:.8} is removed", volume.to_string()));
+        if contents.forget(volume) {
+            self.tell_of(volume, format!("volume {:.8} is removed", volume.to_string()));
+            let files = read_files(&self.path(volume));
             self.delete(volume);
-            self.oracle.lock().volume_removed();
+            self.oracle.lock().volume_removed(&files);
         }
         Ok(())
     }
 }
 
-/// Returns the result of a start that finds an instance of its space.
-fn reuse(found: Instance, wanted: Labels) -> Result<Instance, StartError> {
+/// Returns an error unless a start may use the instance of its space that it has found.
+fn check_reuse(found: Instance, wanted: &Labels) -> Result<(), StartError> {
     match found.state {
+        _ if found.labels.owner != wanted.owner => Err(StartError::Elsewhere(found.into())),
         _ if found.labels.generation < wanted.generation => Err(StartError::Older(found.into())),
         _ if found.labels.generation > wanted.generation => Err(StartError::Newer(found.into())),
         _ if found.labels.config_hash != wanted.config_hash => Err(StartError::ConfigHash {
-            wanted: wanted.config_hash,
+            wanted: wanted.config_hash.clone(),
             found: found.labels.config_hash,
         }),
         State::Ended(ended) => Err(StartError::Ended { ended }),
-        _ => Ok(found),
-    }
-}
-
-/// The connection of one run of a server to its engine.
-struct Client {
-    engine: Arc<Engine>,
-    killed: CancellationToken,
-}
-
-impl Client {
-    /// Carries out a call, with the fault that a test has planned for it.
-    fn call<'a, T: Send, E: From<Error> + Send>(
-        &'a self,
-        call: Call,
-        effect: impl FnOnce(&Engine) -> Result<T, E> + Send + 'a,
-    ) -> BoxFuture<'a, Result<T, E>> {
-        Box::pin(async move {
-            self.travel().await;
-            let fault = self.engine.faults.lock().next(call);
-            if let Some(fault) = fault {
-                self.engine.tell(format!("the call {call:?} {fault:?}"));
-            }
-            let acts = matches!(fault, None | Some(Fault::LosesAnswer | Fault::KillsAfter));
-            let answer = acts.then(|| effect(&self.engine));
-            match fault {
-                Some(Fault::Hangs) => sleep(HANG).await,
-                Some(Fault::KillsBefore | Fault::KillsAfter) => self.killed.cancel(),
-                _ => {}
-            }
-            self.travel().await;
-            answer.filter(|_| fault.is_none()).unwrap_or_else(|| {
-                let cause = "the test has interrupted the call".to_owned();
-                Err(Error::Unreachable { platform: PLATFORM, cause }.into())
-            })
-        })
-    }
-
-    /// Lets a request or an answer travel. Never returns if the server has been killed.
-    async fn travel(&self) {
-        sleep(LATENCY).await;
-        if self.killed.is_cancelled() {
-            pending().await
-        }
-    }
-}
-
-impl Driver for Client {
-    fn platform(&self) -> Platform {
-        PLATFORM
-    }
-
-    fn probe(&self) -> BoxFuture<'_, Result<knot_engine::Engine, Error>> {
-        self.call(Call::Probe, |_| {
-            Ok(knot_engine::Engine { name: "memory".to_owned(), version: "1".to_owned() })
-        })
-    }
-
-    fn start<'a>(
-        &'a self,
-        spec: &'a InstanceSpec,
-        _: &'a Progress,
-    ) -> BoxFuture<'a, Result<Instance, StartError>> {
-        let call = if spec.launch.helper { Call::StartHelper } else { Call::Start };
-        self.call(call, |engine| engine.start(spec))
-    }
-
-    fn stop<'a>(
-        &'a self,
-        instance: &'a Instance,
-        _: Duration,
-    ) -> BoxFuture<'a, Result<Stopped, StopError>> {
-        let is_helper = |one: &Container| one.is_helper && one.labels == instance.labels;
-        let is_helper = self.engine.contents.lock().containers.iter().any(is_helper);
-        let call = if is_helper { Call::StopHelper } else { Call::Stop };
-        self.call(call, |engine| engine.stop(instance))
-    }
-
-    fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>> {
-        self.call(Call::List, |engine| Ok(engine.instances()))
-    }
-
-    fn ensure_volume<'a>(
-        &'a self,
-        volume: &'a VolumeSpec,
-    ) -> BoxFuture<'a, Result<(), VolumeError>> {
-        self.call(Call::EnsureVolume, |engine| {
-            engine.ensure_volume(volume.id);
-            Ok(())
-        })
-    }
-
-    fn remove_volume(&self, volume: Uuid) -> BoxFuture<'_, Result<(), VolumeError>> {
-        self.call(Call::RemoveVolume, move |engine| engine.remove_volume(volume))
-    }
-
-    fn list_volumes(&self) -> BoxFuture<'_, Result<Option<Vec<FoundVolume>>, Error>> {
-        self.call(Call::ListVolumes, |engine| {
-            let created_by = engine.owner.home;
-            let found = |id: &Uuid| FoundVolume { id: *id, created_by, name: id.to_string() };
-            Ok(Some(engine.contents.lock().volumes.iter().map(found).collect()))
-        })
-    }
-
-    fn remove_leftovers(&self, space: Uuid) -> BoxFuture<'_, Result<(), LeftoversError>> {
-        self.call(Call::RemoveLeftovers, move |engine| {
-            let found = engine.instances().into_iter().find(|one| one.labels.space == space);
-            found.map_or(Ok(()), |found| Err(LeftoversError::InUse(found.labels.into())))
-        })
-    }
-
-    fn logs<'a>(&'a self, _: &'a Instance, _: usize) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
-        self.call(Call::Logs, |_| Ok(Vec::new()))
+        _ => Ok(()),
     }
 }

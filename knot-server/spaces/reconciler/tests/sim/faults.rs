@@ -1,5 +1,7 @@
 //! The faults of an engine's calls, and the choice of the call that suffers one.
 
+use tokio_util::sync::CancellationToken;
+
 /// A call of a driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
@@ -11,12 +13,28 @@ pub(crate) enum Call {
     StartHelper,
     Stop,
     StopHelper,
+    Pause,
     EnsureVolume,
     RemoveVolume,
     RemoveLeftovers,
 }
 
 impl Call {
+    pub(crate) const ALL: [Self; 12] = [
+        Self::Probe,
+        Self::List,
+        Self::ListVolumes,
+        Self::Logs,
+        Self::Start,
+        Self::StartHelper,
+        Self::Stop,
+        Self::StopHelper,
+        Self::Pause,
+        Self::EnsureVolume,
+        Self::RemoveVolume,
+        Self::RemoveLeftovers,
+    ];
+
     /// Returns whether the call can change the engine.
     pub(crate) fn has_effect(self) -> bool {
         !matches!(self, Self::Probe | Self::List | Self::ListVolumes | Self::Logs)
@@ -54,6 +72,12 @@ pub(crate) struct Faults {
     planned: Vec<(Call, usize, Fault)>,
     /// All calls so far.
     pub(crate) calls: Vec<Call>,
+    /// Once this is cancelled, a call that hangs fails at once.
+    pub(crate) end_of_hangs: CancellationToken,
+    /// Whether each call fails. The containers keep running.
+    pub(crate) is_down: bool,
+    /// Whether the disk has no room for another container or volume.
+    pub(crate) is_full: bool,
 }
 
 impl Faults {

@@ -1,156 +1,195 @@
-//! Generated lives: a user starts, stops, writes, moves and continues, while machines and engines fail.
+//! Generated lives of spaces: users start, stop, write, move, copy, delete and continue, while machines and engines fail.
 //!
-//! After the faults end, the space must run once, with its files. With keepers, it must then survive the loss of its
-//! home. `KNOT_SIM_SEED` sets the first seed, and `KNOT_SIM_CASES` the number of lives. A seed repeats the steps, but
-//! not the order of all tasks.
+//! A seed stands for one cluster with keepers, in which ten spaces live at the same time. Most of a cluster's cost is the
+//! time in which it idles, and they share that. The `oracle` judges each step, and `end` what remains after the faults.
+//!
+//! `KNOT_SIM_SEED` sets the first seed, and `KNOT_SIM_CASES` the number of lives. A seed repeats the steps, but not the
+//! order of all tasks.
 
-use std::{env, time::Duration};
+mod end;
+mod found;
+mod requests;
+mod troubles;
 
-use knot_facts::backups::SecondCopy;
+use std::{
+    env,
+    panic::{AssertUnwindSafe, resume_unwind},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use knot_core::{
+    id::Id,
+    model::{KeeperSettings, Placement, Space, Volume},
+    replica::CausalityToken,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use tokio::time::Instant;
+use uuid::Uuid;
 
+use self::{requests::Request, troubles::Trouble};
 use crate::{
-    faults::Call,
+    disks::KEEPER_SIZE,
     world::{SERVERS, World, play},
 };
 
-/// The default number of lives.
-const CASES: u64 = 2;
-/// The number of steps in a life.
-const STEPS: usize = 24;
-/// One in this many lives has keepers, which cost more than all the rest.
-const LIVES_PER_KEEPERS: u64 = 4;
-/// The times between two steps, in milliseconds. The short ones end within a start or a move.
-const PAUSES: [u64; 6] = [0, 20, 50, 100, 1_000, 8_000];
-/// The calls that can go wrong.
-const CALLS: [Call; 8] = [
-    Call::List,
-    Call::ListVolumes,
-    Call::Start,
-    Call::StartHelper,
-    Call::Stop,
-    Call::StopHelper,
-    Call::EnsureVolume,
-    Call::RemoveVolume,
-];
+/// The default number of lives. Each costs about a CPU second.
+const LIVES: usize = 60;
+/// The number of lives in one cluster. The copies of these spaces do not count.
+const LIVES_PER_SEED: usize = 10;
+/// The number of scenes for each life. A scene is a few steps that concern one space, and overtake each other.
+const SCENES: usize = 4;
+/// Maximum number of steps in a scene.
+const MAX_STEPS: usize = 5;
+/// Maximum time between two steps of a scene, in milliseconds. A move takes about twice as long.
+const MAX_GAP: u64 = 150;
+/// The times between two scenes in milliseconds, with their weights.
+const PAUSES: [(u64, u32); 3] = [(100, 10), (700, 8), (6_000, 1)];
+/// One in this many clusters is slow, so that its homes miss deadlines and replace keepers.
+const SEEDS_PER_SLOW: u64 = 10;
+/// The factor for the pauses and the troubles of a slow cluster.
+const SLOWNESS: u64 = 7;
+/// How long the volumes of a deleted space stay.
+const RETENTION: Duration = Duration::from_secs(5);
 
 #[test]
 fn generated_lives_keep_the_files_and_settle() {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let first = number("KNOT_SIM_SEED");
-    let cases = number("KNOT_SIM_CASES").unwrap_or(if first.is_some() { 1 } else { CASES });
-    for seed in (first.unwrap_or(0)..).take(cases.try_into().unwrap()) {
-        play(seed, async |world| {
-            let rng = StdRng::seed_from_u64(seed);
-            let _seed = NameOnFailure(seed);
-            Life { world, rng, troubled: None }.live(seed.is_multiple_of(LIVES_PER_KEEPERS)).await;
-        });
-    }
+    let (first, lives) = (number("KNOT_SIM_SEED"), number("KNOT_SIM_CASES"));
+    let lives = lives.map_or(first.map_or(LIVES, |_| 1), |lives| lives.try_into().unwrap());
+    let seeds = (first.unwrap_or(0)..).take(lives.div_ceil(LIVES_PER_SEED));
+    let failed = Vec::from_iter(seeds.filter(|&seed| {
+        let result =
+            std::panic::catch_unwind(|| play(seed, async |world| Lives::play(world, seed).await));
+        result.inspect_err(|_| eprintln!("play this again with KNOT_SIM_SEED={seed}")).is_err()
+    }));
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
 }
 
-/// Prints the seed of a life that fails.
-struct NameOnFailure(u64);
-
-impl Drop for NameOnFailure {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("play this life again with KNOT_SIM_SEED={}", self.0);
-        }
-    }
-}
-
-struct Life<'a> {
+/// The spaces of one cluster, and its faults.
+struct Lives<'a> {
     world: &'a mut World,
     rng: StdRng,
-    /// The server that is down or cut off. With only one, each request of the user knows all earlier ones.
-    troubled: Option<Trouble>,
+    spaces: Vec<Life>,
+    /// The lasting faults, each with its server and its end.
+    troubles: Vec<(Trouble, usize, Instant)>,
+    keys: KeeperSettings,
+    slowness: u64,
 }
 
-enum Trouble {
-    Down(usize),
-    CutOff,
+/// What the user of a space knows.
+struct Life {
+    id: Id<Space>,
+    original: Option<Id<Space>>,
+    /// The user's last request. As with real clients, a server answers only if it holds that.
+    token: CausalityToken,
+    /// The last home that the user has seen, and the last target of a move.
+    servers: [usize; 2],
+    writes: usize,
+    is_deleted: bool,
 }
 
-impl Life<'_> {
-    async fn live(mut self, has_keepers: bool) {
-        self.world.start().await;
-        self.world.write("first", "first");
-        if has_keepers {
-            self.world.enable_keepers().await;
-            self.world.save().await;
+impl<'a> Lives<'a> {
+    async fn play(world: &'a mut World, seed: u64) {
+        for server in SERVERS {
+            let restart = world.restart(server, |settings| {
+                settings.options.volume_retention = RETENTION;
+                settings.limits.max_size = Some(KEEPER_SIZE);
+            });
+            restart.await;
+            world.engines[server].contents.lock().writes_at_stops = true;
         }
-        for number in 0..STEPS {
-            self.step(number).await;
-            let pause = Duration::from_millis(*PAUSES.choose(&mut self.rng).unwrap());
-            self.world.pass(pause).await;
-        }
-        self.mend().await;
-        self.world.story.add("the faults end");
-        for engine in &self.world.engines {
-            engine.faults.lock().withdraw();
-        }
-        self.world
-            .until("the end of the move", |world| world.doc().moving_to().is_none().then_some(()))
-            .await;
-        self.world.settle().await;
-        if has_keepers {
-            self.world.save().await;
-            self.world.lose(self.world.home()).await;
-            self.world.request_to_continue().await;
-            self.world.settle().await;
+        world.enable_keepers().await;
+        let keys = (*world.replica().get(KeeperSettings::id()).unwrap()).clone();
+        let rng = StdRng::seed_from_u64(seed);
+        let slowness = if seed.is_multiple_of(SEEDS_PER_SLOW) { SLOWNESS } else { 1 };
+        let mut lives =
+            Self { world, rng, spaces: Vec::new(), troubles: Vec::new(), keys, slowness };
+        if let Err(panic) = AssertUnwindSafe(lives.live()).catch_unwind().await {
+            lives.shorten_story();
+            resume_unwind(panic);
         }
     }
 
-    async fn step(&mut self, number: usize) {
-        // Each step draws the same values, so that a seed means the same steps whatever their outcomes are.
-        let (choice, server) =
-            (self.rng.random_range(0..16), *SERVERS.choose(&mut self.rng).unwrap());
-        let call = *CALLS.choose(&mut self.rng).unwrap();
-        let fault = *call.faults().choose(&mut self.rng).unwrap();
-        let world = &mut *self.world;
-        world.spread().await;
-        let home = world.home();
-        match choice {
-            0 | 1 => world.request_start().await,
-            2 => world.request_stop().await,
-            3..=5 => {
-                world.try_write(&format!("file-{number}"), &number.to_string());
+    async fn live(&mut self) {
+        self.begin().await;
+        for _ in 0..SCENES * LIVES_PER_SEED {
+            self.world.omit_key_files(&self.keys);
+            // The same draws follow, however many spaces there are.
+            let life = usize::from(self.rng.random::<u16>()) % self.spaces.len();
+            for _ in 0..self.rng.random_range(2..=MAX_STEPS) {
+                self.step(life).await;
+                let gap = self.rng.random_range(1..=MAX_GAP);
+                self.pass(Duration::from_millis(gap)).await;
             }
-            6..=8 if world.is_up(home) && world.is_up(server) => world.request_move(server).await,
-            6..=8 if can_continue(world) => {
-                world.request_to_continue().await;
-            }
-            6..=8 => {}
-            9..=11 => world.inject(server, call, 0, fault),
-            _ if self.troubled.is_some() => self.mend().await,
-            12 | 13 => {
-                world.kill(server).await;
-                self.troubled = Some(Trouble::Down(server));
-            }
-            14 => {
-                world.power_off(server).await;
-                self.troubled = Some(Trouble::Down(server));
-            }
-            _ => {
-                world.cut_off(Some(server));
-                self.troubled = Some(Trouble::CutOff);
-            }
+            let pause = self.draw(&PAUSES) * self.slowness;
+            self.pass(Duration::from_millis(pause)).await;
         }
+        self.end().await;
     }
 
-    async fn mend(&mut self) {
-        match self.troubled.take() {
-            Some(Trouble::Down(server)) => self.world.run(server),
-            Some(Trouble::CutOff) => self.world.cut_off(None),
-            None => {}
+    /// Creates the spaces. Most of them start, and get a file.
+    async fn begin(&mut self) {
+        self.world.omit_key_files(&self.keys);
+        self.add(self.world.space, None, 0);
+        for number in 1..LIVES_PER_SEED {
+            let (home, name) = (number % SERVERS.len(), format!("space-{number}"));
+            self.world.story.turn_to(Some(self.world.id_for(&name).uuid()));
+            let id = self.world.create_on(home, &name, self.world.template, |_, _| ()).await;
+            self.add(id, None, home);
         }
+        self.world.story.turn_to(None);
         self.world.spread().await;
+        for request in [Request::Switch, Request::Write] {
+            for life in 2..LIVES_PER_SEED {
+                self.request(life, request, 0, 0).await;
+            }
+            self.pass(Duration::from_secs(1)).await;
+        }
     }
-}
 
-/// Returns whether the home is away, and the records name a keeper that is up.
-fn can_continue(world: &World) -> bool {
-    let is_kept =
-        |copy| matches!(copy, SecondCopy::Kept { keeper, .. } if world.is_up(world.number(keeper)));
-    !world.is_up(world.home()) && is_kept(world.second_copy())
+    fn add(&mut self, id: Id<Space>, original: Option<Id<Space>>, home: usize) {
+        let (token, writes, is_deleted) = Default::default();
+        self.spaces.push(Life { id, original, token, servers: [home; 2], writes, is_deleted });
+    }
+
+    /// Makes a request about a space, or causes a fault. Most faults hit a server that the space needs.
+    async fn step(&mut self, life: usize) {
+        let [any, via] = [(); 2].map(|()| *SERVERS.choose(&mut self.rng).unwrap());
+        let [home, target] = self.spaces[life].servers;
+        let victim = self.draw(&[(home, 3), (target, 2), (any, 2)]);
+        match self.rng.random_range(0..10) {
+            0 => self.cause_trouble(victim).await,
+            1 | 2 => self.spoil_call(life, victim),
+            _ => {
+                let request = self.draw(&Request::WEIGHTS);
+                self.request(life, request, via, any).await;
+            }
+        }
+    }
+
+    fn draw<T: Copy>(&mut self, weighted: &[(T, u32)]) -> T {
+        weighted.choose_weighted(&mut self.rng, |(_, weight)| *weight).unwrap().0
+    }
+
+    /// Leaves in the story only the machines, and the space that has failed with its original.
+    fn shorten_story(&self) {
+        let offender = self.world.oracle.lock().offender.map_or(self.world.space, Id::from_uuid);
+        let original =
+            self.spaces.iter().find(|life| life.id == offender).and_then(|life| life.original);
+        let subjects =
+            |space: Id<Space>| self.possible_volumes(space).into_iter().chain([space.uuid()]);
+        self.world
+            .story
+            .keep_only(&Vec::from_iter(original.into_iter().chain([offender]).flat_map(subjects)));
+    }
+
+    /// Returns the ids that the volumes of a space's placements have on engines.
+    fn possible_volumes(&self, space: Id<Space>) -> Vec<Uuid> {
+        let terms = 1..=u64::try_from(SCENES * MAX_STEPS).unwrap();
+        let placements =
+            terms.flat_map(|term| SERVERS.map(|at| Placement { term, server: self.world.id(at) }));
+        let volume = |placement| Volume::engine_id_of(Volume::id_of(space, "data"), placement);
+        placements.chain([Placement::default()]).map(volume).collect()
+    }
 }

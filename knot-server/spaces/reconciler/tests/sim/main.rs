@@ -16,6 +16,7 @@
 
 mod agent;
 mod clock;
+mod disks;
 mod engine;
 mod faults;
 mod home;
@@ -25,6 +26,7 @@ mod user;
 mod world;
 
 mod archives;
+mod conformance;
 mod interruptions;
 mod keepers;
 mod lifecycle;

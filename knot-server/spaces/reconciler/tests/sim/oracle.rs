@@ -2,8 +2,9 @@
 //!
 //! - No generation starts twice, and no space runs twice unless it was recovered from the older copy.
 //! - A space starts with exactly its last files. After a loss or a recovery, it may start with earlier ones, but not
-//!   with files from before a backup that was confirmed.
-//! - The removal of a volume leaves a complete copy of each space's files.
+//!   with a new volume, nor with files from before a backup that users were told of.
+//! - A copy starts with files that its original had while it was copied.
+//! - The removal of a volume leaves a complete copy of each space's files, and of those that a recovery has left behind.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_core::generation::Generation;
+use knot_core::{clock::Timestamp, generation::Generation};
 use uuid::Uuid;
 
 /// The contents of files, by their names.
@@ -35,17 +36,33 @@ pub(crate) struct Oracle {
     /// The directory with the disk of each engine.
     disks: PathBuf,
     spaces: BTreeMap<Uuid, Expected>,
+    /// When each server last lost the copies that it keeps.
+    losses: BTreeMap<usize, Timestamp>,
     /// The rules that were broken.
     pub(crate) violations: Vec<String>,
+    /// The space that has broken the first one.
+    pub(crate) offender: Option<Uuid>,
 }
 
 #[derive(Default)]
 struct Expected {
     files: Files,
-    /// The earlier states of the files, since the last confirmed backup.
-    earlier: Vec<Files>,
+    /// The earlier states of the files since the last confirmed backup, each with the time of its end.
+    earlier: Vec<(Timestamp, Files)>,
+    /// The time of the last write.
+    written: Timestamp,
+    /// The keeper and the time of the last backup that users were told of.
+    promise: Option<(usize, Timestamp)>,
     /// Whether the next start may have one of the earlier states.
     may_go_back: bool,
+    /// Whether the files for the next start may have been on a disk that is lost.
+    may_be_lost: bool,
+    /// Whether the user has given up the files.
+    is_given_up: bool,
+    /// The space whose files this one is still getting.
+    original: Option<Uuid>,
+    /// The last files of the copies that recoveries have replaced.
+    left: Vec<Files>,
     /// The terms that recoveries have begun.
     recoveries: Vec<u64>,
     started: BTreeSet<Generation>,
@@ -57,11 +74,28 @@ impl Expected {
     fn recoveries_after(&self, generation: Generation) -> usize {
         self.recoveries.iter().filter(|term| **term > generation.term).count()
     }
+
+    /// Returns whether the space had these files at a time, or later.
+    fn has_had(&self, files: &Files, since: Timestamp) -> bool {
+        self.files == *files || self.earlier.iter().any(|(end, one)| *end >= since && one == files)
+    }
+
+    fn may_start_with(&self, files: &Files) -> bool {
+        let since = self.promise.map(|(_, time)| time).unwrap_or_default();
+        self.files == *files || (self.may_go_back && self.has_had(files, since))
+    }
+
+    /// Returns the states with which the space may start next.
+    fn candidates(&self) -> Vec<Files> {
+        let all = self.earlier.iter().map(|(_, files)| files).chain([&self.files]);
+        all.filter(|files| self.may_start_with(files)).cloned().collect()
+    }
 }
 
 impl Oracle {
     pub(crate) fn new(disks: &Path) -> Self {
-        Self { disks: disks.to_owned(), spaces: BTreeMap::new(), violations: Vec::new() }
+        let (spaces, losses, violations, offender) = Default::default();
+        Self { disks: disks.to_owned(), spaces, losses, violations, offender }
     }
 
     /// Returns the files that a space must have.
@@ -74,10 +108,59 @@ impl Oracle {
         self.of(space).recoveries_after(generation) == 0
     }
 
-    pub(crate) fn written(&mut self, space: Uuid, name: &str, content: &str) {
+    /// Returns whether a start may fail, because a lost disk may have had the files for it.
+    pub(crate) fn may_be_lost(&mut self, space: Uuid) -> bool {
+        self.of(space).may_be_lost
+    }
+
+    /// Returns whether a backup from this time may have these files.
+    pub(crate) fn may_have_saved(&mut self, space: Uuid, files: &Files, time: Timestamp) -> bool {
         let expected = self.of(space);
-        expected.earlier.push(expected.files.clone());
-        expected.files.insert(name.to_owned(), content.to_owned());
+        expected.has_had(files, time) || expected.may_start_with(files)
+    }
+
+    /// Returns whether a keeper has lost its disk since a time.
+    pub(crate) fn has_lost_since(&self, keeper: usize, time: Timestamp) -> bool {
+        self.losses.get(&keeper).is_some_and(|loss| *loss >= time)
+    }
+
+    pub(crate) fn written(&mut self, space: Uuid, name: &str, content: &str) {
+        let mut files = self.files(space);
+        files.insert(name.to_owned(), content.to_owned());
+        self.change(space, files);
+        self.of(space).written = Timestamp::now();
+    }
+
+    pub(crate) fn last_write(&mut self, space: Uuid) -> Timestamp {
+        self.of(space).written
+    }
+
+    fn change(&mut self, space: Uuid, files: Files) {
+        let expected = self.of(space);
+        expected.earlier.push((Timestamp::now(), std::mem::replace(&mut expected.files, files)));
+        self.offer_to_copies(space);
+    }
+
+    /// Lets the unfinished copies of a space have the files that it has now, or may start with.
+    fn offer_to_copies(&mut self, original: Uuid) {
+        let candidates = self.of(original).candidates();
+        for copy in self.spaces.values_mut().filter(|one| one.original == Some(original)) {
+            copy.earlier
+                .extend(candidates.iter().map(|files| (Timestamp(i64::MAX), files.clone())));
+        }
+    }
+
+    /// Notes the request for a copy of a space.
+    pub(crate) fn copy_begun(&mut self, copy: Uuid, original: Uuid) {
+        let files = self.files(original);
+        self.chosen(copy, files);
+        self.of(copy).original = Some(original);
+        self.offer_to_copies(original);
+    }
+
+    /// Notes that users see a copy as finished. It must not get later files of its original.
+    pub(crate) fn copy_finished(&mut self, copy: Uuid) {
+        self.of(copy).original = None;
     }
 
     /// Notes that a home has confirmed a copy of the current files on a keeper.
@@ -85,46 +168,83 @@ impl Oracle {
         self.of(space).earlier.clear();
     }
 
+    /// Notes that users are told of a backup from this time on a keeper.
+    pub(crate) fn promised(&mut self, space: Uuid, keeper: usize, time: Timestamp) {
+        let expected = self.of(space);
+        // A new backup of restored files does not make them newer.
+        if !expected.may_go_back || expected.promise.is_some_and(|(_, promised)| time < promised) {
+            expected.promise = Some((keeper, time));
+        }
+    }
+
     /// Notes that the user has chosen the files for the next start. Until then, no volume needs to have them.
     pub(crate) fn chosen(&mut self, space: Uuid, files: Files) {
         let expected = self.of(space);
         (expected.files, expected.earlier, expected.may_go_back) = (files, Vec::new(), true);
+        expected.left.clear();
+    }
+
+    /// Notes that the user will never ask for the files of a deleted space.
+    pub(crate) fn given_up(&mut self, space: Uuid) {
+        self.of(space).is_given_up = true;
     }
 
     pub(crate) fn recovered(&mut self, space: Uuid, term: u64) {
         let expected = self.of(space);
         expected.recoveries.push(term);
-        expected.may_go_back = true;
+        if !std::mem::replace(&mut expected.may_go_back, true) {
+            expected.left.push(expected.files.clone());
+        }
+        self.offer_to_copies(space);
     }
 
-    pub(crate) fn disk_lost(&mut self) {
-        for space in self.without_copy() {
-            self.of(space).may_go_back = true;
+    /// Notes that a fault destroys a volume with these files.
+    pub(crate) fn volume_lost(&mut self, files: &Files) {
+        let mut affected = Vec::new();
+        for (space, one) in &mut self.spaces {
+            one.left.retain(|left| left != files);
+            let runs = one.running.iter().any(|running| one.recoveries_after(*running) == 0);
+            if !runs && one.may_start_with(files) {
+                (one.may_go_back, one.may_be_lost) = (true, true);
+                affected.push(*space);
+            }
+        }
+        affected.into_iter().for_each(|space| self.offer_to_copies(space));
+    }
+
+    /// Notes that a fault destroys the copies that a server keeps.
+    pub(crate) fn keeper_lost(&mut self, server: usize) {
+        self.losses.insert(server, Timestamp::now());
+        for one in self.spaces.values_mut() {
+            one.promise.take_if(|(keeper, _)| *keeper == server);
+            one.may_be_lost |= one.may_go_back;
         }
     }
 
-    pub(crate) fn started(&mut self, space: Uuid, generation: Generation, found: Files) {
-        let expected = self.spaces.entry(space).or_default();
-        if !expected.started.insert(generation) {
-            self.violations.push(format!("generation {generation} has started twice"));
+    /// Judges a start. `found` is `None` for a new volume.
+    pub(crate) fn started(&mut self, space: Uuid, generation: Generation, found: Option<Files>) {
+        if !self.of(space).started.insert(generation) {
+            self.object(space, format!("generation {generation} has started twice"));
         }
+        let expected = self.of(space);
         let age = expected.recoveries_after(generation);
-        let mut others = expected.running.iter();
-        if let Some(other) = others.find(|other| expected.recoveries_after(**other) == age) {
-            self.violations.push(format!("the space runs twice: as {other} and as {generation}"));
+        let mut others = expected.running.iter().copied();
+        if let Some(other) = others.find(|other| expected.recoveries_after(*other) == age) {
+            self.object(space, format!("the space runs twice: as {other} and as {generation}"));
         }
+        let expected = self.of(space);
         expected.running.insert(generation);
-        if age > 0 {
+        if age > 0 || expected.is_given_up {
             return;
         }
-        if std::mem::take(&mut expected.may_go_back)
-            && let Some(at) = expected.earlier.iter().position(|files| *files == found)
-        {
-            expected.earlier.truncate(at);
-            expected.files = found;
-        } else if found != expected.files {
-            let files = &expected.files;
-            self.violations.push(format!("{generation} starts with {found:?}, not with {files:?}"));
+        let is_allowed =
+            found.as_ref().map_or(expected.files.is_empty(), |one| expected.may_start_with(one));
+        (expected.may_go_back, expected.may_be_lost, expected.original) = (false, false, None);
+        let (files, found) = (expected.files.clone(), found.unwrap_or_default());
+        if !is_allowed {
+            self.object(space, format!("{generation} starts with {found:?}, not with {files:?}"));
+        } else if found != files {
+            self.change(space, found);
         }
     }
 
@@ -132,20 +252,22 @@ impl Oracle {
         self.of(space).running.remove(&generation);
     }
 
-    pub(crate) fn volume_removed(&mut self) {
-        for space in self.without_copy() {
-            self.violations.push(format!("no volume has all files of the space {space}"));
+    /// Judges the removal of a volume that had these files.
+    pub(crate) fn volume_removed(&mut self, files: &Files) {
+        let needs = |one: &Expected| {
+            !one.is_given_up
+                && ((!one.may_go_back && one.files == *files) || one.left.contains(files))
+        };
+        let Some((&space, _)) = self.spaces.iter().find(|(_, one)| needs(one)) else { return };
+        let mut volumes = children(&self.disks).flat_map(|disk| children(&disk));
+        if !files.is_empty() && !volumes.any(|volume| read_files(&volume) == *files) {
+            self.object(space, format!("no volume has {files:?} any longer"));
         }
     }
 
-    /// Returns the spaces whose files should be in a volume, and are in none.
-    fn without_copy(&self) -> Vec<Uuid> {
-        let volumes = children(&self.disks).flat_map(|disk| children(&disk));
-        let copies = Vec::from_iter(volumes.map(|volume| read_files(&volume)));
-        let lacks_copy = |one: &Expected| {
-            !one.may_go_back && !one.files.is_empty() && !copies.contains(&one.files)
-        };
-        self.spaces.iter().filter(|(_, one)| lacks_copy(one)).map(|(space, _)| *space).collect()
+    fn object(&mut self, space: Uuid, violation: String) {
+        self.offender.get_or_insert(space);
+        self.violations.push(violation);
     }
 
     fn of(&mut self, space: Uuid) -> &mut Expected {
@@ -155,32 +277,55 @@ impl Oracle {
 
 #[test]
 fn each_rule_can_be_broken() {
-    let violations = |events: &dyn Fn(&mut Oracle, Files)| {
-        let (disks, space) = (tempfile::tempdir().unwrap(), Uuid::nil());
+    let (space, copy) = (Uuid::nil(), Uuid::max());
+    let [first, second] = [1, 2].map(|term| Generation { term, n: 1 });
+    let note = |text: &str| Files::from([("note".to_owned(), text.to_owned())]);
+    let violations = |events: &dyn Fn(&mut Oracle)| {
+        let disks = tempfile::tempdir().unwrap();
         let mut oracle = Oracle::new(disks.path());
-        oracle.started(space, Generation { term: 1, n: 1 }, Files::new());
-        oracle.written(space, "note", "work");
-        let files = oracle.files(space);
-        events(&mut oracle, files);
+        oracle.started(space, first, None);
+        oracle.written(space, "note", "old");
+        oracle.written(space, "note", "new");
+        events(&mut oracle);
         oracle.violations.join("; ")
     };
-    let (space, [first, second]) = (Uuid::nil(), [1, 2].map(|term| Generation { term, n: 1 }));
-    let recover = |oracle: &mut Oracle, _| {
-        oracle.recovered(space, second.term);
-        oracle.started(space, second, Files::new());
+    let breaks = |rule: &str, events: &dyn Fn(&mut Oracle)| {
+        let found = violations(events);
+        assert!(found.contains(rule), "{rule}: {found}");
     };
-    assert_eq!(violations(&recover), "");
-    let twice = violations(&|oracle, files| oracle.started(space, second, files));
-    assert!(twice.contains("runs twice"), "{twice}");
-    let again = violations(&|oracle, _| {
+    let recover = |oracle: &mut Oracle, files| {
+        oracle.recovered(space, second.term);
+        oracle.started(space, second, files);
+    };
+    assert_eq!(violations(&|oracle| recover(oracle, Some(note("old")))), "");
+    breaks("runs twice", &|oracle| oracle.started(space, second, Some(note("new"))));
+    breaks("started twice", &|oracle| {
         oracle.ended(space, first);
-        oracle.started(space, first, Files::new());
+        oracle.started(space, first, Some(note("new")));
     });
-    assert!(again.contains("started twice") && again.contains("starts with {}"), "{again}");
-    let too_old = violations(&|oracle, files| {
+    breaks("starts with", &|oracle| oracle.started(space, second, Some(note("old"))));
+    breaks("starts with {}", &|oracle| recover(oracle, None));
+    breaks("starts with", &|oracle| {
         oracle.kept(space);
-        recover(oracle, files);
+        recover(oracle, Some(note("old")));
     });
-    assert!(too_old.contains("starts with {}"), "{too_old}");
-    assert!(violations(&|oracle, _| oracle.volume_removed()).contains("no volume"));
+    breaks("starts with", &|oracle| {
+        oracle.promised(space, 1, Timestamp(i64::MAX));
+        recover(oracle, Some(note("old")));
+    });
+    for (text, is_allowed) in [("old", false), ("new", true), ("during", true), ("after", false)] {
+        let found = violations(&|oracle| {
+            oracle.copy_begun(copy, space);
+            oracle.written(space, "note", "during");
+            oracle.copy_finished(copy);
+            oracle.written(space, "note", "after");
+            oracle.started(copy, first, Some(note(text)));
+        });
+        assert_eq!(found.is_empty(), is_allowed, "{text}: {found}");
+    }
+    breaks("no volume", &|oracle| oracle.volume_removed(&note("new")));
+    breaks("no volume", &|oracle| {
+        recover(oracle, Some(note("old")));
+        oracle.volume_removed(&note("new"));
+    });
 }

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 /// The names of the servers.
 pub(crate) const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -14,27 +15,54 @@ const MAX_SHOWN: usize = 120;
 #[derive(Clone)]
 pub(crate) struct Story {
     began: Instant,
-    lines: Arc<Mutex<Vec<String>>>,
+    text: Arc<Mutex<Text>>,
+}
+
+#[derive(Default)]
+struct Text {
+    /// Each line, with the space or volume that it concerns, if there is only one.
+    lines: Vec<(Option<Uuid>, String)>,
+    /// The subject of new lines that name none.
+    subject: Option<Uuid>,
 }
 
 impl Story {
     pub(crate) fn new() -> Self {
-        Self { began: Instant::now(), lines: Arc::default() }
+        Self { began: Instant::now(), text: Arc::default() }
     }
 
     pub(crate) fn add(&self, event: impl fmt::Display) {
-        tracing::info!("{event}");
-        self.lines.lock().push(format!("{:8.2} s  {event}", self.began.elapsed().as_secs_f64()));
+        let subject = self.text.lock().subject;
+        self.add_about(subject, event);
+    }
+
+    pub(crate) fn add_about(&self, subject: Option<Uuid>, event: impl fmt::Display) {
+        let time = self.began.elapsed().as_secs_f64();
+        tracing::info!(subject = subject.map(tracing::field::display), "{time:.2} s: {event}");
+        self.text.lock().lines.push((subject, format!("{time:8.2} s  {event}")));
+    }
+
+    /// Sets the subject of the events that [`Story::add`] gets from now on.
+    pub(crate) fn turn_to(&self, subject: Option<Uuid>) {
+        self.text.lock().subject = subject;
+    }
+
+    /// Drops the events that concern only other spaces and volumes.
+    pub(crate) fn keep_only(&self, subjects: &[Uuid]) {
+        self.text
+            .lock()
+            .lines
+            .retain(|(subject, _)| subject.is_none_or(|one| subjects.contains(&one)));
     }
 }
 
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines = self.lines.lock();
+        let lines = &self.text.lock().lines;
         let hidden = lines.len().saturating_sub(MAX_SHOWN);
         if hidden > 0 {
             writeln!(f, "({hidden} earlier events)")?;
         }
-        lines[hidden..].iter().try_for_each(|line| writeln!(f, "{line}"))
+        lines[hidden..].iter().try_for_each(|(_, line)| writeln!(f, "{line}"))
     }
 }

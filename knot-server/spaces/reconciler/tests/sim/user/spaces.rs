@@ -72,7 +72,7 @@ impl World {
     }
 
     /// Creates a stopped space. `fill` can give it files.
-    pub(super) async fn create_on(
+    pub(crate) async fn create_on(
         &self,
         server: usize,
         name: &str,

@@ -1,0 +1,189 @@
+//! What must hold after the faults end.
+//!
+//! 1. Without any request, each space comes to rest, and a keeper gets its last files.
+//! 2. One more server loses its disk. Some of its spaces continue on their keepers.
+//! 3. Each space starts, unless a fault has destroyed its files. Then users must not be told that it is kept.
+//! 4. After the deletion of all spaces, the engines have only the volumes that they report as orphans.
+
+use std::{path::PathBuf, sync::Arc};
+
+use knot_core::model::{DesiredState, ObservedState, ServerStatus, Stage};
+use knot_engine::{Instance, State};
+use knot_facts::backups::SecondCopy;
+use rand::seq::IndexedRandom as _;
+use uuid::Uuid;
+
+use super::Lives;
+use crate::{
+    story::NAMES,
+    world::{SERVERS, World},
+};
+
+impl Lives<'_> {
+    pub(super) async fn end(&mut self) {
+        self.mend_all().await;
+        self.world.story.add("the faults end");
+        self.come_to_rest().await;
+        let mut living = Vec::new();
+        for life in 0..self.spaces.len() {
+            if !self.spaces[life].is_deleted {
+                self.turn_to(life);
+                living.push((life, self.check_keeper().await));
+            }
+        }
+        let lost = self.lose_one_more(&living).await;
+        self.come_to_rest().await;
+        for &(life, keeper) in &living {
+            self.turn_to(life);
+            self.check_start(keeper.is_some_and(|keeper| keeper != lost)).await;
+        }
+        for (life, _) in living {
+            self.turn_to(life);
+            self.delete(life).await;
+        }
+        self.check_removal().await;
+    }
+
+    fn turn_to(&mut self, life: usize) {
+        self.world.space = self.spaces[life].id;
+        self.world.story.turn_to(Some(self.world.space.uuid()));
+    }
+
+    async fn come_to_rest(&mut self) {
+        self.world.spread().await;
+        for life in 0..self.spaces.len() {
+            self.turn_to(life);
+            self.world
+                .until("the space to come to rest", |world| world.is_at_rest().then_some(()))
+                .await;
+        }
+    }
+
+    /// Waits until a space is said to be kept with its last write, and reads that backup. Returns the keeper.
+    async fn check_keeper(&mut self) -> Option<usize> {
+        let world = &mut *self.world;
+        let (space, oracle) = (world.space.uuid(), Arc::clone(&world.oracle));
+        let files = oracle.lock().files(space);
+        if files.is_empty()
+            || world.doc().pending_fill().is_some()
+            || oracle.lock().may_be_lost(space)
+        {
+            return None;
+        }
+        let written = oracle.lock().last_write(space);
+        let kept = world.until("a backup of the last files", |world| {
+            world.claim().filter(|(.., time)| *time >= written)
+        });
+        let (keeper, snapshot, time) = kept.await;
+        let found = world.read(&snapshot).await.unwrap();
+        assert!(
+            oracle.lock().may_have_saved(space, &found, time),
+            "the keeper has {found:?}, not {files:?}"
+        );
+        if found == files {
+            oracle.lock().kept(space);
+        }
+        Some(keeper)
+    }
+
+    /// Lets a server return with only its database, and returns that server. Each life comes with its keeper.
+    async fn lose_one_more(&mut self, living: &[(usize, Option<usize>)]) -> usize {
+        let lost = *SERVERS.choose(&mut self.rng).unwrap();
+        self.world.spread().await;
+        self.world.story.turn_to(None);
+        self.world.lose(lost).await;
+        self.world.omit_key_files(&self.keys);
+        for &(life, keeper) in living.iter().step_by(2) {
+            self.turn_to(life);
+            if keeper.is_some() && self.world.home() == lost {
+                self.world.request_to_continue().await;
+            }
+        }
+        self.world.story.turn_to(None);
+        self.world.run(lost);
+        lost
+    }
+
+    async fn check_removal(&mut self) {
+        for life in 0..self.spaces.len() {
+            self.turn_to(life);
+            let volumes =
+                Vec::from_iter(self.possible_volumes(self.world.space).iter().map(Uuid::to_string));
+            let is_gone = |world: &World| {
+                let mut left = SERVERS.into_iter().flat_map(|server| world.volumes(server));
+                (!left.any(|one| volumes.iter().any(|id| one.ends_with(id)))).then_some(())
+            };
+            self.world.until("the removal of the deleted space's volumes", is_gone).await;
+        }
+        for server in SERVERS {
+            let what = format!("an empty engine on {}", NAMES[server]);
+            self.world.until(&what, |world| world.has_only_orphans(server).then_some(())).await;
+        }
+    }
+
+    /// Starts a space. The oracle judges its files.
+    async fn check_start(&mut self, is_kept: bool) {
+        let world = &mut *self.world;
+        let Err(cause) = world.try_start().await else { return };
+        world.story.add(format_args!("the start has failed: {cause}"));
+        assert!(!is_kept, "the space is kept, but does not start");
+        let space = world.doc();
+        let has_lost_original = space.awaited_original().is_some_and(|original| {
+            let is_here = world
+                .replica()
+                .get(original)
+                .is_some_and(|one| one.placement.server == space.placement.server);
+            !is_here || world.oracle.lock().may_be_lost(original.uuid())
+        });
+        assert!(
+            has_lost_original || world.oracle.lock().may_be_lost(space.id().uuid()),
+            "the space does not start"
+        );
+        let is_kept = |world: &World| matches!(world.second_copy(), SecondCopy::Kept { .. });
+        world
+            .until("the space to count as not kept", |world| (!is_kept(world)).then_some(()))
+            .await;
+    }
+}
+
+impl World {
+    /// Returns whether an engine has nothing but the volumes that its server reports as orphans.
+    fn has_only_orphans(&self, server: usize) -> bool {
+        let id = self.id(server);
+        let status: ServerStatus = self.replica().record(id.document(), id).unwrap();
+        let is_reported =
+            |volume: &PathBuf| status.orphan_volumes.iter().any(|(_, name)| volume.ends_with(name));
+        self.engines[server].instances().is_empty() && self.volumes(server).iter().all(is_reported)
+    }
+
+    /// Returns whether the space has reached its desired state, or has failed with a cause. Engines and records agree.
+    fn is_at_rest(&self) -> bool {
+        let (space, status) = (self.doc(), self.status());
+        let mut instances =
+            Vec::from_iter(self.engines.iter().flat_map(|engine| engine.instances()));
+        instances.retain(|one| one.labels.space == space.id().uuid());
+        if self.replica().get(self.space).is_none() {
+            return instances.is_empty();
+        }
+        let is_current = |one: &Instance| {
+            (one.labels.owner.home, one.labels.generation)
+                == (space.placement.server.0, status.generation)
+        };
+        let stage = status.files.incoming(space.fill.placement).map(|incoming| &incoming.stage);
+        let is_filling = space.pending_fill().is_some() && !matches!(stage, Some(Stage::Failed(_)));
+        space.moving_to().is_none()
+            && match (space.desired, status.state) {
+                (DesiredState::Stopped, ObservedState::Created | ObservedState::Stopped) => {
+                    instances.is_empty() && !is_filling
+                }
+                (DesiredState::Running, ObservedState::Running) => {
+                    status.generation.term == space.placement.term
+                        && matches!(&instances[..], [only] if is_current(only) && only.state == State::Running)
+                }
+                (DesiredState::Running, ObservedState::Failed) => {
+                    status.cause.is_some() && status.retry.is_none() && instances.is_empty()
+                }
+                _ => false,
+            }
+    }
+}

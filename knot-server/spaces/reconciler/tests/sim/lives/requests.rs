@@ -1,0 +1,161 @@
+//! The steps of users. A request that the server's rule would refuse is left out.
+
+use std::time::Duration;
+
+use knot_core::{
+    clock::Timestamp,
+    model::{DesiredState, ObservedState, Snapshot},
+    replica::Writes,
+};
+use knot_facts::backups::SecondCopy;
+
+use super::Lives;
+use crate::world::{SERVERS, World};
+
+/// How long a request waits until its server holds the previous one.
+const TOKEN_TIMEOUT: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Request {
+    /// Stops a space that should run and has not failed, and starts any other.
+    Switch,
+    Restart,
+    /// If the space is stopped or has failed, the user starts it instead.
+    Write,
+    BackUp,
+    /// If the home is away, the user continues instead.
+    Move,
+    /// Continues even if the home answers.
+    Continue,
+    Copy,
+    Delete,
+}
+
+impl Request {
+    pub(super) const WEIGHTS: [(Self, u32); 8] = [
+        (Self::Switch, 8),
+        (Self::Restart, 2),
+        (Self::Write, 14),
+        (Self::BackUp, 2),
+        (Self::Move, 10),
+        (Self::Continue, 3),
+        (Self::Copy, 3),
+        (Self::Delete, 1),
+    ];
+}
+
+impl Lives<'_> {
+    /// Makes a request through the server `via`, or through the next one that runs. `other` is a target, or chooses a file.
+    pub(super) async fn request(
+        &mut self,
+        life: usize,
+        request: Request,
+        via: usize,
+        other: usize,
+    ) {
+        let mut servers = SERVERS.into_iter().cycle().skip(via).take(SERVERS.len());
+        let Some(via) = servers.find(|server| self.runs(*server)) else { return };
+        let id = self.spaces[life].id;
+        (self.world.space, self.world.via) = (id, Some(via));
+        let token = &self.spaces[life].token;
+        if !self.spaces[life].is_deleted
+            && self.world.replica().wait_for(token, TOKEN_TIMEOUT).await.is_ok()
+        {
+            self.world.story.turn_to(Some(id.uuid()));
+            self.observe(life);
+            let (changed, writes) = Writes::of(self.carry_out(life, request, via, other)).await;
+            if !writes.is_empty() {
+                self.spaces[changed].token = writes.token();
+            }
+            self.world.story.turn_to(None);
+        }
+        self.world.via = None;
+    }
+
+    /// Notes what the user is told about a space and its copies.
+    fn observe(&mut self, life: usize) {
+        let world = &*self.world;
+        self.spaces[life].servers[0] = world.home();
+        if let Some((keeper, snapshot, _)) = world.claim() {
+            world.oracle.lock().promised(world.space.uuid(), keeper, snapshot.time);
+        }
+        for copy in self.spaces.iter().filter(|one| one.original == Some(world.space)) {
+            if world.replica().get(copy.id).is_some_and(|copy| copy.pending_fill().is_none()) {
+                world.oracle.lock().copy_finished(copy.id.uuid());
+            }
+        }
+    }
+
+    /// Returns the life whose document the request has written.
+    async fn carry_out(
+        &mut self,
+        life: usize,
+        request: Request,
+        via: usize,
+        other: usize,
+    ) -> usize {
+        let (space, home) = (self.world.doc(), self.world.home());
+        let should_run = space.desired == DesiredState::Running
+            && self.world.status().state != ObservedState::Failed;
+        match request {
+            Request::Switch if should_run => self.world.request_stop().await,
+            Request::Restart if should_run => self.world.request_restart().await,
+            Request::Switch | Request::Restart => self.world.request_start().await,
+            Request::Write => {
+                let content = format!("{}/{}", space.name, self.spaces[life].writes);
+                if self.world.try_write(["a", "b", "c"][other], &content) {
+                    self.spaces[life].writes += 1;
+                } else if !should_run {
+                    self.world.request_start().await;
+                }
+            }
+            Request::BackUp => drop(self.world.request_backup().await),
+            Request::Move if self.reaches(via, home) => {
+                self.spaces[life].servers[1] = other;
+                self.world.request_move(other).await;
+            }
+            Request::Move | Request::Continue => {
+                if let Some((keeper, snapshot, _)) =
+                    self.world.claim().filter(|(keeper, ..)| self.reaches(via, *keeper))
+                {
+                    let to = if other != home && self.reaches(via, other) { other } else { keeper };
+                    self.spaces[life].servers[1] = keeper;
+                    self.world.recover(to, Some(&snapshot)).await;
+                }
+            }
+            Request::Copy => {
+                let has_files =
+                    space.pending_fill().is_none() && self.world.status().files.missing.is_empty();
+                if self.reaches(via, home) && space.moving_to().is_none() && has_files {
+                    let name = format!("copy-{}", self.spaces.len());
+                    let (original, copy) = (space.id(), self.world.id_for(&name));
+                    self.world.oracle.lock().copy_begun(copy.uuid(), original.uuid());
+                    self.world.request_copy(&name).await;
+                    self.add(copy, Some(original), home);
+                    return self.spaces.len() - 1;
+                }
+            }
+            Request::Delete => self.delete(life).await,
+        }
+        life
+    }
+
+    pub(super) async fn delete(&mut self, life: usize) {
+        self.spaces[life].is_deleted = true;
+        self.world.oracle.lock().given_up(self.world.space.uuid());
+        self.world.delete().await;
+    }
+}
+
+impl World {
+    /// Returns the keeper, the snapshot and the time of its files, if users are told that the space is kept. It leaves
+    /// out a snapshot whose loss the home has yet to notice.
+    pub(super) fn claim(&self) -> Option<(usize, Snapshot, Timestamp)> {
+        let SecondCopy::Kept { keeper, snapshot, files_time, .. } = self.second_copy() else {
+            return None;
+        };
+        let keeper = self.number(keeper);
+        (!self.oracle.lock().has_lost_since(keeper, snapshot.time))
+            .then_some((keeper, snapshot, files_time))
+    }
+}
