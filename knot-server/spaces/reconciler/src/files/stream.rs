@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use knot_core::{
     agent::{
-        Answer, Open,
+        Answer, Open, Refusal,
         files::{Item, Problem, Request, Sequence, Stamp, Written, write_stamps},
     },
     net::liveness::PATIENCE,
@@ -72,6 +72,9 @@ pub(super) async fn request(
     let failed = |why: &str| format!("opening the files failed: {}", shorten(why));
     match answer.await? {
         Ok(Some(Answer::Ready)) => Ok((send, receive)),
+        Ok(Some(Answer::Refused { refusal: Refusal::TooMany, why })) => {
+            Err(AttemptError::Interrupted(failed(&why)))
+        }
         Ok(Some(Answer::Refused { why, .. })) => Err(AttemptError::Failed(failed(&why))),
         Ok(_) | Err(wire::Error::Unknown(_)) => {
             Err(AttemptError::Interrupted(failed("the agent is too old; restart the space")))
