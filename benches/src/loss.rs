@@ -4,6 +4,7 @@
 //! Debian's vde2 and openssh-server.
 //!
 //! `wirefilter` damages packets if both directions are busy, so measure one direction at a time.
+//! It also shares the machine's cores with the servers, which limits knot's rate on this path.
 
 use std::{
     io::{Read as _, Write as _},

@@ -136,6 +136,7 @@ impl<E: Editable> Collection<E> {
     ///   remove `a`, a late seed that sets a new member in both adds both again.
     ///
     /// Different seeds of a list keep the items of each, and equal items once.
+    /// Seeds of a counter never add up: one of them counts, together with all additions.
     ///
     /// # Errors
     /// The change cannot be stored.

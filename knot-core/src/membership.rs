@@ -2,6 +2,7 @@
 //!
 //! This is SWIM, as implemented by the `foca` crate. Each second, a server probes one other; if the
 //! probe fails, it asks others to try. Probes also carry state changes of other servers.
+//! Heartbeats between all servers would say nothing about the links between other servers.
 //!
 //! Reachability does not decide who is a *member*. The set of members is data and is passed in. An
 //! unreachable server remains a member. Packets from or about servers that are not members are
@@ -10,6 +11,8 @@
 //! foca takes about ten seconds to find a dead server. The network layer is faster: after a lost
 //! connection, it dials again, asks another server, and then passes [`Input::Unreachable`]. A
 //! server that is wrongly declared down learns of it and returns with a higher identity.
+//! Even among 200 servers, some server probes a dead one about each second. But only a failed probe of its own starts
+//! foca's timer of a suspicion, so knot cannot make it suspect a given server.
 //!
 //! `now` is the time since any fixed moment, the same for all calls.
 //!

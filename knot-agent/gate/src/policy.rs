@@ -25,6 +25,7 @@ pub(crate) enum Refusal {
     /// Only a wildcard names the destination, and the company's proxy would have to resolve it.
     OnlyWildcard,
     /// The name is listed, but leads to an address that needs an entry of its own.
+    /// Anyone can point a name at a private address. The addresses of this machine and of the servers count as private.
     Private(SocketAddr),
     /// No entry can allow this address.
     Reserved(IpAddr),

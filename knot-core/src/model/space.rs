@@ -297,6 +297,7 @@ crate::entity! {
         move_ended: Field<Placement> [LargestWins],
         /// The placement with which the template's volumes were last replaced by new ones. If they
         /// never were, it is the first placement or the default one.
+        /// A volume's id on an engine depends on it, so a space that returns there does not find its older data.
         volumes_reset_at: Field<Placement> [LargestWins],
         /// The files for the new volumes. Unless it names `volumes_reset_at`, they begin empty.
         fill: Field<Fill> [LargestWins],

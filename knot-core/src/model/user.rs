@@ -353,6 +353,7 @@ crate::entity! {
         dotfiles: Field<bool>,
         /// The addresses of the repositories that the git gate serves to its spaces, each with the
         /// user's git token for it. The spaces do not get these secrets.
+        /// A server without a git gate ignores this field, and so never hands them out either.
         repositories: Map<String, Id<Secret>> [RemovalWins],
         /// The branches of these repositories that its spaces may push to. A final `*` matches any text.
         push: Set<String> [RemovalWins],

@@ -11,6 +11,7 @@
 //! store extends the write-ahead log with zeros, 1 MiB at a time, and commits overwrite them.
 //! Writing the zeros doubles the p99 of a commit. With `LIBSQLITE3_FLAGS=-DHAVE_FDATASYNC`, which
 //! this workspace sets, such a commit waits for no metadata at all.
+//! The benchmarks compare this with plain SQLite, which appends only the first 1,000 pages of its log.
 //!
 //! The store does not map SQLite's file into memory, because a map turns a disk's errors into
 //! crashes.

@@ -7,6 +7,9 @@
 //! directory, all of these are skipped with a message. An entry fails if it is unreadable, changes
 //! during the copy, has a target of another type, or has the target of an earlier entry. The
 //! command then copies the others, and exits with 1.
+//!
+//! Skipped entries leave the exit code at 0. If the target is a directory, the copy goes into it, under the name that
+//! the user has typed.
 
 mod copied;
 mod copy_path;

@@ -29,6 +29,7 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of signals in a row, without output between them, that ends this program.
+/// If a signal cannot be forwarded, the next one ends the program.
 const MAX_UNANSWERED_SIGNALS: u8 = 3;
 
 /// How a command, or the connection to it, ended.

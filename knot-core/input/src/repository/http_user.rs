@@ -15,6 +15,7 @@ const MAX_WORD_LEN: usize = 30;
 const MAX_CAPITALS: usize = 3;
 
 /// Returns whether the decoded text before `@` is a name. `segments` are those of the address's path.
+/// If a name is mistaken for a token, the user must remove the name from the address.
 pub(super) fn is_name(user: &str, host: &str, segments: &[String]) -> bool {
     let is_valid = user.len() <= MAX_LEN
         && user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')

@@ -3,6 +3,8 @@
 //! Each result depends only on the change that it comes from, and on the ancestors of that change. So
 //! servers that rewrite the same change get the same bytes, whatever else they hold, and they converge
 //! afterwards as they would have before.
+//!
+//! A rewritten change keeps its author and its time, and gets a new hash. So do the revisions of templates.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

@@ -8,6 +8,8 @@
 //! store merges the tail only when it is idle or the tail is full. The price is that changes are
 //! written twice, and that a commit which finds the tail full is much slower than the others.
 //! Revisit this if a store is slower at two small writes than at one large one.
+//!
+//! The cost of a durable commit follows from the number of pages that it writes before the sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 

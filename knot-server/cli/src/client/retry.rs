@@ -120,6 +120,7 @@ pub(super) fn is_repeatable(request: &Request) -> bool {
 
 /// Whether a request may have failed for lack of a link to a space's home, and has begun nothing.
 /// Opening a WebSocket is a read: a command begins only with the first message.
+/// So commands, terminals, `cp`, `port-forward`, logs, backups, copies, moves and `mcp` try the other servers.
 pub(super) fn may_be_cut_off(request: &Request, failure: &Failure) -> bool {
     match failure.code() {
         // The agent may have received a change before its stream broke.

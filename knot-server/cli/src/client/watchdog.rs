@@ -2,6 +2,7 @@
 //!
 //! A late response proves nothing: the request may be slow, or the user's own network may be down.
 //! So a server counts as *silent* only if it does not answer `/livez` while another server does.
+//! Finding that out takes about 3.5 s.
 
 use std::cell::RefCell;
 use std::future::pending;

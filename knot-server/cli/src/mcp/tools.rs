@@ -456,6 +456,7 @@ pub(super) async fn call(
             Err(failure) if !call.space().is_empty() => {
                 // The space may have another image by now.
                 session.shells.borrow_mut().remove(call.space());
+                // Servers make no offer to a confined token, so only `--unconfined` gets one in its message.
                 Err(continuation::add_for(client, call.space(), failure).await)
             }
             answer => answer,

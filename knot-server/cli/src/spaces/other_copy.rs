@@ -35,6 +35,8 @@ pub(super) async fn restore(
 }
 
 /// Restores the first copy with newer work into a new space.
+///
+/// If several copies have newer work, the owner repeats the command. Each new space counts towards the user's limits.
 pub(super) async fn fetch(
     context: &Context,
     name: &str,

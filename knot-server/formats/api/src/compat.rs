@@ -9,6 +9,9 @@ mod terminals;
 pub use self::{description::describe, terminals::Dialect};
 
 /// The old name of [`CAUSALITY_HEADER`](crate::CAUSALITY_HEADER).
+///
+/// The first release's `knot` sends it only once it has stored a causality token. Until then, its `space transfer`
+/// reports a new owner, although it has only made an offer.
 pub const OLD_CAUSALITY_HEADER: &str = "knot-token";
 
 /// A deprecated name, and the one that replaces it.

@@ -251,6 +251,7 @@ export class Session {
   }
 
   // Returns whether to skip output: once too much of it waits to be drawn in a hidden window.
+  // The window does not answer a program's queries in the output that it skips.
   #skipOutput() {
     if (!this.#skipping && (this.#undrawn < MAX_UNDRAWN || this.#handlers.isVisible())) return false;
     this.#skipping = this.#skippedLately = true;

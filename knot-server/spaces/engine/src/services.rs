@@ -264,6 +264,7 @@ pub enum Check {
 
 impl Check {
     /// Returns the check for the `health` of a template's service: a [`Probe`], or a plain shell command.
+    /// The agent checks ports and URLs, so these need no program in the image.
     #[doc(hidden)]
     pub fn of_template(health: String) -> Self {
         let (program, argument) = match health.parse() {

@@ -2,6 +2,7 @@
 //!
 //! No other user can become the owner of a space that has one. An owner who has lost the right to the template can still
 //! start the space, and so reach its files.
+//! The space then keeps its powers, except a registry login. It also gets those that the template gains later.
 //!
 //! The platform `local` is not reserved: the isolation of its home decides who may use a local space.
 

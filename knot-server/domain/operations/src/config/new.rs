@@ -102,6 +102,7 @@ impl NewConfig {
     /// operator's file stays as it is.
     ///
     /// If `--config` names a file, the stored one starts as a copy of it. No default is stored.
+    /// `run` stores none of its own flags.
     #[doc(hidden)]
     pub fn save(&self) -> io::Result<()> {
         let path = self.config.data.join(FILE);

@@ -17,6 +17,9 @@ use knot_core::with_causes;
 /// Merges everything that another data directory of the cluster holds and this server does not, and
 /// makes that directory private.
 ///
+/// It opens the other database as a server does at its start. So it migrates an old one, but edits none of its
+/// documents.
+///
 /// # Errors
 /// `dir` is not such a directory, or cannot be read. What was merged before a failure stays.
 pub(super) async fn import(

@@ -2,6 +2,8 @@
 //!
 //! The authenticator checks the user's fingerprint or PIN each time, so a passkey counts as two
 //! factors. Each belongs to the host name of the pages: browsers do not use it for another one.
+//!
+//! Adding a passkey does not disable the user's password.
 
 use std::fmt::Display;
 

@@ -65,6 +65,7 @@ pub async fn fetch(app: &App, caller: &Caller, url: &str, checksum: &str) -> Res
 }
 
 /// Removes all releases. Open editors lose their connections.
+/// The editor's programs in a space end with its next stop.
 pub async fn remove(app: &App, caller: &Caller) -> Result<(), Problem> {
     check(caller)?;
     let edit = app.replica.put::<Editor, _>(Editor::id(), caller.author(), |editor| {

@@ -2,6 +2,7 @@
 //!
 //! No server can rule that out, so each copy gets volumes of its own. One copy wins everywhere. Users
 //! see the others, and can continue with their files instead.
+//! Until the partition heals, each copy runs its startup script, and counts towards the owner's limits on its side.
 //!
 //! The create sets `volumes_reset_at` to its own placement, and in both fields the larger value
 //! wins. `copies` records each first placement, from which any server derives the notice. To

@@ -2,6 +2,9 @@
 //!
 //! The server that accepts a request checks them. Merging and the homes of spaces never do, so a
 //! network partition can exceed a limit. The excess is shown, and nothing is stopped for it.
+//!
+//! A user can also exceed a limit through the archives that a move, a recovery or a restore leaves. So can a user whose
+//! limit is lowered, whose template is changed, or who gets the spaces of a deleted user.
 
 use knot_api::{ResourceUsage, amount};
 use knot_core::{

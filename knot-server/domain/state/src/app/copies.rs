@@ -1,4 +1,6 @@
 //! Waits until other servers hold what a request has written.
+//!
+//! That covers all that the request has changed or deleted, and takes one round trip.
 
 use std::{sync::LazyLock, time::Duration};
 

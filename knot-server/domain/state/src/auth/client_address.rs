@@ -79,6 +79,8 @@ impl fmt::Display for Network {
 ///
 /// Each proxy appends the address of its own peer to `X-Forwarded-For`. So the client is the last
 /// entry that is not one of the `proxies`. Entries before it are worthless: a client can send any.
+///
+/// Logs, limits and `proxies` see an IPv4 client as `192.0.2.1`, never as `::ffff:192.0.2.1`.
 pub fn client_address(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr {
     let is_proxy = |address: &IpAddr| proxies.iter().any(|network| network.contains(*address));
     let mut client = peer.to_canonical();

@@ -293,6 +293,9 @@ impl<'a> Mounts<'a> {
     }
 
     /// Returns the mount point of the checkout, and the workspace folder.
+    ///
+    /// Several binds of the checkout or its parent give one mount. The one that contains the folder wins, or else the
+    /// first.
     fn locate(
         &self,
         project: &Stored,

@@ -65,6 +65,7 @@ pub async fn check(app: &App, request: Request, next: impl Next) -> Response {
 }
 
 /// Carries out a request if it changes the resource of an ETag, and that still has the ETag's version.
+/// With the ETag of another resource, the request gets status 412.
 async fn edit(
     app: &App,
     etag: &HeaderValue,

@@ -9,6 +9,7 @@
 //! Without a domain, the host may be that of knot's pages. The `Path` of a space's cookies is then
 //! set below its own, and headers that affect a whole host, such as `Clear-Site-Data`, are dropped.
 //! Pages of other users' spaces get `Content-Security-Policy: sandbox` without `allow-same-origin`.
+//! A script in a user's own space can still set a cookie with one of knot's names, if the browser has none.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,7 @@
 //! The directory `kept` of a server: synced writes within its limits. Callers check all names.
+//!
+//! Each repository is in `kept/volumes`. A server's backups leave the directory out, because the homes replace what is
+//! lost.
 
 use std::{
     error::Error,

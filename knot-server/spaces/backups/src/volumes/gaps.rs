@@ -221,6 +221,9 @@ impl Extent {
     }
 
     /// Returns whether the entry at a path could not be read, even if a part of it is there.
+    ///
+    /// If a volume had disappeared, each tree that the snapshot lacks counts. So a restore also brings back any other
+    /// volume that only an earlier snapshot has.
     pub(super) fn lacks(&self, path: &[u8]) -> bool {
         self.gaps.missing.iter().any(|gap| is_within(path, gap))
             || (self.gaps.lost_trees && !self.roots.iter().any(|root| overlap(path, root)))

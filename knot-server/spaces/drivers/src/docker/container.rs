@@ -40,6 +40,9 @@ const PER_START: [&str; 3] = ["knot.generation", "knot.config-hash", labels::DES
 ///
 /// Unlike `privileged`, they prevent accidents: a container cannot open the host's disks, load a module or set the
 /// clock. They do not stop an attacker, because root with `SYS_ADMIN` can take over the machine.
+///
+/// With `ENGINE_OPTIONS`, they are the least with which Docker works under the default runtime. Without `NET_ADMIN`,
+/// the engine does not start, and with the profile of seccomp, no container does.
 const ENGINE_CAPABILITIES: [&str; 3] = ["SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE"];
 /// The default profiles forbid an engine `keyctl` and `pivot_root`, and all mounts.
 const ENGINE_OPTIONS: [&str; 3] = ["seccomp=unconfined", "apparmor=unconfined", "label=disable"];

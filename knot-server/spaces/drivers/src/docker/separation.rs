@@ -6,6 +6,8 @@
 //! The namespace of rootless Podman exists only while a container has a network. So the driver lets
 //! Podman connect a space's container, installs the rule, and only then starts that container.
 //! Later starts skip this while such a space still runs.
+//!
+//! Each trial installs the rule again.
 
 use std::{collections::VecDeque, time::Duration};
 

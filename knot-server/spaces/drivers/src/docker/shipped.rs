@@ -1,6 +1,7 @@
 //! Images of templates that came from another server or from below a system, because this engine could not fetch them.
 //!
 //! Such an image has a tag of knot, not its own name. So it serves only until the name can be fetched, or is built here.
+//! It stays on the engine like a fetched image. A home also gets one for a template without `persist: all`.
 
 use bollard::models::ImageInspect;
 use knot_core::agent::{system::Origin, workspace::digest};

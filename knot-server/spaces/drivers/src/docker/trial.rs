@@ -1,6 +1,9 @@
 //! The trial of an engine: a listener and an observer, in the networks of two imaginary users.
 //!
 //! Both are scratch containers, so the sweep removes what a dropped trial or a killed server has left.
+//!
+//! A trial contacts only its own server. The observer must complete a handshake with it, as an agent does, and must
+//! not reach the listener. A limit passes if the container's control group shows the requested value.
 
 mod verdicts;
 

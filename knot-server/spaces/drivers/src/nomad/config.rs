@@ -1,4 +1,7 @@
 //! Configuration of the Nomad cluster that runs spaces.
+//!
+//! The server reads the files with the token, the certificates and the key when it starts. So a new file needs a
+//! restart.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 

@@ -2,6 +2,8 @@
 //!
 //! The spaces of each [`Class`] share a budget of time, so idle spaces do not slow active ones. The more the checks and
 //! backups of a space cost, the rarer they are.
+//!
+//! Each backup reads the index of its repository. So a large backup store also slows the checks of all spaces.
 
 use std::time::Duration;
 

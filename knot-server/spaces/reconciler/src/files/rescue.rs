@@ -7,6 +7,9 @@
 //!
 //! Caches are not available. An image's user that is not root has no further groups. A start or a
 //! move ends a session, but an automatic restart waits for it.
+//!
+//! Until the first start after a move, a copy or a restore, a system has only its changes. Files named `.knot-deleted`
+//! then list its deletions.
 
 use std::{collections::BTreeMap, io, time::Duration};
 

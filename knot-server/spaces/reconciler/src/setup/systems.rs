@@ -7,6 +7,9 @@
 //! system that returns has the files that its `/.previous` directory has by then.
 //!
 //! Once the policy allows a denied image again, a restart gives the space its systems back.
+//!
+//! An error that may pass resets nothing. If the registry is down, limits requests or refuses the login, and no server
+//! sends the image, the start fails.
 
 mod dormant;
 

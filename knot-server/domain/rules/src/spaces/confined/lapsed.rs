@@ -1,4 +1,6 @@
 //! Ends the commands of confined tokens that are no longer valid. Each home does that for its own spaces.
+//!
+//! Unlike the deletion of a token, this stops no space whose agent does not confirm the end.
 
 use std::{collections::BTreeMap, time::Duration};
 

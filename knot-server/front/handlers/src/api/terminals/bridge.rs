@@ -2,6 +2,8 @@
 //!
 //! If the connection to the agent breaks, for example because the relay has failed, the bridge attaches again where
 //! it left off, and the client notices nothing. It buffers only unacknowledged input and a few frames of output.
+//!
+//! So a server that was cut off can bring back an old connection of a viewer, which then replaces the newest one.
 
 use std::time::Duration;
 

@@ -4,6 +4,8 @@
 //! Two uploads that nobody reads can fill a widened connection, and four a narrow one. A window for
 //! all 100 streams would avoid that. But h2 then lets any client fill 25 MiB or more per connection
 //! with the overhead of tiny frames.
+//!
+//! So one to three large uploads can wait on a connection, or 12 to 100 on that of a trusted proxy.
 
 use std::{future::pending, sync::Arc, time::Duration};
 

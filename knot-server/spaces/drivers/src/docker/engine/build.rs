@@ -19,6 +19,9 @@ const MAX_LAYERS: usize = 1_024;
 
 impl Client {
     /// Builds an image with this name.
+    ///
+    /// The engine creates the containers of a build itself. Its API can limit their memory and CPU, but not their
+    /// processes.
     pub(crate) async fn build(
         &self,
         spec: BuildSpec<'_>,

@@ -1,4 +1,7 @@
 //! Decides what a space may do with a repository now, from this server's replica.
+//!
+//! A confined token names one git token for each repository. The gate uses its current value, and no other secret
+//! takes the place of a deleted one. The same limits apply after a restart, a move or a copy of the space.
 
 use std::cmp::Reverse;
 

@@ -2,6 +2,9 @@
 //!
 //! Users name these hosts, so each address is checked. A space gets no header and no error page of a host,
 //! because both can repeat the token.
+//!
+//! The template's `*` covers only HTTPS hosts with public addresses. Its `repositories` must name any other host, also
+//! one that only stores the files of Git LFS, or that only a proxy can resolve.
 
 use std::{net::SocketAddr, time::Duration};
 

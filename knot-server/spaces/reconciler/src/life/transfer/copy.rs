@@ -3,6 +3,7 @@
 //! As in a move, the first rounds run while programs use the files. Only the last one needs them to stand still.
 //!
 //! The home pauses the original for the last round of a copy, for at most 60 seconds.
+//! To a database, the copy looks like a machine after a power failure.
 
 use std::{collections::BTreeMap, time::Duration};
 

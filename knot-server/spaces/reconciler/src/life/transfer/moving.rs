@@ -3,6 +3,8 @@
 //! The volumes move with the space, including attached ones, and so does the home directory of a
 //! local space.
 //!
+//! Either server may restart at any time during a move.
+//!
 //! Each round is one stream between the two servers. The target sends a [`CopyRequest`], and the
 //! home replies with the list of trees. For each tree, the target then sends the stamps of the
 //! files that it has, and the home sends the items.
