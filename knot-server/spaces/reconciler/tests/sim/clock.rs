@@ -20,7 +20,7 @@ use knot_core::clock::{Skew, Timestamp};
 use parking_lot::Mutex;
 use tokio::{
     runtime,
-    sync::Notify,
+    sync::mpsc::channel,
     time::{Instant, advance},
 };
 
@@ -31,6 +31,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// How far the watchdog advances the clock at once. A thread can wake another during a check, so this is far below
 /// each of knot's timeouts.
 const STEP: Duration = Duration::from_millis(50);
+/// After this many checks of busy threads, the watchdog advances the clock by [`NUDGE`]. Without a delay in the network,
+/// quinn's pacing can set a timer for the present instant again and again, and the runtime would never wait.
+const BUSY_CHECKS: u32 = 25;
+const NUDGE: Duration = Duration::from_millis(1);
 /// How long the end of a simulation waits for its blocking tasks, in real time.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -47,27 +51,30 @@ pub(crate) fn run<T>(simulation: impl Future<Output = T>) -> T {
     builder.on_thread_park(move || parked.lock().hold());
     builder.on_thread_unpark(move || unparked.lock().follow());
     let runtime = Runtime(Some(builder.build().unwrap()));
-    let stuck = Arc::new(Notify::new());
+    let (steps, mut due) = channel(1);
     let own = Path::new("/proc").join(fs::read_link("/proc/thread-self").unwrap());
     thread::scope(|scope| {
         let (_running, ended) = mpsc::sync_channel::<()>(0);
-        let watched = Arc::clone(&stuck);
         scope.spawn(move || {
-            let mut interval = CHECK_INTERVAL;
+            let (mut interval, mut busy) = (CHECK_INTERVAL, 0);
             while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 interval = CHECK_INTERVAL;
                 // A thread that has ended its work during the check has woken the runtime.
                 if sleeps(&own) && all_others_sleep() && sleeps(&own) {
-                    watched.notify_one();
+                    steps.try_send(STEP).ok();
                     interval = RECHECK_INTERVAL;
+                } else {
+                    busy = (busy + 1) % BUSY_CHECKS;
+                    if busy == 0 {
+                        steps.try_send(NUDGE).ok();
+                    }
                 }
             }
         });
         let runtime = runtime.0.as_ref().unwrap();
         runtime.spawn(async move {
-            loop {
-                stuck.notified().await;
-                advance(STEP).await;
+            while let Some(step) = due.recv().await {
+                advance(step).await;
             }
         });
         runtime.block_on(simulation)
@@ -141,5 +148,16 @@ fn a_blocking_task_can_wait_for_virtual_time() {
         let day = Duration::from_secs(24 * 60 * 60);
         tokio::time::sleep(day).await;
         assert!(Timestamp::now() >= before.plus(day), "the wall clock has not followed");
+    });
+}
+
+#[test]
+fn time_passes_for_a_task_that_never_waits() {
+    run(async {
+        let began = Instant::now();
+        while Instant::now() == began {
+            tokio::task::yield_now().await;
+        }
+        assert!(began.elapsed() >= NUDGE);
     });
 }
