@@ -7,7 +7,9 @@ use knot_facts::failure::Failure;
 pub(crate) enum AttemptError {
     /// Another attempt may succeed.
     Interrupted(String),
-    /// Another attempt would fail too, for example because the disk is full.
+    /// The engine or the host policy has refused a helper, for example for lack of room. That may last, or may pass.
+    Refused(String),
+    /// Another attempt would fail too, for example because a file cannot be written.
     Failed(String),
 }
 
@@ -18,14 +20,17 @@ impl From<Failure> for AttemptError {
 }
 
 impl From<AttemptError> for Failure {
-    fn from((AttemptError::Interrupted(why) | AttemptError::Failed(why)): AttemptError) -> Self {
+    fn from(error: AttemptError) -> Self {
+        let (AttemptError::Interrupted(why)
+        | AttemptError::Refused(why)
+        | AttemptError::Failed(why)) = error;
         Self(why)
     }
 }
 
 impl From<StartError> for AttemptError {
     fn from(error: StartError) -> Self {
-        let is_lasting = matches!(
+        let is_refusal = matches!(
             error,
             StartError::Engine(Error::DiskFull { .. })
                 | StartError::Volume(
@@ -42,7 +47,7 @@ impl From<StartError> for AttemptError {
                 | StartError::NoRoom { .. }
         );
         let Failure(why) = error.into();
-        if is_lasting { Self::Failed(why) } else { Self::Interrupted(why) }
+        if is_refusal { Self::Refused(why) } else { Self::Interrupted(why) }
     }
 }
 
@@ -53,9 +58,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_is_repeated_unless_a_user_or_an_admin_must_act() {
+    fn a_refusal_of_the_engine_is_no_interruption() {
         let (platform, volume, text) = (Platform::Nomad, uuid::Uuid::nil(), String::new);
-        for (error, is_repeated) in [
+        for (error, is_interruption) in [
             (StartError::from(Error::Unreachable { platform, cause: text() }), true),
             (VolumeError::Claimed { volume, by: text() }.into(), true),
             (Error::DiskFull { platform, cause: text() }.into(), false),
@@ -63,7 +68,7 @@ mod tests {
             (StartError::Image { image: text(), cause: text() }, false),
         ] {
             let (message, error) = (error.to_string(), AttemptError::from(error));
-            assert_eq!(matches!(error, AttemptError::Interrupted(_)), is_repeated, "{message}");
+            assert_eq!(matches!(error, AttemptError::Interrupted(_)), is_interruption, "{message}");
             assert_eq!(Failure::from(error).0, message);
         }
     }

@@ -250,7 +250,7 @@ impl<'a> Storage<'a> {
             Box::pin(helpers.start(reservation, net, Arc::clone(&self.driver), spec))
         };
         let (first, second) =
-            self.bases().await.map_err(|Failure(why)| AttemptError::Failed(why))?;
+            self.bases().await.map_err(|Failure(why)| AttemptError::Refused(why))?;
         let mut started = start(first.clone()).await;
         if started.is_err() && !reservation.is_interrupted() && self.frees_reserve().await {
             started = start(first).await;

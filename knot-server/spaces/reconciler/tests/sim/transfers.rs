@@ -133,6 +133,28 @@ fn no_transfer_repeats_an_attempt_that_cannot_write() {
 }
 
 #[test]
+fn moves_and_copies_outlast_a_full_disk_but_restores_report_it() {
+    for kind in Kind::ALL {
+        play(4, async |world| {
+            let (server, _) = kind.target();
+            kind.request(world).await;
+            world.engines[server].faults.lock().is_full = true;
+            world.pass(Duration::from_secs(60)).await;
+            assert_eq!(world.volumes(server).len(), usize::from(server == 0), "the disk has room");
+            world.engines[server].faults.lock().is_full = false;
+            let ended = outcome(world, server).await;
+            if let Kind::Move | Kind::Copy = kind {
+                assert_eq!(ended, Ok(()));
+                world.settle().await;
+                world.assert_files(&[("note", "work")]);
+            } else {
+                assert!(ended.as_ref().is_err_and(|why| why.contains("no room")), "{ended:?}");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_transfer_that_is_always_interrupted_ends_with_the_cause() {
     play(3, async |world| {
         Kind::OtherCopy.request(world).await;

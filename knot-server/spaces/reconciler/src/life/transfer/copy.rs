@@ -19,7 +19,7 @@ use knot_rights::principal::reaches;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::progress::Transfer;
+use super::{fill::Refusals, progress::Transfer};
 use crate::{
     context::{Context, attempt::AttemptError},
     files::{self, Files, Storage},
@@ -43,7 +43,9 @@ pub(crate) async fn copy_original(
     let transfer = Transfer::new(context, space.id(), space.fill.placement);
     let copied = async {
         let late = |_| Failure("it took too long; remove files from the original".to_owned());
-        timeout(DEADLINE, transfer.fill(|| attempt(&transfer, space))).await.map_err(late)?
+        timeout(DEADLINE, transfer.fill(Refusals::Outlast, || attempt(&transfer, space)))
+            .await
+            .map_err(late)?
     };
     // Boxed, because the futures of all workers would otherwise have room for it.
     transfer.record_outcome(Box::pin(copied)).await
@@ -139,7 +141,7 @@ pub(crate) async fn resume_original(context: &Context, copy: Id<Space>) -> Resul
     let Ok(Storage { driver, .. }) = Storage::of(context, original).await else { return Ok(()) };
     match pause(&*driver, original, &record::read(context, original)).await {
         Err(AttemptError::Interrupted(why)) => Err(Failure(why)),
-        Ok(_) | Err(AttemptError::Failed(_)) => Ok(()),
+        Ok(_) | Err(AttemptError::Refused(_) | AttemptError::Failed(_)) => Ok(()),
     }
 }
 

@@ -15,23 +15,38 @@ const MIN_ATTEMPTS: u32 = 3;
 /// The delay after the first interruption.
 const FIRST_DELAY: Duration = Duration::from_millis(500);
 
+/// What a transfer does if its helper is refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusals {
+    /// It repeats the attempt as after an interruption. For moves and copies, during which the original stays usable.
+    Outlast,
+    /// It fails after [`MIN_ATTEMPTS`]. For restores, because the space cannot start until they end.
+    Report,
+}
+
 impl Transfer<'_> {
     /// Fills the new volumes. Each call of `source` is one attempt, and must cope with the files of earlier ones.
     pub(super) async fn fill<T, F: Future<Output = Result<T, AttemptError>>>(
         &self,
+        refusals: Refusals,
         source: impl Fn() -> F,
     ) -> Result<T, Failure> {
         let (mut attempts, mut first_failure) = (0, None);
         loop {
+            attempts += 1;
             let why = match source().await {
                 Ok(filled) => {
                     self.end_setback();
                     return Ok(filled);
                 }
                 Err(AttemptError::Failed(why)) => return Err(Failure(why)),
-                Err(AttemptError::Interrupted(why)) => why,
+                Err(AttemptError::Refused(why))
+                    if refusals == Refusals::Report && attempts >= MIN_ATTEMPTS =>
+                {
+                    return Err(Failure(why));
+                }
+                Err(AttemptError::Interrupted(why) | AttemptError::Refused(why)) => why,
             };
-            attempts += 1;
             let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
             let Some(delay) = delay(attempts, failing) else { return Err(Failure(why)) };
             tracing::info!(space = %self.space, why, "copying files was interrupted");

@@ -40,7 +40,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::{progress::Transfer, reply::Reply};
+use super::{fill::Refusals, progress::Transfer, reply::Reply};
 use crate::{
     context::{Context, attempt::AttemptError},
     files::{self, BUFFER, Files, OpenError, Reader, Storage, buffered},
@@ -171,7 +171,7 @@ impl Receiver<'_> {
             }
         });
         stopped.await.map_err(|_| Failure("the home did not stop the space in time".to_owned()))?;
-        self.transfer.fill(|| self.round(true)).await?;
+        self.transfer.fill(Refusals::Outlast, || self.round(true)).await?;
         // With these, the new home announces a reset even before its first start.
         let Transfer { context, space, .. } = *self.transfer;
         let home: SpaceStatus = context.replica.record(space, self.home()).unwrap_or_default();
@@ -198,7 +198,7 @@ impl Receiver<'_> {
     async fn catch_up(&self) -> Result<(), Failure> {
         for _ in 0..MAX_ROUNDS {
             if self.home_has_stopped()
-                || self.transfer.fill(|| self.round(false)).await? < SHORT_ROUND
+                || self.transfer.fill(Refusals::Outlast, || self.round(false)).await? < SHORT_ROUND
             {
                 break;
             }

@@ -12,7 +12,7 @@ use knot_core::{
 use knot_engine::HomeDirectory;
 use knot_facts::failure::Failure;
 
-use super::{install, progress::Transfer};
+use super::{fill::Refusals, install, progress::Transfer};
 use crate::{
     context::{Context, attempt::AttemptError},
     files::{self, Archived},
@@ -33,7 +33,9 @@ pub(super) async fn restore(
         return Err(Failure("this server no longer has the files of that copy".to_owned()));
     }
     let transfer = Transfer::new(context, id, placement);
-    let unreadable = transfer.report(transfer.fill(|| write_all(&transfer, &archives))).await?;
+    let unreadable = transfer
+        .report(transfer.fill(Refusals::Report, || write_all(&transfer, &archives)))
+        .await?;
     if let Some(first) = unreadable {
         record::warn(context, id, notices::files_unreadable(&first)).await?;
     }

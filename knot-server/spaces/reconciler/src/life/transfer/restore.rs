@@ -15,7 +15,7 @@ use knot_engine::Platform;
 use knot_facts::{failure::Failure, setbacks};
 use tokio::sync::mpsc;
 
-use super::{belongs_to, copy_original, install, other_copy, progress::Transfer};
+use super::{belongs_to, copy_original, fill::Refusals, install, other_copy, progress::Transfer};
 use crate::{
     context::{Context, attempt::AttemptError},
     files::{Files, Storage},
@@ -78,7 +78,7 @@ pub(super) async fn fill_from(
     reader: &Layers,
     trees: &[Tree],
 ) -> Result<(), Failure> {
-    transfer.report(transfer.fill(|| write_all(transfer, reader, trees))).await
+    transfer.report(transfer.fill(Refusals::Report, || write_all(transfer, reader, trees))).await
 }
 
 /// Returns an access that waits for a store or a keeper, and shows the users of a space why.
