@@ -101,14 +101,16 @@ fn add(mask: &mut Mask, value: &str) {
 
 /// Returns text as git's diff prints it within the name of a file.
 fn as_in_a_path(text: &str) -> String {
-    let escape = |c: char| match "\x07\x08\t\x0b\x0c\r\"\\"
-        .chars()
-        .zip("abtvfr\"\\".chars())
-        .find(|pair| pair.0 == c)
-    {
-        Some((_, letter)) => format!("\\{letter}"),
-        None if c.is_ascii_control() => format!("\\{:03o}", u32::from(c)),
-        None => c.to_string(),
+    let escape = |c: char| match c {
+        '"' | '\\' => format!("\\{c}"),
+        '\x07' => r"\a".to_owned(),
+        '\x08' => r"\b".to_owned(),
+        '\t' => r"\t".to_owned(),
+        '\x0b' => r"\v".to_owned(),
+        '\x0c' => r"\f".to_owned(),
+        '\r' => r"\r".to_owned(),
+        _ if c.is_ascii_control() => format!("\\{:03o}", u32::from(c)),
+        _ => c.to_string(),
     };
     text.chars().map(escape).collect()
 }
