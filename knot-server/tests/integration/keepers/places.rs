@@ -1,4 +1,4 @@
-//! What commands say about the place of a space's second copy.
+//! The output of commands about the place of a space's second copy.
 
 use super::fixture::{Keepers, set_full};
 

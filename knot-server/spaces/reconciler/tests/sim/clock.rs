@@ -3,7 +3,7 @@
 //! tokio advances its paused clock when all tasks wait, but not while a blocking task exists. The blocking tasks of
 //! helpers and backups wait for the network, and so for the timeout of a dead peer. A watchdog ends that deadlock: it
 //! advances the clock by one small step if every thread of the process sleeps. A thread that computes, waits for a CPU
-//! or waits for the disk stops the clock, so a loaded machine fires no timeout.
+//! or waits for the disk slows the clock to a few milliseconds per second, so a loaded machine fires no timeout.
 
 use std::{
     fs,

@@ -77,7 +77,7 @@ struct Lives<'a> {
     slowness: u64,
 }
 
-/// What the user of a space knows.
+/// The user's view of a space.
 struct Life {
     id: Id<Space>,
     original: Option<Id<Space>>,

@@ -155,7 +155,7 @@ impl<'a> Transfer<'a> {
         self.publish().await
     }
 
-    /// Carries out a move or a copy in its turn, and records that the volumes are ready or why they are not.
+    /// Waits for a permit, carries out a move or a copy, and records that the volumes are ready or why they are not.
     pub(super) async fn record_outcome(
         &self,
         work: impl Future<Output = Result<(), Failure>>,

@@ -1,4 +1,4 @@
-//! What must hold after the faults end.
+//! The checks after the end of the faults.
 //!
 //! 1. Without any request, each space comes to rest, and a keeper gets its last files.
 //! 2. One more server loses its disk. Some of its spaces continue on their keepers.
@@ -59,7 +59,7 @@ impl Lives<'_> {
         }
     }
 
-    /// Waits until a space is said to be kept with its last write, and reads that backup. Returns the keeper.
+    /// Waits until the records name a backup with the last write of a space, and reads that backup. Returns the keeper.
     async fn check_keeper(&mut self) -> Option<usize> {
         let world = &mut *self.world;
         let (space, oracle) = (world.space.uuid(), Arc::clone(&world.oracle));

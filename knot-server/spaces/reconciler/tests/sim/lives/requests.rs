@@ -72,7 +72,7 @@ impl Lives<'_> {
         self.world.via = None;
     }
 
-    /// Notes what the user is told about a space and its copies.
+    /// Notes the state of a space and its copies, as the server shows it to the user.
     fn observe(&mut self, life: usize) {
         let world = &*self.world;
         self.spaces[life].servers[0] = world.home();
