@@ -6,6 +6,7 @@ mod names;
 mod past;
 mod retry;
 mod route;
+mod uploads;
 mod versions;
 mod view;
 
@@ -25,11 +26,12 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 pub use self::connect::Location;
-pub(crate) use self::{failure::Explained, names::Names};
+pub(crate) use self::{failure::Explained, names::Names, uploads::Uploads};
 use self::{
     failure::{Cause, Failure},
     past::Past,
     retry::Patience,
+    uploads::Queues,
     versions::Versions,
 };
 
@@ -104,6 +106,8 @@ pub struct Bucket {
     patience: Patience,
     past: Option<Arc<Past>>,
     hidden: Arc<Names>,
+    /// Where new objects wait for the link.
+    queues: Option<Arc<Queues>>,
 }
 
 impl Bucket {
@@ -125,8 +129,9 @@ impl Bucket {
 
     /// Uses all of a store.
     pub fn new(store: Arc<dyn ObjectStore>) -> Self {
-        let (versions, lacks_conditions, past, hidden) = Default::default();
-        Self { store, versions, lacks_conditions, patience: Patience::brief(), past, hidden }
+        let (versions, lacks_conditions, past, hidden, queues) = Default::default();
+        let patience = Patience::brief();
+        Self { store, versions, lacks_conditions, patience, past, hidden, queues }
     }
 
     /// Makes each request wait up to five minutes for a store that throttles or cannot be reached.
@@ -144,6 +149,11 @@ impl Bucket {
     pub(crate) fn reporting_to(mut self, setback: Option<watch::Sender<Option<String>>>) -> Self {
         self.patience.setback = setback;
         self
+    }
+
+    /// Makes new objects wait for their turn in these queues.
+    pub(crate) fn queued_in(self, queues: Option<Arc<Queues>>) -> Self {
+        Self { queues, ..self }
     }
 
     /// Checks that anything responds at the store's address, even with an error.
@@ -176,6 +186,10 @@ impl Bucket {
     /// # Errors
     /// [`Error::Exists`] if the object has other content.
     pub async fn create(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        let _turn = match &self.queues {
+            Some(queues) => queues.enter(content.len()).await,
+            None => None,
+        };
         let path = Path::from(name);
         let put = self.patience.retry(|| self.put_if_absent(&path, content.clone()));
         let Err(failure) = put.await else { return Ok(()) };

@@ -36,11 +36,15 @@ use std::{
 };
 
 use knot_core::{
-    model::{Snapshot, SnapshotRef},
+    id::Id,
+    model::{Snapshot, SnapshotRef, User},
     net::identity::Identity,
     secrets::Keyring,
 };
-use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock, watch};
+use tokio::{
+    sync::{Mutex, OwnedRwLockReadGuard, RwLock, RwLockWriteGuard, watch},
+    time::{sleep, timeout},
+};
 use uuid::Uuid;
 
 use self::repository::Repository;
@@ -53,14 +57,17 @@ pub use self::{
     write::Draft,
 };
 use crate::{
-    bucket,
+    bucket::{self, Uploads},
     cuts::{self, Signer, void},
     keepers::{self, Access, Name, keeper_of, removal_of},
     settings::{self, Destination},
 };
 
 /// How long pruning waits for running backups. New backups wait behind it.
-const PRUNE_WAIT: Duration = Duration::from_secs(5 * 60);
+const PRUNE_WAIT: Duration = Duration::from_secs(15);
+/// How often it does that, and how long backups can begin in between.
+const PRUNE_ATTEMPTS: usize = 10;
+const PRUNE_PAUSE: Duration = Duration::from_secs(45);
 /// The number of index files above which a repository should be pruned early.
 const MAX_INDEXES: usize = 500;
 
@@ -81,6 +88,9 @@ pub struct Repositories {
     writing: Arc<RwLock<()>>,
     keepers: Option<Access>,
     locks: Arc<kept::AllLocks>,
+    /// The user whose share of the link new objects take.
+    user: Option<Id<User>>,
+    uploads: Arc<Uploads>,
 }
 
 /// The right to add snapshots to this server's repository. Keep it until they are committed.
@@ -113,6 +123,8 @@ impl Repositories {
             writing,
             keepers,
             locks,
+            user: None,
+            uploads: Arc::default(),
         }
     }
 
@@ -132,6 +144,12 @@ impl Repositories {
     #[must_use]
     pub fn reporting_to(self, setback: watch::Sender<Option<String>>) -> Self {
         Self { setback: Some(setback), ..self }
+    }
+
+    /// Returns an access whose backups share one user's part of the link.
+    #[must_use]
+    pub fn on_behalf_of(&self, user: Id<User>) -> Self {
+        Self { user: Some(user), ..self.clone() }
     }
 
     /// Opens a snapshot of any server. A keeper prevents pruning for as long as the reader lives.
@@ -243,13 +261,23 @@ impl Repositories {
     /// # Errors
     /// The store fails, or [`Error::Busy`].
     pub async fn prune(&self) -> Result<(), Error> {
-        let exclusive = tokio::time::timeout(PRUNE_WAIT, self.writing.write()).await;
-        let _exclusive = exclusive.map_err(|_| Error::Busy)?;
+        let _exclusive = self.exclude_backups().await?;
         self.clear_cache().await;
         for name in self.own_names()?.iter().rev() {
             self.repository(name)?.prune().await?;
         }
         Ok(())
+    }
+
+    /// Waits briefly several times, so that small backups do not queue behind a large one.
+    async fn exclude_backups(&self) -> Result<RwLockWriteGuard<'_, ()>, Error> {
+        for _ in 0..PRUNE_ATTEMPTS {
+            if let Ok(exclusive) = timeout(PRUNE_WAIT, self.writing.write()).await {
+                return Ok(exclusive);
+            }
+            sleep(PRUNE_PAUSE).await;
+        }
+        Err(Error::Busy)
     }
 
     /// Empties the cache. Nothing else removes what it holds of other servers' repositories.
@@ -280,6 +308,8 @@ impl Repositories {
 
     fn destination(&self) -> Result<Destination, Error> {
         let mut destination = Destination::read(&self.keyring, self.cluster)?;
+        let queues = self.user.map(|user| self.uploads.of(user, &self.writer));
+        destination.bucket = destination.bucket.queued_in(queues);
         if self.is_patient {
             destination.bucket = destination.bucket.patient().reporting_to(self.setback.clone());
         }

@@ -123,6 +123,7 @@ impl Client {
         };
         let mut stream = self.open(content.len() as u64).await?;
         messages::send(&mut stream, &request, content).await?;
+        let limit = limit + messages::drain_time(content);
         let reply: Reply = messages::receive(&mut stream, limit).await?;
         Ok((messages::receive_body(&mut stream, reply?).await?, stream))
     }

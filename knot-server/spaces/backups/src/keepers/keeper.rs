@@ -51,6 +51,8 @@ struct Shared {
     repositories: Mutex<HashMap<String, Arc<Guards>>>,
     /// The memory for new objects, in bytes.
     incoming: Semaphore,
+    /// The same for those below [`MIN_COST`], so that they wait for no pack.
+    small: Semaphore,
     /// The memory for all other requests, so that no restore waits for backups.
     outgoing: Semaphore,
 }
@@ -77,6 +79,7 @@ impl Keeper {
             disk: Disk::new(data, limits),
             repositories: Mutex::default(),
             incoming: Semaphore::new(MAX_BODY as usize),
+            small: Semaphore::new(MAX_BODY as usize),
             outgoing: Semaphore::new(MAX_BODY as usize),
         }))
     }
@@ -117,7 +120,8 @@ impl Keeper {
         // The sender reads no refusal before it has sent everything.
         let (_incoming, content) = match request.operation {
             Operation::Create { length, .. } => {
-                let memory = take(&self.0.incoming, length).await?;
+                let pool = if length < MIN_COST { &self.0.small } else { &self.0.incoming };
+                let memory = take(pool, length).await?;
                 (Some(memory), messages::receive_body(stream, length).await?)
             }
             _ => (None, Bytes::new()),

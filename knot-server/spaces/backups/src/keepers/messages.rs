@@ -21,7 +21,9 @@ pub(super) const SILENCE: Duration = Duration::from_secs(20);
 /// Maximum size of an object or a listing, in bytes.
 pub(super) const MAX_BODY: u64 = 128 << 20;
 /// The size of the pieces of a body, in bytes.
-const PIECE: usize = 256 << 10;
+const PIECE: usize = 64 << 10;
+/// The number of written pieces that a stream can have yet to send.
+const BUFFERED_PIECES: u32 = 8;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -91,6 +93,11 @@ pub(super) struct Listed {
     pub(super) path: String,
     pub(super) size: u64,
     pub(super) created: Timestamp,
+}
+
+/// Returns how long the end of a written body may take to cross a link that other uploads share.
+pub(super) fn drain_time(body: &[u8]) -> Duration {
+    SILENCE / 2 * u32::try_from(body.len() / PIECE).unwrap_or(u32::MAX).min(BUFFERED_PIECES)
 }
 
 /// Waits for one step of an exchange.

@@ -220,7 +220,9 @@ impl Repositories {
     }
 
     pub(super) fn destination_at(&self, client: Client) -> Result<Destination, error::Error> {
+        let queues = self.user.map(|user| self.uploads.of(user, &client.repository));
         let mut destination = keepers::destination(&self.keyring, client)?;
+        destination.bucket = destination.bucket.queued_in(queues);
         if self.is_patient {
             destination.bucket =
                 destination.bucket.briefly_patient().reporting_to(self.setback.clone());

@@ -181,12 +181,13 @@ impl Backup<'_> {
     }
 
     async fn writer(&self) -> Result<Writer, Failure> {
+        let backups = self.context.backups.on_behalf_of(self.facts.space.owner());
         if !self.facts.uses_keepers {
-            return Ok(self.context.backups.writer().await?);
+            return Ok(backups.writer().await?);
         }
         let why = "no other server can keep the files: ask an admin to add or upgrade one in the template's zones";
         let keeper = self.facts.record.keeper.ok_or_else(|| Failure(why.to_owned()))?;
-        self.written(self.context.backups.writer_at(keeper).await)
+        self.written(backups.writer_at(keeper).await)
     }
 
     /// Passes on the result of work on the repository, and notes a failure.
