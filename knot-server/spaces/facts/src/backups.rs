@@ -1,6 +1,7 @@
 //! Tells which spaces are backed up, where their copies are, and which backups are due.
 
 mod audit_request;
+pub mod backlog;
 pub mod coverage;
 pub mod currency;
 pub mod due;
@@ -9,6 +10,7 @@ pub mod members;
 #[cfg(test)]
 mod samples;
 mod second_copy;
+mod standing;
 mod troubles;
 
 pub use self::{
@@ -17,5 +19,6 @@ pub use self::{
     last::last_backup,
     members::{has_other_keeper, may_keep, set_draining},
     second_copy::{SecondCopy, Unkept, kept_on, second_copy},
+    standing::{Shortfall, Standing, standing},
     troubles::{Trouble, troubles},
 };

@@ -2,7 +2,7 @@
 //! a stop, before they are removed, and when they are archived.
 //!
 //! [`due`](knot_facts::backups::due) derives each space's next job from documents and records, so a restart loses none.
-//! The `scheduler` runs a few jobs at a time, and adds checks for changed files at each space's `pace`.
+//! The `scheduler` gives each job its `turn`, and adds checks for changed files at each space's `pace`.
 //!
 //! Without a store, backups go to a keeper. `healing` records the `choice` of one, the `audit` finds what it has
 //! lost, and `trimming` limits its `history`.
@@ -28,6 +28,7 @@ mod samples;
 mod scheduler;
 mod source;
 mod trimming;
+mod turn;
 mod upkeep;
 
 pub(crate) use self::{

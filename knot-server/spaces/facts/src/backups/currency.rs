@@ -1,5 +1,7 @@
 //! Tells all servers how long an old snapshot has stayed current. This is presence, so idle spaces cause no writes.
 
+use std::time::Duration;
+
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id, Kind},
@@ -10,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of the subjects. No document has this kind.
 const KIND: Kind = Kind::new("current-files");
+/// How long the home can take to notice that a program of a still space has run.
+const STILL_LAG: Duration = Duration::from_secs(20);
 
 /// A check has found that a snapshot still has the files of a running space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +40,7 @@ pub(super) fn files_time(replica: &Replica, space: &Doc<Space>, snapshot: &Snaps
     let of_home = all.find(|(server, confirmed)| {
         *server == space.placement.server && confirmed.snapshot == snapshot.reference
     });
-    let until = of_home.map(|(_, confirmed)| confirmed.until.unwrap_or_else(|| replica.now()));
+    let lately = || replica.now().minus(STILL_LAG);
+    let until = of_home.map(|(_, confirmed)| confirmed.until.unwrap_or_else(lately));
     until.unwrap_or_default().max(snapshot.time)
 }

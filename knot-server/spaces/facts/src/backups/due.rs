@@ -241,6 +241,20 @@ impl Facts {
         !self.template.backup_before.is_empty() || !self.template.backup_after.is_empty()
     }
 
+    /// Returns whether a backup would run commands of the template.
+    pub fn runs_commands(&self) -> bool {
+        self.status.is_usable() && self.has_commands()
+    }
+
+    /// Returns whether files wait for a backup with this reason that should have a second copy already.
+    pub fn is_urgent(&self, reason: BackupReason) -> bool {
+        match reason {
+            BackupReason::Changed | BackupReason::Stopped => true,
+            BackupReason::Scheduled => self.lacks_copy(),
+            _ => false,
+        }
+    }
+
     /// Returns whether changed files lead to a backup. A template's commands are too disruptive
     /// for that, and a backup without them could be useless.
     pub fn is_watched(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Tells where the files of a space are in addition to its home. Any server can do this, from records.
+//! Tells where the files of a space are in addition to its home. Any server can do this.
 
 use std::fmt;
 
@@ -16,10 +16,11 @@ use knot_core::{
 };
 
 use super::{
+    backlog::{self, Backlog, Delay},
     coverage::{Coverage, has_files, template_of},
     currency,
     due::Facts,
-    members::{document, has_other_keeper, share_engine},
+    members::{document, has_keepers, has_other_keeper, share_engine},
 };
 use crate::image_stock::{awaits_images, missing_image};
 
@@ -62,6 +63,12 @@ pub enum Unkept {
     NoServer,
     /// The home has yet to write the copy.
     UnderWay,
+    /// The home has yet to begin the copy, for this reason.
+    Waiting(Delay),
+    /// The copy should have ended by now.
+    Late(Backlog),
+    /// The home does not answer, and so can write no copy.
+    HomeAway,
     /// The home's version has no keepers.
     OldHome,
     /// The home could not restore the files from their keeper.
@@ -84,6 +91,9 @@ impl Unkept {
             Self::SingleServer => "single_server",
             Self::NoServer => "no_server",
             Self::UnderWay => "under_way",
+            Self::Waiting(_) => "waiting",
+            Self::Late(_) => "late",
+            Self::HomeAway => "home_away",
             Self::OldHome => "old_home",
             Self::NotRestored => "not_restored",
             Self::NotStarted => "not_started",
@@ -101,7 +111,9 @@ impl Unkept {
             Self::NoServer => {
                 "an admin can free disk space, or add or upgrade a server in the template's zones"
             }
-            Self::UnderWay => return None,
+            Self::UnderWay | Self::Waiting(_) => return None,
+            Self::Late(_) => "an admin can check the home's engine, load and network",
+            Self::HomeAway => "an admin can start that server, or the owner can continue the space",
             Self::OldHome => "an admin can upgrade that server",
             Self::NotRestored => "start the space to try again",
             Self::NotStarted => "start the space once",
@@ -112,10 +124,14 @@ impl Unkept {
 
     /// Returns whether the space should have a second copy by now.
     pub fn is_problem(&self) -> bool {
-        !matches!(
-            self,
-            Self::Undecided | Self::Off | Self::Template | Self::SingleServer | Self::UnderWay
-        )
+        let is_chosen =
+            matches!(self, Self::Undecided | Self::Off | Self::Template | Self::SingleServer);
+        !is_chosen && !matches!(self, Self::UnderWay | Self::Waiting(_))
+    }
+
+    /// Returns whether the home is going to write a copy, unless something fails.
+    pub fn is_pending(&self) -> bool {
+        matches!(self, Self::UnderWay | Self::Waiting(_) | Self::Late(_))
     }
 }
 
@@ -129,7 +145,10 @@ impl fmt::Display for Unkept {
             Self::NoServer => {
                 "all other servers are full, draining, too old, or outside the template's zones"
             }
-            Self::UnderWay => "a copy is under way",
+            Self::UnderWay => return write!(f, "{}", Delay::Copying),
+            Self::Waiting(delay) => return write!(f, "{delay}"),
+            Self::Late(backlog) => return write!(f, "{backlog}"),
+            Self::HomeAway => return write!(f, "{}", Delay::HomeAway),
             Self::OldHome => "the home's version is too old for keepers",
             Self::NotRestored => "restoring the files from their keeper failed",
             Self::NotStarted => "the space has not run on its new home",
@@ -168,11 +187,8 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
     };
     match keeper_of(&snapshot.reference) {
         None => SecondCopy::InStore(snapshot),
-        Some(keeper) if keeper == home || space.pending_fill().is_some() => {
+        Some(keeper) if !counts(replica, space, &facts, keeper) => {
             SecondCopy::Only(why_none(replica, space, &facts))
-        }
-        Some(keeper) if facts.record.away_keepers.contains(&keeper) => {
-            SecondCopy::Only(away(replica, keeper))
         }
         Some(keeper) if facts.uses_keepers && awaits_images(replica, space.id(), keeper) => {
             SecondCopy::Only(Unkept::UnderWay)
@@ -208,6 +224,41 @@ fn newest(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
     })
 }
 
+/// Returns whether the newest snapshot, which this keeper has, is a second copy.
+fn counts(replica: &Replica, space: &Doc<Space>, facts: &Facts, keeper: ServerId) -> bool {
+    keeper != space.placement.server
+        && space.pending_fill().is_none()
+        && !facts.record.away_keepers.contains(&keeper)
+        && has_keepers(replica, keeper)
+        && !has_old_home(replica, space, facts)
+}
+
+/// Returns whether the home runs a version that writes no copies to keepers.
+fn has_old_home(replica: &Replica, space: &Space, facts: &Facts) -> bool {
+    let home = space.placement.server;
+    facts.uses_keepers && !has_keepers(replica, home) && replica.get(document(home)).is_some()
+}
+
+/// Returns whether a snapshot has the last files of a stopped space.
+fn is_final(facts: &Facts, snapshot: &Snapshot) -> bool {
+    facts.status.state == ObservedState::Stopped
+        && facts.is_at_rest()
+        && facts.newest() == Some(snapshot)
+}
+
+/// Returns the last time when the files of a space are known to have been those of its newest snapshot.
+pub(super) fn files_time(
+    replica: &Replica,
+    space: &Doc<Space>,
+    facts: &Facts,
+    snapshot: &Snapshot,
+) -> Timestamp {
+    match is_final(facts, snapshot) {
+        true => replica.now(),
+        false => currency::files_time(replica, space, snapshot),
+    }
+}
+
 fn kept(
     replica: &Replica,
     space: &Doc<Space>,
@@ -216,13 +267,9 @@ fn kept(
     snapshot: Snapshot,
 ) -> SecondCopy {
     let home = space.placement.server;
-    let is_final = facts.status.state == ObservedState::Stopped
-        && facts.is_at_rest()
-        && facts.newest() == Some(&snapshot);
-    let files_time =
-        if is_final { replica.now() } else { currency::files_time(replica, space, &snapshot) };
+    let files_time = files_time(replica, space, facts, &snapshot);
     let is_stuck = facts.lasting_failure().is_some() || facts.record.present_keeper().is_none();
-    let stuck = (is_stuck && !is_final && facts.has_current_files())
+    let stuck = (is_stuck && !is_final(facts, &snapshot) && facts.has_current_files())
         .then(|| why_none(replica, space, facts));
     let flaw = stuck.filter(Unkept::is_problem).map(|why| why.to_string());
     let flaw = flaw.or_else(|| missing_image(replica, space.id(), keeper));
@@ -240,8 +287,11 @@ fn why_none(replica: &Replica, space: &Doc<Space>, facts: &Facts) -> Unkept {
         return Unkept::NotRestored;
     }
     if facts.uses_keepers {
-        if keepers::status(replica, home).is_none() {
+        if has_old_home(replica, space, facts) {
             return Unkept::OldHome;
+        }
+        if backlog::is_away(replica, home) {
+            return Unkept::HomeAway;
         }
         if !has_other_keeper(replica, space, home) {
             return Unkept::NoServer;
@@ -254,7 +304,15 @@ fn why_none(replica: &Replica, space: &Doc<Space>, facts: &Facts) -> Unkept {
     if is_idle && !facts.has_current_files() {
         return Unkept::NotStarted;
     }
-    facts.lasting_failure().map_or(Unkept::UnderWay, |last| Unkept::Failing(last.cause.clone()))
+    if let Some(last) = facts.lasting_failure() {
+        return Unkept::Failing(last.cause.clone());
+    }
+    let now = replica.now();
+    match Backlog::read(replica, facts, now) {
+        Some(backlog) if backlog.is_late(now) => Unkept::Late(backlog),
+        None | Some(Backlog { delay: Delay::Copying | Delay::NotBegun, .. }) => Unkept::UnderWay,
+        Some(backlog) => Unkept::Waiting(backlog.delay),
+    }
 }
 
 fn away(replica: &Replica, keeper: ServerId) -> Unkept {

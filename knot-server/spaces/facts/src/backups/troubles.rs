@@ -1,4 +1,4 @@
-//! Finds the spaces whose backups need attention. Any server can do this, from records alone.
+//! Finds the spaces whose backups need attention. Any server can do this.
 
 use std::time::Duration;
 
@@ -7,18 +7,22 @@ use knot_core::{
     clock::Timestamp,
     id::Id,
     model::{
-        BackupProgress, BackupReason, BackupSettings, KeeperSettings, Snapshot, Space,
-        SpaceBackups, Template, Volume,
+        BackupReason, BackupSettings, KeeperSettings, Snapshot, Space, SpaceBackups, Template,
+        Volume,
     },
     replica::{Changed, Replica},
     schema::Entity as _,
 };
 use parking_lot::Mutex;
 
-use super::{coverage::Coverage, due::Facts};
+use super::{
+    backlog::{self, Backlog},
+    coverage::Coverage,
+    due::Facts,
+};
 use crate::stale::{AT_ONCE, Stale, Tracker};
 
-/// How long a backup may wait for its turn.
+/// How long backups of changes may stay incomplete.
 const MAX_WAIT: Duration = Duration::from_secs(60 * 60);
 
 /// A space whose backup has failed, is incomplete, or is overdue.
@@ -48,6 +52,7 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
         Volume::KIND,
         BackupSettings::KIND,
         KeeperSettings::KIND,
+        backlog::KIND,
     ];
     let suspects = replica.shared(|| Suspects(Tracker::new(replica.watch(&kinds)).into()));
     let mut tracker = suspects.0.lock();
@@ -58,8 +63,9 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
     let trouble = |id: Id<Space>| {
         let space = replica.get(id).or_else(|| replica.deleted(id))?;
         let facts = Facts::read(&coverage, id, space.placement.server)?;
-        tracker.set_expiry(id.into(), earliest_trouble(&facts, now));
-        Some(Trouble { space: id, why: why(replica, &facts, now)?, name: facts.space.name })
+        let backlog = Backlog::read(replica, &facts, now);
+        tracker.set_expiry(id.into(), earliest_trouble(&facts, backlog));
+        Some(Trouble { space: id, why: why(&facts, backlog, now)?, name: facts.space.name })
     };
     let mut troubles: Vec<_> = ids.into_iter().filter_map(trouble).collect();
     troubles.sort_by_key(|trouble| trouble.space);
@@ -83,29 +89,37 @@ fn affected(replica: &Replica, changed: Changed) -> Stale {
 }
 
 /// Returns a time before which a space is not in trouble, unless something changes.
-fn earliest_trouble(facts: &Facts, now: Timestamp) -> Option<Timestamp> {
+fn earliest_trouble(facts: &Facts, backlog: Option<Backlog>) -> Option<Timestamp> {
     let SpaceBackups { failure, snapshots, .. } = &facts.record;
     if failure.is_some() || stays_incomplete(snapshots, Timestamp(i64::MAX)) {
         return Some(AT_ONCE);
     }
-    facts.automatic(now).map(|(due, _)| due.plus(MAX_WAIT))
+    backlog.map(|backlog| backlog.deadline())
 }
 
-fn why(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<String> {
-    if let Some((due, _)) = facts.automatic(now) {
-        if let Some(failure) = facts.lasting_failure() {
-            let which = if facts.is_deleted { "backup after its deletion" } else { "last backup" };
-            return Some(format!("the {which} failed: {}", failure.cause));
-        }
-        let running = replica.presence::<BackupProgress>(SpaceBackups::subject(facts.id));
-        if due.plus(MAX_WAIT) < now && running.is_empty() {
-            return Some(format!("a backup has been due since {due}"));
-        }
+fn why(facts: &Facts, backlog: Option<Backlog>, now: Timestamp) -> Option<String> {
+    overdue(facts, backlog, now).or_else(|| {
+        let snapshots = &facts.record.snapshots;
+        let last = facts.newest().filter(|_| !facts.is_deleted)?;
+        stays_incomplete(snapshots, now).then(|| incomplete(last))
+    })
+}
+
+/// Returns why backups fail, or why one is late.
+pub(super) fn overdue(facts: &Facts, backlog: Option<Backlog>, now: Timestamp) -> Option<String> {
+    if let Some(failure) = facts.automatic(now).and(facts.lasting_failure()) {
+        let which = if facts.is_deleted { "backup after its deletion" } else { "last backup" };
+        return Some(format!("the {which} failed: {}", failure.cause));
     }
-    let snapshots = &facts.record.snapshots;
-    let last = snapshots.iter().rfind(|one| one.reason != BackupReason::Archived)?;
-    (stays_incomplete(snapshots, now) && !facts.is_deleted)
-        .then(|| format!("the last backup is incomplete, because {}", advice(last)))
+    // No change waits for another copy of files that were backed up after their last use.
+    let backlog = backlog?;
+    let backlog = Backlog { is_urgent: backlog.is_urgent && !facts.is_at_rest(), ..backlog };
+    backlog.is_late(now).then(|| backlog.to_string())
+}
+
+/// Describes an incomplete snapshot.
+pub(super) fn incomplete(last: &Snapshot) -> String {
+    format!("the last backup is incomplete, because {}", advice(last))
 }
 
 /// Returns the main fault of an incomplete snapshot, and what ends it.
@@ -129,7 +143,7 @@ fn advice(snapshot: &Snapshot) -> &'static str {
 }
 
 /// Backups of changes often meet a file that is being written, so they count only after a while.
-fn stays_incomplete(snapshots: &[Snapshot], now: Timestamp) -> bool {
+pub(super) fn stays_incomplete(snapshots: &[Snapshot], now: Timestamp) -> bool {
     let own = snapshots.iter().rev().filter(|one| one.reason != BackupReason::Archived);
     own.take_while(|one| !one.is_complete())
         .any(|one| one.reason != BackupReason::Changed || one.time.plus(MAX_WAIT) < now)

@@ -6,34 +6,54 @@ use knot_facts::{
     backups::due::{Facts, Job},
     failure::Failure,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{
     job::{self, Outcome},
     listing::{self, Listings},
     pace::Found,
+    turn::Turn,
 };
 use crate::{context::Context, files};
 
 /// How long a comparison may take.
 const DEADLINE: Duration = Duration::from_secs(60 * 60);
 
-/// Compares the files with the `listings`, if there are any, and carries out the job if they differ. Returns the next
-/// listings too.
+/// The result of a job.
+#[derive(Default)]
+pub(super) struct Ended {
+    pub(super) found: Found,
+    /// The listings for the next check.
+    pub(super) listings: Option<Listings>,
+    /// The duration of the job, without the time in which it wrote to the repository.
+    pub(super) work: Duration,
+    /// How long the programs of the space stood still.
+    pub(super) paused: Duration,
+}
+
+/// Compares the files with the `listings`, if there are any, and carries out the job if they differ.
 pub(super) async fn run(
     context: &Context,
     facts: &Facts,
     job: Job,
     listings: Option<Listings>,
-) -> Result<(Found, Option<Listings>), Failure> {
-    let is_compared = listings.is_some();
+    turn: &Turn,
+) -> Result<Ended, Failure> {
+    let (began, is_compared) = (Instant::now(), listings.is_some());
     if let Some(listings) = listings
         && is_unchanged(context, facts, &listings).await
     {
-        return Ok((Found::Unchanged, Some(listings)));
+        let (found, listings, work) = (Found::Unchanged, Some(listings), began.elapsed());
+        return Ok(Ended { found, listings, work, paused: Duration::ZERO });
     }
-    let Outcome { listings, added } = job::run(context, facts, job).await?;
-    Ok((if is_compared { Found::Changed(added) } else { Found::Unknown(added) }, listings))
+    let Outcome { listings, added, paused, shipping, is_deferred } =
+        job::run(context, facts, job, turn).await?;
+    let found = match (is_deferred, is_compared) {
+        (true, _) => Found::TooMuch,
+        (false, true) => Found::Changed(added),
+        (false, false) => Found::Unknown(added),
+    };
+    Ok(Ended { found, listings, work: began.elapsed().saturating_sub(shipping), paused })
 }
 
 /// After an error, this returns `false`, so that a backup reports the cause.

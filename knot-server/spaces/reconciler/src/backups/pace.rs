@@ -1,9 +1,8 @@
 //! Decides how often a running space is checked for changed files.
 //!
 //! The spaces of each [`Class`] share a budget of time, so idle spaces do not slow active ones. The more the checks and
-//! backups of a space cost, the rarer they are.
-//!
-//! Each backup reads the index of its repository. So a large backup store also slows the checks of all spaces.
+//! backups of a space cost, the rarer they are. Time on the way to the repository is no cost, because it depends on the
+//! link and on other spaces.
 
 use std::time::Duration;
 
@@ -13,6 +12,10 @@ use knot_facts::backups::due::after;
 /// The shortest time between two checks. A snapshot then waits up to 30 s for the backup of cluster
 /// data that names it, and both must fit into a minute.
 const MIN_INTERVAL: Duration = Duration::from_secs(20);
+/// The same with keepers, after a check that has found a change.
+const BUSY_INTERVAL: Duration = Duration::from_secs(10);
+/// The same while the changes wait for a place. Such a check finds out whether they have shrunk.
+const WAITING_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The longest interval to which the budget of idle spaces stretches the checks of an unattended one.
 const MAX_UNATTENDED_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -37,19 +40,39 @@ pub(super) enum Class {
 }
 
 /// The finding of a job. The numbers are the growth of the repository, in bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     /// The last backup has the files.
     Unchanged,
     Changed(u64),
     /// The job has not compared the files.
     Unknown(u64),
+    /// The job has ended early, because no place for changes of this size was free.
+    TooMuch,
+}
+
+impl Default for Found {
+    fn default() -> Self {
+        Self::Unknown(0)
+    }
+}
+
+/// The circumstances on the server.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    /// The number of spaces in the same class.
+    pub(super) spaces: usize,
+    /// How many active spaces are checked at the same time.
+    pub(super) slots: usize,
+    pub(super) uses_keepers: bool,
 }
 
 /// The last jobs and the last pulse of a space.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
     began: Timestamp,
+    /// The finding of the last job that has ended.
+    found: Found,
     /// Their median counts, so that a single large backup does not delay the next one.
     costs: [Duration; 3],
     /// The duration of the last job, if it has found no change.
@@ -94,7 +117,9 @@ impl Pace {
                 added
             }
             Found::Unknown(added) => added,
+            Found::TooMuch => 0,
         };
+        self.found = found;
         let [_, older, newer] = self.costs;
         self.costs = [older, newer, took.max(Duration::from_millis(added / BYTES_PER_MILLISECOND))];
     }
@@ -119,14 +144,19 @@ impl Pace {
         }
     }
 
-    /// Returns the time of the next check, if the server has this number of `spaces` in the same class, and checks
-    /// `slots` active spaces at a time.
-    pub(super) fn next(
-        mut self,
-        started: Timestamp,
-        (spaces, slots): (usize, usize),
-        now: Timestamp,
-    ) -> Timestamp {
+    /// Returns from when changes may wait unduly for the `next` check; `None` if nothing has run.
+    pub(super) fn needed(&self, next: Timestamp, now: Timestamp) -> Option<Timestamp> {
+        match self.found {
+            _ if self.is_still() => None,
+            // The costs of a space that keeps changing are no excuse.
+            Found::Changed(_) => Some(next.min(after(self.began, MIN_INTERVAL, now))),
+            _ => Some(next),
+        }
+    }
+
+    /// Returns the time of the next check.
+    pub(super) fn next(mut self, started: Timestamp, load: Load, now: Timestamp) -> Timestamp {
+        let Load { spaces, slots, uses_keepers } = load;
         let times = |cost: Duration, shares: usize| {
             cost.saturating_mul(u32::try_from(shares).unwrap_or(u32::MAX))
         };
@@ -138,7 +168,12 @@ impl Pace {
             Class::Unattended => idle.min(MAX_UNATTENDED_INTERVAL),
             Class::Still => idle,
         };
-        let interval = share.max(times(cost, MIN_SHARES)).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        let shortest = match self.found {
+            Found::Changed(_) if uses_keepers => BUSY_INTERVAL,
+            Found::TooMuch => WAITING_INTERVAL,
+            _ => MIN_INTERVAL,
+        };
+        let interval = share.max(times(cost, MIN_SHARES)).clamp(shortest, MAX_INTERVAL);
         let last = if self.began == Timestamp::default() { started } else { self.began };
         after(last, interval, now)
     }
@@ -152,7 +187,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn seconds_to_next(pace: Pace, spaces: usize) -> i64 {
-        (pace.next(NOW, (spaces, 2), NOW).0 - NOW.0) / 1_000
+        (pace.next(NOW, Load { spaces, slots: 2, uses_keepers: false }, NOW).0 - NOW.0) / 1_000
     }
 
     /// Returns the seconds until the next check, after jobs with these seconds and megabytes.
@@ -191,6 +226,14 @@ mod tests {
         assert_eq!(interval(20, &[(2, 0); 2]), 20);
         assert_eq!(interval(100, &[(1, 0); 2]), 50);
         assert_eq!(interval(100, &[(600, 0); 2]), 3_600);
+    }
+
+    #[test]
+    fn with_keepers_only_a_change_brings_the_next_check_forward() {
+        let load = Load { spaces: 20, slots: 3, uses_keepers: true };
+        let all = [Found::Changed(0), Found::Unchanged, Found::Unknown(0), Found::TooMuch];
+        let times = all.map(|found| after_job(None, None, found).next(NOW, load, NOW));
+        assert_eq!(times, [10, 20, 20, 60].map(|seconds| NOW.plus(SECOND * seconds)));
     }
 
     #[test]

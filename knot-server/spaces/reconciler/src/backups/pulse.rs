@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::{context::Context, files};
 
-/// How often the agents are asked. With [`TIMEOUT`], this is the shortest time between two checks.
+/// How often the agents are asked. With [`TIMEOUT`], this must fit into the lag that `currency` allows for still spaces.
 pub(super) const INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
