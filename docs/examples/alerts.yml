@@ -91,4 +91,4 @@ groups:
         expr: 'knot_keeper_drill_ok == 0 or knot_spaces_with_flawed_copy > 0'
         for: 30m
         labels: {severity: ticket}
-        annotations: {summary: 'Copies of spaces on {{ $labels.instance }} are outdated, or have failed a drill.'}
+        annotations: {summary: 'Copies of spaces on {{ $labels.instance }} are late or incomplete, or have failed a drill.'}

@@ -149,8 +149,10 @@ metrics! {
     drill_seconds: Gauge[figure];
     /// Spaces of this home whose files have no second copy: as a `problem`, or as `expected`.
     spaces_with_one_copy: Gauge[kind];
-    /// Spaces of this home whose copy on a keeper is outdated or incomplete.
+    /// Spaces of this home whose copy on a keeper is late, outdated or incomplete.
     spaces_with_flawed_copy: Gauge[];
+    /// Age of the oldest change on this home whose backup is due or fails: as a `problem`, or as `expected`.
+    unsaved_age_seconds: Gauge[kind];
     /// Approximate size of the copies that this server keeps.
     kept_bytes: Gauge[];
     /// 0 if this home's last drill of keepers has failed, or is too old.

@@ -1,12 +1,14 @@
 //! Sets the metrics that describe a current state, right before a scrape.
 
+use std::time::Duration;
+
 use knot_backups::keepers;
 use knot_core::{
     id::ServerId,
     replica::{Replica, Statistics},
 };
 use knot_facts::{
-    backups::{SecondCopy, second_copy},
+    backups::{SecondCopy, standing},
     indexes::Among,
     tally::Tally,
 };
@@ -108,14 +110,21 @@ fn spaces(node: &Node, this: &ServerOverview) {
 
 fn copies(replica: &Replica) {
     let (mut problem, mut expected, mut flawed) = (0_u32, 0_u32, 0_u32);
+    let (mut late, mut timely) = (Duration::ZERO, Duration::ZERO);
     for space in Among::Home(replica.me()).list(replica) {
-        match second_copy(replica, &space) {
-            SecondCopy::Only(why) if why.is_problem() => problem += 1,
+        let standing = standing(replica, &space);
+        let is_problem = standing.shortfall.as_ref().is_some_and(|one| one.is_problem);
+        match standing.copy {
+            SecondCopy::Only(_) if is_problem => problem += 1,
             SecondCopy::Only(_) => expected += 1,
-            SecondCopy::Kept { flaw: Some(_), .. } => flawed += 1,
+            SecondCopy::Kept { .. } if is_problem => flawed += 1,
             _ => {}
         }
+        let oldest = if is_problem { &mut late } else { &mut timely };
+        *oldest = standing.unsaved_age(replica.now()).unwrap_or_default().max(*oldest);
     }
+    METRICS.unsaved_age_seconds.set(["problem"], late.as_secs_f64());
+    METRICS.unsaved_age_seconds.set(["expected"], timely.as_secs_f64());
     METRICS.spaces_with_one_copy.set(["problem"], problem);
     METRICS.spaces_with_one_copy.set(["expected"], expected);
     METRICS.spaces_with_flawed_copy.set([], flawed);

@@ -13,6 +13,7 @@ use knot_core::{
     id::ServerId,
     model::{KeeperStatus, ObservedState, RestoreNumber, Snapshot, SpaceBackups, SpaceStatus},
 };
+use knot_facts::image_stock::{Held, Item, Role};
 use knot_server_monitoring::health::{
     Contact, Finding, Overview, SetUp, TURN_ON_KEEPERS,
     keepers::{
@@ -242,4 +243,23 @@ async fn a_leaving_server_names_the_spaces_that_depend_on_it() {
     scene.report(&gamma, KeeperStatus::default()).await;
     assert_eq!(Outstanding::of(replica, beta).waiting, dev);
     assert_eq!(losses(replica)[&beta], Losses::from([(Loss::Second, dev)]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_keeper_is_needed_while_the_present_one_lacks_an_image() {
+    let scene = Scene::start().await;
+    scene.keep().await;
+    let (gamma, _link) = scene.cluster.join("gamma").await;
+    let (replica, former) = (&scene.cluster.a.replica, gamma.replica.me());
+    let (subject, (slot, key, id)) =
+        (Held::subject(scene.space.parse().unwrap()), Default::default());
+    let images = vec![Item { role: Role::Named, slot, key, id, size: 1 }];
+    gamma.replica.publish_record(subject, &Held { images, failure: None }).await.unwrap();
+    wait_until(replica, || replica.record::<Held>(subject, former).is_some()).await;
+    assert!(Outstanding::of(replica, former).is_empty());
+
+    let lacking = Held { images: Vec::new(), failure: Some("it has no engine".to_owned()) };
+    scene.cluster.b.replica.publish_record(subject, &lacking).await.unwrap();
+    wait_until(replica, || replica.all_records::<Held>(subject).len() == 2).await;
+    assert_eq!(Outstanding::of(replica, former).waiting, BTreeSet::from(["root/dev".to_owned()]));
 }

@@ -14,7 +14,7 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_facts::{
-    backups::{SecondCopy, second_copy},
+    backups::{SecondCopy, Standing, standing},
     stored,
 };
 
@@ -52,17 +52,19 @@ pub fn show(replica: &Replica) -> Keepers {
 
 fn add_spaces(replica: &Replica, state: &mut Keepers) {
     for space in replica.list::<Space>() {
-        let (why, is_problem) = match second_copy(replica, &space) {
-            SecondCopy::Only(unkept) => (unkept.to_string(), unkept.is_problem()),
-            SecondCopy::Kept { flaw: Some(flaw), .. } => (flaw, true),
-            SecondCopy::Kept { .. } if !leaving::is_online(replica, space.placement.server) => {
+        let Standing { copy, shortfall, .. } = standing(replica, &space);
+        let is_alone = !leaving::is_online(replica, space.placement.server);
+        let (why, is_problem) = match (copy, shortfall) {
+            (SecondCopy::NoFiles | SecondCopy::InStore(_), _) => continue,
+            (_, Some(one)) if one.is_problem => (one.why, true),
+            (SecondCopy::Kept { .. }, _) if is_alone => {
                 ("only its keeper has the files: the home does not answer".to_owned(), true)
             }
-            SecondCopy::Kept { .. } => {
+            (_, Some(one)) => (one.why, false),
+            (_, None) => {
                 state.kept += 1;
                 continue;
             }
-            SecondCopy::NoFiles | SecondCopy::InStore(_) => continue,
         };
         state.unkept.push(UnkeptSpace { space: full_name(replica, &space), why, is_problem });
     }

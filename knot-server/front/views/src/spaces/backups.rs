@@ -8,7 +8,7 @@ use knot_core::{
     model::{self, BackupProgress, Snapshot},
     replica::Doc,
 };
-use knot_facts::setbacks;
+use knot_facts::{backups::backlog, setbacks};
 use knot_server_rules::spaces::backups;
 use knot_server_state::{
     access::{
@@ -43,6 +43,8 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<model::Space>) -> SpaceBacku
     let progress = replica.presence(subject).pop().map(|(_, BackupProgress { files, bytes })| {
         format!("{} checked, {} read", counted(files, "file"), size(bytes))
     });
+    let waiting = backlog::published(replica, space.id(), space.placement.server);
+    let progress = progress.or(waiting.filter(|_| requested).map(|one| one.delay.to_string()));
     let is_awaited = requested || progress.is_some();
     SpaceBackups {
         backups: catalogue::of_space(replica, space.id()).into_iter().map(backup).collect(),

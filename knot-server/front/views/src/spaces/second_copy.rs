@@ -9,31 +9,27 @@ use knot_core::{
     model::{Source, Space},
     replica::Doc,
 };
-use knot_facts::backups::{SecondCopy, second_copy};
+use knot_facts::backups::{SecondCopy, Standing, standing};
 use knot_server_rules::spaces::continuation::age;
 use knot_server_state::app::{App, cluster::server_name};
 
 /// Returns where the files of a space are; `None` if it has none that outlast a stop.
 pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
-    let home = server_name(app, space.placement.server);
-    let also = |place: &str, time: Timestamp| {
-        let message = format!("on {home}; also {place}, {} old", age(time, Timestamp::now()));
-        (message, Some(time.to_string()))
-    };
+    let Standing { copy, files_time, shortfall, .. } = standing(&app.replica, space);
     let mut files = SpaceFiles::default();
-    match second_copy(&app.replica, space) {
+    files.time = files_time.map(|time| time.to_string());
+    files.is_problem = shortfall.as_ref().is_some_and(|one| one.is_problem);
+    files.reason = shortfall.map(|one| one.why);
+    let place = match copy {
         SecondCopy::NoFiles => return None,
-        SecondCopy::InStore(snapshot) => {
-            (files.message, files.time) = also("in the backup store", snapshot.time);
+        SecondCopy::InStore(_) => {
             files.in_store = true;
+            "in the backup store".to_owned()
         }
-        SecondCopy::Kept { keeper, files_time, shares_engine, flaw, .. } => {
-            let keeper = server_name(app, keeper);
-            (files.message, files.time) = also(&format!("on {keeper}"), files_time);
-            (files.keeper, files.is_problem) = (Some(keeper), flaw.is_some());
+        SecondCopy::Kept { keeper, shares_engine, .. } => {
             let shared = shares_engine.then(|| "both servers use the same engine".to_owned());
-            files.reason = flaw.or(shared);
-            files.message.extend(files.reason.as_ref().map(|why| format!("; {why}")));
+            files.reason = files.reason.take().or(shared);
+            format!("on {}", files.keeper.insert(server_name(app, keeper)))
         }
         SecondCopy::Only(why) => {
             // Until a restore has ended, it is the home that lacks the files.
@@ -44,8 +40,11 @@ pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
             let holder = server_name(app, holder.unwrap_or(space.placement.server));
             files.message = format!("only on {holder}: {why}");
             files.message.extend(why.remedy().map(|remedy| format!("; {remedy}")));
-            (files.reason, files.is_problem) = (Some(why.to_string()), why.is_problem());
+            return Some(files);
         }
-    }
+    };
+    files.message = format!("on {}; also {place}", server_name(app, space.placement.server));
+    files.message.extend(files_time.map(|time| format!(", {} old", age(time, Timestamp::now()))));
+    files.message.extend(files.reason.as_ref().map(|why| format!("; {why}")));
     Some(files)
 }

@@ -16,7 +16,7 @@ use knot_core::{
     with_causes,
 };
 use knot_facts::{
-    backups::{SecondCopy, Unkept, request_audit, second_copy},
+    backups::{SecondCopy, request_audit, second_copy},
     indexes::Among,
 };
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
@@ -99,7 +99,7 @@ impl Home<'_> {
     /// Returns whether the home has yet to replace the copy of a space.
     fn awaits_copy(&self, space: Id<Space>) -> bool {
         let copy = self.replica.get(space).map(|space| second_copy(self.replica, &space));
-        matches!(copy, Some(SecondCopy::Only(why)) if why.is_problem() || why == Unkept::UnderWay)
+        matches!(copy, Some(SecondCopy::Only(why)) if why.is_problem() || why.is_pending())
     }
 
     fn copy_of(&self, space: Id<Space>) -> Option<(ServerId, Snapshot)> {

@@ -9,9 +9,12 @@ use knot_backups::{
 use knot_core::{
     id::ServerId,
     model::{Space, SpaceBackups},
-    replica::Replica,
+    replica::{Doc, Replica},
 };
-use knot_facts::backups::{SecondCopy, Unkept, has_other_keeper, kept_on, second_copy};
+use knot_facts::{
+    backups::{SecondCopy, Standing, has_other_keeper, kept_on, second_copy, standing},
+    image_stock::Held,
+};
 use serde::{Deserialize, Serialize};
 
 use super::names::{full_name, members};
@@ -28,7 +31,7 @@ pub struct Outstanding {
 }
 
 impl Outstanding {
-    /// Finds the copies on a server, and the missing copies of spaces that it runs, ran or should keep.
+    /// Finds the copies on a server, and the spaces that are not kept and still need it.
     pub fn of(replica: &Replica, server: ServerId) -> Self {
         let (mut found, mode) = (Self::default(), keepers::mode(replica));
         if !matches!(mode, Mode::On | Mode::Store) {
@@ -36,20 +39,8 @@ impl Outstanding {
         }
         let mut spaces = kept_on(replica, server);
         if mode == Mode::On {
-            spaces.extend(replica.list::<Space>().into_iter().filter(|space| {
-                let SecondCopy::Only(why) = second_copy(replica, space) else { return false };
-                let (home, subject) = (space.placement.server, SpaceBackups::subject(space.id()));
-                let is_involved = home == server
-                    || replica
-                        .all_records::<SpaceBackups>(subject)
-                        .iter()
-                        .any(|(by, record)| *by == server || record.keeper == Some(server));
-                match why {
-                    // A space that has just moved may have left no record on its old home.
-                    Unkept::UnderWay => is_involved || is_online(replica, home),
-                    why => is_involved && why.is_problem(),
-                }
-            }));
+            let all = replica.list::<Space>().into_iter();
+            spaces.extend(all.filter(|space| awaits_copy(replica, space, server)));
         }
         for space in spaces {
             let can_copy = is_online(replica, space.placement.server)
@@ -64,6 +55,23 @@ impl Outstanding {
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.stuck.is_empty()
     }
+}
+
+/// Returns whether a space lacks a good second copy, and a server has a part in getting one.
+fn awaits_copy(replica: &Replica, space: &Doc<Space>, server: ServerId) -> bool {
+    let Standing { copy, shortfall, .. } = standing(replica, space);
+    if !shortfall.is_some_and(|one| one.is_owed) {
+        return false;
+    }
+    let home = space.placement.server;
+    if home == server || !Held::of(replica, space.id(), server).images.is_empty() {
+        return true;
+    }
+    let SecondCopy::Only(why) = copy else { return false };
+    let records = replica.all_records::<SpaceBackups>(SpaceBackups::subject(space.id()));
+    records.iter().any(|(by, record)| *by == server || record.keeper == Some(server))
+        // A space that has just moved may have left no record on its old home.
+        || (why.is_pending() && is_online(replica, home))
 }
 
 /// The meaning of a server's removal for the files of a space.

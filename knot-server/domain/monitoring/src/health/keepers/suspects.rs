@@ -11,10 +11,12 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_facts::{
-    backups::{SecondCopy, Unkept, second_copy},
+    backups::{SecondCopy, Standing, Unkept, standing},
     stale::{AT_ONCE, Stale, Tracker},
 };
 use parking_lot::Mutex;
+
+use crate::health::span;
 
 /// How long a healthy space counts as such without a change. Presence and images are not watched.
 const MAX_AGE: Duration = Duration::from_secs(60);
@@ -71,10 +73,16 @@ fn affected(changed: Changed) -> Stale {
 
 fn lack(replica: &Replica, space: &Doc<Space>) -> Option<Lack> {
     let has_home = replica.get(Id::<Server>::from_uuid(space.placement.server.0)).is_some();
-    match second_copy(replica, space) {
-        SecondCopy::Only(why) if has_home && why.is_problem() => Some(Lack::Copy(why)),
-        SecondCopy::Kept { .. } if !has_home => Some(Lack::Home),
-        SecondCopy::Kept { flaw, .. } => flaw.map(Lack::Flaw),
+    let standing = standing(replica, space);
+    let age = standing.unsaved_age(replica.now()).map(span);
+    let Standing { copy, shortfall, .. } = standing;
+    match (copy, shortfall.filter(|one| one.is_problem)) {
+        (SecondCopy::Only(why), Some(_)) if has_home => Some(Lack::Copy(why)),
+        (SecondCopy::Kept { .. }, _) if !has_home => Some(Lack::Home),
+        (SecondCopy::Kept { .. }, Some(mut one)) => {
+            one.why.extend(age.map(|age| format!("; its unsaved changes are up to {age} old")));
+            Some(Lack::Flaw(one.why))
+        }
         _ => None,
     }
 }
