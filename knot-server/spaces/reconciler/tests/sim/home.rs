@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::engine::Engine;
+use crate::{engine::Engine, link::Link};
 
 /// How long a container may take to start. A call that hangs takes longer.
 const START_DEADLINE: Duration = Duration::from_secs(30);
@@ -45,6 +45,8 @@ enum PeerQuery {
 pub(crate) struct Settings {
     pub(crate) options: Options,
     pub(crate) limits: Limits,
+    /// The way to other keepers.
+    pub(crate) link: Link,
 }
 
 impl Settings {
@@ -57,7 +59,7 @@ impl Settings {
 impl Default for Settings {
     fn default() -> Self {
         let options = Options { start_deadline: START_DEADLINE, ..Options::default() };
-        let mut settings = Self { options, limits: Limits::default() };
+        let mut settings = Self { options, limits: Limits::default(), link: Link::default() };
         settings.set_full(false);
         settings
     }
@@ -90,6 +92,7 @@ impl Home {
         let (trap, ended) = (Arc::default(), CancellationToken::new());
         let peers = Peers {
             net: net.clone(),
+            link: settings.link.clone(),
             trap: Arc::clone(&trap),
             killed: killed.clone(),
             ended: ended.clone(),
@@ -158,6 +161,7 @@ async fn answer(stream: AppStream, home: HomeQueryServer, keeper: Keeper) {
 /// The streams to other keepers.
 struct Peers {
     net: Net,
+    link: Link,
     trap: Arc<Mutex<Option<Trap>>>,
     killed: CancellationToken,
     /// Cancelled once the home has no tasks. Only blocking ones are left to see an error.
@@ -179,7 +183,7 @@ impl Transport for Peers {
             let sent = write_frame(&mut send, &PeerQuery::Kept, MAX_UNAUTHENTICATED_FRAME).await;
             sent.map_err(io::Error::other)?;
             let (send, receive) = lanes::wrap((send, receive));
-            let stream: Box<dyn Stream> = Box::new(tokio::io::join(receive, send));
+            let stream: Box<dyn Stream> = Box::new(tokio::io::join(receive, self.link.carry(send)));
             Ok(stream)
         })
     }

@@ -6,6 +6,7 @@
 //! `KNOT_SIM_SEED` sets the first seed, and `KNOT_SIM_CASES` the number of lives. A seed repeats the steps, but not the
 //! order of all tasks.
 
+mod ages;
 mod end;
 mod found;
 mod requests;

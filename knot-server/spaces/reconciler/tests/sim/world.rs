@@ -314,6 +314,12 @@ impl World {
         self.cluster.network().partition(SERVERS.len(), &[&others]);
     }
 
+    /// Limits a server's uploads to keepers to this many bytes per second. With `None`, the limit ends.
+    pub(crate) fn limit_link(&self, server: usize, rate: Option<u32>) {
+        self.story.add(format_args!("the link of {} carries {rate:?} B/s", NAMES[server]));
+        self.settings[server].link.limit(rate);
+    }
+
     /// Lets a call of a server's engine go wrong, after `spared` further calls of its kind.
     pub(crate) fn inject(&self, server: usize, call: Call, spared: usize, fault: Fault) {
         self.engines[server].faults.lock().plan(call, spared, fault);

@@ -1,6 +1,6 @@
 //! The checks after the end of the faults.
 //!
-//! 1. Without any request, each space comes to rest, and a keeper gets its last files.
+//! 1. Without any request, each space comes to rest, and a keeper gets its last files. No space stays late.
 //! 2. One more server loses its disk. Some of its spaces continue on their keepers.
 //! 3. Each space starts, unless a fault has destroyed its files. Then users must not be told that it is kept.
 //! 4. After the deletion of all spaces, the engines have only the volumes that they report as orphans.
@@ -11,6 +11,7 @@ use knot_core::model::{DesiredState, ObservedState, ServerStatus, Stage};
 use knot_engine::{Instance, State};
 use knot_facts::backups::SecondCopy;
 use rand::seq::IndexedRandom as _;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Lives;
@@ -71,7 +72,9 @@ impl Lives<'_> {
             return None;
         }
         let written = oracle.lock().last_write(space);
+        let began = Instant::now();
         let kept = world.until("a backup of the last files", |world| {
+            world.check_wait(began.elapsed());
             world.claim().filter(|(.., time)| *time >= written)
         });
         let (keeper, snapshot, time) = kept.await;
@@ -83,6 +86,7 @@ impl Lives<'_> {
         if found == files {
             oracle.lock().kept(space);
         }
+        world.until("the end of the backlog", |world| (!world.is_late()).then_some(())).await;
         Some(keeper)
     }
 
