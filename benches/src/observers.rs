@@ -1,6 +1,7 @@
 //! Many observers on one member, compared with as many watchers on one server of etcd.
 //!
 //! The observers and watchers run in a second process, so that the member's memory can be told apart.
+//! The observers store nothing, because they would share one disk.
 
 use std::{
     process::Stdio,

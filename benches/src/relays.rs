@@ -27,7 +27,7 @@ const ON_SWITCH: &str = "10.0.0.254:0";
 /// Maximum number of datagrams or reads on their way, in each queue.
 const QUEUE_LEN: usize = 1 << 16;
 const BUFFER_LEN: usize = 1 << 16;
-/// The time for which a relay holds data, in each direction.
+/// The time for which a relay holds data, in each direction. Its timer adds up to 2 ms.
 pub(crate) const DELAY: Duration = Duration::from_millis(20);
 
 /// The relays run on a thread of their own, until they are dropped.

@@ -198,6 +198,8 @@ fn stop_and_start(cluster: &Cluster, image: &Image, files: &Path) -> BenchResult
     Ok(())
 }
 
+/// Compares a copy of the space with `cp -a` and `sync`. On the Skylake, the cores are idle for about half of that
+/// comparison, so a faster disk gives a higher ratio.
 fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
     run(&mut Command::new("sync"))?;
     let theirs = timed(|| {

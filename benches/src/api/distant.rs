@@ -1,4 +1,5 @@
 //! Writers at each of three distant servers, beside writers at each member of etcd.
+//! A run takes about two minutes.
 
 use std::{thread, time::Duration};
 

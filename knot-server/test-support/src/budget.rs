@@ -6,6 +6,7 @@
 //! same reason, take a share before any lock that other tests need.
 //!
 //! A server costs 1, and a browser or an engine 3. The limit is 6 for each core.
+//! Start programs only in tests that need them.
 
 use std::{
     cell::RefCell,

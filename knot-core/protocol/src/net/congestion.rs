@@ -6,6 +6,8 @@
 //!   intervals. After a pause of 20 s, the next probe may come 20 s later, when the other end has
 //!   given up. So the window of a stalled connection opens for each keep-alive.
 //!
+//! With a round trip of 80 ms and 2 % loss, plain Cubic's window stays at a few packets.
+//!
 //! The other signs are a queue that delays every packet, the loss of more than a tenth of the
 //! recent bytes, and a router's mark. Short paths nearly always show the first, so they behave like
 //! plain Cubic. So does a connection whose route becomes longer. After seconds of heavy loss, Cubic

@@ -29,6 +29,7 @@ pub trait Peers: Send + Sync {
     fn linked(&self) -> Vec<ServerId>;
 
     /// Returns the servers whose entries this one exports: itself, and perhaps removed ones.
+    /// A removed server may not have sent all of its entries, so one member sends its complete log again.
     fn to_export(&self) -> Vec<ServerId>;
 
     /// Sends a query to a server. The error is for this server's log.

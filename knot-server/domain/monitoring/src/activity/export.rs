@@ -3,6 +3,8 @@
 //!
 //! Syslog has no confirmations, so entries can be lost if the connection breaks. The numbers in their
 //! ids show which ones.
+//!
+//! The connection is not encrypted. A local relay, such as rsyslog or Vector, can forward the entries with TLS.
 
 use std::{collections::BTreeMap, io, time::Duration};
 

@@ -4,6 +4,8 @@
 //! Whatever has filled the disk may take the released space too. So the reserve is released in small
 //! pieces, just before each use, and each use leaves some for the more important ones. The pieces are
 //! files, because a disk can also run out of inodes.
+//!
+//! The reserve does not work on ZFS, which reserves no space for the files that `fallocate` allocates.
 
 use std::{
     fs::{self, File},

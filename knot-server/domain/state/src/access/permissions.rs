@@ -317,6 +317,7 @@ fn remedy(caller: &Caller, permission: Permission) -> String {
 ///
 /// Nobody can give a permission that they lack, or take over a user who has it. So check this before
 /// any change of what users may do or how they sign in, with all permissions that are involved.
+/// Every user has the permission `account`, so an API token that manages users needs that scope too.
 pub fn check_all(caller: &Caller, permissions: Permissions, what: &str) -> Result<(), Problem> {
     if caller.permissions.includes(permissions) {
         return Ok(());

@@ -20,6 +20,7 @@ const VALID_SECONDS: RangeInclusive<i64> = -62_100_000_000..=253_370_000_000;
 const NANOSECONDS: i128 = 1_000_000_000;
 /// restic stores the names of attributes as UTF-8. This character plus a byte from 0x80 stands for
 /// that byte: they are the last 128 characters of Unicode, and for private use.
+/// Only knot turns these characters back into bytes; `restic` restores the escaped name.
 const ESCAPED_BYTES: u32 = 0x10_ff00;
 
 pub(super) fn path(bytes: &[u8]) -> &Path {

@@ -1,7 +1,8 @@
 //! The launcher: starts the agent of a local space in a sandbox, and represents the space on the
 //! host for as long as the agent runs.
 //!
-//! It is the server's own program, started again with [`ARGUMENT`]. So an AppArmor profile that
+//! It is the server's own program, started again with [`ARGUMENT`].
+//! AppArmor recognises programs by their path. So an AppArmor profile that
 //! allows the server to create user namespaces applies to it too. Code between `fork` and `exec`
 //! would be unsafe in Rust, so the launcher consists of two processes:
 //!

@@ -67,6 +67,7 @@ impl Construction<'_> {
             if let Some(resolver) = own_engine(&asked.0) {
                 step.progress.line("the space gets an engine of its own, in place of the host's");
                 // The repository has not chosen this Feature, so it must not cost the space its image.
+                // The installation fails on Alpine, for example.
                 match async { install(self.fetch(resolver, &step.progress).await?).await }.await {
                     Ok(added) => return Ok(added),
                     Err(Failure(why)) => notices.own.push(Omission {

@@ -65,6 +65,7 @@ impl Judge {
         match contact {
             Contact::Reached => Verdict::Passed,
             Contact::Unknown(why) => Verdict::Unknown(why),
+            // With pasta, the default of rootless Podman 5, containers do not reach the machine's main address.
             Contact::Blocked(at) => self.failed(
                 format!("a container of {} cannot reach its home at {at}", self.engine),
                 "let the firewall pass UDP from the interfaces `knot*` to the server's `quic.advertise`",
