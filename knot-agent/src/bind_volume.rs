@@ -167,7 +167,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let (sender, items) = mpsc::sync_channel(QUEUE_CAPACITY);
     let writer = thread::Builder::new().spawn(move || write::write(root, items.into_iter()))?;
     let mut unread = None;
-    let sent = read::read(&from, Vec::new(), Timestamp::now, &mut |item| match item {
+    let sent = read::read(&from, Default::default(), Timestamp::now, &mut |item| match item {
         Item::Problem(problem) => {
             unread = Some(problem);
             Ok(())

@@ -7,7 +7,7 @@ use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{
         Answer, Refusal,
-        files::{Item, Request, Written, read_stamps},
+        files::{Item, Request, Scope, Written, read_stamps},
     },
     clock::Timestamp,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
@@ -22,7 +22,10 @@ use uuid::Uuid;
 
 use crate::{
     system,
-    tree::{read, write},
+    tree::{
+        read::{self, Wanted},
+        write,
+    },
 };
 
 /// Size of the buffer of a stream, in bytes. Many small files share one write.
@@ -35,12 +38,21 @@ const NICENESS: i32 = 10;
 pub struct Trees {
     paths: BTreeMap<Uuid, PathBuf>,
     writable: bool,
+    /// Replaces the wall clock.
+    clock: Option<fn() -> Timestamp>,
 }
 
 impl Trees {
     /// Serves the directories at these paths. They may be writable only if nothing else uses them.
     pub fn new(paths: BTreeMap<Uuid, PathBuf>, writable: bool) -> Self {
-        Self { paths, writable }
+        Self { paths, writable, clock: None }
+    }
+
+    /// Sets the clock that decides whether a change of a volume is too recent for a stamp.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_clock(self, clock: fn() -> Timestamp) -> Self {
+        Self { clock: Some(clock), ..self }
     }
 
     /// Returns the paths of all trees except for a system.
@@ -70,6 +82,7 @@ impl Trees {
     pub(crate) async fn serve(
         &self,
         request: Request,
+        scope: Scope,
         mut send: Sender,
         receive: Receiver,
     ) -> Result<(), wire::Error> {
@@ -89,7 +102,10 @@ impl Trees {
         if let Request::Read { tree } = request {
             // A user or a paused space may be waiting for a helper.
             let yields = !self.writable;
-            return Ok(send_tree(root?, self.is_system(tree), yields, send, receive).await?);
+            let now = self.clock.unwrap_or(Timestamp::now);
+            return Ok(
+                send_tree(root?, self.is_system(tree), yields, scope, now, send, receive).await?
+            );
         }
         write_frame(&mut send, &receive_tree(root?, receive).await?, MAX_AGENT_FRAME).await
     }
@@ -108,13 +124,15 @@ async fn send_tree(
     root: File,
     is_system: bool,
     yields: bool,
+    scope: Scope,
+    now: fn() -> Timestamp,
     send: Sender,
     mut receive: BufReader<Receiver>,
 ) -> io::Result<()> {
-    let mut known = read_stamps(&mut receive).await?;
+    let mut wanted = Wanted { known: read_stamps(&mut receive).await?, scope };
     let (runtime, mut send) = (Handle::current(), BufWriter::with_capacity(BUFFER, send));
     let mut work = move || -> io::Result<()> {
-        let (known, empty) = (mem::take(&mut known), Item::Data(Bytes::new()));
+        let (wanted, empty) = (mem::take(&mut wanted), Item::Data(Bytes::new()));
         let mut emit = |item: Item| {
             let sent = match &item {
                 Item::Data(data) => {
@@ -125,8 +143,8 @@ async fn send_tree(
             sent.map_err(io::Error::other)
         };
         match is_system {
-            true => system::read(&root, known, &mut emit)?,
-            false => read::read(&root, known, Timestamp::now, &mut emit)?,
+            true => system::read(&root, wanted, &mut emit)?,
+            false => read::read(&root, wanted, now, &mut emit)?,
         }
         runtime.block_on(send.flush())
     };

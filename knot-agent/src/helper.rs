@@ -43,7 +43,9 @@ async fn serve(connection: &Connection, trees: &Trees) {
         connection.accept_bi().await.map(knot_protocol::net::lanes::wrap)
     {
         let served = match read_frame(&mut receive, MAX_AGENT_FRAME).await {
-            Ok(Some(Open::Files { request })) => trees.serve(request, send, receive).await,
+            Ok(Some(Open::Files { request, scope })) => {
+                trees.serve(request, scope, send, receive).await
+            }
             Ok(Some(Open::Sftp)) => rescue::serve(trees, send, receive).await,
             _ => Ok(()),
         };

@@ -344,9 +344,9 @@ impl Shared {
             }
             Open::Rename { terminal, name } => self.rename_terminal(terminal, &name, send).await,
             Open::End(terminal) => self.end_terminal(terminal, send).await,
-            Open::Files { request: Request::Trees } => self.list_trees(send).await,
-            Open::Files { request } => {
-                let served = self.trees.serve(request, send, receive);
+            Open::Files { request: Request::Trees, .. } => self.list_trees(send).await,
+            Open::Files { request, scope } => {
+                let served = self.trees.serve(request, scope, send, receive);
                 Ok(self.shutdown.run_until_cancelled(served).await.ok_or(Disconnected)??)
             }
         }

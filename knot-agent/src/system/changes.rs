@@ -25,6 +25,10 @@ const MAX_DELETED: u64 = 64 << 20;
 pub(super) trait Visitor {
     /// Begins a directory, whether it has changed or not.
     fn enter(&mut self, directory: &File, path: &Bytes, is_changed: bool) -> io::Result<()>;
+    /// Returns whether to walk through a directory that has begun.
+    fn wants_entries(&self, _path: &Bytes) -> bool {
+        true
+    }
     /// Ends the directory that began last.
     fn leave(&mut self, _directory: &File, _path: &Bytes) -> io::Result<()> {
         Ok(())
@@ -88,7 +92,10 @@ impl Walk<'_, '_> {
         depth: usize,
     ) -> io::Result<()> {
         self.visitor.enter(at, path, is_changed)?;
-        let walked = self.entries(at, path, is_changed, depth + 1);
+        let walked = match self.visitor.wants_entries(path) {
+            true => self.entries(at, path, is_changed, depth + 1),
+            false => Ok(()),
+        };
         walked.and(self.visitor.leave(at, path))
     }
 

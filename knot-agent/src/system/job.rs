@@ -126,7 +126,9 @@ impl<'a> System<'a> {
     /// Writes the tree of the changes.
     pub(super) fn pack(&self, to: &File) -> io::Result<Report> {
         let (report, mut origin) = (self.check_room(to)?, origin(self.root));
-        stream::copy(to, |emit| stream::differences(self.changes(&self.before), Vec::new(), emit))?;
+        stream::copy(to, |emit| {
+            stream::differences(self.changes(&self.before), Default::default(), emit)
+        })?;
         if origin.is_whole && !self.is_whole {
             origin.is_partial = true;
             write_file(to, below_root(ORIGIN_PATH), &serde_json::to_vec(&origin)?)?;

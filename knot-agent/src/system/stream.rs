@@ -5,7 +5,7 @@ use std::{env, fs::File, io, sync::mpsc, thread};
 use bytes::Bytes;
 use knot_protocol::{
     agent::{
-        files::{Entry, Item, Kind, MAX_DATA, Problem, Stamp, Written},
+        files::{Entry, Item, Kind, MAX_DATA, Problem, Written},
         system::{COVERED_VARIABLE, DELETED, MOUNTED_ROOT},
     },
     clock::Timestamp,
@@ -21,16 +21,16 @@ use super::{
 };
 use crate::tree::{
     self, directory,
-    read::{Walk, describe, join},
+    read::{Walk, Wanted, describe, join},
 };
 
 /// Maximum number of items between the reader and the writer of a copy.
 const QUEUE_CAPACITY: usize = 64;
 
-/// Passes the stream of a system to `emit`, without the content of the files that have a `known` stamp.
+/// Passes the stream of a system to `emit`.
 pub(crate) fn read(
     root: &File,
-    known: Vec<Stamp>,
+    wanted: Wanted,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut points: Vec<String> = Vec::new();
@@ -41,16 +41,17 @@ pub(crate) fn read(
     }
     let baseline = &if origin(root).is_whole { Baseline::default() } else { Baseline::read(root) };
     let covered = &mounts::resolve_all(&[root], &points);
-    differences(Changes { root, baseline, covered, is_packed: false }, known, emit)
+    differences(Changes { root, baseline, covered, is_packed: false }, wanted, emit)
 }
 
 /// Like [`read`], for these changes.
 pub(super) fn differences(
     changes: Changes<'_>,
-    known: Vec<Stamp>,
+    wanted: Wanted,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut stream = Stream { files: Walk::new(known, Timestamp::now, emit), withheld: Vec::new() };
+    let mut stream =
+        Stream { files: Walk::new(wanted, Timestamp::now, emit), withheld: Vec::new() };
     changes.walk(&Bytes::new(), &mut stream)?;
     (stream.files.emit)(Item::End)
 }
@@ -73,8 +74,14 @@ impl Stream<'_> {
 
 impl Visitor for Stream<'_> {
     fn enter(&mut self, directory: &File, path: &Bytes, is_changed: bool) -> io::Result<()> {
-        self.withheld.push((directory.try_clone()?, in_tree(path)?));
-        if is_changed { self.flush() } else { Ok(()) }
+        let path = in_tree(path)?;
+        let is_listed = is_changed || self.files.scope.closed.contains(&path);
+        self.withheld.push((directory.try_clone()?, path));
+        if is_listed { self.flush() } else { Ok(()) }
+    }
+
+    fn wants_entries(&self, path: &Bytes) -> bool {
+        in_tree(path).is_ok_and(|path| self.files.scope.enters(&path))
     }
 
     fn leave(&mut self, _: &File, _: &Bytes) -> io::Result<()> {
@@ -104,7 +111,7 @@ impl Visitor for Stream<'_> {
             attributes: Vec::new(),
             ..describe(parent, &join(&in_tree(path)?, DELETED.as_bytes()), Timestamp::now)?
         };
-        if self.files.is_known(&entry) {
+        if self.files.omits(&entry) {
             return (self.files.emit)(Item::Unchanged(entry));
         }
         let data = names.chunks(MAX_DATA).map(|chunk| Item::Data(Bytes::copy_from_slice(chunk)));

@@ -32,7 +32,7 @@ fn image() -> TempDir {
 
 fn packed(system: &Path) -> TempDir {
     let tree = tempfile::tempdir().unwrap();
-    copy(&open(tree.path()), |emit| read(&open(system), Vec::new(), emit)).unwrap();
+    copy(&open(tree.path()), |emit| read(&open(system), Default::default(), emit)).unwrap();
     tree
 }
 
@@ -128,7 +128,7 @@ fn a_device_file_leaves_the_stream_complete() {
         assert!(!matches!(item, Item::Problem(_)), "{item:?}");
         Ok(())
     };
-    read(&open(system.path()), Vec::new(), &mut check).unwrap();
+    read(&open(system.path()), Default::default(), &mut check).unwrap();
 }
 
 #[test]

@@ -18,8 +18,11 @@ use rustix::{
     io::Errno,
 };
 
-/// The number of seconds for which a change counts as recent. Some file systems round times.
-const RECENT_SECONDS: i64 = 2;
+/// How long a change counts as recent, in milliseconds. Linux takes the times of files from a clock that advances
+/// every 10 ms at least.
+const TICK: i64 = 100;
+/// The same on file systems that round times to one or two seconds.
+const ROUNDED_TICK: i64 = 3_000;
 /// After this many single files, the whole file system is written. That costs one flush of the disk
 /// instead of one for each file, but waits for the data of other spaces too.
 const MAX_SINGLE_FILES: usize = 32;
@@ -30,7 +33,9 @@ const IN_MEMORY: [u32; 3] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6];
 
 /// Returns whether any change from `time` on gives an entry another time.
 pub(super) fn is_settled(found: &Metadata, time: Timestamp) -> bool {
-    found.ctime() < time.0 / 1_000 - RECENT_SECONDS
+    let changed =
+        found.ctime().saturating_mul(1_000).saturating_add(found.ctime_nsec() / 1_000_000);
+    changed <= time.0 - if found.ctime_nsec() == 0 { ROUNDED_TICK } else { TICK }
 }
 
 /// The file system of one walk.

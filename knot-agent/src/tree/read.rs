@@ -9,7 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use knot_protocol::{
-    agent::files::{Entry, FileTime, Item, Kind, MAX_DATA, MAX_DEPTH, MAX_PATH, Problem, Stamp},
+    agent::files::{
+        Entry, FileTime, Item, Kind, MAX_DATA, MAX_DEPTH, MAX_PATH, Problem, Purpose, Scope, Stamp,
+    },
     clock::Timestamp,
 };
 use rustix::{
@@ -28,14 +30,22 @@ const MAX_BUFFERED: u64 = 1 << 20;
 /// How often such a file is read.
 const MAX_READINGS: usize = 3;
 
+/// The receiver's wishes. By default, it gets everything.
+#[derive(Default)]
+pub(crate) struct Wanted {
+    /// The stamps of the files whose content it has.
+    pub(crate) known: Vec<Stamp>,
+    pub(crate) scope: Scope,
+}
+
 /// Passes the stream of a tree to `emit`. Fails if `emit` does, or if the root cannot be read.
 pub(crate) fn read(
     root: &File,
-    known: Vec<Stamp>,
+    wanted: Wanted,
     now: fn() -> Timestamp,
     emit: &mut dyn FnMut(Item) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut walk = Walk::new(known, now, emit);
+    let mut walk = Walk::new(wanted, now, emit);
     walk.directory(root, &Bytes::new(), 0)?;
     (walk.emit)(Item::End)
 }
@@ -43,6 +53,7 @@ pub(crate) fn read(
 /// Emits the items of entries.
 pub(crate) struct Walk<'a> {
     known: Vec<Stamp>,
+    pub(crate) scope: Scope,
     now: fn() -> Timestamp,
     file_system: FileSystem,
     /// Once this has failed, it fails for all further items. That ends the walk.
@@ -64,21 +75,25 @@ pub(crate) fn describe(file: &File, path: &Bytes, now: fn() -> Timestamp) -> io:
 
 impl<'a> Walk<'a> {
     pub(crate) fn new(
-        mut known: Vec<Stamp>,
+        Wanted { mut known, scope }: Wanted,
         now: fn() -> Timestamp,
         emit: &'a mut dyn FnMut(Item) -> io::Result<()>,
     ) -> Self {
         known.sort_unstable();
-        Self { known, now, file_system: FileSystem::default(), emit }
+        Self { known, scope, now, file_system: FileSystem::default(), emit }
     }
 
-    /// Returns whether the receiver has the content of a file.
-    pub(crate) fn is_known(&self, entry: &Entry) -> bool {
-        entry.stamp().is_some_and(|stamp| self.known.binary_search(&stamp).is_ok())
+    /// Returns whether the receiver can do without the content of a file.
+    pub(crate) fn omits(&self, entry: &Entry) -> bool {
+        self.scope.purpose == Purpose::Compare
+            || entry.stamp().is_some_and(|stamp| self.known.binary_search(&stamp).is_ok())
     }
 
     fn directory(&mut self, directory: &File, path: &Bytes, depth: usize) -> io::Result<()> {
         (self.emit)(Item::Entry(describe(directory, path, self.now)?))?;
+        if !self.scope.enters(path) {
+            return Ok(());
+        }
         for name in directory::names(directory)? {
             let path = join(path, &name);
             match self.visit(directory, &name, &path, depth + 1) {
@@ -127,16 +142,19 @@ impl<'a> Walk<'a> {
             entry.attributes = metadata::attributes(file)?;
             let is_small = before.len() <= MAX_BUFFERED;
             // A small file that gets no stamp is cheaper to read twice than to write to disk.
-            let compares_content =
-                self.file_system.is_in_memory(file) || (is_small && entry.changed.is_none());
+            let compares_content = self.file_system.is_in_memory(file)
+                || (is_small && entry.changed.is_none() && self.scope.purpose == Purpose::Copy);
             let expected = compares_content.then(|| hash_content(file, &before, &mut |_| Ok(())).0);
             if let Some(hash) = expected {
                 entry.changed = entry.changed.map(|time| mix(time, hash));
             }
-            if self.is_known(&entry) {
+            if self.omits(&entry) {
                 return (self.emit)(Item::Unchanged(entry));
             }
-            if !compares_content && self.file_system.clean(file, &before, (self.now)()).is_err() {
+            if self.scope.purpose == Purpose::Capture
+                || (!compares_content
+                    && self.file_system.clean(file, &before, (self.now)()).is_err())
+            {
                 entry.changed = None;
             }
             if !is_small || reading == MAX_READINGS {

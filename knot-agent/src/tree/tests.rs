@@ -14,13 +14,17 @@ use std::{
 };
 
 use knot_protocol::{
-    agent::files::{Entry, Item, Kind, Sequence, Written},
+    agent::files::{Entry, Item, Kind, Purpose, Sequence, Written},
     clock::Timestamp,
 };
 use rustix::fs::{CWD, FileType, Mode, OFlags, XattrFlags, getxattr, mkdirat, mknodat, setxattr};
 use tempfile::tempdir;
 
-use super::{directory, read::read, write::write};
+use super::{
+    directory,
+    read::{Wanted, read},
+    write::write,
+};
 
 /// Returns a time so late that no change is recent.
 fn later() -> Timestamp {
@@ -32,12 +36,16 @@ fn stream(root: &Path, previous: &[Item], now: fn() -> Timestamp) -> Vec<Item> {
         Item::Entry(entry) => entry.stamp(),
         _ => None,
     });
+    walk(root, Wanted { known: known.collect(), ..Wanted::default() }, now)
+}
+
+fn walk(root: &Path, wanted: Wanted, now: fn() -> Timestamp) -> Vec<Item> {
     let mut items = Vec::new();
     let mut emit = |item| {
         items.push(item);
         Ok(())
     };
-    read(&File::open(root).unwrap(), known.collect(), now, &mut emit).unwrap();
+    read(&File::open(root).unwrap(), wanted, now, &mut emit).unwrap();
     items
 }
 
@@ -132,7 +140,7 @@ fn a_file_that_shrinks_while_it_is_read_is_named() {
         }
         Ok(())
     };
-    read(&File::open(root.path()).unwrap(), Vec::new(), later, &mut emit).unwrap();
+    read(&File::open(root.path()).unwrap(), Wanted::default(), later, &mut emit).unwrap();
     assert_eq!(problems, ["/file: the file changed while it was read"]);
 }
 
@@ -202,7 +210,29 @@ fn a_device_is_left_out_without_a_problem() {
         items.push(item);
         Ok(())
     };
-    let mut walk = super::read::Walk::new(Vec::new(), later, &mut emit);
+    let mut walk = super::read::Walk::new(Wanted::default(), later, &mut emit);
     walk.visit(&devices, b"null", &"null".into(), 1).unwrap();
     assert_eq!(items, []);
+}
+
+#[test]
+fn a_scope_limits_the_directories_the_content_and_the_stamps() {
+    let root = tempdir().unwrap();
+    fs::create_dir_all(root.path().join("a/b")).unwrap();
+    fs::write(root.path().join("a/log"), "line").unwrap();
+    fs::write(root.path().join("a/b/deep"), "deep").unwrap();
+    let below_a = |purpose| {
+        let mut wanted = Wanted::default();
+        wanted.scope.purpose = purpose;
+        wanted.scope.open = ["".into(), "a".into()].into();
+        let word = |item| match item {
+            Item::Entry(entry) => format!("{:?} {}", entry.path, entry.changed.is_some()),
+            Item::Unchanged(entry) => format!("{:?} unchanged", entry.path),
+            other => format!("{other:?}"),
+        };
+        Vec::from_iter(walk(root.path(), wanted, later).into_iter().skip(2).map(word)).join(", ")
+    };
+    assert_eq!(below_a(Purpose::Copy), r#"b"a/b" true, b"a/log" true, Data(b"line"), End"#);
+    assert_eq!(below_a(Purpose::Capture), r#"b"a/b" true, b"a/log" false, Data(b"line"), End"#);
+    assert_eq!(below_a(Purpose::Compare), r#"b"a/b" true, b"a/log" unchanged, End"#);
 }

@@ -13,7 +13,8 @@ use uuid::Uuid;
 use crate::fixture::{Link, connected_agent, open, run, shell, until, within};
 
 pub(crate) async fn pulse(link: &Link) -> Pulse {
-    let (_send, mut reply) = open(&link.connection, &Open::Files { request: Request::Trees }).await;
+    let trees = Open::Files { request: Request::Trees, scope: Default::default() };
+    let (_send, mut reply) = open(&link.connection, &trees).await;
     let _: Answer = read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap();
     let _: Vec<Uuid> = read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap();
     read_frame(&mut reply, MAX_AGENT_FRAME).await.unwrap().unwrap()

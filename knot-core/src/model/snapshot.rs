@@ -72,7 +72,7 @@ pub struct Snapshot {
     pub reference: SnapshotRef,
     /// The space.
     pub space: Id<Space>,
-    /// The start of the backup, by its writer's clock.
+    /// The moment of the files, by its writer's clock. For older versions, it is the start of the backup.
     pub time: Timestamp,
     /// The event that led to the backup.
     pub reason: BackupReason,
@@ -114,7 +114,7 @@ pub struct SnapshotGaps {
     pub partial: BTreeSet<Bytes>,
     /// Whether trees of the space had disappeared from the engine.
     pub lost_trees: bool,
-    /// Whether files changed while they were read.
+    /// Whether files changed while they were read, so that they are not from one moment.
     pub changing_files: bool,
     /// The snapshot from which the space got these files. The snapshots in between have other files.
     pub restored_from: Option<SnapshotRef>,

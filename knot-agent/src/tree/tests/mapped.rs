@@ -88,7 +88,7 @@ fn a_write_during_the_reading_is_named() {
                 }
                 Ok(())
             };
-            read(&File::open(root.path()).unwrap(), Vec::new(), now, &mut emit).unwrap();
+            read(&File::open(root.path()).unwrap(), Default::default(), now, &mut emit).unwrap();
             assert_eq!(causes, [Problem::CHANGED], "{root:?}");
         }
     }

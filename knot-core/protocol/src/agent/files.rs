@@ -4,6 +4,7 @@
 //! entries of each directory in the order of their names' bytes, depth first. Reading and writing
 //! use the same stream, and neither waits for a reply between two files.
 
+mod scope;
 mod sequence;
 
 use std::{fmt, io};
@@ -14,7 +15,10 @@ use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use uuid::Uuid;
 
-pub use self::sequence::{InvalidStream, Sequence};
+pub use self::{
+    scope::{Purpose, Scope},
+    sequence::{InvalidStream, Sequence},
+};
 
 /// The id of a space's home directory. Other trees have the id of their volume on the engine.
 pub const HOME: Uuid = Uuid::nil();

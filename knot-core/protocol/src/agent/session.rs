@@ -74,6 +74,9 @@ pub enum Open {
     Files {
         /// The operation.
         request: files::Request,
+        /// The part of the tree to read.
+        #[serde(default, skip_serializing_if = "files::Scope::is_default")]
+        scope: files::Scope,
     },
 }
 

@@ -15,6 +15,7 @@ use knot_agent::{
 };
 use knot_core::{
     agent::{Hello, Launch, MonitorConfig, Report, Startup},
+    clock::Timestamp,
     net::{KeyPair, tls},
     sim::quic::Network,
     version::Protocols,
@@ -51,7 +52,10 @@ impl Agent {
         let (socket, runtime) = (network.socket(server, address), Arc::new(TokioRuntime));
         let endpoint =
             Endpoint::new_with_abstract_socket(tls::endpoint(), None, socket, runtime).unwrap();
-        let (trees, activity) = (Trees::new(volumes, launch.helper), Activity::new(Instant::now()));
+        // Files have the real time, which hardly passes. So each change would be too recent for a stamp.
+        let later = || Timestamp::now().plus(Duration::from_secs(1));
+        let trees = Trees::new(volumes, launch.helper).with_clock(later);
+        let activity = Activity::new(Instant::now());
         let task = tokio::spawn(run(endpoint.clone(), launch, trees, activity.clone()));
         Self { address, activity, endpoint, task: AbortOnDropHandle::new(task) }
     }
