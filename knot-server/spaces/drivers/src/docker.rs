@@ -312,7 +312,9 @@ impl Driver for Docker {
         Box::pin(async {
             let found = async {
                 let client = self.client().await?;
-                find::find(&client, Labels::filters_by_owner(self.owner)).await
+                let found = find::find(&client, Labels::filters_by_owner(self.owner)).await?;
+                self.resume_leftovers(&client).await;
+                Ok(found)
             };
             found.await.map_err(|failure| {
                 self.client.lock().take();

@@ -11,6 +11,7 @@
 //! agent/addresses            the addresses of servers, for agents that reach none
 //! spaces/<id>/state.json     the labels, volumes, process and Unix user of the space
 //! spaces/<id>/ended.json     how the agent exited, if this server observed it
+//! spaces/<id>/paused.json    the processes that stand still for a copy
 //! spaces/<id>/log            the last part of the agent's output
 //! spaces/<id>/home/          the home directory, kept until the space is deleted
 //! spaces/<id>/tmp/           temporary files, removed when the space stops
@@ -40,6 +41,7 @@ pub mod launcher;
 mod level;
 mod log;
 mod mounts;
+mod pause;
 mod process;
 mod reaper;
 mod removal;
@@ -97,6 +99,8 @@ struct Inner {
     isolation: Isolation,
     reaper: Reaper,
     locks: Locks,
+    /// Held while a space is paused.
+    pauses: Locks,
     /// Held from the creation of a volume until a record names it, and during the removal of a
     /// volume.
     volumes: Mutex<()>,
@@ -109,7 +113,16 @@ impl Local {
     #[must_use]
     pub fn new(owner: Owner, data: PathBuf, agent: &'static [u8], isolation: Isolation) -> Self {
         let (reaper, locks, volumes) = (Reaper::default(), Locks::default(), Mutex::default());
-        let inner = Inner { owner, data, agent, isolation, reaper, locks, volumes };
+        let inner = Inner {
+            owner,
+            data,
+            agent,
+            isolation,
+            reaper,
+            locks,
+            pauses: Locks::default(),
+            volumes,
+        };
         Self { inner: Arc::new(inner) }
     }
 
@@ -220,6 +233,9 @@ impl Inner {
         let spaces = self.data.join("spaces");
         for id in files::ids_in(&spaces).map_err(failed("list spaces"))? {
             let directory = self.space(id);
+            if let Some(_guard) = self.pauses.try_lock(id) {
+                pause::resume(&directory.paused());
+            }
             match directory.record() {
                 Ok(Some(record)) if record.process.is_some() => {
                     found.push((directory.clone(), record))
@@ -327,19 +343,25 @@ impl Driver for Local {
 
     fn pause(&self, space: Uuid, thaw: CancellationToken) -> BoxFuture<'_, Result<(), Error>> {
         const ACTION: &str = "pause the space";
-        Box::pin(self.blocking(ACTION, move |inner| {
-            let Some(found) = inner.refresh(&inner.space(space)).map_err(failed(ACTION))? else {
-                return Ok(());
+        Box::pin(async move {
+            let guard = self.inner.pauses.lock(space).await;
+            let work = move |inner: &Arc<Inner>| {
+                let directory = inner.space(space);
+                let Some(found) = inner.refresh(&directory).map_err(failed(ACTION))? else {
+                    return Ok(());
+                };
+                // The helper that reads the files has the same user.
+                let traits = Traits { mark: &mark(&found.labels), user: None };
+                let paused = pause::pause(found.process.as_ref(), &traits, &directory.paused());
+                let paused = paused.map_err(failed(ACTION))?;
+                tokio::spawn(async move {
+                    let _ = tokio::time::timeout(MAX_PAUSE, thaw.cancelled()).await;
+                    drop((paused, guard));
+                });
+                Ok(())
             };
-            // The helper that reads the files has the same user.
-            let traits = Traits { mark: &mark(&found.labels), user: None };
-            let paused = process::pause(found.process.as_ref(), &traits).map_err(failed(ACTION))?;
-            tokio::spawn(async move {
-                let _ = tokio::time::timeout(MAX_PAUSE, thaw.cancelled()).await;
-                drop(paused);
-            });
-            Ok(())
-        }))
+            self.blocking(ACTION, work).await
+        })
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>> {

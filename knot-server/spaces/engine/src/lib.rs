@@ -113,7 +113,7 @@ pub trait Driver: Send + Sync {
     }
 
     /// Pauses all programs of a space and of its services, until `thaw` is cancelled or [`MAX_PAUSE`] has passed.
-    /// Then it also resumes those that a killed server has left paused.
+    /// The next [list](Driver::list) resumes those that a killed server has left paused.
     ///
     /// # Errors
     /// The engine fails.

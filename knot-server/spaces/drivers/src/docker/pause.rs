@@ -3,8 +3,16 @@
 //! If a pause meets the start of a program in the container, the engine waits for that start, and never resumes the
 //! container. So the driver's pauses and programs take turns.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
+use bollard::models::ContainerSummaryStateEnum;
 use knot_engine::{Labels, MAX_PAUSE, State};
 use tokio::{
     sync::{oneshot, watch},
@@ -17,6 +25,7 @@ use super::{
     Docker,
     engine::{Client, EngineResult, failure::refusal},
     find::find,
+    labels::SERVICE_HOME,
     service_lists,
 };
 
@@ -32,9 +41,13 @@ struct Use {
     programs: usize,
 }
 
-/// The containers that the driver has paused, or runs programs in. Other paused ones are left over from a killed server.
+/// The containers that the driver has paused, or runs programs in.
 #[derive(Clone, Default)]
-pub(super) struct Paused(watch::Sender<HashMap<String, Use>>);
+pub(super) struct Paused {
+    all: watch::Sender<HashMap<String, Use>>,
+    /// Whether no other container can be left paused, by a killed server or by a failure of the engine.
+    is_complete: Arc<AtomicBool>,
+}
 
 /// Keeps a container from being paused, until it is dropped.
 pub(super) struct Running<'a>(&'a Paused, &'a str);
@@ -46,8 +59,8 @@ impl Drop for Running<'_> {
 }
 
 impl Paused {
-    pub(super) fn contains(&self, container: &str) -> bool {
-        self.0.borrow().get(container).is_some_and(|used| used.pauses > 0 || used.is_resuming)
+    fn contains(&self, container: &str) -> bool {
+        self.all.borrow().get(container).is_some_and(|used| used.pauses > 0 || used.is_resuming)
     }
 
     /// Waits for the end of a container's pauses. Keep the result while a program runs in the container.
@@ -58,18 +71,40 @@ impl Paused {
     }
 
     /// Pauses a container until `thaw` is cancelled. One that has ended cannot be paused, and need not be.
-    pub(super) async fn hold(&self, client: &Client, id: String, thaw: &CancellationToken) {
+    pub(super) async fn hold(
+        &self,
+        client: &Client,
+        id: &str,
+        thaw: &CancellationToken,
+    ) -> EngineResult<()> {
+        if self.try_to_hold(client, id.to_owned(), thaw).await {
+            return Ok(());
+        }
+        // Another caller may have paused it.
+        let state = client.inspect(id).await?.and_then(|container| container.state);
+        match state.is_some_and(|state| state.running == Some(true) && state.paused == Some(false))
+        {
+            true => Err(refusal("the engine cannot pause containers; stop the space")),
+            false => Ok(()),
+        }
+    }
+
+    async fn try_to_hold(&self, client: &Client, id: String, thaw: &CancellationToken) -> bool {
         let (paused, is_paused) = oneshot::channel();
         let (client, all, thaw) = (client.clone(), self.clone(), thaw.clone());
         // A task of its own resumes the container, also if this call is dropped.
         tokio::spawn(async move {
             all.begin(&id).await;
-            let _ = client.pause(&id).await;
-            let _ = paused.send(());
+            let _ = paused.send(client.pause(&id).await.is_ok());
             let _ = timeout(MAX_PAUSE, thaw.cancelled()).await;
-            all.end(&id, client.resume(&id)).await;
+            let resume = async {
+                if client.resume(&id).await.is_err() {
+                    all.is_complete.store(false, Ordering::Relaxed);
+                }
+            };
+            all.end(&id, resume).await;
         });
-        let _ = is_paused.await;
+        is_paused.await.unwrap_or_default()
     }
 
     async fn begin(&self, container: &str) {
@@ -93,7 +128,7 @@ impl Paused {
     }
 
     async fn change_when(&self, container: &str, is_due: fn(&Use) -> bool, change: fn(&mut Use)) {
-        let (mut changes, mut is_done) = (self.0.subscribe(), false);
+        let (mut changes, mut is_done) = (self.all.subscribe(), false);
         loop {
             self.change(container, |used| {
                 is_done = is_due(used);
@@ -108,7 +143,7 @@ impl Paused {
     }
 
     fn change(&self, container: &str, change: impl FnOnce(&mut Use)) {
-        self.0.send_if_modified(|all| {
+        self.all.send_if_modified(|all| {
             let before = all.remove(container).unwrap_or_default();
             let mut used = before;
             change(&mut used);
@@ -132,12 +167,29 @@ impl Docker {
             service_lists::of_space(client, space).await?.into_iter().filter_map(|one| one.id);
         // Services first, because their pause may have to wait for a program.
         for id in services.chain(instances) {
-            self.paused.hold(client, id.clone(), thaw).await;
-            let state = client.inspect(&id).await?.and_then(|container| container.state);
-            let runs = state
-                .is_some_and(|state| state.running == Some(true) && state.paused == Some(false));
-            if runs && !thaw.is_cancelled() {
-                return Err(refusal("the engine cannot pause containers; stop the space"));
+            self.paused.hold(client, &id, thaw).await?;
+        }
+        Ok(())
+    }
+
+    /// Resumes this server's containers that a killed server has left paused. If that fails, the next call does it.
+    pub(super) async fn resume_leftovers(&self, client: &Client) {
+        if self.paused.is_complete.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        if let Err(failure) = self.resume_unheld(client).await {
+            tracing::warn!(%failure, "resuming paused containers failed");
+            self.paused.is_complete.store(false, Ordering::Relaxed);
+        }
+    }
+
+    async fn resume_unheld(&self, client: &Client) -> EngineResult<()> {
+        let mut all = client.list(&Labels::filters_by_owner(self.owner)).await?;
+        all.extend(client.list(&[format!("{SERVICE_HOME}={}", self.owner.home)]).await?);
+        all.retain(|one| one.state == Some(ContainerSummaryStateEnum::PAUSED));
+        for id in BTreeSet::from_iter(all.into_iter().filter_map(|one| one.id)) {
+            if !self.paused.contains(&id) {
+                client.resume(&id).await?;
             }
         }
         Ok(())
@@ -170,6 +222,6 @@ mod tests {
         };
         all.end("db", resume).await;
         assert!(next.now_or_never().is_some());
-        assert!(all.0.borrow().is_empty());
+        assert!(all.all.borrow().is_empty());
     }
 }

@@ -405,7 +405,7 @@ impl Services for Docker {
                     || SystemName::among(service.names.as_ref())
                         .is_some_and(|system| system.id == volume);
                 if let Some(id) = service.id.filter(|_| uses_it) {
-                    self.paused.hold(&client, id, &thaw).await;
+                    self.paused.hold(&client, &id, &thaw).await?;
                 }
             }
             Ok(())

@@ -62,12 +62,10 @@ enum Verdict<'a> {
     Dismiss,
     /// A gate or a service that serves no instance, unless a start of its space is just changing that.
     DismissIfIdle { space: Uuid, served: &'a str },
-    /// A service that a killed server has left paused.
-    Resume,
 }
 
 /// Decides about `one` of `all` containers of the cluster. `is_held` says whether the driver is using it as a
-/// scratch container, or keeps it paused.
+/// scratch container.
 fn judge<'a>(
     owner: Owner,
     one: &'a ContainerSummary,
@@ -85,11 +83,10 @@ fn judge<'a>(
     };
     let (served, is_service) = (label(one, served)?, named == Named::Service);
     let instance = all.iter().find(|other| other.id.as_ref() == Some(served));
-    let is_paused = one.status.as_ref().is_some_and(|text| text.to_lowercase().contains("paused"));
     match instance.map(listed_name).map(Named::parse) {
         None if is_service => Some(Verdict::Dismiss),
         None | Some(Named::Unclaimed) => Some(Verdict::DismissIfIdle { space: id(space)?, served }),
-        Some(_) => (is_service && is_paused && !is_held).then_some(Verdict::Resume),
+        Some(_) => None,
     }
 }
 
@@ -132,7 +129,7 @@ impl Docker {
         let (mut all, mut has_changed) = (client.list(filter).await?, false);
         for one in &all {
             let (Some(id), name) = (&one.id, listed_name(one)) else { continue };
-            let is_held = self.scratches.contains(name) || self.paused.contains(id);
+            let is_held = self.scratches.contains(name);
             let done = match judge(self.owner, one, &all, is_held) {
                 None => continue,
                 // By name, because the container may have become a system since it was listed.
@@ -141,7 +138,6 @@ impl Docker {
                 Some(Verdict::DismissIfIdle { space, served }) => {
                     self.dismiss_if_idle(&client, id, space, served).await
                 }
-                Some(Verdict::Resume) => client.resume(id).await,
             };
             match done {
                 Ok(()) => has_changed = true,

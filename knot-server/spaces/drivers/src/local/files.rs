@@ -69,6 +69,10 @@ impl SpaceDirectory {
         self.0.join("gate")
     }
 
+    pub(super) fn paused(&self) -> PathBuf {
+        self.0.join("paused.json")
+    }
+
     pub(super) fn log(&self) -> PathBuf {
         self.0.join("log")
     }

@@ -25,7 +25,7 @@ use tokio::io::{Interest, unix::AsyncFd};
 use super::invocation;
 
 /// How often to look for remaining processes of a space and kill them, before giving up.
-const MAX_KILL_ROUNDS: u32 = 20;
+pub(super) const MAX_KILL_ROUNDS: u32 = 20;
 
 /// A process, identified uniquely.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -52,6 +52,19 @@ impl Process {
 
     pub(super) fn id(&self) -> u32 {
         self.id
+    }
+
+    /// Returns a key by which parents come before their children.
+    pub(super) fn age(&self) -> (u64, u32) {
+        (self.began, self.id)
+    }
+
+    /// Returns the letters for the states of its threads, as `ps` shows them.
+    pub(super) fn states(&self) -> Vec<u8> {
+        let threads =
+            fs::read_dir(format!("/proc/{}/task", self.id)).into_iter().flatten().flatten();
+        let state = |line: Vec<u8>| line.rsplit(|byte| *byte == b')').next()?.get(1).copied();
+        threads.filter_map(|thread| state(fs::read(thread.path().join("stat")).ok()?)).collect()
     }
 
     /// Returns whether the process still runs. A zombie does not run.
@@ -82,7 +95,7 @@ impl Process {
 pub(super) struct OpenProcess(OwnedFd);
 
 impl OpenProcess {
-    fn signal(&self, signal: Signal) -> io::Result<()> {
+    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
         match pidfd_send_signal(&self.0, signal) {
             Err(Errno::SRCH) => Ok(()),
             sent => Ok(sent?),
@@ -175,43 +188,13 @@ pub(super) async fn end(
     survivors(processes, traits)
 }
 
-/// Processes that continue when this is dropped.
-pub(super) struct Paused(Vec<Process>);
-
-impl Drop for Paused {
-    fn drop(&mut self) {
-        // Children first, or a shell would find its job suspended.
-        for opened in self.0.iter().rev().filter_map(|process| process.open().ok().flatten()) {
-            opened.signal(Signal::CONT).ok();
-        }
-    }
-}
-
-/// Suspends `main` and all related processes.
-pub(super) fn pause(main: Option<&Process>, traits: &Traits<'_>) -> io::Result<Paused> {
-    let (mut paused, mut known) = (Paused(Vec::new()), BTreeSet::from_iter(main.cloned()));
-    for _ in 0..MAX_KILL_ROUNDS {
-        known = related_processes(known, traits)?;
-        let mut new = Vec::from_iter(known.iter().filter(|one| !paused.0.contains(one)).cloned());
-        if new.is_empty() {
-            return Ok(paused);
-        }
-        new.sort_by_key(|process| (process.began, process.id));
-        for process in new {
-            process.open()?.map(|opened| opened.signal(Signal::STOP)).transpose()?;
-            paused.0.push(process);
-        }
-    }
-    Err(io::Error::other("it keeps starting processes; stop the space"))
-}
-
 fn survivors(processes: BTreeSet<Process>, traits: &Traits<'_>) -> io::Result<Vec<u32>> {
     Ok(related_processes(processes, traits)?.iter().map(Process::id).collect())
 }
 
 /// Returns the live processes among `known`, all their descendants, and all processes with the
 /// traits of the instance.
-fn related_processes(
+pub(super) fn related_processes(
     known: BTreeSet<Process>,
     traits: &Traits<'_>,
 ) -> io::Result<BTreeSet<Process>> {

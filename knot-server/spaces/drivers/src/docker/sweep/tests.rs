@@ -41,13 +41,9 @@ fn services_and_gates_are_orphans_without_their_instance() {
 
 #[test]
 fn a_container_that_the_driver_holds_is_left_alone() {
-    let (all, mut paused) = ([listed("abc", "knot-lab")], listed("one", "knot_service_db_abc"));
-    paused.status = Some("Up 2 minutes (Paused)".to_owned());
     let scratch = listed("one", &format!("knot-scratch-{ID}"));
-    for (one, verdict) in [(paused, Verdict::Resume), (scratch, Verdict::Remove)] {
-        assert_eq!(judge(OWNER, &one, &all, false), Some(verdict));
-        assert_eq!(judge(OWNER, &one, &all, true), None);
-    }
+    assert_eq!(judge(OWNER, &scratch, &[], false), Some(Verdict::Remove));
+    assert_eq!(judge(OWNER, &scratch, &[], true), None);
 }
 
 #[test]
