@@ -50,7 +50,7 @@ pub use self::{
     layers::Layers,
     read::Reader,
     verify::{Verified, verify},
-    write::Draft,
+    write::{Base, Draft},
 };
 use crate::{
     bucket,

@@ -20,6 +20,7 @@ mod listing;
 mod pace;
 mod pruning;
 mod pulse;
+mod reading;
 mod record;
 mod retention;
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub(crate) mod rounds;
 pub(crate) mod task;
 pub mod usage;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use knot_backups::volumes::Repositories;
 use knot_core::{
@@ -31,6 +31,8 @@ use self::{builds::Builds, engines::Engines, helpers::Helpers, logs::Logs, usage
 pub(super) struct Context {
     pub(super) me: ServerId,
     pub(super) options: Options,
+    /// The data directory.
+    pub(super) data: PathBuf,
     pub(super) replica: Replica,
     pub(super) net: Net,
     pub(super) engines: Engines,

@@ -2,17 +2,19 @@
 
 mod last_run;
 pub(crate) mod measure;
+pub(crate) mod moment;
 pub(crate) mod origins;
 pub(crate) mod rescue;
 mod storage;
 mod stream;
 pub(crate) mod volumes;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use knot_core::{
-    agent::files::{Pulse, Request, Stamp},
+    agent::files::{Pulse, Request, Scope, Stamp},
+    generation::Generation,
     id::Id,
     model::{ObservedState, Placement, Space, SpaceStatus, SystemVolume, Tree},
     net::Agents,
@@ -20,13 +22,13 @@ use knot_core::{
 use knot_engine::Driver;
 use knot_facts::failure::Failure;
 use quinn::{RecvStream, SendStream};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::storage::Location;
 pub(crate) use self::{
     storage::{Archived, Storage},
-    stream::{BUFFER, Reader, Writer, buffered, receive, shorten, write_item},
+    stream::{BUFFER, Items, Reader, Writer, buffered, receive, shorten, write_item},
 };
 use crate::context::{
     Context,
@@ -69,8 +71,10 @@ pub(crate) struct Files {
     trees: BTreeMap<Tree, Location>,
     /// The helpers, each with the ids of its trees. The space's own agent serves all others.
     helpers: Vec<(Helper, Vec<Uuid>)>,
-    /// The engine, if services may be running on it.
-    services: Option<Arc<dyn Driver>>,
+    /// The running instance of the space.
+    instance: Option<Generation>,
+    /// The ids of the trees that only services can write.
+    of_services: Vec<Uuid>,
 }
 
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
@@ -78,7 +82,7 @@ pub(crate) async fn open(context: &Context, id: Id<Space>) -> Result<Files, Open
     complete(open_through(context, id, true).await)
 }
 
-/// Like [`open`], but the files can be read while the space is paused.
+/// Like [`open`], but only through helpers, which can read the files of every user.
 pub(crate) async fn open_beside(context: &Context, id: Id<Space>) -> Result<Files, OpenError> {
     complete(open_through(context, id, false).await)
 }
@@ -108,34 +112,41 @@ async fn open_through(
     let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
     let instances = context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
     let is_idle = instances.is_some_and(|instances| instances.is_empty());
-    let system = trees.get(&Tree::Volume(SystemVolume::Current("").to_string()));
+    let system = trees.get(&own_system()).map(Location::id);
+    let instance = status.is_usable().then_some(status.generation);
     // The helper of a running system shares its processes.
-    if status.is_usable() && system.is_some() {
-        reservation.tie_to(status.generation);
+    if let Some(instance) = instance.filter(|_| system.is_some()) {
+        reservation.tie_to(instance);
     }
-    let mounted = match status.state {
-        _ if status.is_usable() && !uses_agent => Vec::new(),
+    let mut mounted = match status.state {
+        _ if status.is_usable() && !uses_agent => None,
         _ if status.is_usable() => {
-            let served = stream::trees(context.net.agents().open(id.uuid()).await?).await?;
-            // An agent that leaves its system to a helper is not root, so it cannot read all of a volume either.
-            if system.is_some_and(|system| !served.contains(&system.id())) {
-                Vec::new()
-            } else {
-                served
-            }
+            Some(stream::trees(context.net.agents().open(id.uuid()).await?).await?)
         }
-        state if is_idle && state != ObservedState::Provisioning => Vec::new(),
+        state if is_idle && state != ObservedState::Provisioning => None,
         state => return Err(Failure(format!("the files are not available: the space is {state}"))),
     };
     let has_services = status.workspace.is_some_and(|workspace| !workspace.services.is_empty());
-    let services = (has_services && !is_idle).then(|| Arc::clone(&storage.driver));
-    Ok((Files { services, ..Files::new(&storage, reservation, trees, mounted).await? }, lost))
+    let is_of_services = |tree: &Uuid| {
+        has_services
+            && Some(*tree) != system
+            && mounted.as_ref().is_some_and(|all| !all.contains(tree))
+    };
+    let of_services = trees.values().map(Location::id).filter(is_of_services).collect();
+    // An agent that leaves its system to a helper is not root, so it cannot read all of a volume either.
+    mounted.take_if(|served| system.is_some_and(|system| !served.contains(&system)));
+    let files = Files::new(&storage, reservation, trees, mounted.unwrap_or_default()).await?;
+    Ok((Files { instance, of_services, ..files }, lost))
+}
+
+fn own_system() -> Tree {
+    Tree::Volume(SystemVolume::Current("").to_string())
 }
 
 /// Asks the agent of a running space for its pulse. Fails if the agent is too old.
 pub(crate) async fn pulse(context: &Context, id: Id<Space>) -> Result<Pulse, Failure> {
     let streams = context.net.agents().open(id.uuid()).await?;
-    let (_send, mut reply) = stream::request(streams, Request::Trees).await?;
+    let (_send, mut reply) = stream::request(streams, Request::Trees, Scope::default()).await?;
     let _trees: Vec<Uuid> = receive(&mut reply).await?;
     receive(&mut reply).await
 }
@@ -179,8 +190,23 @@ impl Files {
         trees: BTreeMap<Tree, Location>,
         mounted: Vec<Uuid>,
     ) -> Result<Self, AttemptError> {
-        let (mut volumes, mut systems, mut helpers) = (Vec::new(), Vec::new(), Vec::new());
-        for location in trees.values().filter(|tree| !mounted.contains(&tree.id())) {
+        let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
+        let (helpers, instance, of_services) = Default::default();
+        let mut files = Self { space, agents, trees, helpers, instance, of_services };
+        let mut others = files.trees.clone();
+        others.retain(|_, tree| !mounted.contains(&tree.id()));
+        files.start_helpers(storage, reservation, others).await?;
+        Ok(files)
+    }
+
+    async fn start_helpers(
+        &mut self,
+        storage: &Storage<'_>,
+        reservation: Reservation,
+        trees: BTreeMap<Tree, Location>,
+    ) -> Result<(), AttemptError> {
+        let (mut volumes, mut systems) = (Vec::new(), Vec::new());
+        for location in trees.values() {
             match storage.unpacked(location).await? {
                 Some(system) => systems.push(Some(system)),
                 None => volumes.push(location),
@@ -194,10 +220,57 @@ impl Files {
             let volumes = std::mem::take(&mut volumes);
             let ids =
                 volumes.iter().map(|volume| volume.id()).chain(system.map(|one| one.id)).collect();
-            helpers.push((storage.start_helper(&reservation, system, &volumes).await?, ids));
+            self.helpers.push((storage.start_helper(&reservation, system, &volumes).await?, ids));
         }
-        let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
-        Ok(Self { space, agents, trees, helpers, services: None })
+        Ok(())
+    }
+
+    /// Returns whether the space's own agent serves a tree.
+    fn needs_agent(&self, tree: &Tree) -> bool {
+        self.trees.get(tree).is_some_and(|location| self.helper(location.id()).is_none())
+    }
+
+    fn helper(&self, tree: Uuid) -> Option<&Helper> {
+        self.helpers.iter().find(|(_, trees)| trees.contains(&tree)).map(|(helper, _)| helper)
+    }
+
+    /// Lets helpers serve these trees of a running space.
+    async fn leave_to_helpers(
+        &mut self,
+        storage: &Storage<'_>,
+        trees: &[Tree],
+    ) -> Result<(), AttemptError> {
+        let Context { helpers, replica, me, .. } = storage.context;
+        let mut reservation = helpers.reserve(Some(self.space));
+        let status: SpaceStatus = replica.record(self.space, *me).unwrap_or_default();
+        if !status.is_usable() || Some(status.generation) != self.instance {
+            return Err(AttemptError::Interrupted("the space was stopped".to_owned()));
+        }
+        if trees.contains(&own_system()) {
+            reservation.tie_to(status.generation);
+        }
+        let mut served = self.trees.clone();
+        served.retain(|tree, _| trees.contains(tree) && self.needs_agent(tree));
+        self.start_helpers(storage, reservation, served).await
+    }
+
+    /// Pauses the programs that can write to these trees, until `thaw` is cancelled.
+    async fn pause_writers(
+        &self,
+        driver: &dyn Driver,
+        trees: &[Tree],
+        thaw: CancellationToken,
+    ) -> Result<(), knot_engine::Error> {
+        let ids = Vec::from_iter(trees.iter().filter_map(|tree| Some(self.trees.get(tree)?.id())));
+        let Some(services) =
+            driver.services().filter(|_| ids.iter().all(|id| self.of_services.contains(id)))
+        else {
+            return driver.pause(self.space.uuid(), thaw).await;
+        };
+        for id in ids {
+            services.freeze_services(self.space.uuid(), id, thaw.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Returns the trees, sorted.
@@ -207,32 +280,28 @@ impl Files {
 
     /// Reads a tree, without the content of the files that have one of the `known` stamps.
     pub(crate) async fn read(&self, tree: &Tree, known: &[Stamp]) -> Result<Reader, AttemptError> {
-        let (mut send, receive) = self.request(tree, |tree| Request::Read { tree }).await?;
+        self.read_part(tree, known, Scope::default()).await
+    }
+
+    /// Like [`Self::read`], within a scope.
+    pub(crate) async fn read_part(
+        &self,
+        tree: &Tree,
+        known: &[Stamp],
+        scope: Scope,
+    ) -> Result<Reader, AttemptError> {
+        let (mut send, receive) = self.request(tree, |tree| Request::Read { tree }, scope).await?;
         Ok(Reader::start(&mut send, buffered(receive), known).await?)
     }
 
-    /// Returns whether [`Self::freeze`] can pause a service for a tree.
-    pub(crate) fn is_open_to_services(&self, tree: &Tree) -> bool {
-        // The space itself is never paused.
-        self.services.is_some() && *tree != Tree::Volume(SystemVolume::Current("").to_string())
-    }
-
-    /// Pauses the services that write to a tree, until the result is dropped.
-    pub(crate) async fn freeze(&self, tree: &Tree) -> Result<DropGuard, Failure> {
-        let thaw = CancellationToken::new();
-        let guard = thaw.clone().drop_guard();
-        let services = self.services.as_ref().and_then(|driver| driver.services());
-        if let (Some(services), Some(location), true) =
-            (services, self.trees.get(tree), self.is_open_to_services(tree))
-        {
-            services.freeze_services(self.space.uuid(), location.id(), thaw).await?;
-        }
-        Ok(guard)
+    /// Leaves out the trees that are not wanted.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&Tree) -> bool) {
+        self.trees.retain(|tree, _| is_wanted(tree));
     }
 
     /// Replaces the content of a tree.
     pub(crate) async fn write(&self, tree: &Tree) -> Result<Writer, AttemptError> {
-        Ok(Writer::new(self.request(tree, |tree| Request::Write { tree }).await?))
+        Ok(Writer::new(self.request(tree, |tree| Request::Write { tree }, Scope::default()).await?))
     }
 
     /// Waits until the helpers are removed.
@@ -244,13 +313,14 @@ impl Files {
         &self,
         tree: &Tree,
         request: fn(Uuid) -> Request,
+        scope: Scope,
     ) -> Result<(SendStream, RecvStream), AttemptError> {
         let id =
             self.trees.get(tree).ok_or_else(|| Failure(format!("the space has no {tree}")))?.id();
-        let streams = match self.helpers.iter().find(|(_, trees)| trees.contains(&id)) {
-            Some((helper, _)) => helper.connection.open_bi().await.map_err(Failure::from)?,
+        let streams = match self.helper(id) {
+            Some(helper) => helper.connection.open_bi().await.map_err(Failure::from)?,
             None => self.agents.open(self.space.uuid()).await.map_err(Failure::from)?,
         };
-        stream::request(streams, request(id)).await
+        stream::request(streams, request(id), scope).await
     }
 }

@@ -80,6 +80,7 @@ impl Service {
             me: replica.me(),
             journals: Journals::new(data.join("journals"), net.keyring().clone()),
             options,
+            data: data.to_owned(),
             replica,
             net,
             engines,

@@ -34,6 +34,11 @@ pub trait Source: Sync {
     /// Returns the trees.
     fn trees(&self) -> Vec<Tree>;
 
+    /// Returns `false` if the source has got its [stamps](super::Base::stamps) already, and ignores `known`.
+    fn needs_stamps(&self) -> bool {
+        true
+    }
+
     /// Returns the validated stream of a tree, without the content of files with a `known` stamp.
     fn read(&self, tree: Tree, known: Vec<Stamp>) -> BoxStream<'_, Result<Item, String>>;
 }

@@ -30,6 +30,14 @@ pub struct Draft {
     added: u64,
 }
 
+/// The files that a new snapshot need not read, because the repository has them. No pruning removes them while this
+/// value lives.
+pub struct Base {
+    writer: Writer,
+    parent: Option<Parent>,
+    added: u64,
+}
+
 impl Writer {
     /// Stores the files of a space. `previous` is its last snapshot, if there is one.
     ///
@@ -40,6 +48,17 @@ impl Writer {
         source: &dyn Source,
         previous: Option<&SnapshotRef>,
     ) -> Result<Draft, Error> {
+        let mut draft = self.begin(previous).await.write_once(source).await?;
+        for _ in 1..MAX_READINGS {
+            if draft.has_changing_files() {
+                draft = draft.read_again(source).await?;
+            }
+        }
+        Ok(draft)
+    }
+
+    /// Begins a snapshot. `previous` is the last one of its space, if there is one.
+    pub async fn begin(self, previous: Option<&SnapshotRef>) -> Base {
         let repository = &self.repository;
         let previous = previous.filter(|previous| previous.repository == repository.name);
         let parent = match previous {
@@ -49,14 +68,39 @@ impl Writer {
             }
             _ => None,
         };
-        let (file, reading) = read_once(repository, source, parent).await?;
-        let mut draft = Draft { writer: self, added: growth(&file), file, reading };
-        for _ in 1..MAX_READINGS {
-            if draft.has_changing_files() {
-                draft = draft.read_again(source).await?;
-            }
+        Base { writer: self, parent, added: 0 }
+    }
+}
+
+impl Base {
+    /// Returns the stamps of the files of a tree whose content a source may leave out.
+    pub async fn stamps(&self, tree: &Tree) -> Vec<Stamp> {
+        match &self.parent {
+            Some(parent) => parent.stamps(tree).await,
+            None => Vec::new(),
         }
-        Ok(draft)
+    }
+
+    /// Stores files that become no snapshot, and takes them as the base.
+    ///
+    /// # Errors
+    /// As for [`Writer::write`].
+    pub async fn preload(&mut self, source: &dyn Source) -> Result<(), Error> {
+        let repository = &self.writer.repository;
+        let (file, _) = read_once(repository, source, self.parent.take()).await?;
+        self.added += growth(&file);
+        self.parent = Parent::open(repository, &file.id.to_hex()).await;
+        Ok(())
+    }
+
+    /// Like [`Writer::write`], but reads no file a second time.
+    ///
+    /// # Errors
+    /// As for [`Writer::write`].
+    pub async fn write_once(self, source: &dyn Source) -> Result<Draft, Error> {
+        let Self { writer, parent, added } = self;
+        let (file, reading) = read_once(&writer.repository, source, parent).await?;
+        Ok(Draft { writer, added: added + growth(&file), file, reading })
     }
 }
 
@@ -80,10 +124,8 @@ impl Draft {
     /// # Errors
     /// As for [`Writer::write`].
     pub async fn read_again(self, source: &dyn Source) -> Result<Self, Error> {
-        let repository = &self.writer.repository;
-        let parent = Parent::open(repository, &self.file.id.to_hex()).await;
-        let (file, reading) = read_once(repository, source, parent).await?;
-        Ok(Self { added: self.added + growth(&file), file, reading, ..self })
+        let parent = Parent::open(&self.writer.repository, &self.file.id.to_hex()).await;
+        Base { writer: self.writer, parent, added: self.added }.write_once(source).await
     }
 
     /// Saves the snapshot, and returns `snapshot` with its address, sizes, and further problems and gaps.
@@ -179,7 +221,7 @@ async fn feed_all(mut feed: Feed, source: &dyn Source, parent: Option<&Parent>) 
     let mut trees = source.trees();
     trees.sort_by_key(Tree::to_string);
     for tree in trees {
-        let known = match parent {
+        let known = match parent.filter(|_| source.needs_stamps()) {
             Some(parent) => parent.stamps(&tree).await,
             None => Vec::new(),
         };

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_backups::volumes::{Draft, Writer, gaps::has_all_trees};
+use knot_backups::volumes::{Writer, gaps::has_all_trees};
 use knot_core::{
     clock::Timestamp,
     id::ServerId,
@@ -22,30 +22,22 @@ use knot_facts::{
     },
     failure::Failure,
 };
-use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::{
     archives, commands, healing, left_behind,
     listing::Listings,
+    reading::{Reading, Stored, Tally, Unstored},
     record::{self, Attempt, Event},
     retention,
-    source::Counted,
+    turn::Turn,
 };
-use crate::{
-    context::Context,
-    files::{self, Storage},
-};
+use crate::{context::Context, files};
 
 /// How long reading the files of a space may take.
 const DEADLINE: Duration = Duration::from_secs(12 * 60 * 60);
 /// How often progress is published.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a backup may pause a space.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// Of the backups of changes, only the first one in each period of this length pauses a space.
-const PAUSE_PERIOD_MS: i64 = 15 * 60 * 1_000;
 
 /// The result of a job, as far as no record has it.
 #[derive(Default)]
@@ -54,10 +46,21 @@ pub(super) struct Outcome {
     pub(super) listings: Option<Listings>,
     /// The growth of the repository, in bytes.
     pub(super) added: u64,
+    /// How long programs have stood still.
+    pub(super) paused: Duration,
+    /// How long files have travelled to the repository.
+    pub(super) shipping: Duration,
+    /// Whether the job has ended without a result, because it must wait for a place.
+    pub(super) is_deferred: bool,
 }
 
 /// Carries out a job. Fails only if the job is still due afterwards.
-pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<Outcome, Failure> {
+pub(super) async fn run(
+    context: &Context,
+    facts: &Facts,
+    job: Job,
+    turn: &Turn,
+) -> Result<Outcome, Failure> {
     let Job::BackUp(reason) = job else {
         if let Some(cause) = commands::after(context, facts).await? {
             tracing::warn!(space = %facts.id, cause, "finishing an interrupted backup failed");
@@ -70,9 +73,10 @@ pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<Ou
         false => None,
     };
     let facts = refreshed.as_ref().unwrap_or(facts);
-    let (progress, listings, has_write_failed) = Default::default();
+    let (tally, has_write_failed, is_deferred) = Default::default();
     let began = context.replica.now();
-    let backup = Backup { context, facts, reason, began, progress, listings, has_write_failed };
+    let backup =
+        Backup { context, facts, reason, began, turn, tally, has_write_failed, is_deferred };
     let result = tokio::select! {
         result = backup.run() => result,
         result = backup.publish_progress() => result,
@@ -81,7 +85,8 @@ pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<Ou
         .replica
         .publish_presence(SpaceBackups::subject(facts.id), None::<&BackupProgress>)
         .await?;
-    let outcome = result?;
+    let (paused, shipping) = (*backup.tally.paused.lock(), *backup.tally.shipping.lock());
+    let outcome = Outcome { paused, shipping, ..result? };
     // If keepers were turned off, no later job would run the command.
     if backup.is_live() && backup.is_obsolete() && record::read(context, facts.id).after_due {
         commands::after(context, facts).await?;
@@ -104,17 +109,21 @@ struct Backup<'a> {
     facts: &'a Facts,
     reason: BackupReason,
     began: Timestamp,
-    progress: Mutex<BackupProgress>,
-    listings: Mutex<Listings>,
+    turn: &'a Turn,
+    tally: Tally,
     /// Whether the repository has failed, and not the space.
     has_write_failed: AtomicBool,
+    is_deferred: AtomicBool,
 }
 
 impl Backup<'_> {
     async fn run(&self) -> Result<Outcome, Failure> {
         let mut faults = Faults::default();
         let draft = self.read_between_commands(&mut faults).await;
-        let is_interrupted = matches!(&draft, Ok(Some(draft)) if draft.is_interrupted());
+        if self.is_deferred.load(Ordering::Relaxed) {
+            return Ok(Outcome { is_deferred: true, ..Outcome::default() });
+        }
+        let is_interrupted = matches!(&draft, Ok(Some(stored)) if stored.draft.is_interrupted());
         if ((is_interrupted || draft.is_err()) && self.is_overtaken()) || self.is_obsolete() {
             return Ok(Outcome::default());
         }
@@ -138,8 +147,8 @@ impl Backup<'_> {
             None if reason == BackupReason::Changed => tracing::debug!(%space, "changes backed up"),
             None => tracing::info!(%space, %reason, "space backed up"),
         }
-        let listings =
-            (cause.is_none() && self.is_live()).then(|| std::mem::take(&mut *self.listings.lock()));
+        let listings = (cause.is_none() && self.is_live())
+            .then(|| std::mem::take(&mut *self.tally.listings.lock()));
         let added = snapshot.as_ref().map_or(0, |snapshot| snapshot.added);
         let attempt = Attempt {
             reason,
@@ -152,14 +161,14 @@ impl Backup<'_> {
             failed_keeper: self.failed_keeper(),
         };
         record::write(self.context, space, Event::Attempted(Box::new(attempt))).await?;
-        Ok(Outcome { listings, added })
+        Ok(Outcome { listings, added, ..Outcome::default() })
     }
 
     /// Publishes the progress, until the backup is obsolete.
     async fn publish_progress(&self) -> Result<Outcome, Failure> {
         let subject = SpaceBackups::subject(self.facts.id);
         loop {
-            let progress = *self.progress.lock();
+            let progress = *self.tally.progress.lock();
             self.context.replica.publish_presence(subject, Some(&progress)).await?;
             sleep(PROGRESS_INTERVAL).await;
             if self.is_obsolete() {
@@ -209,7 +218,7 @@ impl Backup<'_> {
         now.is_none_or(|now| phase(&now) != phase(self.facts))
     }
 
-    async fn read_between_commands(&self, faults: &mut Faults) -> Result<Option<Draft>, Failure> {
+    async fn read_between_commands(&self, faults: &mut Faults) -> Result<Option<Stored>, Failure> {
         // First, so that no paused database waits for the store or for pruning.
         let writer = self.writer().await?;
         if !self.is_live() {
@@ -222,9 +231,9 @@ impl Backup<'_> {
         draft
     }
 
-    /// Stores the files in the repository. Returns `None` if the space has no tree.
-    async fn read(&self, writer: Writer, faults: &mut Faults) -> Result<Option<Draft>, Failure> {
-        let Self { context, facts, progress, listings, .. } = self;
+    /// Stores the files in the repository. Returns `None` if the space has no tree, or if the job must wait.
+    async fn read(&self, writer: Writer, faults: &mut Faults) -> Result<Option<Stored>, Failure> {
+        let Self { context, facts, turn, tally, .. } = self;
         let (files, lost) =
             match facts.record.queued.first().filter(|_| self.reason == BackupReason::Archived) {
                 Some((_, names)) => (archives::open(context, facts.id, names).await?, Vec::new()),
@@ -242,66 +251,43 @@ impl Backup<'_> {
             snapshots.iter().rfind(|one| one.reference.repository == writer.repository());
         // If the clock was set back, a changed file can have the times of the previous snapshot.
         let previous = previous.filter(|one| one.time <= self.began);
-        let source =
-            Counted { files: &files, progress, listings, spares_services: facts.uses_keepers };
-        let draft =
-            timeout(DEADLINE, writer.write(&source, previous.map(|one| &one.reference))).await;
-        files.close().await;
+        let base = writer.begin(previous.map(|one| &one.reference)).await;
+        let reading = Reading { base, turn, tally };
+        let stored = timeout(DEADLINE, async {
+            if self.is_live() {
+                return reading.running(context, files, facts.record.failure.is_some()).await;
+            }
+            let stored = reading.resting(&files).await;
+            files.close().await;
+            stored
+        });
         let hours = DEADLINE.as_secs() / 3_600;
-        let too_long = |_| Failure(format!("the backup took more than {hours} hours"));
-        let draft = self.written(draft.map_err(too_long)?)?;
-        if !draft.has_changing_files() || !self.may_pause() {
-            return Ok(Some(draft));
+        match stored
+            .await
+            .map_err(|_| Failure(format!("the backup took more than {hours} hours")))?
+        {
+            Ok(stored) => Ok(Some(stored)),
+            Err(Unstored::Deferred) => {
+                self.is_deferred.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            Err(Unstored::Space(failure)) => Err(failure),
+            Err(Unstored::Repository(failure)) => {
+                self.has_write_failed.store(true, Ordering::Relaxed);
+                Err(failure)
+            }
         }
-        Ok(Some(timeout(DEADLINE, self.read_paused(draft)).await.map_err(too_long)??))
-    }
-
-    /// Returns whether the space may be paused for this backup. One busy database would otherwise keep a whole
-    /// system from being backed up.
-    fn may_pause(&self) -> bool {
-        let period = |time: Timestamp| time.0 / PAUSE_PERIOD_MS;
-        let last = self.facts.record.snapshots.last();
-        // Retries come soon, and a keeper in trouble would use up each pause.
-        let is_retry = self.facts.uses_keepers && self.facts.record.failure.is_some();
-        self.is_live()
-            && (!is_retry || self.reason == BackupReason::Requested)
-            && !self.facts.status.files.systems.keys.is_empty()
-            && (self.reason != BackupReason::Changed
-                || last.is_none_or(|last| period(last.time) != period(self.began)))
-    }
-
-    /// Reads the files that keep changing while the space is paused. Without a helper, the draft stays as it is.
-    async fn read_paused(&self, draft: Draft) -> Result<Draft, Failure> {
-        let Self { context, facts, progress, listings, .. } = self;
-        let driver = Storage::of(context, facts.id).await?.driver;
-        let Ok(files) = files::open_beside(context, facts.id).await else { return Ok(draft) };
-        let (thaw, source) = (
-            CancellationToken::new(),
-            Counted { files: &files, progress, listings, spares_services: facts.uses_keepers },
-        );
-        let paused = thaw.clone().drop_guard();
-        if let Err(error) = driver.pause(facts.id.uuid(), thaw).await {
-            tracing::warn!(space = %facts.id, %error, "pausing a space for its backup failed");
-        }
-        let mut reading = Box::pin(draft.read_again(&source));
-        let in_time = timeout(MAX_PAUSE, &mut reading).await;
-        drop(paused);
-        let draft = match in_time {
-            Ok(draft) => draft,
-            Err(_) => (&mut reading).await,
-        };
-        drop(reading);
-        files.close().await;
-        self.written(draft)
     }
 
     async fn commit(
         &self,
-        draft: Result<Option<Draft>, Failure>,
+        draft: Result<Option<Stored>, Failure>,
         Faults { mut problems, mut gaps }: Faults,
     ) -> Result<Option<Snapshot>, Failure> {
-        let Some(draft) = draft? else { return Ok(None) };
-        let Self { facts, reason, began: time, .. } = *self;
+        let Some(Stored { draft, time, doubts }) = draft? else { return Ok(None) };
+        let (facts, reason, time) = (self.facts, self.reason, time.unwrap_or(self.began));
+        gaps.changing_files = !doubts.is_empty();
+        problems.extend(doubts.iter().map(|doubt| files::shorten(doubt)));
         let (generation, files_of) = match (reason, facts.record.queued.first()) {
             (BackupReason::Archived, Some((last, _))) => {
                 (*last, Placement { term: last.term, server: self.context.me })
@@ -319,11 +305,14 @@ impl Backup<'_> {
             .rfind(|one| has_all_trees(one) && one.files_of == files_of);
         // A former owner may have emptied the space on purpose.
         let good = good.filter(|good| good.owner.is_none_or(|user| user == facts.space.owner()));
-        if let Some(good) = good.filter(|good| good.files > 0 && self.progress.lock().files == 0) {
+        if let Some(good) =
+            good.filter(|good| good.files > 0 && self.tally.progress.lock().files == 0)
+        {
             problems
                 .push(format!("the space has no files, but had {} at {}", good.files, good.time));
-            gaps.missing
-                .extend(self.listings.lock().keys().map(|tree| Bytes::from(tree.to_string())));
+            gaps.missing.extend(
+                self.tally.listings.lock().keys().map(|tree| Bytes::from(tree.to_string())),
+            );
         }
         if let Source::Snapshot(source) = &facts.space.fill.source
             && facts.space.fill.placement == files_of

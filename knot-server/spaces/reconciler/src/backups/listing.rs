@@ -11,7 +11,7 @@ use knot_core::{
 };
 use knot_facts::failure::Failure;
 
-use crate::files::Files;
+use crate::files::{Files, Items as _};
 
 /// Maximum number of files that a listing remembers, with 16 bytes each. A tree with more files
 /// always counts as changed.

@@ -1,9 +1,8 @@
-//! The open files of a space as the source of a snapshot.
-
-mod pause;
+//! The files of a space as the source of a snapshot.
 
 use futures_util::{
     StreamExt as _, TryFutureExt as _, TryStreamExt as _,
+    future::ready,
     stream::{self, BoxStream},
 };
 use knot_backups::volumes::Source;
@@ -13,46 +12,40 @@ use knot_core::{
 };
 use knot_facts::failure::Failure;
 use parking_lot::Mutex;
-use tokio_util::sync::DropGuard;
 
-use self::pause::Paused;
 use super::listing::{Listing, Listings};
-use crate::files::{Files, Reader};
+use crate::files::{Files, Items, moment::Capture};
+
+/// The place from which files are read.
+#[derive(Clone, Copy)]
+pub(super) enum Place<'a> {
+    /// The trees themselves.
+    Open(&'a Files),
+    Captured(&'a Capture),
+}
 
 /// Files whose reading counts as progress, and leaves listings.
 pub(super) struct Counted<'a> {
-    pub(super) files: &'a Files,
+    pub(super) place: Place<'a>,
     pub(super) progress: &'a Mutex<BackupProgress>,
     pub(super) listings: &'a Mutex<Listings>,
-    /// Whether services resume early if the repository is slow.
-    pub(super) spares_services: bool,
 }
 
-type Items = BoxStream<'static, Result<Item, Failure>>;
-
-impl Counted<'_> {
-    /// Reads a tree while the services that write to it are paused.
-    async fn items(&self, tree: Tree, known: Vec<Stamp>) -> Result<Items, Failure> {
-        let pause = self.files.freeze(&tree).await?;
-        let reader = self.files.read(&tree, &known).await?;
-        if self.spares_services && self.files.is_open_to_services(&tree) {
-            let next = |mut paused: Paused| async move {
-                let item = paused.next().await?;
-                Ok::<_, Failure>(item.map(|item| (item, paused)))
-            };
-            return Ok(stream::try_unfold(Paused::new(reader, pause), next).boxed());
-        }
-        let next = |(mut reader, pause): (Reader, DropGuard)| async move {
-            let item = reader.next().await?;
-            Ok::<_, Failure>(item.map(|item| (item, (reader, pause))))
-        };
-        Ok(stream::try_unfold((reader, pause), next).boxed())
-    }
+fn streamed<'a, I: Items + 'a>(items: I) -> BoxStream<'a, Result<Item, Failure>> {
+    let next = |mut items: I| async move { Ok(items.next().await?.map(|item| (item, items))) };
+    stream::try_unfold(items, next).boxed()
 }
 
 impl Source for Counted<'_> {
     fn trees(&self) -> Vec<Tree> {
-        self.files.trees()
+        match self.place {
+            Place::Open(files) => files.trees(),
+            Place::Captured(capture) => capture.trees(),
+        }
+    }
+
+    fn needs_stamps(&self) -> bool {
+        matches!(self.place, Place::Open(_))
     }
 
     fn read(&self, tree: Tree, known: Vec<Stamp>) -> BoxStream<'_, Result<Item, String>> {
@@ -70,7 +63,15 @@ impl Source for Counted<'_> {
             Item::Data(data) => self.progress.lock().bytes += data.len() as u64,
             _ => {}
         };
-        let items = self.items(tree, known).try_flatten_stream().inspect_ok(count).inspect_ok(list);
-        items.map_err(|Failure(why)| why).boxed()
+        let items = match self.place {
+            Place::Open(files) => {
+                let opened = async move { Ok(streamed(files.read(&tree, &known).await?)) };
+                opened.try_flatten_stream().boxed()
+            }
+            Place::Captured(capture) => {
+                ready(capture.items(&tree).map(streamed)).try_flatten_stream().boxed()
+            }
+        };
+        items.inspect_ok(count).inspect_ok(list).map_err(|Failure(why)| why).boxed()
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use knot_core::{
     agent::{
         Answer, Open, Refusal,
-        files::{Item, Problem, Request, Sequence, Stamp, Written, write_stamps},
+        files::{Item, Problem, Request, Scope, Sequence, Stamp, Written, write_stamps},
     },
     net::liveness::PATIENCE,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_data_frame, write_frame},
@@ -64,9 +64,10 @@ async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Result<T, 
 pub(super) async fn request(
     (mut send, mut receive): Streams,
     request: Request,
+    scope: Scope,
 ) -> Result<Streams, AttemptError> {
     let answer = within(ANSWER_TIMEOUT, async {
-        write_frame(&mut send, &Open::Files { request }, MAX_AGENT_FRAME).await?;
+        write_frame(&mut send, &Open::Files { request, scope }, MAX_AGENT_FRAME).await?;
         read_frame(&mut receive, MAX_AGENT_FRAME).await
     });
     let failed = |why: &str| format!("opening the files failed: {}", shorten(why));
@@ -75,7 +76,7 @@ pub(super) async fn request(
         Ok(Some(Answer::Refused { refusal: Refusal::TooMany, why })) => {
             Err(AttemptError::Interrupted(failed(&why)))
         }
-        Ok(Some(Answer::Refused { why, .. })) => Err(AttemptError::Failed(failed(&why))),
+        Ok(Some(Answer::Refused { why, .. })) => Err(AttemptError::Refused(failed(&why))),
         Ok(_) | Err(wire::Error::Unknown(_)) => {
             Err(AttemptError::Interrupted(failed("the agent is too old; restart the space")))
         }
@@ -91,11 +92,17 @@ pub(crate) fn shorten(text: &str) -> String {
 
 /// Asks an agent for the ids of its trees.
 pub(super) async fn trees(streams: Streams) -> Result<Vec<Uuid>, Failure> {
-    let (_send, mut reply) = request(streams, Request::Trees).await?;
+    let (_send, mut reply) = request(streams, Request::Trees, Scope::default()).await?;
     within(ANSWER_TIMEOUT, receive(&mut reply)).await?
 }
 
-/// The items of one tree.
+/// The valid stream of one tree.
+pub(crate) trait Items: Send {
+    /// Returns the next item, or `None` in place of [`Item::End`].
+    fn next(&mut self) -> impl Future<Output = Result<Option<Item>, Failure>> + Send;
+}
+
+/// The items of one tree, from an agent or another server.
 pub(crate) struct Reader<R = BufReader<RecvStream>> {
     from: R,
     sequence: Sequence,
@@ -112,9 +119,10 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         within(STALL_TIMEOUT, write_stamps(&mut send, known)).await??;
         Ok(Self { from, sequence: Sequence::default() })
     }
+}
 
-    /// Returns the next item, or `None` in place of [`Item::End`].
-    pub(crate) async fn next(&mut self) -> Result<Option<Item>, Failure> {
+impl<R: AsyncRead + Send + Unpin> Items for Reader<R> {
+    async fn next(&mut self) -> Result<Option<Item>, Failure> {
         loop {
             let item = receive(&mut self.from).await?;
             self.sequence.accept(&item)?;

@@ -26,7 +26,7 @@ use knot_facts::failure::Failure;
 
 pub use self::moving::CopyRequest;
 pub(crate) use self::{
-    copy::{copy_original, resume_original},
+    copy::copy_original,
     missing::restore_missing,
     moving::{receive, serve},
     restore::restore,

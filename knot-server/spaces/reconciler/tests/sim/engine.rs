@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     net::SocketAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -160,6 +160,13 @@ impl Engine {
         })?;
         container.agent()?.activity.touch();
         Some(container.mounts.iter().map(|(at, id)| (at.clone(), self.path(*id))).collect())
+    }
+
+    /// Lets a program of a space take one step in its volume, which no pause interrupts. Returns whether it could.
+    pub(crate) fn act(&self, space: Uuid, step: impl FnOnce(&Path)) -> bool {
+        let containers = &self.contents.lock().containers;
+        let found = containers.iter().find(|one| one.labels.space == space && !one.is_paused);
+        found.map(|one| step(&self.path(one.mounts[DATA]))).is_some()
     }
 
     /// Ends all containers without a word to their servers.

@@ -31,6 +31,7 @@ mod interruptions;
 mod keepers;
 mod lifecycle;
 mod lives;
+mod moments;
 mod moves;
 mod restored;
 mod spaces;

@@ -282,6 +282,11 @@ impl World {
         *self.running(server).trap.lock() = Some(Box::new(is_due));
     }
 
+    /// Returns whether a fault has killed a server, and no wait has started it again.
+    pub(crate) fn is_killed(&self, server: usize) -> bool {
+        self.running(server).killed.is_cancelled()
+    }
+
     /// Waits until a fault kills a server, and leaves it down.
     pub(crate) async fn wait_for_kill(&mut self, server: usize) {
         timeout(TIMEOUT, self.running(server).killed.cancelled()).await.expect("no kill");

@@ -43,7 +43,7 @@ use uuid::Uuid;
 use super::{fill::Refusals, progress::Transfer, reply::Reply};
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, BUFFER, Files, OpenError, Reader, Storage, buffered},
+    files::{self, BUFFER, Files, Items as _, OpenError, Reader, Storage, buffered},
     images::Arrival,
     plan::{STOP_DEADLINE, copying_move},
     record::{self, FilesEvent},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use knot_core::{
-    agent::files::{Entry, Item, Kind, Problem, Stamp},
+    agent::files::{Item, Problem, Stamp},
     clock::Timestamp,
     id::Id,
     model::{Incoming, Placement, Space, Stage, Tree},
@@ -18,14 +18,11 @@ use knot_facts::{
     setbacks::{self, Setback},
 };
 use parking_lot::Mutex;
-use tokio::{
-    io::AsyncRead,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{self, Files, Reader, Storage, Writer, shorten},
+    files::{self, Files, Items, Storage, Writer, shorten},
     record::{self, FilesEvent},
 };
 
@@ -52,8 +49,6 @@ pub(super) struct Transfer<'a> {
 pub(super) struct Sent {
     /// The stamps of the files that are intact.
     pub(super) stamps: Vec<Stamp>,
-    /// Whether a file has changed since the previous round.
-    pub(super) has_news: bool,
     /// The first file that could not be read.
     pub(super) unreadable: Option<String>,
 }
@@ -104,16 +99,12 @@ impl<'a> Transfer<'a> {
     pub(super) async fn pass_on(
         &self,
         tree: &Tree,
-        mut reader: Reader<impl AsyncRead + Unpin>,
+        mut reader: impl Items,
         writer: &mut Writer,
         last: bool,
     ) -> Result<Sent, AttemptError> {
         let (mut sent, mut stamped) = (Sent::default(), None);
         while let Some(item) = reader.next().await? {
-            sent.has_news |= matches!(
-                &item,
-                Item::Problem(_) | Item::Entry(Entry { kind: Kind::File { .. }, .. })
-            );
             match &item {
                 Item::Entry(entry) | Item::Unchanged(entry) => {
                     if let Some(stamp) = entry.stamp() {

@@ -128,12 +128,7 @@ impl Worker {
                     return Ok(Next::Retry(why));
                 }
             }
-            FilesStep::Discard => {
-                if let Err(Failure(why)) = transfer::resume_original(context, space).await {
-                    return Ok(Next::Retry(format!("resuming the original failed: {why}")));
-                }
-                transfer::discard(context, space, placement).await?;
-            }
+            FilesStep::Discard => transfer::discard(context, space, placement).await?,
         }
         Ok(Next::Continue)
     }

@@ -132,6 +132,12 @@ impl Driver for Client {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>> {
         self.call(Call::List, |engine| {
+            engine
+                .contents
+                .lock()
+                .containers
+                .iter_mut()
+                .for_each(|one| one.is_paused &= one.pauses > 0);
             Ok(engine
                 .instances()
                 .into_iter()

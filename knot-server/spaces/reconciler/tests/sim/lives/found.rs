@@ -1,7 +1,5 @@
 //! Faults of homes that generated lives can reach, each in its shortest story.
 
-use std::time::Duration;
-
 use knot_core::model::{BackupReason, ObservedState};
 
 use crate::{
@@ -27,29 +25,4 @@ fn a_space_is_backed_up_although_its_failed_start_has_left_an_instance() {
         let status = world.status();
         assert_eq!((status.state, status.cause), (ObservedState::Failed, Some(cause)));
     });
-}
-
-#[test]
-fn an_original_resumes_after_its_home_was_killed_during_a_copy() {
-    for is_deleted in [false, true] {
-        play(1, async |world| {
-            world.start().await;
-            world.write("note", "work");
-            let original = world.space;
-            world.inject(0, Call::Pause, 1, Fault::KillsAfter);
-            world.space = world.request_copy("copy").await;
-            world.wait_for_kill(0).await;
-            if is_deleted {
-                world.delete().await;
-            }
-            world.space = original;
-            assert_eq!(world.files(), None, "the original is not paused");
-            world.engines[0].faults.lock().is_down = true;
-            world.run(0);
-            world.pass(Duration::from_secs(5)).await;
-            world.engines[0].faults.lock().is_down = false;
-            world.settle().await;
-            world.assert_files(&[("note", "work")]);
-        });
-    }
 }
