@@ -74,14 +74,18 @@ fn changing_files() {
     assert_eq!(site.wait_for_backup("requested")["complete"], true);
     assert_eq!(site.knot("backup get dev home/dump -"), "1,2,3\n");
 
-    // The agent cannot send this much without waiting for the server, so the writer gets its turn.
+    // This file changes during each reading, which does not make a backup incomplete.
     let database =
         "yes | head -c 6M > db; while echo 1<> db; do sleep 0.005; done > /dev/null 2>&1 &";
-    site.shell("dev", &format!("echo 4 > rows; touch broken; trap '' HUP; {database}"));
+    site.shell("dev", &format!("trap '' HUP; {database}"));
+    site.knot("backup now dev");
+
+    site.shell("dev", "echo 4 > rows; touch broken");
     let refused = site.refused("backup now dev");
-    for problem in ["is incomplete", "`before` exited with status 1", "home/db: "] {
+    for problem in ["is incomplete", "`before` exited with status 1"] {
         assert!(refused.contains(problem), "{refused}");
     }
+    assert!(!refused.contains("home/db"), "{refused}");
     assert!(!site.shell("dev", "ls").contains("frozen"));
     assert_eq!(site.knot("backup get dev home/dump -"), "4\n", "not the newest backup");
 }
