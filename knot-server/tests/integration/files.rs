@@ -7,7 +7,7 @@ mod disk;
 mod generated;
 pub(crate) mod images;
 mod newest;
-mod pair;
+pub(crate) mod pair;
 mod rescue;
 mod small_engine;
 mod writers;

@@ -29,7 +29,7 @@ const IMAGE: &str = "localhost/files:1";
 const TIMEOUT: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Engine {
+pub(crate) enum Engine {
     /// The installed version of Docker.
     Docker,
     /// The same with the storage driver `vfs`.
@@ -40,7 +40,7 @@ pub(super) enum Engine {
 }
 
 impl Engine {
-    fn platform(self) -> &'static str {
+    pub(crate) fn platform(self) -> &'static str {
         if self == Self::Podman { "podman" } else { "docker" }
     }
 }
@@ -207,7 +207,7 @@ impl Drop for Pair {
 }
 
 /// An engine that shares no state with any other. It is removed with its containers on drop.
-struct Machine {
+pub(crate) struct Machine {
     service: Service,
     /// The `docker` command that fits the engine.
     client: PathBuf,
@@ -220,7 +220,7 @@ enum Service {
 
 impl Machine {
     /// Starts an engine on the network that a prefix of commands selects.
-    fn start(engine: Engine, mut prefix: Vec<String>) -> Option<Self> {
+    pub(crate) fn start(engine: Engine, mut prefix: Vec<String>) -> Option<Self> {
         let mut client = PathBuf::from("docker");
         prefix.extend(["unshare", "--mount", "--propagation=slave"].map(str::to_owned));
         prefix.push(source("pair/machine.sh"));
@@ -246,14 +246,14 @@ impl Machine {
         Some(Self { service, client })
     }
 
-    fn host(&self) -> String {
+    pub(crate) fn host(&self) -> String {
         match &self.service {
             Service::Docker(daemon) => daemon.host(),
             Service::Podman(service) => service.host(),
         }
     }
 
-    fn client(&self, arguments: &[&str]) -> Command {
+    pub(crate) fn client(&self, arguments: &[&str]) -> Command {
         let mut client = Command::new(&self.client);
         client.args(["--host", &self.host()]).args(arguments).stdin(Stdio::null());
         client
