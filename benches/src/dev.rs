@@ -25,7 +25,7 @@ pub(crate) trait Servers: Send + Sync {
     fn pid(&self, n: usize) -> Option<Pid>;
     fn client(&self, n: usize) -> Command;
 
-    /// Returns the cluster of `knot-server dev`. Only its servers can be killed and restarted.
+    /// Returns the cluster of `knot-server dev`. Only its servers can be restarted.
     fn dev(&mut self) -> Option<&mut DevCluster> {
         None
     }
@@ -126,8 +126,11 @@ impl Cluster {
 
     /// Kills a server, as a power failure would. Call [`Cluster::restart`] afterwards.
     pub(crate) fn kill(&mut self, n: usize) {
-        let n = self.number(n);
-        self.servers.dev().into_iter().for_each(|dev| dev.kill(n));
+        let number = self.number(n);
+        match self.servers.dev() {
+            Some(dev) => dev.kill(number),
+            None => self.signal(n, Signal::KILL),
+        }
     }
 
     /// Restarts a killed server, as an operator would.

@@ -5,6 +5,10 @@
 //! and add numbers to replace its defaults:
 //!
 //! - `loss SPACES FILES SECONDS` needs ten minutes to include the merging of indexes.
+//! - `crowded SPACES FILES SECONDS MEGABYTES MEGABITS` is `loss` while one space ships a large file over a limited link.
+//!   It needs root.
+//! - `pauses FILES SECONDS` runs for these seconds three times: without keepers, with edits, and with a growing log.
+//! - `memory FILES` compares the home's memory for a backup with that for ten times the files.
 //! - `continue MEGABYTES FILES`
 //! - `build UNITS FILES ROUNDS` must span several checks for changes.
 //! - `idle SPACES FILES SECONDS` needs 3600 seconds to include the full check of every space.
@@ -13,11 +17,13 @@ mod build;
 mod continuing;
 mod idle;
 mod loss;
+mod memory;
+mod pauses;
 mod site;
 
 use crate::BenchResult;
 
-const ROWS: [&str; 4] = ["loss", "continue", "build", "idle"];
+const ROWS: [&str; 7] = ["loss", "crowded", "pauses", "memory", "continue", "build", "idle"];
 
 /// Measures the row that the first argument names, with the sizes that follow. Without arguments, measures all rows.
 pub(crate) async fn measure(arguments: &[String]) -> BenchResult<()> {
@@ -33,6 +39,9 @@ pub(crate) async fn measure(arguments: &[String]) -> BenchResult<()> {
 async fn measure_row(row: &str, given: &[String]) -> BenchResult<()> {
     match row {
         "loss" => loss::measure(sizes([20, 5_000, 600], given)?).await,
+        "crowded" => loss::measure_crowded(sizes([20, 5_000, 180, 2_000, 100], given)?),
+        "pauses" => pauses::measure(sizes([200_000, 300], given)?).await,
+        "memory" => memory::measure(sizes([20_000], given)?).await,
         "continue" => continuing::measure(sizes([1_000, 50_000], given)?).await,
         "build" => build::measure(sizes([300, 5_000, 3], given)?).await,
         "idle" => idle::measure(sizes([200, 1_000, 120], given)?).await,

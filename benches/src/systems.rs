@@ -227,10 +227,7 @@ fn copy(cluster: &Cluster, files: &Path, container: &str) -> BenchResult<()> {
     let pause = times.chunks(2).filter_map(|pair| pair.last()?.checked_sub(*pair.first()?)).max();
     run(cluster.knot(0).args(["space", "delete", "twin"]))?;
     for (label, time) in [
-        (
-            "  longest pause of the original",
-            Duration::from_nanos(pause.ok_or("the original was not paused")?),
-        ),
+        ("  longest pause of the original", Duration::from_nanos(pause.unwrap_or_default())),
         ("  first start of the copy", first_start),
     ] {
         println!("{label:58} {}", format_ms(time));

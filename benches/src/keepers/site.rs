@@ -14,10 +14,11 @@ use tokio::time::sleep;
 use crate::{
     BenchResult,
     dev::{Cluster, run},
+    volumes::{Files, create_root},
 };
 
 /// The server on which [`Cluster::start_space`] creates spaces.
-const HOME: usize = 0;
+pub(super) const HOME: usize = 0;
 /// The server that the client uses.
 const OTHER: usize = 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,7 +29,11 @@ pub(super) struct Site(pub(super) Cluster);
 impl Site {
     /// Starts three servers without keepers, and with the template `plain`.
     pub(super) fn start() -> BenchResult<Self> {
-        let cluster = Cluster::start()?;
+        Self::of(Cluster::start()?)
+    }
+
+    /// Adds the template `plain` to a cluster.
+    pub(super) fn of(cluster: Cluster) -> BenchResult<Self> {
         cluster.apply("plain", "platform: local\n")?;
         Ok(Self(cluster))
     }
@@ -67,7 +72,13 @@ impl Site {
         self.shell(name, &fill).map(drop)
     }
 
-    /// Starts several such spaces, and returns their names.
+    /// Starts the space `bench` with this number of small files, a hundred in each directory.
+    pub(super) async fn add_tree(&self, count: usize) -> BenchResult<()> {
+        self.0.start_space("bench", "plain")?;
+        Files { root: create_root(&self.0)?, count, size: 100 }.write(1).await
+    }
+
+    /// Starts several spaces with [`Site::add_space`], and returns their names.
     pub(super) async fn add_spaces(&self, count: usize, files: usize) -> BenchResult<Vec<String>> {
         let names = Vec::from_iter((0..count).map(|n| format!("space-{n}")));
         for name in &names {
