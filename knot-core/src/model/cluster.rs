@@ -207,6 +207,13 @@ pub struct ServerStatus {
 }
 
 impl ServerStatus {
+    /// Returns whether the server runs a version before a release, given by its major and minor number.
+    /// An unreadable version counts as a new one.
+    pub fn predates(&self, release: [u64; 2]) -> bool {
+        let mut numbers = self.version.split('.').map_while(|number| number.parse::<u64>().ok());
+        numbers.next().zip(numbers.next()).is_some_and(|(major, minor)| [major, minor] < release)
+    }
+
     /// Returns whether two servers use the same engine for a platform.
     ///
     /// Machines that were cloned from one disk have engines with the same identity, so the host names
@@ -369,6 +376,14 @@ mod tests {
     fn server_ids_name_their_documents() {
         let id = Id::<Server>::from_uuid(Uuid::from_u128(1));
         assert_eq!(ServerId(id.uuid()).document(), DocId::from(id));
+    }
+
+    #[test]
+    fn versions_compare_by_their_numbers() {
+        let predates = ["0.2.9", "0.3.0", "0.10.0", "1.0.0-rc.1", ""].map(|version| {
+            ServerStatus { version: version.to_owned(), ..ServerStatus::default() }.predates([0, 3])
+        });
+        assert_eq!(predates, [true, false, false, false, false]);
     }
 
     #[test]

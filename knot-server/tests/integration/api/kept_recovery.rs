@@ -5,7 +5,9 @@ use std::fs;
 use knot_backups::keepers;
 use knot_core::{
     generation::Generation,
-    model::{KeeperStatus, Snapshot, SnapshotRef, Source, Space, SpaceBackups, SpaceStatus},
+    model::{
+        KeeperStatus, ServerStatus, Snapshot, SnapshotRef, Source, Space, SpaceBackups, SpaceStatus,
+    },
     net::AgentRoute,
 };
 use serde_json::{Value, json};
@@ -61,6 +63,17 @@ impl Scene {
             .unwrap();
         self.cluster.sync().await;
         wait_until(alpha, || keepers::status(alpha, id).is_some()).await;
+    }
+
+    async fn set_version(&self, Server { replica, .. }: &Server, version: &str) {
+        let (id, alpha) = (replica.me(), &self.cluster.a.replica);
+        let mut status: ServerStatus = replica.record(id.document(), id).unwrap();
+        version.clone_into(&mut status.version);
+        replica.publish_record(id.document(), &status).await.unwrap();
+        wait_until(alpha, || {
+            alpha.record::<ServerStatus>(id.document(), id).as_ref() == Some(&status)
+        })
+        .await;
     }
 
     /// Writes the next snapshot of `dev` to a keeper.
@@ -199,4 +212,19 @@ async fn an_old_server_gets_no_space_whose_files_are_on_a_keeper() {
     scene.assert_placed(2, &scene.cluster.a, &snapshot);
     let copy = scene.root.post("/spaces/dev/backups/latest/restore", json!({"name": "copy"})).await;
     assert_eq!(copy.ok()["home"], "alpha");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copies_of_a_downgraded_keeper_are_offered_only_after_its_upgrade() {
+    let scene = Scene::start().await;
+    let [alpha, beta] = scene.cluster.servers();
+    let older = scene.keep_on(alpha).await;
+    let newer = scene.keep_on(beta).await;
+    scene.set_version(beta, "0.2.0").await;
+    assert_eq!(scene.offer().await["snapshot"], older.id);
+    let named = scene.recover(json!({"snapshot": newer.id})).await;
+    let refusal = named.problem("upstream_failed").to_string();
+    assert!(refusal.contains("beta, which runs a version without keepers"), "{refusal}");
+    scene.set_version(beta, "0.3.0").await;
+    assert_eq!(scene.offer().await["snapshot"], newer.id);
 }

@@ -16,7 +16,7 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::{
-    backups::last_backup,
+    backups::{last_backup, members::has_keepers},
     indexes::{released_volumes, volumes_of},
     volumes::engine_id,
 };
@@ -43,7 +43,8 @@ impl Files {
             replica.record(space.id(), space.placement.server).unwrap_or_default();
         // The space must not wait for a keeper while its home has the files.
         let is_at_hand = |snapshot: &Snapshot| {
-            keeper_of(&snapshot.reference).is_none_or(|keeper| is_online(replica, keeper))
+            keeper_of(&snapshot.reference)
+                .is_none_or(|keeper| is_online(replica, keeper) && has_keepers(replica, keeper))
                 || !is_online(replica, space.placement.server)
         };
         let is_final = |snapshot: &Snapshot| {

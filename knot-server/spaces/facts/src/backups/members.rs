@@ -61,6 +61,12 @@ impl Member {
     }
 }
 
+/// Returns whether a server runs a version that writes and serves the copies on keepers. For a server that is
+/// down, its last version counts.
+pub fn has_keepers(replica: &Replica, server: ServerId) -> bool {
+    keepers::status(replica, server).is_some()
+}
+
 /// Returns whether a server would accept a new copy of a space, provided that the home can reach it.
 pub fn may_keep(replica: &Replica, space: &Doc<Space>, server: ServerId) -> bool {
     let member = replica.get(document(server)).and_then(|server| Member::read(replica, &server));

@@ -1,5 +1,6 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
+mod downgrades;
 mod healing;
 mod lost_home;
 mod places;

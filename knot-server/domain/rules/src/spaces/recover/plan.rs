@@ -357,8 +357,8 @@ pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Probl
             }
             let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
             if let Some(keeper) = newer.find_map(|one| kept::absent_keeper(app, &one.reference)) {
-                let keeper = server_name(app, keeper);
-                message.push_str(&format!("; {keeper} has a newer backup, but does not answer"));
+                let (keeper, (why, _)) = (server_name(app, keeper), kept::absence(app, keeper));
+                message.push_str(&format!("; {keeper} has a newer backup, but {why}"));
             }
             (Some(snapshot.reference.id.clone()), Some(snapshot.time), message)
         }

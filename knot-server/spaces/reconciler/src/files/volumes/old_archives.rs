@@ -182,15 +182,7 @@ async fn size(context: &Context, id: Uuid, due: Due) -> Option<u64> {
 fn follows_old_release(context: &Context) -> bool {
     let this_server = Id::<Server>::from_uuid(context.me.0);
     let status = context.replica.record::<ServerStatus>(this_server, context.me);
-    status.is_some_and(|status| keeps_archives(&status.version))
-}
-
-fn keeps_archives(version: &str) -> bool {
-    let mut numbers = version.split('.').map_while(|number| number.parse::<u64>().ok());
-    numbers
-        .next()
-        .zip(numbers.next())
-        .is_some_and(|(major, minor)| [major, minor] < DELETING_RELEASE)
+    status.is_some_and(|status| status.predates(DELETING_RELEASE))
 }
 
 fn subject(id: Uuid) -> DocId {

@@ -12,7 +12,7 @@ use knot_core::{
     with_causes,
 };
 use knot_engine::Platform;
-use knot_facts::{failure::Failure, setbacks};
+use knot_facts::{backups::members::has_keepers, failure::Failure, setbacks};
 use tokio::sync::mpsc;
 
 use super::{belongs_to, copy_original, fill::Refusals, install, other_copy, progress::Transfer};
@@ -135,10 +135,12 @@ pub(super) async fn open_filled(
     Ok(layers)
 }
 
-/// Returns `false` for a snapshot on a keeper that does not answer.
+/// Returns `false` for a snapshot on a keeper that does not answer, or was downgraded.
 fn is_within_reach(context: &Context, snapshot: &Snapshot) -> bool {
-    keeper_of(&snapshot.reference)
-        .is_none_or(|keeper| keeper == context.me || context.net.links().is_reachable(keeper))
+    keeper_of(&snapshot.reference).is_none_or(|keeper| {
+        keeper == context.me
+            || (context.net.links().is_reachable(keeper) && has_keepers(&context.replica, keeper))
+    })
 }
 
 async fn first_gone(
