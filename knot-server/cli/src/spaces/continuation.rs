@@ -20,6 +20,9 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
     let (id, progress) =
         (space.value.id.clone(), Progress::new(&space.value.name, context.shows_progress()));
     if let Some(offer) = space.value.continuation.take() {
+        for warning in offer.warnings.iter().filter(|_| context.shows_progress()) {
+            progress.note(&format!("knot: warning: {warning}"));
+        }
         let (target, request) = (routes::RECOVER_SPACE.at([&id]), offer.request());
         let sent = client.send::<Space, _>(&target, Body::Json(&request)).await;
         space = sent.map_err(|failure| failure.with_hint("forbidden", &offer.message))?;

@@ -42,6 +42,9 @@ pub struct Continuation {
     /// Whether it gets new volumes, because it was never seen to start. Any files stay on its old home.
     #[serde(default)]
     pub never_started: bool,
+    /// What is known against the backup, such as damaged or missing files, or a missing image.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// All of this for users, with the command to run or the user to ask.
     pub message: String,
 }

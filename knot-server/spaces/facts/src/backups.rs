@@ -4,6 +4,7 @@ mod audit_request;
 pub mod coverage;
 pub mod currency;
 pub mod due;
+pub mod incomplete;
 mod last;
 pub mod members;
 #[cfg(test)]

@@ -4,9 +4,12 @@ use knot_backups::keepers;
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
-    model::{DesiredState, KeeperStatus, Snapshot, SnapshotRef, SpaceBackups, SpaceStatus},
+    model::{
+        DesiredState, KeeperStatus, Snapshot, SnapshotGaps, SnapshotRef, SpaceBackups, SpaceStatus,
+    },
     net::AgentRoute,
 };
+use knot_facts::image_stock::{Held, Item, Needed, Role};
 use knot_server::app::ReachError;
 use reqwest::header;
 use serde_json::{Value, json};
@@ -74,6 +77,15 @@ impl Scene {
         self.cluster.sync().await;
     }
 
+    /// Changes the home's record of the backups.
+    async fn change_record(&self, change: impl FnOnce(&mut SpaceBackups)) {
+        let (home, subject) =
+            (&self.cluster.b.replica, SpaceBackups::subject(self.space.parse().unwrap()));
+        let mut record: SpaceBackups = home.record(subject, home.me()).unwrap();
+        change(&mut record);
+        home.publish_record(subject, &record).await.unwrap();
+    }
+
     async fn field(&self, client: &Client, name: &str) -> Value {
         client.get(&format!("/spaces/{}?files=true", self.space)).await.ok()[name].clone()
     }
@@ -131,6 +143,38 @@ async fn the_offer_needs_a_copy_and_a_space_that_cannot_be_reached() {
 
     scene.cluster.a.agents.routes.lock().insert(scene.space.parse().unwrap(), AgentRoute::Direct);
     assert!(scene.field(&scene.anna, "continuation").await.is_null(), "the agent answers");
+}
+
+#[tokio::test]
+async fn the_offer_says_what_is_known_against_its_copy() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let torn = scene.change_record(|record| {
+        let mut gaps = SnapshotGaps::default();
+        gaps.changing_files = true;
+        record.snapshots[0].gaps = Some(gaps.into());
+        record.snapshots[0].problems.push("volumes/data/ledger: it has changed".to_owned());
+    });
+    torn.await;
+    let (id, (slot, key)) = (scene.space.parse().unwrap(), Default::default());
+    let images = vec![Item { role: Role::Named, slot, key, id: "image".to_owned(), size: 1 }];
+    let needed = Needed { images: images.clone(), ..Needed::default() };
+    scene.cluster.b.replica.publish_record(Needed::subject(id), &needed).await.unwrap();
+    scene.cluster.sync().await;
+    scene.cluster.partition().await;
+
+    let damaged = "files that kept changing may be damaged";
+    let all = format!("{damaged}; an image of the space is missing");
+    for client in [&scene.anna, &scene.bert] {
+        let offer = scene.field(client, "continuation").await;
+        assert_has(&offer["message"], &format!(". Warning: {all}"));
+        assert!(!offer.to_string().contains("ledger"), "{offer}");
+    }
+    assert_has(scene.page("anna").await, &all);
+
+    let held = Held { images, failure: None };
+    scene.cluster.a.replica.publish_record(Held::subject(id), &held).await.unwrap();
+    assert_eq!(scene.field(&scene.anna, "continuation").await["warnings"], json!([damaged]));
 }
 
 #[tokio::test]
@@ -206,12 +250,11 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
 async fn a_store_withholds_a_former_owners_backup_from_after_the_last_run() {
     let scene = Scene::start(VOLUME).await;
     scene.keep().await;
-    let (home, subject) =
-        (&scene.cluster.b.replica, SpaceBackups::subject(scene.space.parse().unwrap()));
-    let mut record: SpaceBackups = home.record(subject, home.me()).unwrap();
-    (record.keeper, record.ended) = (None, Generation { term: 1, n: 1 });
-    record.snapshots[0].reference.repository = "store".to_owned();
-    home.publish_record(subject, &record).await.unwrap();
+    let stored = scene.change_record(|record| {
+        (record.keeper, record.ended) = (None, Generation { term: 1, n: 1 });
+        record.snapshots[0].reference.repository = "store".to_owned();
+    });
+    stored.await;
     let path = format!("/spaces/{}", scene.space);
     scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
     scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();

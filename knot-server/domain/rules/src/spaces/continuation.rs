@@ -31,7 +31,7 @@ pub fn show(app: &App, caller: &Caller, space: &Doc<Space>) -> Option<Continuati
     let mut shown = Continuation::default();
     (shown.allowed, shown.server) = (allowed, server_name(app, offer.to));
     (shown.term, shown.snapshot) = (offer.term, offer.snapshot);
-    shown.never_started = offer.never_started;
+    (shown.never_started, shown.warnings) = (offer.never_started, offer.warnings);
     shown.files_time = offer.files_time.map(|time| time.to_string());
     shown.age = offer.files_time.map(|time| age(time, Timestamp::now()));
     // To another user, the name may mean another space.
@@ -63,7 +63,12 @@ fn sentence(offer: &Continuation, home: &str, key: &str, owner: &str) -> String 
         true => format!("continue {terms}: run `knot space continue {key}`"),
         false => format!("ask {owner} to continue {terms}"),
     };
-    format!("{home} does not answer; {advice}")
+    match offer.warnings.is_empty() {
+        true => format!("{home} does not answer; {advice}"),
+        false => {
+            format!("{home} does not answer; {advice}. Warning: {}", offer.warnings.join("; "))
+        }
+    }
 }
 
 /// Returns the age of files, such as `18 s`. Their time is from another server's clock.
@@ -96,6 +101,8 @@ mod tests {
             "knot-1 does not answer; continue on knot-2 with the files of 14:02:10 UTC (18 s old): \
              run `knot space continue api`"
         );
+        offer.warnings = vec!["one".to_owned(), "two".to_owned()];
+        assert!(say(&offer).ends_with("run `knot space continue api`. Warning: one; two"));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 mod offers;
 mod plan;
 mod probe;
+mod warnings;
 
 use knot_api::{RecoverSpace, Recoveries, Recovery};
 use knot_core::{

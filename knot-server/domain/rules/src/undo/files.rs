@@ -2,10 +2,7 @@
 
 use std::fmt;
 
-use knot_backups::{
-    keepers::keeper_of,
-    volumes::{catalogue, gaps},
-};
+use knot_backups::{keepers::keeper_of, volumes::catalogue};
 use knot_core::{
     id::ServerId,
     model::{
@@ -16,7 +13,7 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::{
-    backups::{last_backup, members::has_keepers},
+    backups::{incomplete, last_backup, members::has_keepers},
     indexes::{released_volumes, volumes_of},
     volumes::engine_id,
 };
@@ -74,10 +71,8 @@ impl Files {
             Self::Backup(snapshot) => {
                 if !snapshot.is_complete() {
                     let all = catalogue::of_space(replica, snapshot.space);
-                    plan.notes.push(format!(
-                        "The backup is incomplete: {}.",
-                        gaps::describe(&snapshot, &all)
-                    ));
+                    let effect = incomplete::effect_on(&plan.document().name, &snapshot, &all);
+                    plan.notes.push(format!("The backup is incomplete: {effect}."));
                 }
                 if former_owners::is_private(replica, &plan.old, &snapshot) {
                     let note = "The backup can have files that a former owner has deleted.";

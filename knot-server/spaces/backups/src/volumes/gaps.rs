@@ -165,14 +165,7 @@ pub fn describe(snapshot: &Snapshot, all: &[Snapshot]) -> String {
         Some(one) => format!("the last complete backup is {}", name(one)),
         None => "no earlier backup is complete".to_owned(),
     };
-    let mut text = format!("{}, and {last}", parts.join(", "));
-    text.extend(last_steady(snapshot, all).map(|one| {
-        let id = &one.reference.id;
-        format!(
-            "; for undamaged files, run `knot backup restore SPACE --backup {id:.8} --new NAME`"
-        )
-    }));
-    text
+    format!("{}, and {last}", parts.join(", "))
 }
 
 /// Notes a missing path in the tree at `root`. Those that do not fit share one partial directory.

@@ -18,7 +18,10 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::plan::{Plan, Planner, Scope};
+use super::{
+    plan::{Plan, Planner, Scope},
+    warnings,
+};
 use crate::spaces::former_owners;
 
 /// A recovery that knot proposes for a space that cannot be reached.
@@ -37,6 +40,8 @@ pub struct Offer {
     pub files_time: Option<Timestamp>,
     /// Whether the space gets new volumes, because it was never seen to start.
     pub never_started: bool,
+    /// A clause for each thing that is known against the backup.
+    pub warnings: Vec<String>,
 }
 
 /// Returns an offer if neither a space nor its home can be reached, the caller may recover the space, and its files
@@ -70,6 +75,7 @@ fn propose(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Option<Off
         snapshot: plan.backup().map(|snapshot| snapshot.reference.id.clone()),
         files_time: plan.files_time(),
         never_started: plan.is_first_start(),
+        warnings: plan.backup().map(|one| warnings::of(app, space, one)).unwrap_or_default(),
     })
 }
 

@@ -18,7 +18,7 @@ use knot_core::{
     schema::Edit,
 };
 use knot_facts::{
-    backups::last_backup,
+    backups::{incomplete, last_backup},
     placement::{Candidate, rank, reservation},
     servers::share_engine,
     tally::Tally,
@@ -32,7 +32,7 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-use super::{already_there, stored_data, was_never_started};
+use super::{already_there, stored_data, warnings, was_never_started};
 use crate::spaces::{former_owners, kept, place, start::template_deleted};
 
 /// The recovery of one space.
@@ -346,20 +346,14 @@ pub(crate) fn describe(app: &App, space: &Doc<Space>, plan: Result<&Plan, &Probl
         Ok(Files::Backup(snapshot)) => {
             let mut message =
                 format!("gets a backup of {}; later changes are lost", size(snapshot.bytes()));
-            let all = catalogue::of_space(&app.replica, snapshot.space);
             if let Some(problem) = snapshot.problems.first() {
-                let effect = gaps::describe(snapshot, &all);
+                let all = catalogue::of_space(&app.replica, snapshot.space);
+                let effect = incomplete::effect(&app.replica, snapshot, &all);
                 message.push_str(&format!(", and the backup is incomplete: {problem}; {effect}"));
             }
-            message.extend(gaps::passed_over(snapshot, &all).map(|why| format!("; {why}")));
-            if former_owners::is_private(&app.replica, space, snapshot) {
-                message.push_str("; the backup can have files that a former owner has deleted");
-            }
-            let mut newer = all.iter().take_while(|one| one.reference != snapshot.reference);
-            if let Some(keeper) = newer.find_map(|one| kept::absent_keeper(app, &one.reference)) {
-                let (keeper, (why, _)) = (server_name(app, keeper), kept::absence(app, keeper));
-                message.push_str(&format!("; {keeper} has a newer backup, but {why}"));
-            }
+            message.extend(
+                warnings::around(app, space, snapshot).iter().map(|why| format!("; {why}")),
+            );
             (Some(snapshot.reference.id.clone()), Some(snapshot.time), message)
         }
     };

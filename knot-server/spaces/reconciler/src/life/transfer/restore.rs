@@ -12,7 +12,11 @@ use knot_core::{
     with_causes,
 };
 use knot_engine::Platform;
-use knot_facts::{backups::members::has_keepers, failure::Failure, setbacks};
+use knot_facts::{
+    backups::{incomplete, members::has_keepers},
+    failure::Failure,
+    setbacks,
+};
 use tokio::sync::mpsc;
 
 use super::{belongs_to, copy_original, fill::Refusals, install, other_copy, progress::Transfer};
@@ -130,7 +134,8 @@ pub(super) async fn open_filled(
     }
     let sources = gaps::sources(snapshot, &all);
     let layers = backups.open_with(snapshot, &sources).await?;
-    let notice = notices::incomplete_backup(snapshot.time, &gaps::describe(snapshot, &all));
+    let effect = incomplete::effect(&context.replica, snapshot, &all);
+    let notice = notices::incomplete_backup(snapshot.time, &effect);
     record::warn(context, space, notice).await?;
     Ok(layers)
 }

@@ -1,0 +1,90 @@
+//! Tells users what is wrong with an incomplete backup, and how to get undamaged files. No text names a file.
+
+use knot_backups::volumes::{gaps, lineage};
+use knot_core::{model::Snapshot, replica::Replica};
+
+/// The units of an age, in seconds.
+const UNITS: [u64; 3] = [24 * 60 * 60, 60 * 60, 60];
+
+/// Returns a clause for each kind of fault that a snapshot has; none if it is complete.
+pub fn faults(snapshot: &Snapshot) -> Vec<&'static str> {
+    let (found, has_all_trees) = (gaps::of(snapshot), gaps::has_all_trees(snapshot));
+    let lacks_files = !found.missing.is_empty() || !found.partial.is_empty();
+    // No field records a failed command.
+    let has_failed = snapshot.problems.iter().any(|problem| problem.starts_with("the command `"));
+    let kinds = [
+        (found.changing_files, "files that kept changing may be damaged"),
+        (!has_all_trees, "a volume was not read completely, so its files are older or missing"),
+        (has_all_trees && lacks_files, "files that could not be read are older or missing"),
+        (has_failed, "a backup command of the template has failed"),
+    ];
+    let mut faults =
+        Vec::from_iter(kinds.into_iter().filter_map(|(is, fault)| is.then_some(fault)));
+    if faults.is_empty() && !snapshot.is_complete() {
+        faults.push("the backup is incomplete");
+    }
+    faults
+}
+
+/// Describes what a restore of an incomplete snapshot gives. `all` are the snapshots of its space, newest first.
+pub fn effect(replica: &Replica, snapshot: &Snapshot, all: &[Snapshot]) -> String {
+    let space = lineage::last_id(replica, snapshot.space);
+    effect_on(&replica.name_of(space.into()).unwrap_or_else(|| space.to_string()), snapshot, all)
+}
+
+/// Like [`effect`], with this name for the space in the advice.
+pub fn effect_on(space: &str, snapshot: &Snapshot, all: &[Snapshot]) -> String {
+    let effect = gaps::describe(snapshot, all);
+    let Some(steady) = gaps::last_steady(snapshot, all) else { return effect };
+    let (time, id) = (steady.time, &steady.reference.id);
+    let seconds = u64::try_from(snapshot.time.0.saturating_sub(time.0) / 1_000).unwrap_or_default();
+    let unit = UNITS.into_iter().find(|unit| seconds / 2 >= *unit).unwrap_or(1);
+    let age = knot_input::duration::format(seconds - seconds % unit);
+    format!(
+        "{effect}; for the undamaged files of {time}, which are {age} older, run \
+         `knot backup restore {space} --backup {id:.8} --new NAME`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::model::SnapshotGaps;
+
+    use super::*;
+    use crate::backups::samples::{A, on};
+
+    fn flawed(minute: i64, problem: &str, change: impl FnOnce(&mut SnapshotGaps)) -> Snapshot {
+        let mut found = SnapshotGaps::default();
+        change(&mut found);
+        Snapshot { problems: vec![problem.to_owned()], gaps: Some(found.into()), ..on(A, minute) }
+    }
+
+    #[test]
+    fn each_kind_of_fault_has_a_clause() {
+        assert!(faults(&on(A, 0)).is_empty());
+        assert_eq!(faults(&flawed(0, "", |_| ())), ["the backup is incomplete"]);
+        let lost = faults(&flawed(0, "", |found| found.lost_trees = true));
+        assert!(lost.len() == 1 && lost[0].starts_with("a volume"), "{lost:?}");
+        let several = flawed(0, "the command `before` exited with status 1", |found| {
+            found.changing_files = true;
+            found.missing.insert("home/secret".into());
+        });
+        assert_eq!(
+            faults(&several),
+            [
+                "files that kept changing may be damaged",
+                "files that could not be read are older or missing",
+                "a backup command of the template has failed"
+            ]
+        );
+    }
+
+    #[test]
+    fn the_advice_names_the_space_and_the_age_of_the_undamaged_files() {
+        let all = [flawed(200, "", |found| found.changing_files = true), on(A, 7)];
+        let text = effect_on("api", &all[0], &all);
+        let advice = "which are 3h older, run `knot backup restore api --backup 7 --new NAME`";
+        assert!(text.ends_with(advice), "{text}");
+        assert!(!effect_on("api", &all[0], &all[..1]).contains("restore"));
+    }
+}
