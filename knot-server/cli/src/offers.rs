@@ -54,6 +54,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                     clean(&space.value.name)
                 );
             }
+            if !space.value.home_reachable {
+                eprintln!(
+                    "Note: {} does not answer, so the new owner may get the last backup, with any file that you \
+                     have deleted since",
+                    clean(&space.value.home)
+                );
+            }
             context.output.show(&space.raw, |_| {
                 let (name, user) = (clean(&space.value.name), clean(&request.user));
                 let files = match space.value.system {

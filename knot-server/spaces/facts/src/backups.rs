@@ -11,6 +11,7 @@ pub mod members;
 mod samples;
 mod second_copy;
 mod troubles;
+pub mod untouched;
 
 pub use self::{
     audit_request::{AuditRequest, request_audit},

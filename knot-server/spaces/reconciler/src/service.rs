@@ -21,7 +21,8 @@ use knot_core::{
 };
 use knot_engine::{Kept, Platform};
 use knot_facts::{
-    Options, editor, failure::Failure, freshness::DataFreshness, journal::Journals, setbacks,
+    Options, backups::untouched, editor, failure::Failure, freshness::DataFreshness,
+    journal::Journals, setbacks,
 };
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
@@ -337,6 +338,7 @@ async fn publish_status(context: Arc<Context>) {
         let is_published = context.replica.record(this_server, context.me) == Some(status.clone());
         let publish = async {
             volumes::old_archives::note_upgrade(&context).await?;
+            untouched::note_upgrade(&context.replica).await?;
             context.replica.publish_record(this_server, &status).await
         };
         if !is_published && let Err(error) = publish.await {

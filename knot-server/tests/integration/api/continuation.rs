@@ -5,11 +5,15 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     model::{
-        DesiredState, KeeperStatus, Snapshot, SnapshotGaps, SnapshotRef, SpaceBackups, SpaceStatus,
+        DesiredState, KeeperStatus, ObservedState, Snapshot, SnapshotGaps, SnapshotRef,
+        SpaceBackups, SpaceStatus,
     },
     net::AgentRoute,
 };
-use knot_facts::image_stock::{Held, Item, Needed, Role};
+use knot_facts::{
+    backups::untouched,
+    image_stock::{Held, Item, Needed, Role},
+};
 use knot_server::app::ReachError;
 use reqwest::header;
 use serde_json::{Value, json};
@@ -244,6 +248,35 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
         assert_has(scene.bert.post(&recover, body).await.problem("forbidden"), "ask an admin");
     }
     assert_has(root.get(&recover).await.ok(), "files that a former owner has deleted");
+}
+
+#[tokio::test]
+async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_opened_since() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let (id, generation) = (scene.space.parse().unwrap(), Generation { term: 1, n: 1 });
+    let status =
+        SpaceStatus { state: ObservedState::Stopped, generation, ..SpaceStatus::default() };
+    scene.cluster.b.publish_status(&scene.space, status).await;
+    let stopped = scene.change_record(|record| {
+        (record.ended, record.snapshots[0].generation) = (generation, generation);
+        record.snapshots[0].roots = [("home".to_owned(), 1)].into();
+    });
+    stopped.await;
+    untouched::vouch(&scene.cluster.b.replica, id, generation).await.unwrap();
+    scene.cluster.partition().await;
+    let path = format!("/spaces/{}", scene.space);
+    scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    let offer = scene.field(&scene.bert, "continuation").await;
+    assert_eq!((&offer["allowed"], &offer["warnings"]), (&json!(true), &json!([])));
+
+    untouched::withdraw(&scene.cluster.b.replica, id).await.unwrap();
+    scene.cluster.heal().await;
+    scene.cluster.partition().await;
+    assert!(scene.field(&scene.bert, "continuation").await.is_null());
+    let request = json!({"term": offer["term"], "snapshot": offer["snapshot"]});
+    scene.bert.post(&format!("{path}/recover"), request).await.problem("forbidden");
 }
 
 #[tokio::test]

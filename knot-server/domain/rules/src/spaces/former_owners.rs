@@ -8,16 +8,17 @@ use knot_core::{
     model::{Snapshot, Source, Space, User},
     replica::{Doc, Replica},
 };
+use knot_facts::backups::untouched::has_exact_files;
 use knot_server_state::{access::Caller, auth::roles::Permission};
 
 /// Maximum number of ids of one user that are followed. Each undelete adds one.
 const MAX_IDS: usize = 16;
 
-/// Returns whether a backup may have files that the owner of a space was never given. That includes one from after
-/// the last run, because `knot rm` also works on a stopped space.
+/// Returns whether a backup may have files that the owner of a space was never given.
 pub(crate) fn is_private(replica: &Replica, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
     snapshot.owner.is_some_and(|user| !is_owner(space, user))
         && !is_chosen(replica, space, snapshot)
+        && !has_exact_files(replica, space, snapshot)
 }
 
 /// Returns whether a backup is [private](is_private), and no caller has the right to use it.

@@ -24,7 +24,9 @@ use knot_core::{
     wire::{MAX_AGENT_FRAME, write_frame},
 };
 use knot_engine::rescue::ImageUser;
-use knot_facts::{failure::Failure, host_policy, resolved_template::public_values};
+use knot_facts::{
+    backups::untouched, failure::Failure, host_policy, resolved_template::public_values,
+};
 use knot_templates::render;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy_bidirectional_with_sizes, join},
@@ -71,6 +73,7 @@ pub(crate) async fn serve(
                 .map_err(io::Error::other);
         }
     };
+    let is_noted = note_access(context, id).await;
     let relay = async {
         let (mut send, receive) = helper.connection.open_bi().await?;
         write_frame(&mut send, &Open::Sftp, MAX_AGENT_FRAME).await.map_err(io::Error::other)?;
@@ -79,14 +82,30 @@ pub(crate) async fn serve(
     };
     let mut changes = context.replica.watch(&[Space::KIND]);
     let mut relay = std::pin::pin!(relay);
+    let mut outcome = Ok(());
     while check(context, id, user).is_ok() {
         tokio::select! {
-            relayed = &mut relay => return relayed.map(drop),
+            relayed = &mut relay => {
+                outcome = relayed.map(drop);
+                break;
+            }
             () = context.stop.cancelled() => break,
             _ = changes.next() => {}
         }
     }
-    Ok(())
+    // The owner may have come to free a full disk, which must not lock the owner out.
+    if !is_noted {
+        note_access(context, id).await;
+    }
+    outcome
+}
+
+/// Records that the files may no longer be those of the last backup. Returns whether that has worked.
+async fn note_access(context: &Context, id: Id<Space>) -> bool {
+    let noted = untouched::withdraw(&context.replica, id).await;
+    noted
+        .inspect_err(|error| tracing::warn!(space = %id, %error, "recording an access failed"))
+        .is_ok()
 }
 
 /// Checks that a user may have the files, and that changes to them will last.

@@ -5,6 +5,7 @@ mod healing;
 mod lost_home;
 mod places;
 mod returning;
+mod untouched;
 
 use std::{
     fs,
