@@ -7,6 +7,7 @@ mod keep;
 mod kept;
 mod needs;
 mod prefetch;
+mod queue;
 mod stream;
 
 use std::{

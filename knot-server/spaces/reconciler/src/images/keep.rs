@@ -5,7 +5,7 @@
 //! 1 to 10 GiB. It removes the tags once the next keeper has the images.
 //! It also removes them if the space has no kept copy. An image from a registry then stays like any fetched image.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, mem::take, sync::Arc};
 
 use knot_backups::keepers::{self, Mode};
 use knot_core::{
@@ -15,64 +15,129 @@ use knot_core::{
 use knot_engine::OwnImage;
 use knot_facts::{
     failure::Failure,
-    image_stock::{Held, KEPT, Needed},
+    image_stock::{Held, Item, KEPT, Needed},
+};
+use tokio::task::JoinSet;
+
+use super::{duty::Duty, prefetch, queue::Queue, rounds};
+use crate::{
+    context::{Context, rounds::Rounds},
+    files::shorten,
 };
 
-use super::{duty::Duty, prefetch, rounds};
-use crate::{context::Context, files::shorten};
-
-/// Fetches and releases images, one at a time, until the server stops.
+/// Fetches and releases images, until the server stops.
 pub(crate) async fn keep_images(context: Arc<Context>) {
     let work = async {
         context.freshness.watch().wait_for(|freshness| freshness.may_act()).await.ok();
-        let mut rounds = rounds(&context, &[SpaceBackups::KIND, Needed::KIND, Held::KIND]);
-        loop {
-            let (spaces, is_complete) = rounds.next().await;
-            let mut must_sweep = is_complete && keepers::mode(&context.replica) == Mode::On;
-            for space in spaces {
-                let before = Held::of(&context.replica, space, context.me);
-                let held = update(&context, space, before.clone(), is_complete).await;
-                let is_recorded = held == before
-                    || context.replica.publish_record(Held::subject(space), &held).await.is_ok();
-                rounds.note(space, held.failure.is_some() || !is_recorded);
-                must_sweep |= before.images.iter().any(|item| !held.images.contains(item));
-                tokio::task::consume_budget().await;
-            }
-            if must_sweep {
-                sweep(&context).await;
-            }
-        }
+        let stock = Stock {
+            context: Arc::clone(&context),
+            rounds: rounds(&context, &[SpaceBackups::KIND, Needed::KIND, Held::KIND]),
+            queue: Arc::new(Queue::new()),
+            attempts: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            must_sweep: false,
+        };
+        stock.run().await;
     };
     context.stop.run_until_cancelled(work).await;
 }
 
-/// Returns this server's next record. If `must_verify` is set, it also replaces images that the engine has lost.
-async fn update(context: &Context, space: Id<Space>, mut held: Held, must_verify: bool) -> Held {
-    let needed = Needed::of(&context.replica, space);
-    if needed.images.is_empty() {
-        return Held::default();
-    }
-    let duty = Duty::of(&context.replica, space, &needed);
-    let has_failed = held.failure.take().is_some();
-    if duty.fetches && (must_verify || has_failed || !held.covers(&needed)) {
-        let fetched = Box::pin(prefetch::all(context, space, &needed, &mut held.images)).await;
-        held.failure = fetched.err().map(|Failure(why)| shorten(&why));
-    }
-    held.images = duty.retained(&held, &needed);
-    held
+/// The only writer of this server's records. Each space gets its images in a task of its own, so that none of them
+/// holds up the others.
+struct Stock {
+    context: Arc<Context>,
+    rounds: Rounds,
+    queue: Arc<Queue>,
+    attempts: BTreeMap<Id<Space>, Attempt>,
+    /// One for each attempt. It returns this server's next record.
+    tasks: JoinSet<(Id<Space>, Held)>,
+    must_sweep: bool,
 }
 
-/// Removes the tags that this server's records do not name.
-async fn sweep(context: &Context) {
-    let engines =
-        Vec::from_iter(context.engines.drivers().filter_map(|(_, driver)| driver.images()));
-    for images in engines {
-        for OwnImage { short, .. } in images.list_own().await.unwrap_or_default() {
-            let Some(space) = space_of(&short) else { continue };
-            let held = Held::of(&context.replica, space, context.me).images;
-            let is_held = held.iter().any(|item| item.short(space) == short);
-            if !is_held && let Err(error) = images.remove_own(&short).await {
-                tracing::warn!(image = short, %error, "removing a kept image failed");
+/// A running attempt to get the images of a space.
+struct Attempt {
+    images: Vec<Item>,
+    /// Whether the space was in another round since the attempt began.
+    is_outdated: bool,
+}
+
+impl Stock {
+    /// Never returns.
+    async fn run(mut self) {
+        loop {
+            tokio::select! {
+                (spaces, is_complete) = self.rounds.next() => {
+                    let is_on = keepers::mode(&self.context.replica) == Mode::On;
+                    self.must_sweep |= is_complete && is_on;
+                    for space in spaces {
+                        self.update(space, is_complete).await;
+                        tokio::task::consume_budget().await;
+                    }
+                }
+                Some(Ok((space, held))) = self.tasks.join_next() => {
+                    if self.attempts.remove(&space).is_some_and(|attempt| attempt.is_outdated) {
+                        self.rounds.include(space);
+                    }
+                    self.record(space, held).await;
+                }
+            }
+            if take(&mut self.must_sweep) {
+                self.sweep().await;
+            }
+        }
+    }
+
+    /// Begins an attempt if a space lacks images. If `must_verify` is set, it also replaces those that the engine has lost.
+    async fn update(&mut self, space: Id<Space>, must_verify: bool) {
+        if let Some(attempt) = self.attempts.get_mut(&space) {
+            attempt.is_outdated = true;
+            return;
+        }
+        let (context, queue) = (Arc::clone(&self.context), Arc::clone(&self.queue));
+        let needed = Needed::of(&context.replica, space);
+        if needed.images.is_empty() {
+            return self.record(space, Held::default()).await;
+        }
+        let duty = Duty::of(&context.replica, space, &needed);
+        let mut held = Held::of(&context.replica, space, context.me);
+        let has_failed = held.failure.take().is_some();
+        if !(duty.fetches && (must_verify || has_failed || !held.covers(&needed))) {
+            held.images = duty.retained(&held, &needed);
+            return self.record(space, held).await;
+        }
+        self.attempts.insert(space, Attempt { images: needed.images.clone(), is_outdated: false });
+        self.tasks.spawn(async move {
+            let fetching = prefetch::all(&context, &queue, space, &needed, &mut held.images);
+            let fetched = Box::pin(fetching).await;
+            held.failure = fetched.err().map(|Failure(why)| shorten(&why));
+            held.images = duty.retained(&held, &needed);
+            (space, held)
+        });
+    }
+
+    async fn record(&mut self, space: Id<Space>, held: Held) {
+        let replica = &self.context.replica;
+        let before = Held::of(replica, space, self.context.me);
+        let is_recorded =
+            held == before || replica.publish_record(Held::subject(space), &held).await.is_ok();
+        self.rounds.note(space, held.failure.is_some() || !is_recorded);
+        self.must_sweep |= before.images.iter().any(|item| !held.images.contains(item));
+    }
+
+    /// Removes the tags that neither this server's records nor its attempts name.
+    async fn sweep(&mut self) {
+        let Self { context, attempts, .. } = self;
+        let engines =
+            Vec::from_iter(context.engines.drivers().filter_map(|(_, driver)| driver.images()));
+        for images in engines {
+            for OwnImage { short, .. } in images.list_own().await.unwrap_or_default() {
+                let Some(space) = space_of(&short) else { continue };
+                let mut held = Held::of(&context.replica, space, context.me).images;
+                held.extend(attempts.get(&space).map(|one| one.images.clone()).unwrap_or_default());
+                let is_held = held.iter().any(|item| item.short(space) == short);
+                if !is_held && let Err(error) = images.remove_own(&short).await {
+                    tracing::warn!(image = short, %error, "removing a kept image failed");
+                }
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Gets the images of a space on its keeper: from the engine, from a registry, or else from another server.
 
+use std::time::Duration;
+
 use knot_backups::keepers;
 use knot_core::{id::Id, model::Space};
 use knot_engine::{Capacity, Cargo, Progress};
@@ -13,29 +15,40 @@ use knot_facts::{
 };
 use tokio::time::timeout;
 
-use super::{Supply, named_in};
+use super::{
+    Supply, named_in,
+    queue::{Fetch, Queue, Turn},
+};
 use crate::{context::Context, files::Storage};
 
 /// One of this many parts of an engine's disk stays free for its own spaces.
 const RESERVED_PART: u64 = 10;
 /// The minimum and the maximum of that reserve, in bytes.
 const RESERVE: (u64, u64) = (1 << 30, 10 << 30);
+/// How long copying an image from other servers may take, in addition to the time for its bytes.
+const COPY_DEADLINE: Duration = Duration::from_secs(60 * 60);
+/// The slowest rate that completes such a copy, in bytes per second.
+const MIN_RATE: u64 = 64 << 10;
 
 /// Gets each needed image that the engine lacks, and corrects `held`. Returns the first failure.
 pub(super) async fn all(
     context: &Context,
+    queue: &Queue,
     id: Id<Space>,
     needed: &Needed,
     held: &mut Vec<Item>,
 ) -> Result<(), Failure> {
-    let Storage { space, template, driver, .. } = Storage::of(context, id).await?;
+    let Storage { space, template, driver, .. } = queue.ask(Storage::of(context, id)).await?;
     let Some(supply) = Supply::new(context, &space, &*driver) else {
         return Err(Failure("the template has changed its platform; restart the space".to_owned()));
     };
     let mut outcome = Ok(());
     for item in &needed.images {
-        let is_here = supply.shipping.has(&item.on_keeper(id)).await?;
-        let fetched = if is_here { Ok(()) } else { supply.prefetch(item, &template, needed).await };
+        let image = item.on_keeper(id);
+        let fetched = match queue.ask(supply.shipping.has(&image)).await? {
+            true => Ok(()),
+            false => supply.prefetch(queue, item, &template, needed).await,
+        };
         held.retain(|one| one != item);
         held.extend(fetched.is_ok().then(|| item.clone()));
         outcome = outcome.and(fetched);
@@ -52,13 +65,20 @@ pub(super) async fn all(
 impl Supply<'_> {
     async fn prefetch(
         &self,
+        queue: &Queue,
         item: &Item,
         template: &ResolvedTemplate,
         needed: &Needed,
     ) -> Result<(), Failure> {
         let Self { context, space, .. } = *self;
         let (into, progress) = (item.on_keeper(space.id()), Progress::ignored());
-        if self.reuse(item, &into).await? {
+        if queue.ask(self.reuse(item, &into)).await? {
+            return Ok(());
+        }
+        let (owner, tag, size) = (space.owner(), item.tag(), item.size);
+        let turn = queue.admit(Fetch { space: space.id(), owner, tag, size }).await;
+        // Another space may have fetched the image during that wait.
+        if queue.ask(self.reuse(item, &into)).await? {
             return Ok(());
         }
         let template = resolve(context.net.keyring(), space, template, needed.generation)?;
@@ -66,7 +86,7 @@ impl Supply<'_> {
         if let Some(violation) = host_policy::violations(&policy, &template).into_iter().next() {
             return Err(violation.into());
         }
-        self.check_room(item.size).await?;
+        self.check_room(&turn, size).await?;
         let named = named_in(&template).remove(&item.slot);
         if let Some(spec) =
             named.filter(|spec| item.role == Role::Named && key_of(&spec.image) == item.key)
@@ -84,7 +104,14 @@ impl Supply<'_> {
                 sources.push((server, into.clone()));
             }
         }
-        if self.ship(sources, &into, &progress).await? {
+        let deadline = COPY_DEADLINE.saturating_add(Duration::from_secs(size / MIN_RATE));
+        let late = |_| {
+            Failure(format!(
+                "copying it took more than {} min; an admin can check the engines, and the link between the servers",
+                deadline.as_secs() / 60
+            ))
+        };
+        if timeout(deadline, self.ship(sources, &into, &progress)).await.map_err(late)?? {
             return Ok(());
         }
         Err(Failure(
@@ -105,7 +132,7 @@ impl Supply<'_> {
         Ok(self.shipping.alias(&Cargo::Own { short: same.short }, into).await?)
     }
 
-    async fn check_room(&self, size: u64) -> Result<(), Failure> {
+    async fn check_room(&self, turn: &Turn<'_>, size: u64) -> Result<(), Failure> {
         let capacity = match self.driver.disk() {
             Some(disk) => disk.capacity().await?,
             None => None,
@@ -114,7 +141,7 @@ impl Supply<'_> {
             || keepers::status(&self.context.replica, self.context.me).map(|status| status.room);
         // An engine stores the archive before it unpacks the layers.
         let wanted = size.saturating_mul(2);
-        if capacity.map(room).or_else(of_data).is_some_and(|room| room < wanted) {
+        if capacity.map(room).or_else(of_data).is_some_and(|room| !turn.reserve(wanted, room)) {
             return Err(Failure(format!(
                 "its engine has no room for {} MiB; an admin can free disk space there",
                 wanted.div_ceil(1 << 20)
