@@ -133,8 +133,10 @@ pub fn main() -> ExitCode {
 /// Runs one command. Returns its exit status for `exec` and `terminal`, and 0 for all others.
 async fn run(arguments: Arguments) -> Result<u8, Failure> {
     let context = Context::new(arguments.global)?;
+    // This command suggests names from its own list.
+    let is_undelete = matches!(arguments.command, Command::Undelete(_));
     match dispatch(&context, arguments.command).await {
-        Err(failure) => {
+        Err(failure) if !is_undelete => {
             let failure = continuation::add_to(&context, failure).await;
             Err(mistyped::add_to(&context, failure).await)
         }

@@ -32,12 +32,22 @@ const LISTS: [(&str, Entry<0>, &str); 11] = [
     ("channel", routes::LIST_CHANNELS, "channels"),
 ];
 
-/// Adds the nearest names to the failure for an unknown one. JSON stays as the server has sent it.
+/// Adds the nearest names to the failure for an unknown one.
 pub(crate) async fn add_to(context: &Context, failure: Failure) -> Failure {
+    let message = failure.to_string();
+    add(context, failure, suggestion(context, &message)).await
+}
+
+/// Adds the question that a search returns to the failure for an unknown name. JSON stays as the server has sent it.
+pub(crate) async fn add(
+    context: &Context,
+    failure: Failure,
+    search: impl Future<Output = Option<String>>,
+) -> Failure {
     if !failure.has_code("not_found") || !context.shows_progress() {
         return failure;
     }
-    match timeout(PATIENCE, suggestion(context, &failure.to_string())).await {
+    match timeout(PATIENCE, search).await {
         Ok(Some(question)) => failure.with_advice(&question),
         _ => failure,
     }
@@ -46,8 +56,7 @@ pub(crate) async fn add_to(context: &Context, failure: Failure) -> Failure {
 /// Servers of all releases name the resource and the key in the same words, and in no field.
 async fn suggestion(context: &Context, message: &str) -> Option<String> {
     let (what, rest) = message.strip_prefix("there is no ")?.split_once(" `")?;
-    // `knot undelete` looks in another list.
-    let (typed, _) = rest.split_once('`').filter(|(_, rest)| !rest.contains("undelete"))?;
+    let (typed, _) = rest.split_once('`')?;
     let (_, list, field) = LISTS.into_iter().find(|(known, ..)| *known == what)?;
     let client = context.client().ok()?;
     // All users name others, but few may list them, and the activity log would show the refusal.

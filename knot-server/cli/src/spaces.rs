@@ -228,7 +228,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
     }
     context.output.show(&response.raw, |colour| {
         if response.value.spaces.is_empty() {
-            return "There are no spaces; create one with `knot create URL` or `knot create NAME --template TEMPLATE --start`\n".to_owned();
+            return "There are no spaces that you can see; create one with `knot create URL` or `knot create NAME --template TEMPLATE --start`\n".to_owned();
         }
         let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();
         let rows = response.value.spaces.into_iter().map(|space| {

@@ -7,6 +7,7 @@ use clap::Args;
 use super::client::{ApiResponse, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
+use super::mistyped;
 use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::age;
@@ -53,11 +54,8 @@ async fn undelete(
                 progress.report("waiting for its home to complete the deletion");
                 tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
             }
-            Err(failure) if failure.has_code("not_found") && context.shows_progress() => {
-                return Err(match suggestion(&client, kind, name).await {
-                    Some(question) => failure.with_advice(&question),
-                    None => failure,
-                });
+            Err(failure) => {
+                return Err(mistyped::add(context, failure, suggestion(&client, kind, name)).await);
             }
             result => return result,
         }

@@ -65,3 +65,20 @@ async fn a_new_server_changes_spaces_by_name_and_undeletes_earlier_ones() {
     root.patch("/spaces/work", json!({"note": "by name"})).await.ok();
     root.post("/spaces/old/undelete", json!({})).await.ok();
 }
+
+#[tokio::test]
+async fn an_undelete_by_name_says_how_to_get_the_other_space_of_that_name() {
+    let cluster = Cluster::start().await;
+    let root = cluster.a.root().await;
+    root.create_template("rust").await;
+    for _ in 0..2 {
+        let space = root.create_space("app", "rust").await;
+        root.delete(&format!("/spaces/{space}")).await.ok();
+    }
+    let first = root.post("/spaces/app/undelete", json!({})).await.ok().to_string();
+    let listed = root.get("/deleted").await.ok();
+    let other = listed["deleted"][0]["id"].as_str().unwrap();
+    assert!(first.contains(&format!("run `knot undelete space {other}`")), "{first}");
+    let second = root.post(&format!("/spaces/{other}/undelete"), json!({})).await.ok().to_string();
+    assert!(!second.contains("knot undelete"), "{second}");
+}

@@ -18,6 +18,7 @@ use knot_core::{
     replica::{Batch, CausalityToken, Doc, Incomplete},
     schema::Entity as _,
 };
+use knot_server_monitoring::health::minute;
 use knot_server_state::{
     access::{
         Caller,
@@ -54,7 +55,7 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
     let _guard = app.names.lock().await;
     let bin = Bin::new(app, caller);
     let old = bin.find::<Space>(key)?;
-    let Some(plan) = bin.plan(&old).await? else { return bin.finish(&old, None).await };
+    let Some(plan) = bin.plan(&old).await? else { return bin.finish(key, &old, None).await };
     if bin.is_being_removed(&old) {
         let detail = format!(
             "the home of {} is still stopping it or backing it up: try again in a moment",
@@ -85,7 +86,7 @@ pub async fn undelete_space(app: &App, caller: &Caller, key: &str) -> Result<Don
     }
     let change = Change::Create { template: &template, start: false, files: None };
     let _quota = quota::admit(app, Some(caller), new.owner(), change).await?;
-    bin.finish(&old, Some(plan)).await
+    bin.finish(key, &old, Some(plan)).await
 }
 
 /// Undeletes a template, by its name or id.
@@ -105,7 +106,7 @@ async fn undelete<E: Resource>(app: &App, caller: &Caller, key: &str) -> Result<
     let _guard = app.names.lock().await;
     let bin = Bin::new(app, caller);
     let old = bin.find::<E>(key)?;
-    bin.finish(&old, bin.plan(&old).await?).await
+    bin.finish(key, &old, bin.plan(&old).await?).await
 }
 
 /// A type whose documents users can undelete.
@@ -295,9 +296,8 @@ impl<'a> Bin<'a> {
         Problem::behind(format!("cannot undelete `{key:.80}` yet: {detail}"))
     }
 
-    /// Returns the document with this id, or the last deleted one with this name. The caller's own spaces
-    /// come first.
-    fn candidate<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
+    /// Returns the documents with this name or id that the caller has the right to undelete.
+    fn matching<E: Resource>(&self, key: &str) -> Vec<Doc<E>> {
         let replica = &self.app.replica;
         let typed = TypedName::read(replica, key);
         let named = |name| {
@@ -307,6 +307,27 @@ impl<'a> Bin<'a> {
         found.retain(|doc| doc.name_scope().is_none_or(|owner| typed.allows(owner)));
         found.extend(key.parse().ok().and_then(|id| replica.deleted(id)));
         found.retain(|doc| E::may_undelete(self, doc));
+        found
+    }
+
+    /// Returns a note if a key also means another document, which is still deleted.
+    fn namesake<E: Resource>(&self, key: &str, chosen: &Doc<E>) -> Option<String> {
+        let others = self.matching::<E>(key).into_iter().filter(|doc| {
+            doc.id() != chosen.id() && doc.name_scope() == chosen.name_scope() && self.offers(doc)
+        });
+        let (other, kind) = (others.max_by_key(|doc| self.deleted_at(doc))?, E::KIND);
+        let [last, earlier] = [chosen, &other].map(|doc| minute(self.deleted_at(doc)));
+        Some(format!(
+            "This is the last deleted {kind} with that name, of {last}. For the one that was deleted at \
+             {earlier}, run `knot undelete {kind} {}`.",
+            other.id()
+        ))
+    }
+
+    /// Returns the document with this id, or the last deleted one with this name. The caller's own spaces
+    /// come first.
+    fn candidate<E: Resource>(&self, key: &str) -> Result<Doc<E>, Problem> {
+        let found = self.matching::<E>(key);
         let is_own = |doc: &Doc<E>| doc.name_scope() == Some(self.caller.user);
         let last = found.iter().max_by_key(|doc| (is_own(doc), self.deleted_at(doc), doc.id()));
         let last = last.ok_or_else(|| not_found::<E>(key))?;
@@ -330,11 +351,12 @@ impl<'a> Bin<'a> {
     /// Carries out a plan. Even without one, an earlier request may have left references to update.
     async fn finish<E: Resource>(
         &self,
+        key: &str,
         old: &Doc<E>,
         plan: Option<Plan<E>>,
     ) -> Result<Done, Problem> {
         let (replica, mut batch) = (&self.app.replica, Batch::new(self.caller.author()));
-        let (id, notes) = match plan {
+        let (id, mut notes) = match plan {
             Some(plan) => {
                 plan.write(&mut batch);
                 (plan.id, plan.notes)
@@ -345,6 +367,7 @@ impl<'a> Bin<'a> {
                 (new.id(), vec!["An earlier request had already done that.".to_owned()])
             }
         };
+        notes.extend(self.namesake(key, old));
         let mut successor = Successors::default();
         successor.add(old.id(), id);
         successor.redirect_one(id.into(), &mut batch);
