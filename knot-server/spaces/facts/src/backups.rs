@@ -4,12 +4,14 @@ mod audit_request;
 pub mod coverage;
 pub mod currency;
 pub mod due;
+pub mod incomplete;
 mod last;
 pub mod members;
 #[cfg(test)]
 mod samples;
 mod second_copy;
 mod troubles;
+pub mod untouched;
 
 pub use self::{
     audit_request::{AuditRequest, request_audit},

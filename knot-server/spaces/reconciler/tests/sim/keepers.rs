@@ -1,9 +1,11 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
+mod downgrades;
 mod healing;
 mod lost_home;
 mod places;
 mod returning;
+mod untouched;
 
 use std::{
     fs,
