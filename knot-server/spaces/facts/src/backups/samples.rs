@@ -20,6 +20,7 @@ pub(super) fn on(keeper: ServerId, minute: i64) -> Snapshot {
         time: Timestamp(minute * 60_000),
         reason: BackupReason::Changed,
         roots: [("home".to_owned(), 9)].into(),
+        added: 1,
         ..Snapshot::default()
     }
 }

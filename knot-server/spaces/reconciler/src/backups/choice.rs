@@ -46,6 +46,8 @@ pub(super) struct Candidate {
     pub(super) shares_engine: bool,
     pub(super) shares_zone: bool,
     pub(super) can_run: bool,
+    /// Whether it has a snapshot of the space from this home, so that it needs only the difference.
+    pub(super) has_copy: bool,
 }
 
 impl Candidate {
@@ -62,7 +64,7 @@ impl Candidate {
 /// Returns the keeper of a space; `None` only if there is no candidate.
 ///
 /// A change costs a copy of all files. So the `present` keeper stays unless it is in trouble or on the home's
-/// machine, and another server can do better now.
+/// machine, and another server can do better now. Until it has a copy, it yields to an earlier keeper that returns.
 pub(super) fn choose(
     space: Uuid,
     present: Option<ServerId>,
@@ -74,7 +76,7 @@ pub(super) fn choose(
     let able =
         candidates.iter().filter(|one| one.meets(if is_new(one) { Need::Copy } else { need }));
     let best = able.min_by_key(|one| {
-        (one.failed, one.shares_engine, is_new(one), one.shares_zone, !one.can_run)
+        (one.failed, one.shares_engine, !one.has_copy, is_new(one), one.shares_zone, !one.can_run)
     });
     best.or_else(|| candidates.iter().min_by_key(|one| is_new(one))).map(|one| one.server)
 }
@@ -95,6 +97,7 @@ mod tests {
             shares_engine: false,
             shares_zone: false,
             can_run: true,
+            has_copy: false,
         }
     }
 
@@ -143,6 +146,13 @@ mod tests {
         assert!(!stays(full, Need::Updates, healthy(2)));
         assert!(!stays(draining, Need::Storage, healthy(2)));
         assert!(stays(draining, Need::Storage, full));
+    }
+
+    #[test]
+    fn a_keeper_that_returns_is_used_again_until_its_successor_has_a_copy() {
+        let with_copy = |n| Candidate { has_copy: true, ..healthy(n) };
+        assert!(!stays(healthy(0), Need::Copy, with_copy(1)));
+        assert!(stays(with_copy(0), Need::Updates, with_copy(1)));
     }
 
     #[test]

@@ -1,13 +1,15 @@
 //! Decides which of a server's snapshots of a space stay on keepers. These are pure functions.
 //!
 //! A keeper is there for the loss of a disk, and shares its own disk with spaces. So it has far less
-//! history than a store.
+//! history than a store. The history belongs to the space: the same rules apply to all its snapshots,
+//! whichever home has written them, and whichever keeper has them.
 //!
 //! If the template's zones exclude a keeper, it loses all snapshots once an allowed server has the
 //! files. A snapshot always stays while a space waits for it, or while it has newer work.
 //!
 //! The server that wrote a snapshot removes it, as soon as it reaches the keeper. It frees the room
-//! about two hours later, or within minutes if the keeper is full or loses all snapshots of the space.
+//! about two hours later, or within minutes if a backup needs that room or the keeper loses all snapshots of
+//! the space.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +29,8 @@ use knot_core::{
 const HOUR: i64 = 3_600_000;
 /// The length of a period in milliseconds, and the number of periods whose first snapshot stays.
 const PERIODS: [(i64, usize); 4] = [(1, 6), (HOUR / 6, 3), (HOUR, 3), (24 * HOUR, 2)];
-/// How many snapshots stay of each special kind: archived, protected, and others than those of changes.
+/// How many snapshots stay of each special kind: archived, protected, requested, and the rest of those that are not
+/// of changes.
 const MAX_OF_A_KIND: usize = 3;
 /// How long the last state of files stays after they were replaced or halved.
 const KEEP_REPLACED: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -46,7 +49,7 @@ pub(super) struct Situation {
     pub(super) baselines: BTreeSet<SnapshotRef>,
     /// Whether keepers are off for the space, or it can no longer be undeleted.
     pub(super) is_over: bool,
-    /// The keepers that are short of room, or must hand the space over.
+    /// The keepers on which a backup needs the room of this space's history, or that must hand the space over.
     pub(super) without_history: BTreeSet<ServerId>,
     /// The keepers that must have nothing of the space.
     pub(super) forbidden: BTreeSet<ServerId>,
@@ -110,10 +113,7 @@ impl Situation {
         if is_newest || self.latest.as_ref() == Some(&one.reference) {
             return Fate::Stays;
         }
-        // The history on a keeper ends once another place has all files.
-        let is_superseded =
-            newer.is_some_and(|newer| newer.reference.repository != one.reference.repository);
-        if has_history && !is_superseded && history(&states).iter().any(is_it) {
+        if has_history && history(&states).iter().any(is_it) {
             return Fate::Stays;
         }
         // The space has continued without these files, and no backup of their archives has followed.
@@ -144,9 +144,26 @@ impl Situation {
 }
 
 /// Returns the snapshots that users can go back to. `states` are newest first.
+///
+/// A reboot or a change of place leads to a snapshot without any work of a user. Such a repetition displaces no
+/// snapshot that has work.
 fn history<'a>(states: &[&'a Snapshot]) -> Vec<&'a Snapshot> {
+    let is_repetition = |position: usize, one: &Snapshot| {
+        let older = states.get(position + 1).map(|older| &older.reference.repository);
+        older.is_some_and(|place| one.added == 0 || *place != one.reference.repository)
+    };
+    let numbered = states.iter().copied().enumerate();
+    let work = numbered.filter(|(position, one)| !is_repetition(*position, one));
+    [thinned(states), thinned(&Vec::from_iter(work.map(|(_, one)| one)))].concat()
+}
+
+/// Returns the newest of each kind among `states`, and the first of each period.
+fn thinned<'a>(states: &[&'a Snapshot]) -> Vec<&'a Snapshot> {
     let others = states.iter().copied().filter(|one| one.reason != BackupReason::Changed);
-    let mut history: Vec<_> = others.take(MAX_OF_A_KIND).collect();
+    let (mut history, rest): (Vec<_>, Vec<_>) =
+        others.partition(|one| one.reason == BackupReason::Requested);
+    history.truncate(MAX_OF_A_KIND);
+    history.extend(rest.into_iter().take(MAX_OF_A_KIND));
     history.extend(states.iter().copied().find(|one| one.is_complete()));
     for (length, count) in PERIODS {
         let periods = states.chunk_by(|a, b| a.time.0 / length == b.time.0 / length);

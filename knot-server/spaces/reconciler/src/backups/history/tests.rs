@@ -37,9 +37,44 @@ fn a_keeper_has_about_a_day_of_history() {
 }
 
 #[test]
-fn the_next_place_gets_all_files_before_anything_is_deleted() {
-    let after = |new| remaining(vec![on(A, 1), on(A, 2), new], &Situation::default());
-    assert_eq!(after(lacking("home", on(B, 3))), [1, 2, 3]);
+fn another_place_displaces_nothing() {
+    let full = || Vec::from_iter((1..=7).map(|minute| on(A, minute)));
+    let unchanged = Snapshot { added: 0, ..on(A, 8) };
+    for new in [on(B, 8), in_store(8), unchanged] {
+        let own = [full(), vec![new]].concat();
+        assert_eq!(remaining(own, &Situation::default()), Vec::from_iter(1..=8));
+    }
+    let mut continued = on(B, 8);
+    continued.files_of.term = 2;
+    let situation = Situation { all: vec![continued], ..Situation::default() };
+    assert_eq!(remaining(full(), &situation), Vec::from_iter(1..=7));
+}
+
+#[test]
+fn history_expires_on_a_former_keeper_as_on_the_present_one() {
+    let place = |minute| on(if minute < 60 { A } else { B }, minute);
+    let (mut own, situation) = (Vec::new(), Situation::default());
+    for minute in (0..=3_100).step_by(10) {
+        own.push(place(minute));
+        let left = trim(&mut own, &situation, Timestamp(0));
+        assert_eq!(left.contains(&0), minute < 2_880, "{minute}");
+    }
+    assert!(own.iter().all(|one| keeper_of(&one.reference) == Some(B)));
+}
+
+#[test]
+fn stops_displace_no_requested_backup() {
+    let with = |reason, minute| Snapshot { reason, ..on(A, minute) };
+    let mut own = vec![on(A, 0), with(BackupReason::Requested, 1)];
+    own.extend((2..=8).map(|minute| with(BackupReason::Stopped, minute)));
+    assert_eq!(remaining(own, &Situation::default()), [0, 1, 3, 4, 5, 6, 7, 8]);
+}
+
+#[test]
+fn the_last_files_stay_until_the_next_place_has_all_of_them() {
+    let short = Situation { without_history: [A].into(), ..Situation::default() };
+    let after = |new| remaining(vec![on(A, 1), on(A, 2), new], &short);
+    assert_eq!(after(lacking("home", on(B, 3))), [2, 3]);
     assert_eq!(after(lacking("home/unreadable", on(B, 3))), [2, 3]);
     assert_eq!(after(on(B, 3)), [3]);
     assert_eq!(after(in_store(3)), [3]);
@@ -55,11 +90,12 @@ fn history_goes_before_the_newest_snapshot() {
 }
 
 #[test]
-fn an_old_home_retains_only_what_the_space_has_continued_without() {
+fn what_the_space_has_continued_without_outlasts_the_history() {
     let mut new = on(B, 9);
     new.files_of.term = 2;
     let source = Some(on(A, 2).reference);
-    let situation = Situation { all: vec![new], source, ..Situation::default() };
+    let situation =
+        Situation { all: vec![new], source, without_history: [A].into(), ..Situation::default() };
     assert!(remaining(vec![on(A, 1), on(A, 2)], &situation).is_empty());
     let comparing = Situation { baselines: [on(A, 2).reference].into(), ..situation.clone() };
     assert_eq!(remaining(vec![on(A, 1), on(A, 2)], &comparing), [2]);
@@ -83,10 +119,12 @@ fn the_last_steady_files_outlast_a_recovery_and_a_change_of_keeper() {
         Snapshot { problems: vec![String::new()], gaps: Some(gaps.into()), ..snapshot }
     };
     let mut own = vec![on(A, 1), on(A, 2), busy(on(A, 3))];
-    let latest = Some(on(B, 9).reference);
-    let replaced = Situation { all: vec![busy(on(B, 9))], latest, ..Situation::default() };
+    let week = || (1..=7).rev().map(|day| on(B, day * 1_440));
+    let latest = week().next().map(|one| one.reference);
+    let replaced = Situation { all: week().map(busy).collect(), latest, ..Situation::default() };
     assert_eq!(remaining(own.clone(), &replaced), [2]);
-    let recovered = Situation { all: vec![on(B, 9)], source: Some(on(A, 3).reference), ..replaced };
+    let recovered =
+        Situation { all: week().collect(), source: Some(on(A, 3).reference), ..replaced };
     assert_eq!(trim(&mut own, &recovered, Timestamp(0)), [2, 3]);
     assert!(trim(&mut own, &recovered, Timestamp(0).plus(KEEP_REPLACED)).is_empty());
 }
@@ -106,7 +144,7 @@ proptest! {
             let without_history = is_short.then_some(A).into_iter().collect();
             let left = trim(&mut own, &Situation { without_history, ..Situation::default() }, now);
             prop_assert!(left.contains(&minute) && complete.is_none_or(|one| left.contains(&one)));
-            prop_assert!(left.len() <= 30);
+            prop_assert!(left.len() <= 40);
         }
     }
 }
