@@ -61,7 +61,8 @@ pub use notifications::Notifications;
 pub use provider::{Provider, ProviderTrust};
 pub use secret::{Secret, SecretKind};
 pub use snapshot::{
-    BackupFailure, BackupProgress, BackupReason, Snapshot, SnapshotGaps, SnapshotRef, SpaceBackups,
+    BackupFailure, BackupProgress, BackupReason, Shortage, Snapshot, SnapshotGaps, SnapshotRef,
+    SpaceBackups,
 };
 pub use space::{
     CauseKind, Consent, Countdowns, DesiredState, DormantSystem, FilesStatus, Fill, Forward,

@@ -37,7 +37,7 @@ pub struct KeeperStatus {
     pub bytes: u64,
     /// The number of further bytes that the server accepts.
     pub room: u64,
-    /// Whether the server refuses backups for lack of room.
+    /// Whether the server lacks room even for a small backup.
     pub is_full: bool,
     /// The reason why the server cannot write to its disk.
     pub failure: Option<String>,

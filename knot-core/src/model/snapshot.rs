@@ -173,6 +173,25 @@ pub struct SpaceBackups {
     /// The last entry of `queued` that had [newer work](Snapshot::newer_work), in case its keeper loses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_archives: Option<(Generation, Vec<String>)>,
+    /// The room that a backup has lacked on a keeper, until one fits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<Shortage>,
+}
+
+/// A backup that does not fit on a keeper.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shortage {
+    /// The keeper.
+    pub keeper: ServerId,
+    /// The number of bytes that the backup would add there.
+    pub need: u64,
+    /// The number of bytes that the keeper would have to free.
+    pub missing: u64,
+    /// The spaces whose history on the keeper would make that room. Their homes drop it.
+    pub donors: BTreeSet<Id<Space>>,
+    /// When the request to the donors ends, and the home may choose others.
+    pub review: Timestamp,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! This module moves and stores objects. [`Repositories`](crate::volumes::Repositories) gives them a meaning.
 
+mod allowance;
 mod client;
 mod disk;
 mod error;
@@ -14,14 +15,8 @@ mod room;
 mod settings;
 mod store;
 
-pub(crate) use self::{
-    client::{Access, Client},
-    messages::{Operation, State},
-    names::{Name, removal_of},
-    records::publish_gone,
-    store::destination,
-};
 pub use self::{
+    allowance::{Allowance, Spent},
     client::{Stream, Transport},
     error::{Error, Fault},
     keeper::Keeper,
@@ -29,6 +24,13 @@ pub use self::{
     records::{announce_start, is_gone, publish_status, status},
     room::Limits,
     settings::{Mode, mode, passwords, replace_compromised_key, set_enabled},
+};
+pub(crate) use self::{
+    client::{Access, Client},
+    messages::{Operation, State},
+    names::{Name, removal_of},
+    records::publish_gone,
+    store::destination,
 };
 
 /// How soon pruning must free room on a keeper.

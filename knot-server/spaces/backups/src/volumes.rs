@@ -23,6 +23,7 @@ mod pipe;
 mod read;
 mod repository;
 pub mod retention;
+mod sizes;
 #[cfg(test)]
 mod tests;
 mod upkeep;

@@ -9,6 +9,7 @@ pub mod members;
 #[cfg(test)]
 mod samples;
 mod second_copy;
+mod shortage;
 mod troubles;
 
 pub use self::{
@@ -17,5 +18,6 @@ pub use self::{
     last::last_backup,
     members::{has_other_keeper, may_keep, set_draining},
     second_copy::{SecondCopy, Unkept, kept_on, second_copy},
+    shortage::shortage,
     troubles::{Trouble, troubles},
 };

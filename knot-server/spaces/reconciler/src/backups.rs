@@ -5,7 +5,7 @@
 //! The `scheduler` runs a few jobs at a time, and adds checks for changed files at each space's `pace`.
 //!
 //! Without a store, backups go to a keeper. `healing` records the `choice` of one, the `audit` finds what it has
-//! lost, and `trimming` limits its `history`.
+//! lost, and `trimming` limits its `history`. Spaces share its `room`.
 
 mod archives;
 mod audit;
@@ -22,6 +22,7 @@ mod pruning;
 mod pulse;
 mod record;
 mod retention;
+mod room;
 #[cfg(test)]
 #[path = "../../facts/src/backups/samples.rs"]
 mod samples;

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite, duplex};
 
 use super::{
+    allowance::Allowance,
     error::{Error, Fault},
     keeper::Keeper,
     messages::{self, MAX_BODY, Operation, Reply, Request, SILENCE, State, within},
@@ -53,6 +54,8 @@ pub(crate) struct Client {
     pub(crate) repository: String,
     epoch: Option<u64>,
     is_freeing: bool,
+    /// The limit for new objects.
+    pub(super) allowance: Option<Allowance>,
     _hold: Option<Arc<Mutex<Box<dyn Stream>>>>,
 }
 
@@ -67,6 +70,7 @@ impl Client {
             repository: name.to_string(),
             epoch: None,
             is_freeing: false,
+            allowance: None,
             _hold: None,
         }
     }
@@ -79,6 +83,11 @@ impl Client {
     /// Returns a client that can prune on a full keeper.
     pub(crate) fn freeing(self) -> Self {
         Self { is_freeing: true, ..self }
+    }
+
+    /// Returns a client for one backup.
+    pub(crate) fn within(self, allowance: Allowance) -> Self {
+        Self { allowance: Some(allowance), ..self }
     }
 
     /// Returns a client that prevents pruning, until its last clone is dropped.

@@ -174,9 +174,12 @@ impl Disk {
         Ok(work(&mut account, Capacity { total, free }))
     }
 
-    pub(super) async fn is_full(&self) -> Result<bool, Fault> {
+    /// Returns the room for backups, and the [excess](Account::excess), in bytes.
+    pub(super) async fn room(&self) -> Result<(u64, u64), Fault> {
         self.tidy().await?;
-        self.with_account(|account, disk| account.is_full(disk))
+        self.with_account(|account, disk| {
+            (account.room(disk, Purpose::Backup), account.excess(disk))
+        })
     }
 
     pub(super) async fn status(&self) -> KeeperStatus {

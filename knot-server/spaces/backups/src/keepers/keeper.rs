@@ -26,7 +26,7 @@ use super::{
     files,
     messages::{self, MAX_BODY, Operation, Reply, Request, SILENCE, State, within},
     names::{Name, Part, Right},
-    room::{Limits, Purpose},
+    room::{Limits, Purpose, SMALL_BACKUP},
 };
 
 /// Each request counts as at least this many bytes of memory, which limits their number.
@@ -226,11 +226,14 @@ impl Keeper {
     }
 
     async fn state(&self, repository: &str, guards: &Guards) -> Result<State, Fault> {
+        let (room, excess) = self.0.disk.room().await?;
         Ok(State {
             epoch: guards.epoch.load(Relaxed),
             exists: self.exists(repository).await?,
             is_suspect: self.0.disk.size(repository, SUSPECT).await?.is_some(),
-            is_full: self.0.disk.is_full().await?,
+            is_full: room < SMALL_BACKUP,
+            room: Some(room),
+            excess,
         })
     }
 

@@ -6,6 +6,8 @@ const DEFAULT_RESERVE: (u64, u64) = (1 << 30, 5 << 30);
 const UNTOUCHABLE: u64 = 64 << 20;
 /// Pruning may exceed [`Limits::max_size`] by this many bytes, until it deletes the old packs.
 const OVERDRAFT: u64 = 256 << 20;
+/// The size of a backup of a few edits, in bytes. A keeper with less room is full.
+pub(super) const SMALL_BACKUP: u64 = 64 << 10;
 
 /// The disk space that a server offers to the copies of others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,8 +41,6 @@ pub(super) struct Account {
     pub(super) stored: u64,
     /// The size of the writes in progress.
     promised: u64,
-    /// The size of the last object of a backup that did not fit.
-    refused: u64,
 }
 
 impl Account {
@@ -49,20 +49,32 @@ impl Account {
     }
 
     pub(super) fn room(&self, disk: Capacity, purpose: Purpose) -> u64 {
-        let default = (disk.total / 10).clamp(DEFAULT_RESERVE.0, DEFAULT_RESERVE.1);
-        let reserve = self.limits.reserve.unwrap_or(default).max(2 * UNTOUCHABLE);
-        let max_size = self.limits.max_size.unwrap_or(u64::MAX);
-        let (reserve, max_size) = match purpose {
-            Purpose::Backup => (reserve, max_size),
-            Purpose::Repacking => (reserve / 2, max_size.saturating_add(OVERDRAFT)),
-            Purpose::Reindexing => (UNTOUCHABLE, u64::MAX),
-        };
+        let (reserve, max_size) = self.bounds(disk, purpose);
         let room = disk.free.saturating_sub(reserve).min(max_size.saturating_sub(self.stored));
         room.saturating_sub(self.promised)
     }
 
+    /// Returns how many bytes must be freed before backups get any room.
+    pub(super) fn excess(&self, disk: Capacity) -> u64 {
+        let (reserve, max_size) = self.bounds(disk, Purpose::Backup);
+        reserve.saturating_sub(disk.free).max(self.stored.saturating_sub(max_size))
+    }
+
+    /// Returns the bytes that must stay free, and the most that may be stored.
+    fn bounds(&self, disk: Capacity, purpose: Purpose) -> (u64, u64) {
+        let default = (disk.total / 10).clamp(DEFAULT_RESERVE.0, DEFAULT_RESERVE.1);
+        let reserve = self.limits.reserve.unwrap_or(default).max(2 * UNTOUCHABLE);
+        let max_size = self.limits.max_size.unwrap_or(u64::MAX);
+        match purpose {
+            Purpose::Backup => (reserve, max_size),
+            Purpose::Repacking => (reserve / 2, max_size.saturating_add(OVERDRAFT)),
+            Purpose::Reindexing => (UNTOUCHABLE, u64::MAX),
+        }
+    }
+
+    /// No refused write makes a keeper full, because all homes would then avoid it.
     pub(super) fn is_full(&self, disk: Capacity) -> bool {
-        self.room(disk, Purpose::Backup) < self.refused.max(1)
+        self.room(disk, Purpose::Backup) < SMALL_BACKUP
     }
 
     /// Returns whether a write fits. If so, it counts until [`Self::settle`].
@@ -70,8 +82,6 @@ impl Account {
         let fits = size <= self.room(disk, purpose);
         if fits {
             self.promised += size;
-        } else if purpose == Purpose::Backup {
-            self.refused = size;
         }
         fits
     }
@@ -96,10 +106,21 @@ mod tests {
     fn concurrent_writes_share_the_room_above_the_reserve() {
         let disk = Capacity { total: 20 << 30, free: (2 << 30) + 100 };
         let mut account = Account::default();
-        assert!(account.promise(disk, Purpose::Backup, 60) && !account.is_full(disk));
-        assert!(!account.promise(disk, Purpose::Backup, 60) && account.is_full(disk));
+        assert!(account.promise(disk, Purpose::Backup, 60));
+        assert!(!account.promise(disk, Purpose::Backup, 60));
         account.settle(60, false);
-        assert!(!account.is_full(disk));
+        assert!(account.promise(disk, Purpose::Backup, 100));
+    }
+
+    #[test]
+    fn a_refused_write_leaves_the_room_to_others() {
+        let disk = Capacity { total: 20 << 30, free: 10 << 30 };
+        let mut account = Account::new(Limits { reserve: None, max_size: Some(12 << 20) });
+        assert!(!account.promise(disk, Purpose::Backup, 16 << 20) && !account.is_full(disk));
+        assert!(account.promise(disk, Purpose::Backup, 12 << 20) && account.is_full(disk));
+        account.settle(13 << 20, true);
+        assert_eq!(account.excess(disk), 1 << 20);
+        assert_eq!(account.excess(Capacity { free: 1 << 30, ..disk }), 1 << 30);
     }
 
     #[test]

@@ -24,6 +24,7 @@ use super::{
     client::Client,
     error::Fault,
     messages::{Listed, Operation},
+    names::Part,
     settings::passwords,
 };
 use crate::{
@@ -107,8 +108,13 @@ impl ObjectStore for Store {
             return Err(self.unsupported("overwriting"));
         }
         let (path, content) = (self.inner(location)?, Bytes::from(payload));
-        let operation = Operation::Create { path, length: content.len() as u64 };
-        self.0.send(operation, &content).await.map_err(|fault| self.error(location, &fault))?;
+        let (part, length) = (Part::of_object(&path), content.len() as u64);
+        let send = self.0.send(Operation::Create { path, length }, &content);
+        let stored = match &self.0.allowance {
+            Some(allowance) => allowance.spend(part, length, send).await,
+            None => send.await.map(drop),
+        };
+        stored.map_err(|fault| self.error(location, &fault))?;
         Ok(PutResult { e_tag: None, version: None, extensions: Extensions::default() })
     }
 

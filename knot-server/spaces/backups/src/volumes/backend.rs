@@ -2,7 +2,7 @@
 
 use std::{
     ops::Range,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use bytes::Bytes;
@@ -13,7 +13,10 @@ use rustic_core::{
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use crate::bucket::{self, Bucket, Object};
+use crate::{
+    bucket::{self, Bucket, Object},
+    keepers::Allowance,
+};
 
 /// Maximum size of an object that is read completely, in bytes.
 const MAX_OBJECT_SIZE: u64 = 1 << 30;
@@ -31,6 +34,8 @@ pub(super) struct Backend {
     pub(super) draft: Mutex<Option<(Id, Bytes)>>,
     /// The parts of packs that readers have in memory. rustic asks for one chunk at a time.
     pub(super) loaded: Mutex<Vec<Weak<Loaded>>>,
+    /// The room on the keeper, if the objects are those of a backup to one.
+    pub(super) allowance: OnceLock<Allowance>,
 }
 
 /// A part of a pack in memory.
@@ -139,6 +144,10 @@ impl WriteBackend for Backend {
     ) -> RusticResult<()> {
         let content = Bytes::from(content.into_vec().concat());
         if kind == FileType::Snapshot {
+            // No later reading may build on withheld data.
+            if self.allowance.get().is_some_and(|allowance| allowance.spent().withheld > 0) {
+                return Err(RusticError::new(ErrorKind::Backend, "the backup needs more room"));
+            }
             *self.draft.lock() = Some((*id, content));
             return Ok(());
         }

@@ -5,7 +5,10 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -18,10 +21,15 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Repositories, Writer, error, repository::Repository, upkeep};
+use super::{
+    Repositories, Writer, error,
+    repository::Repository,
+    upkeep::{self, Packs},
+};
 use crate::{
     keepers::{
-        self, Access, Client, Error, Fault, Keeper, Name, Operation, State, Transport, Urgency,
+        self, Access, Allowance, Client, Error, Fault, Keeper, Name, Operation, State, Transport,
+        Urgency,
     },
     settings::Destination,
 };
@@ -45,6 +53,15 @@ pub(super) struct Locks {
     checked: Arc<Mutex<Option<u64>>>,
     /// Shared by backups, and exclusive for pruning and mending.
     writing: Arc<RwLock<()>>,
+    /// Whether an interrupted backup may have left packs that no index names.
+    has_leftovers: Arc<AtomicBool>,
+}
+
+impl Writer {
+    /// Returns the room of the backup, if it goes to a keeper.
+    pub fn allowance(&self) -> Option<Allowance> {
+        self.repository.allowance().get().cloned()
+    }
 }
 
 impl From<error::Error> for Error {
@@ -82,19 +99,39 @@ impl Repositories {
     /// Returns a writer for this server's repository on a keeper, which it creates or mends if necessary.
     ///
     /// # Errors
-    /// The keeper is full, cannot be reached, or fails.
+    /// The keeper is too full for a new repository, cannot be reached, or fails.
     pub async fn writer_at(&self, keeper: ServerId) -> Result<Writer, Error> {
         let client = self.client(&self.names_at(keeper).pop().ok_or(Error::Off)?)?;
         // Before the lock, so that backups do not wait for a hanging keeper one after another.
-        if client.ask::<State>(Operation::Check).await?.is_full {
+        let state: State = client.ask(Operation::Check).await?;
+        if state.is_full && !state.exists {
             return Err(client.error(Fault::Full));
         }
         let checked = self.lock(&client).await?;
         self.kept(client.clone())?.create().await?;
         let (_checked, state) = self.make_sound(&client, checked).await?;
-        let repository = self.kept(client.relying_on(state))?;
-        let _no_pruning = self.locks_of(&client).writing.read_owned().await;
+        let (client, locks) = (client.relying_on(state), self.locks_of(&client));
+        if let Err(error) = self.adopt_leftovers(&client, &locks).await {
+            tracing::debug!(%keeper, %error, "indexing the data of an interrupted backup failed");
+        }
+        let room =
+            state.room.or_else(|| Some(keepers::status(self.keyring.replica(), keeper)?.room));
+        let allowance = Allowance::new(room.unwrap_or(u64::MAX), state.excess, locks.has_leftovers);
+        let repository = self.kept(client.within(allowance.clone()))?;
+        repository.allowance().get_or_init(|| allowance);
+        let _no_pruning = locks.writing.read_owned().await;
         Ok(Writer { repository, _no_pruning })
+    }
+
+    /// Lets backups use the packs of an interrupted one. This waits for no running backup, because rustic indexes packs
+    /// every five minutes anyway.
+    async fn adopt_leftovers(&self, client: &Client, locks: &Locks) -> Result<(), Error> {
+        let Ok(_exclusive) = locks.writing.try_write() else { return Ok(()) };
+        if locks.has_leftovers.swap(false, Relaxed) {
+            let repository = self.kept(client.clone().freeing())?;
+            upkeep::index_all(&repository).await?;
+        }
+        Ok(())
     }
 
     /// Returns the ids of the snapshots that a keeper has in a repository. The repository's writer
@@ -180,10 +217,16 @@ impl Repositories {
             return Ok((checked, state));
         }
         let client = client.relying_on(state).freeing();
-        let (repository, writing) = (self.kept(client.clone())?, self.locks_of(&client).writing);
+        let repository = self.kept(client.clone())?;
+        let Locks { writing, has_leftovers, .. } = self.locks_of(&client);
         // As a task, a long repair ends even if no caller waits that long.
         let task = tokio::spawn(async move {
-            if state.is_suspect || !upkeep::has_indexed_packs(&repository).await? {
+            let packs = match state.is_suspect {
+                true => Packs::Absent,
+                false => upkeep::compare_packs(&repository).await?,
+            };
+            has_leftovers.fetch_or(packs == Packs::Unindexed, Relaxed);
+            if packs == Packs::Absent {
                 let exclusive = timeout(WAIT_FOR_BACKUPS, writing.write_owned()).await;
                 let _exclusive = exclusive.map_err(|_| Error::Busy)?;
                 mend(&client, &repository).await?;

@@ -1,12 +1,17 @@
 //! Creates, opens and prunes one restic repository.
 
-use std::{collections::BTreeMap, ops::Range, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use knot_core::{clock::Timestamp, model::SnapshotRef};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus,
-    PruneOptions, RepositoryBackends, RepositoryOptions, RusticResult,
+    PruneOptions, RepairIndexOptions, RepositoryBackends, RepositoryOptions, RusticResult,
     repofile::{KeyId, MasterKey, SnapshotFile},
 };
 use sha2::{Digest as _, Sha512};
@@ -17,7 +22,7 @@ use super::{
     backend::{Backend, Loaded},
     error::{Error, blocking},
 };
-use crate::settings::Destination;
+use crate::{keepers::Allowance, settings::Destination};
 
 /// The size of the objects with file contents. Each backup has a few of them in memory.
 const PACK_SIZE: &str = "16 MiB";
@@ -51,6 +56,7 @@ impl Repository {
             cancel: CancellationToken::new(),
             draft: None.into(),
             loaded: Vec::new().into(),
+            allowance: OnceLock::new(),
         });
         let mut options = RepositoryOptions::default().no_cache(cache.is_none());
         options.cache_dir = cache;
@@ -58,6 +64,11 @@ impl Repository {
         let closed = rustic_core::Repository::new(&options, &backends)?;
         let _cancel = Arc::new(backend.cancel.clone().drop_guard());
         Ok(Self { name: name.to_owned(), password, backend, closed, _cancel })
+    }
+
+    /// Returns the place for the allowance of the backup that uses this handle.
+    pub(super) fn allowance(&self) -> &OnceLock<Allowance> {
+        &self.backend.allowance
     }
 
     /// Derives the master key from the password, which is random and needs no slow hash. So only
@@ -151,7 +162,22 @@ impl Repository {
         if !self.exists().await? {
             return Ok(());
         }
-        let options = PruneOptions::default();
-        self.with(move |open| open.prune(&options, open.prune_plan(&options)?)).await
+        self.prune_with(PruneOptions::default()).await.map(drop)
+    }
+
+    /// Prunes once, and returns whether packs were rewritten.
+    pub(super) async fn prune_with(&self, options: PruneOptions) -> Result<bool, Error> {
+        let pruned = self.with(move |open| {
+            let mut plan = open.prune_plan(&options)?;
+            // Unless it rewrites an index, rustic does not save its marks on the packs of interrupted backups.
+            let loses_marks = plan.stats.packs_unref > 0 && plan.stats.index_files_rebuild == 0;
+            if loses_marks && !options.instant_delete {
+                open.repair_index(&RepairIndexOptions::default(), false)?;
+                plan = open.prune_plan(&options)?;
+            }
+            let repacks = !plan.repack_packs().is_empty();
+            open.prune(&options, plan).map(|()| repacks)
+        });
+        pruned.await
     }
 }

@@ -17,19 +17,44 @@ const GRACE_MINUTES: i64 = 50;
 const REPACK_STEP: &str = "128 MiB";
 /// Maximum number of such steps in one pruning.
 const MAX_REPACK_STEPS: usize = 8;
+/// The unused data that such a pruning leaves. Some history may have been dropped for the rest.
+const MAX_UNUSED: LimitOption = LimitOption::Percentage(1);
 
-/// Returns whether each pack in the index exists.
-pub(super) async fn has_indexed_packs(repository: &Repository) -> Result<bool, Error> {
+/// The relation between the index of a repository and its packs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Packs {
+    /// The index names exactly the packs.
+    Indexed,
+    /// There are further packs, of a backup that is running or was interrupted.
+    Unindexed,
+    /// The index names data that the keeper lacks.
+    Absent,
+}
+
+pub(super) async fn compare_packs(repository: &Repository) -> Result<Packs, Error> {
     let compared = repository.with(|open| {
         // The index first, because a running backup adds its packs before their index.
-        let mut indexed = BTreeSet::new();
+        let (mut indexed, mut marked) = (BTreeSet::new(), BTreeSet::new());
         for file in open.stream_files::<IndexFile>()? {
-            indexed.extend(file?.1.packs.iter().map(|pack| pack.id));
+            let (_, file) = file?;
+            indexed.extend(file.packs.iter().map(|pack| pack.id));
+            marked.extend(file.packs_to_delete.iter().map(|pack| pack.id));
         }
-        let stored: BTreeSet<_> = open.list::<PackId>()?.collect();
-        Ok(indexed.is_subset(&stored))
+        let stored: BTreeSet<PackId> = open.list::<PackId>()?.collect();
+        Ok(if !indexed.is_subset(&stored) {
+            Packs::Absent
+        } else if stored.difference(&indexed).all(|pack| marked.contains(pack)) {
+            Packs::Indexed
+        } else {
+            Packs::Unindexed
+        })
     });
     compared.await
+}
+
+/// Adds the packs of interrupted backups to the index, so that later ones need not send their data. No backup may run.
+pub(super) async fn index_all(repository: &Repository) -> Result<(), Error> {
+    repository.with(|open| open.repair_index(&RepairIndexOptions::default(), false)).await
 }
 
 /// Makes the index match the packs, and deletes the snapshots that lack data.
@@ -80,32 +105,23 @@ fn is_intact(
 pub(super) async fn prune(repository: &Repository, urgency: Urgency) -> Result<(), Error> {
     if urgency == Urgency::Routine {
         let options = PruneOptions::default().keep_delete(Span::new().minutes(GRACE_MINUTES));
-        return prune_with(repository, options).await.map(drop);
+        return repository.prune_with(options).await.map(drop);
     }
     let nothing = LimitOption::Percentage(0);
     let deleting = PruneOptions::default().instant_delete(true).no_resize(true).max_repack(nothing);
-    let repacking = deleting.clone().max_repack(REPACK_STEP.parse::<LimitOption>()?);
-    prune_with(repository, deleting.clone()).await?;
+    let step = REPACK_STEP.parse::<LimitOption>()?;
+    let repacking = deleting.clone().max_repack(step).max_unused(MAX_UNUSED);
+    repository.prune_with(deleting.clone()).await?;
     for _ in 0..MAX_REPACK_STEPS {
-        match prune_with(repository, repacking.clone()).await {
+        match repository.prune_with(repacking.clone()).await {
             Ok(true) => {}
             Ok(false) => break,
             Err(error) => {
                 tracing::warn!(repository = %repository.name, %error, "repacking on a keeper failed");
                 // The packs of that attempt must not stay.
-                return prune_with(repository, deleting).await.map(drop);
+                return repository.prune_with(deleting).await.map(drop);
             }
         }
     }
     Ok(())
-}
-
-/// Returns whether packs were rewritten.
-async fn prune_with(repository: &Repository, options: PruneOptions) -> Result<bool, Error> {
-    let pruned = repository.with(move |open| {
-        let plan = open.prune_plan(&options)?;
-        let repacks = !plan.repack_packs().is_empty();
-        open.prune(&options, plan).map(|()| repacks)
-    });
-    pruned.await
 }

@@ -67,9 +67,8 @@ impl Audit {
             for (id, space) in recorded.iter().filter(|(id, _)| !listed.contains(*id)) {
                 lost.entry(*space).or_default().insert(address(id));
             }
-            // An earlier run of the server may have ended before its pruning, and a backup may have filled the keeper.
-            let is_full = keepers::status(&context.replica, keeper).is_some_and(|one| one.is_full);
-            if self.seen.insert(keeper) || !lost.is_empty() || (is_thorough && is_full) {
+            // An earlier run of the server may have ended during a backup, or before its pruning.
+            if self.seen.insert(keeper) || !lost.is_empty() {
                 garbage.add(keeper, false);
             }
             for (space, lost) in lost {

@@ -48,6 +48,8 @@ pub(super) struct Candidate {
     pub(super) can_run: bool,
     /// Whether it has a snapshot of the space from this home, so that it needs only the difference.
     pub(super) has_copy: bool,
+    /// Whether the space's last backup was too large, and probably is for this server.
+    pub(super) lacks_room: bool,
 }
 
 impl Candidate {
@@ -76,7 +78,8 @@ pub(super) fn choose(
     let able =
         candidates.iter().filter(|one| one.meets(if is_new(one) { Need::Copy } else { need }));
     let best = able.min_by_key(|one| {
-        (one.failed, one.shares_engine, !one.has_copy, is_new(one), one.shares_zone, !one.can_run)
+        let faults = (one.lacks_room, one.failed, one.shares_engine);
+        (faults, !one.has_copy || one.lacks_room, is_new(one), one.shares_zone, !one.can_run)
     });
     best.or_else(|| candidates.iter().min_by_key(|one| is_new(one))).map(|one| one.server)
 }
@@ -98,6 +101,7 @@ mod tests {
             shares_zone: false,
             can_run: true,
             has_copy: false,
+            lacks_room: false,
         }
     }
 
@@ -153,6 +157,13 @@ mod tests {
         let with_copy = |n| Candidate { has_copy: true, ..healthy(n) };
         assert!(!stays(healthy(0), Need::Copy, with_copy(1)));
         assert!(stays(with_copy(0), Need::Updates, with_copy(1)));
+    }
+
+    #[test]
+    fn a_space_that_does_not_fit_leaves_only_for_a_keeper_with_room() {
+        let short = |n| Candidate { lacks_room: true, ..healthy(n) };
+        assert!(stays(short(0), Need::Copy, Candidate { has_copy: true, ..short(1) }));
+        assert!(!stays(Candidate { has_copy: true, ..short(0) }, Need::Updates, healthy(1)));
     }
 
     #[test]

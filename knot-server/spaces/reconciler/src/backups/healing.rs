@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     choice::{Candidate, Contact, choose},
     record::{self, Event},
+    room,
 };
 use crate::context::Context;
 
@@ -171,6 +172,7 @@ fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Server
                 shares_engine: peer.shares_engine,
                 shares_zone: peer.shares_zone,
                 can_run: peer.member.can_run(template),
+                lacks_room: room::is_lacking(&context.replica, before, peer.member.id),
                 has_copy: before
                     .snapshots
                     .iter()

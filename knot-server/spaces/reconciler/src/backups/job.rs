@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     archives, commands, healing, left_behind,
     listing::Listings,
-    record::{self, Attempt, Event},
-    retention,
+    record::{self, Attempt},
+    retention, room,
     source::Counted,
 };
 use crate::{
@@ -64,6 +64,7 @@ pub(super) async fn run(context: &Context, facts: &Facts, job: Job) -> Result<Ou
         }
         return Ok(Outcome::default());
     };
+    let _leftovers = room::Leftovers::of(context, facts.id);
     // A user who waits gets a keeper that answers now.
     let refreshed = match facts.uses_keepers && reason == BackupReason::Requested {
         true => Some(healing::refresh(context, facts).await?),
@@ -151,7 +152,7 @@ impl Backup<'_> {
             failure: cause,
             failed_keeper: self.failed_keeper(),
         };
-        record::write(self.context, space, Event::Attempted(Box::new(attempt))).await?;
+        room::record_attempt(self.context, self.facts, attempt).await?;
         Ok(Outcome { listings, added })
     }
 
@@ -186,7 +187,7 @@ impl Backup<'_> {
         }
         let why = "no other server can keep the files: ask an admin to add or upgrade one in the template's zones";
         let keeper = self.facts.record.keeper.ok_or_else(|| Failure(why.to_owned()))?;
-        self.written(self.context.backups.writer_at(keeper).await)
+        self.written(room::writer(self.context, self.facts, keeper).await)
     }
 
     /// Passes on the result of work on the repository, and notes a failure.

@@ -24,14 +24,13 @@ use super::{
 };
 use crate::context::Context;
 
-/// A keeper is short of room if it has less than one free byte for this number of kept bytes.
-const KEPT_PER_FREE: u64 = 10;
-
-/// Applies the [`history`] to this server's snapshots of a space. It skips the keepers that have `failed`,
-/// and adds those that do. Their snapshots stay in the record, for a later call.
+/// Applies the [`history`] to this server's snapshots of a space. The keepers that are `asking` for room lose that
+/// history. It skips the keepers that have `failed`, and adds those that do. Their snapshots stay in the record, for a
+/// later call.
 pub(super) async fn trim(
     context: &Context,
     space: Id<Space>,
+    asking: &BTreeSet<ServerId>,
     garbage: &Garbage,
     failed: &mut BTreeSet<ServerId>,
 ) -> Result<(), Failure> {
@@ -41,7 +40,8 @@ pub(super) async fn trim(
     }
     // Under the lock, so that the catalogue has each snapshot of the record.
     let locked = record::lock(context, space).await?;
-    let Some(situation) = situation(replica, space, locked.record()) else { return Ok(()) };
+    let Some(mut situation) = situation(replica, space, locked.record()) else { return Ok(()) };
+    situation.without_history.extend(asking);
     let mut snapshots = locked.record().snapshots.clone();
     let has_passed = |since, age| replica.has_passed(since, age);
     let due = history::mark(&mut snapshots, &situation, replica.now(), has_passed);
@@ -49,11 +49,7 @@ pub(super) async fn trim(
     if due.is_empty() {
         return Ok(());
     }
-    let mut pinned = awaited(replica);
-    if let Some(space) = replica.get(lineage::last_id(replica, space)) {
-        pinned.extend(newer_work::pending(replica, &space).into_iter().map(|one| one.reference));
-    }
-    pinned.extend(needed(&situation.all, |one| pinned.contains(one)));
+    let pinned = pinned(replica, space, &situation, awaited(replica));
     let mut removed = BTreeSet::new();
     for snapshot in due.difference(&pinned) {
         let Some(keeper) = keeper_of(snapshot) else { continue };
@@ -63,7 +59,8 @@ pub(super) async fn trim(
         }
         match context.backups.forget(snapshot).await {
             Ok(()) => {
-                garbage.add(keeper, situation.is_over || situation.forbidden.contains(&keeper));
+                let is_banned = situation.is_over || situation.forbidden.contains(&keeper);
+                garbage.add(keeper, is_banned || asking.contains(&keeper));
                 removed.insert(snapshot.clone());
             }
             Err(error) => {
@@ -73,6 +70,36 @@ pub(super) async fn trim(
         }
     }
     record::write(context, space, Event::Trimmed(removed)).await
+}
+
+/// Returns the snapshots that the writer of a record would remove, if a keeper asked for room.
+pub(super) fn dispensable(
+    replica: &Replica,
+    space: Id<Space>,
+    record: &SpaceBackups,
+    keeper: ServerId,
+    awaited: &BTreeSet<SnapshotRef>,
+) -> BTreeSet<SnapshotRef> {
+    let Some(mut situation) = situation(replica, space, record) else { return BTreeSet::new() };
+    situation.without_history.insert(keeper);
+    let mut snapshots = record.snapshots.clone();
+    let has_passed = |since, age| replica.has_passed(since, age);
+    let due = history::mark(&mut snapshots, &situation, replica.now(), has_passed);
+    &due - &pinned(replica, space, &situation, awaited.clone())
+}
+
+/// Adds the snapshots with newer work to the `pinned` ones, and those that fill the gaps of either.
+fn pinned(
+    replica: &Replica,
+    space: Id<Space>,
+    situation: &Situation,
+    mut pinned: BTreeSet<SnapshotRef>,
+) -> BTreeSet<SnapshotRef> {
+    if let Some(space) = replica.get(lineage::last_id(replica, space)) {
+        pinned.extend(newer_work::pending(replica, &space).into_iter().map(|one| one.reference));
+    }
+    pinned.extend(needed(&situation.all, |one| pinned.contains(one)));
+    pinned
 }
 
 /// Returns the snapshots from which spaces have yet to get their files.
@@ -97,12 +124,6 @@ fn baselines(space: &Space, record: &SpaceBackups) -> BTreeSet<SnapshotRef> {
         return BTreeSet::new();
     }
     space.recoveries.values().filter_map(|fill| snapshot_of(&fill.source)).collect()
-}
-
-/// Returns whether a keeper needs its room for the newest snapshots.
-fn is_short_of_room(replica: &Replica, keeper: ServerId) -> bool {
-    keepers::status(replica, keeper)
-        .is_some_and(|status| status.is_full || status.room < status.bytes / KEPT_PER_FREE)
 }
 
 fn holders(record: &SpaceBackups) -> BTreeSet<ServerId> {
@@ -136,7 +157,7 @@ fn situation(replica: &Replica, id: Id<Space>, record: &SpaceBackups) -> Option<
         let is_outside = server.is_some_and(|server| !template.allows_zone(&server.zone));
         if is_outside && !(has_successor && newest == Some(keeper)) {
             situation.forbidden.insert(keeper);
-        } else if is_outside || is_short_of_room(replica, keeper) {
+        } else if is_outside {
             situation.without_history.insert(keeper);
         }
     }

@@ -16,6 +16,7 @@ use super::{
     healing::{self, is_setting},
     pruning::{self, Garbage},
     retention,
+    room::Shortages,
     trimming::trim,
 };
 use crate::context::{Context, rounds::Rounds};
@@ -29,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// Maintains this server's backups in the store and on keepers, until the server stops.
 pub(crate) async fn maintain(context: Arc<Context>) {
-    let garbage = Garbage::default();
+    let garbage = Garbage::of(&context.replica);
     tokio::select! {
         () = context.stop.cancelled() => {}
         () = retention::run(&context) => {}
@@ -49,13 +50,14 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
     });
     let mut rounds = Rounds::new(replica, changes.ignoring(&Space::REMARKS).relaxed(), PAUSE);
     let (mut audit, mut failed) = (Audit::default(), BTreeSet::<ServerId>::new());
+    let mut shortages = Shortages::default();
     let mut next_thorough = Instant::now() + AUDIT_INTERVAL;
     loop {
         tokio::select! {
             () = rounds.wait() => {}
             () = requests.0.notified() => rounds.complete_by(Instant::now()),
         }
-        let (spaces, needs_audit) = rounds.next().await;
+        let (mut spaces, needs_audit) = rounds.next().await;
         context.freshness.watch().wait_for(|freshness| freshness.may_act()).await.ok();
         if needs_audit {
             let is_thorough = next_thorough <= Instant::now();
@@ -68,8 +70,11 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
                 tracing::warn!(why, "checking the copies on keepers failed");
             }
         }
+        let donors = shortages.update(replica, &spaces, garbage);
+        spaces.extend(donors);
         for space in spaces {
-            if let Err(Failure(why)) = trim(context, space, garbage, &mut failed).await {
+            let asking = shortages.asking(space, replica.now());
+            if let Err(Failure(why)) = trim(context, space, &asking, garbage, &mut failed).await {
                 tracing::warn!(%space, why, "removing old copies from keepers failed");
             }
         }

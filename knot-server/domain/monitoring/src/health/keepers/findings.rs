@@ -7,8 +7,13 @@ use knot_backups::{
     cuts::status::Published as _,
     keepers::{self, Mode},
 };
-use knot_core::{clock::Timestamp, id::ServerId, model::Outage, replica::Replica};
-use knot_facts::backups::{Unkept, troubles};
+use knot_core::{
+    clock::Timestamp,
+    id::ServerId,
+    model::{KeeperStatus, Outage},
+    replica::Replica,
+};
+use knot_facts::backups::{Unkept, shortage, troubles};
 
 use super::{
     drills::Report,
@@ -44,8 +49,7 @@ pub(crate) fn of_server(
         let what = format!("{name} cannot keep copies of spaces: {failure}.");
         let remedy = "Check its disk, and the directory `kept` in its data directory.";
         found.push(problem(format!("{prefix}keeper"), what, effect, remedy));
-    } else if status.is_full {
-        let what = format!("{name} is full as a keeper, with {} of copies.", size(status.bytes));
+    } else if let Some(what) = lack_of_room(replica, server, name, &status) {
         let remedy = "Free disk space there, check its `KNOT_KEEPER_MAX_SIZE`, or add a server.";
         let outage = problem(format!("{prefix}keeper-full"), what, effect, remedy);
         found.push(Outage { is_warning: true, ..outage });
@@ -68,6 +72,28 @@ pub(crate) fn of_server(
         ));
     }
     found
+}
+
+/// Describes a keeper that is full, or on which the backups of some spaces do not fit.
+fn lack_of_room(
+    replica: &Replica,
+    server: ServerId,
+    name: &str,
+    status: &KeeperStatus,
+) -> Option<String> {
+    let mut spaces = BTreeSet::new();
+    for (space, _) in lacking(replica, Timestamp::now()) {
+        if let Some(one) = shortage(replica, &space).filter(|one| one.keeper == server) {
+            spaces.insert(format!("{} ({})", full_name(replica, &space), size(one.need)));
+        }
+    }
+    let (kept, names) = (size(status.bytes), some_of(&spaces));
+    if spaces.is_empty() {
+        return status
+            .is_full
+            .then(|| format!("{name} is full as a keeper, with {kept} of copies."));
+    }
+    Some(format!("{name} keeps {kept} of copies, and has no room for the backups of {names}."))
 }
 
 /// Returns the problems of spaces, one for each cause.

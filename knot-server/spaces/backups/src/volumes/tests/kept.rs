@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::{Script, entry, file};
 use crate::{
-    keepers::{self, Error, Fault, Keeper, Limits, Operation, Stream, Transport, Urgency},
+    keepers::{self, Error, Fault, Keeper, Limits, Operation, Spent, Stream, Transport, Urgency},
     volumes::{Draft, Reader, Repositories},
 };
 
@@ -223,19 +223,111 @@ async fn the_backup_after_a_rotten_pack_is_intact() {
     );
 }
 
+/// Returns a file of 200 kB that compression leaves as it is.
+fn noise() -> Vec<Item> {
+    let noise: Vec<u8> = (0..200_000).map(|_| rand::random()).collect();
+    let entry = Item::Entry(entry(b"file", Kind::File { size: 200_000 }));
+    vec![entry, Item::Data(noise.into()), Item::End]
+}
+
+async fn assert_noise(home: &Repositories, snapshot: &Snapshot) {
+    home.clear_cache().await;
+    let reader = home.open(&snapshot.reference).await.unwrap();
+    let (_, chunks) = reader.file(b"home/file").await.unwrap();
+    assert_eq!(chunks.boxed().next().await.unwrap().unwrap().len(), 200_000);
+}
+
+/// Writes a backup that must not fit.
+async fn overflow(pair: &Pair, home: &Repositories, items: Vec<Item>) -> Spent {
+    let writer = home.writer_at(pair.keeper).await.unwrap();
+    let allowance = writer.allowance().unwrap();
+    assert!(writer.write(&Script(vec![items].into()), None).await.is_err());
+    allowance.spent()
+}
+
 #[tokio::test]
-async fn pruning_frees_room_on_a_full_keeper() {
+async fn a_backup_that_does_not_fit_is_measured_and_leaves_the_room_to_others() {
     let (pair, home) = Pair::start().await;
-    let noise: Vec<u8> = (0..30_000).map(|_| rand::random()).collect();
-    let large = Item::Entry(entry(b"file", Kind::File { size: 30_000 }));
-    let large = pair.write(&home, vec![large, Item::Data(noise.into()), Item::End], None).await;
+    pair.restart(Some(100_000));
+    let (first, large) = (pair.write(&home, file("first"), None).await, noise());
+    let packs = pair.packs(&first).len();
+    let Spent { sent, withheld, missing, .. } = overflow(&pair, &home, large.clone()).await;
+    assert!(sent == 0 && (200_000..210_000).contains(&withheld), "{sent}, {withheld}");
+    assert!((100_000..130_000).contains(&missing), "{missing}");
+    assert_eq!(pair.packs(&first).len(), packs);
+    pair.write(&home, file("next"), None).await;
+
+    pair.restart(None);
+    let large = pair.write(&home, large, None).await;
+    assert_noise(&home, &large).await;
+}
+
+#[tokio::test]
+async fn pruning_frees_the_measured_room_on_a_full_keeper() {
+    let (pair, home) = Pair::start().await;
+    let large = pair.write(&home, noise(), None).await;
     let small = pair.write(&home, file("small"), None).await;
-    pair.restart(Some(20_000));
-    assert!(home.writer_at(pair.keeper).await.is_err_and(|error| error.is_full()));
+    pair.restart(Some(100_000));
+    assert!(overflow(&pair, &home, file("next")).await.missing > 100_000);
+    let groups = [&small, &large, &large].map(|one| vec![one.reference.id.clone()]);
+    let sizes = home.sizes_in(&large.reference.repository, groups.into()).await.unwrap();
+    assert!(matches!(sizes[..], [1..10_000, 200_000..210_000, 0]), "{sizes:?}");
+
     home.forget(&large.reference).await.unwrap();
     home.prune_at(pair.keeper, Urgency::Routine).await.unwrap();
     pair.write(&home, file("next"), None).await;
     assert_eq!(pair.read(&small).await, "small");
+}
+
+/// Stores files without a snapshot or an index, as a home does that dies in its backup. Returns the restarted home.
+async fn interrupt(
+    pair: &Pair,
+    home: &Repositories,
+    earlier: &Snapshot,
+    items: Vec<Item>,
+) -> Repositories {
+    let before = indexes(pair, earlier);
+    drop(pair.draft(home, items, None).await);
+    indexes(pair, earlier).difference(&before).for_each(|new| fs::remove_file(new).unwrap());
+    pair.server(HOME, RestoreNumber::default()).await
+}
+
+fn indexes(pair: &Pair, snapshot: &Snapshot) -> BTreeSet<PathBuf> {
+    let all = fs::read_dir(pair.directory(snapshot).join("index")).unwrap();
+    all.map(|one| one.unwrap().path()).collect()
+}
+
+#[tokio::test]
+async fn a_backup_does_not_send_again_what_an_interrupted_one_has_sent() {
+    let (pair, home) = Pair::start().await;
+    let (first, large) = (pair.write(&home, file("first"), None).await, noise());
+    let home = interrupt(&pair, &home, &first, large.clone()).await;
+    let large = pair.write(&home, large, None).await;
+    assert!(large.added < 10_000, "{}", large.added);
+    assert_noise(&home, &large).await;
+}
+
+#[tokio::test]
+async fn data_without_a_snapshot_is_pruned_only_after_its_writer_has_ended() {
+    let (pair, home) = Pair::start().await;
+    let first = pair.write(&home, file("first"), None).await;
+    let packs = pair.packs(&first).len();
+    let running = pair.draft(&home, file("running"), None).await;
+    tokio::time::pause();
+    assert!(home.prune_at(pair.keeper, Urgency::Full).await.unwrap_err().is_busy());
+    tokio::time::resume();
+    assert!(pair.packs(&first).len() > packs);
+    drop(running);
+    home.prune_at(pair.keeper, Urgency::Full).await.unwrap();
+    assert_eq!(pair.packs(&first).len(), packs);
+
+    let home = interrupt(&pair, &home, &first, noise()).await;
+    let before = indexes(&pair, &first);
+    home.prune_at(pair.keeper, Urgency::Routine).await.unwrap();
+    assert_ne!(indexes(&pair, &first), before, "no index has the marks for the next pruning");
+    home.prune_at(pair.keeper, Urgency::Full).await.unwrap();
+    assert_eq!(pair.packs(&first).len(), packs);
+    assert_eq!(pair.read(&first).await, "first");
 }
 
 #[tokio::test]

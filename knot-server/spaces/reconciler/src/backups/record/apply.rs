@@ -22,6 +22,19 @@ pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> S
         Event::CommandsBegan { has_second } => record.after_due = has_second,
         Event::CommandsEnded => record.after_due = false,
         Event::Attempted(attempt) => conclude(&mut record, *attempt, now),
+        Event::DidNotFit(attempt, shortage) => {
+            let served = record.served;
+            conclude(&mut record, *attempt, now);
+            // A request stays open for one more attempt, because another keeper may have room.
+            if record.failures < LASTING_FAILURES {
+                record.served = served;
+            }
+            record.shortage = Some(shortage);
+        }
+        // The number of failures stays, in case the measurement is wrong again and again.
+        Event::RoomFound => {
+            (record.shortage, record.failure, record.checked) = (None, None, NEVER_CHECKED);
+        }
         Event::KeeperChosen { keeper, away } => choose(&mut record, keeper, away, now),
         Event::ArchivesListed { all, last, left } => queue(&mut record, all, last, left),
         Event::Judged(marks) => {
@@ -70,6 +83,7 @@ fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
         return;
     }
     record.failed_keepers.clear();
+    record.shortage = None;
     if reason == BackupReason::Archived {
         record.queued.retain(|set| Some(set) != archives.as_ref());
     } else {
@@ -78,7 +92,7 @@ fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
     }
 }
 
-/// A keeper that is new or has returned does not wait for earlier failures.
+/// A keeper that is new or has returned does not wait for earlier failures, unless the space itself may be too large.
 fn choose(
     record: &mut SpaceBackups,
     keeper: Option<ServerId>,
@@ -89,7 +103,7 @@ fn choose(
     (record.keeper, record.away_keepers) = (keeper, away);
     if let Some(new) = record.present_keeper().filter(|new| Some(*new) != before) {
         record.keeper_since = now;
-        if !record.failed_keepers.contains(&new) {
+        if !record.failed_keepers.contains(&new) && record.shortage.is_none() {
             (record.failure, record.failures) = (None, 0);
         }
     }

@@ -6,7 +6,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{BackupReason, Snapshot, SnapshotRef, Tree},
+    model::{BackupReason, Shortage, Snapshot, SnapshotRef, Tree},
 };
 
 /// Something that has happened to the backups of a space on this server.
@@ -17,6 +17,10 @@ pub(crate) enum Event {
     CommandsEnded,
     /// A backup has ended, with or without success.
     Attempted(Box<Attempt>),
+    /// A backup has failed, because it does not fit on its keeper.
+    DidNotFit(Box<Attempt>, Shortage),
+    /// A backup has only measured its size, and would fit now.
+    RoomFound,
     /// The home has chosen a keeper, or has found which of its present and earlier keepers are `away`.
     KeeperChosen { keeper: Option<ServerId>, away: BTreeSet<ServerId> },
     /// The server has listed `all` its archives. Generation `last` has used those that a recovery has `left` behind.

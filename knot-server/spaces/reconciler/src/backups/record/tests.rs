@@ -4,7 +4,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{BackupReason, Snapshot, SpaceBackups, Tree},
+    model::{BackupReason, Shortage, Snapshot, SpaceBackups, Tree},
 };
 use knot_facts::backups::due::NEVER_CHECKED;
 use uuid::Uuid;
@@ -89,6 +89,23 @@ fn only_a_keeper_that_has_not_failed_ends_the_wait_for_a_retry() {
     assert_eq!(failures_with(A, None), 4);
     assert_eq!(failures_with(c, Some(c)), 4);
     assert_eq!(failures_with(c, None), 0);
+}
+
+#[test]
+fn a_backup_that_does_not_fit_blames_no_keeper_and_is_repeated_once_it_fits() {
+    let too_large = || {
+        let (reason, failure) = (BackupReason::Requested, Some("too large".to_owned()));
+        let attempt = Attempt { reason, request: 7, failure, ..Attempt::default() };
+        Event::DidNotFit(Box::new(attempt), Shortage { keeper: A, ..Shortage::default() })
+    };
+    let record = after(kept(), [too_large()]);
+    assert_eq!((record.served, record.shortage.is_some()), (0, true));
+    let chosen = Event::KeeperChosen { keeper: Some(B), away: [].into() };
+    let record = after(record, [chosen, too_large()]);
+    assert_eq!((record.served, record.failures, record.failed_keepers.len()), (7, 2, 0));
+    assert_eq!(after(record.clone(), [ended(Attempt::default())]).shortage, None);
+    let record = after(record, [Event::RoomFound]);
+    assert_eq!((record.shortage, record.failure, record.checked), (None, None, NEVER_CHECKED));
 }
 
 #[test]
