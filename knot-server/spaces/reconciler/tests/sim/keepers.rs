@@ -1,9 +1,11 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
 mod healing;
+mod history;
 mod lost_home;
 mod places;
 mod returning;
+mod room;
 
 use std::{
     fs,

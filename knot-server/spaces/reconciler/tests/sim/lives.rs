@@ -8,6 +8,7 @@
 
 mod end;
 mod found;
+mod history;
 mod requests;
 mod troubles;
 
@@ -20,7 +21,7 @@ use std::{
 use futures_util::FutureExt as _;
 use knot_core::{
     id::Id,
-    model::{KeeperSettings, Placement, Space, Volume},
+    model::{KeeperSettings, Placement, Snapshot, Space, Volume},
     replica::CausalityToken,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
@@ -87,6 +88,8 @@ struct Life {
     servers: [usize; 2],
     writes: usize,
     is_deleted: bool,
+    /// The backups that the user has seen.
+    backups: Vec<Snapshot>,
 }
 
 impl<'a> Lives<'a> {
@@ -149,8 +152,9 @@ impl<'a> Lives<'a> {
     }
 
     fn add(&mut self, id: Id<Space>, original: Option<Id<Space>>, home: usize) {
-        let (token, writes, is_deleted) = Default::default();
-        self.spaces.push(Life { id, original, token, servers: [home; 2], writes, is_deleted });
+        let (token, writes, is_deleted, backups) = Default::default();
+        let servers = [home; 2];
+        self.spaces.push(Life { id, original, token, servers, writes, is_deleted, backups });
     }
 
     /// Makes a request about a space, or causes a fault. Most faults hit a server that the space needs.

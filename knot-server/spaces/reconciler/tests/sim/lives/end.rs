@@ -1,6 +1,6 @@
 //! The checks after the end of the faults.
 //!
-//! 1. Without any request, each space comes to rest, and a keeper gets its last files.
+//! 1. Without any request, each space comes to rest, and a keeper gets its last files. Its `history` is still there.
 //! 2. One more server loses its disk. Some of its spaces continue on their keepers.
 //! 3. Each space starts, unless a fault has destroyed its files. Then users must not be told that it is kept.
 //! 4. After the deletion of all spaces, the engines have only the volumes that they report as orphans.
@@ -31,6 +31,7 @@ impl Lives<'_> {
                 living.push((life, self.check_keeper().await));
             }
         }
+        self.check_history().await;
         let lost = self.lose_one_more(&living).await;
         self.come_to_rest().await;
         for &(life, keeper) in &living {

@@ -63,6 +63,7 @@ impl Lives<'_> {
         {
             self.world.story.turn_to(Some(id.uuid()));
             self.observe(life);
+            self.note_history(life);
             let (changed, writes) = Writes::of(self.carry_out(life, request, via, other)).await;
             if !writes.is_empty() {
                 self.spaces[changed].token = writes.token();
