@@ -161,24 +161,19 @@ fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Server
     let Facts { id: space, record: before, template, .. } = facts;
     let Some(need) = facts.need() else { return before.keeper };
     let allowed = peers.iter().filter(|peer| peer.member.is_allowed(template, context.me));
-    let candidates =
-        Vec::from_iter(
-            allowed.map(|peer| Candidate {
-                server: peer.member.id,
-                contact: peer.contact,
-                is_full: peer.member.is_full,
-                is_draining: peer.member.is_draining,
-                failed: before.failed_keepers.iter().position(|failed| *failed == peer.member.id),
-                shares_engine: peer.shares_engine,
-                shares_zone: peer.shares_zone,
-                can_run: peer.member.can_run(template),
-                lacks_room: room::is_lacking(&context.replica, before, peer.member.id),
-                has_copy: before
-                    .snapshots
-                    .iter()
-                    .any(|one| keeper_of(&one.reference) == Some(peer.member.id)),
-            }),
-        );
+    let holders = Vec::from_iter(before.snapshots.iter().map(|one| keeper_of(&one.reference)));
+    let candidates = Vec::from_iter(allowed.map(|peer| Candidate {
+        server: peer.member.id,
+        contact: peer.contact,
+        is_full: peer.member.is_full,
+        is_draining: peer.member.is_draining,
+        failed: before.failed_keepers.iter().position(|failed| *failed == peer.member.id),
+        shares_engine: peer.shares_engine,
+        shares_zone: peer.shares_zone,
+        can_run: peer.member.can_run(template),
+        has_copy: holders.contains(&Some(peer.member.id)),
+        lacks_room: room::is_lacking(&context.replica, before, peer.member.id),
+    }));
     choose(space.uuid(), before.keeper, need, candidates)
 }
 

@@ -65,8 +65,8 @@ impl Garbage {
         self.uploads.lock().insert(space, (keeper, allowance));
     }
 
-    /// Plans the pruning after the backup of a space, and returns its upload. Even a backup with a snapshot can have sent
-    /// earlier versions of its files.
+    /// Plans the pruning after the backup of a space, and returns its upload. Even a backup with a snapshot can have
+    /// sent earlier versions of its files.
     pub(super) fn end_upload(&self, space: Id<Space>) -> Option<(ServerId, Spent)> {
         let (keeper, allowance) = self.uploads.lock().remove(&space)?;
         let spent = allowance.spent();

@@ -4,8 +4,8 @@
 //!    what it has sent, and records a [`Shortage`]. Later backups only measure, until one would fit.
 //! 2. The home changes to another keeper, if that has room.
 //! 3. All homes prune their unused data on the keeper.
-//! 4. If the shortage lasts, the home measures the `usage` of the keeper, and names donors by their `shares`. Their homes
-//!    drop their history there. One server decides, because the others would go on until they see the room.
+//! 4. If the shortage lasts, the home measures the `usage` of the keeper, and names donors by their `shares`. Their
+//!    homes drop their history there. One server decides: room appears late, so several would drop too much.
 
 mod shares;
 mod usage;

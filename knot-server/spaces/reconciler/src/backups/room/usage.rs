@@ -44,7 +44,7 @@ pub(super) async fn measure(context: &Context, keeper: ServerId) -> BTreeMap<Id<
     usages
 }
 
-/// Returns the snapshots on a keeper by repository and space. It leaves out those of removed servers, which no home drops.
+/// Returns the snapshots on a keeper by repository and space. It leaves out those of removed servers.
 fn recorded(
     replica: &Replica,
     keeper: ServerId,

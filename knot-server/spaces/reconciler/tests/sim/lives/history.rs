@@ -1,6 +1,6 @@
 //! Checks that no fault and no request costs a space its history.
 //!
-//! A backup that a user has seen stays listed, unless newer ones have displaced it, or a lost disk explains its absence.
+//! A backup that a user has seen stays listed, unless newer ones or a lost disk explain its absence.
 
 use knot_backups::keepers::keeper_of;
 use knot_core::{
