@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     choice::{Candidate, Contact, choose},
     record::{self, Event},
+    room,
 };
 use crate::context::Context;
 
@@ -160,6 +161,7 @@ fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Server
     let Facts { id: space, record: before, template, .. } = facts;
     let Some(need) = facts.need() else { return before.keeper };
     let allowed = peers.iter().filter(|peer| peer.member.is_allowed(template, context.me));
+    let holders = Vec::from_iter(before.snapshots.iter().map(|one| keeper_of(&one.reference)));
     let candidates = Vec::from_iter(allowed.map(|peer| Candidate {
         server: peer.member.id,
         contact: peer.contact,
@@ -169,6 +171,8 @@ fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Server
         shares_engine: peer.shares_engine,
         shares_zone: peer.shares_zone,
         can_run: peer.member.can_run(template),
+        has_copy: holders.contains(&Some(peer.member.id)),
+        lacks_room: room::is_lacking(&context.replica, before, peer.member.id),
     }));
     choose(space.uuid(), before.keeper, need, candidates)
 }

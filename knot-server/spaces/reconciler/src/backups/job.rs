@@ -28,8 +28,8 @@ use super::{
     archives, commands, healing, left_behind,
     listing::Listings,
     reading::{Reading, Stored, Tally, Unstored},
-    record::{self, Attempt, Event},
-    retention,
+    record::{self, Attempt},
+    retention, room,
     turn::Turn,
 };
 use crate::{context::Context, files};
@@ -67,6 +67,7 @@ pub(super) async fn run(
         }
         return Ok(Outcome::default());
     };
+    let _leftovers = room::Leftovers::of(context, facts.id);
     // A user who waits gets a keeper that answers now.
     let refreshed = match facts.uses_keepers && reason == BackupReason::Requested {
         true => Some(healing::refresh(context, facts).await?),
@@ -160,7 +161,7 @@ impl Backup<'_> {
             failure: cause,
             failed_keeper: self.failed_keeper(),
         };
-        record::write(self.context, space, Event::Attempted(Box::new(attempt))).await?;
+        room::record_attempt(self.context, self.facts, attempt).await?;
         Ok(Outcome { listings, added, ..Outcome::default() })
     }
 
@@ -195,7 +196,7 @@ impl Backup<'_> {
         }
         let why = "no other server can keep the files: ask an admin to add or upgrade one in the template's zones";
         let keeper = self.facts.record.keeper.ok_or_else(|| Failure(why.to_owned()))?;
-        self.written(self.context.backups.writer_at(keeper).await)
+        self.written(room::writer(self.context, self.facts, keeper).await)
     }
 
     /// Passes on the result of work on the repository, and notes a failure.

@@ -2,9 +2,11 @@
 
 mod downgrades;
 mod healing;
+mod history;
 mod lost_home;
 mod places;
 mod returning;
+mod room;
 mod untouched;
 
 use std::{
