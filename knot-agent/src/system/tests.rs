@@ -266,3 +266,23 @@ fn no_link_replaces_an_equal_file_of_the_image() {
 fn a_root_that_is_not_mounted_is_no_empty_system() {
     assert!(open_container(tempfile::tempdir().unwrap().path()).is_err());
 }
+
+#[test]
+fn a_scope_lists_only_the_unchanged_directories_that_it_names() {
+    let system = image();
+    for path in ["a/b/a", "b/a"] {
+        fs::write(system.path().join(path), "changed").unwrap();
+    }
+    let (mut wanted, mut paths) = (crate::tree::read::Wanted::default(), Vec::new());
+    wanted.scope.open = ["".into(), "b".into()].into();
+    wanted.scope.closed = ["a".into()].into();
+    let mut list = |item| {
+        if let knot_protocol::agent::files::Item::Entry(entry) = item {
+            paths.push(entry.path);
+        }
+        Ok(())
+    };
+    read(&open(system.path()), wanted, &mut list).unwrap();
+    paths.retain(|path| !path.starts_with(b".knot"));
+    assert_eq!(paths, ["", "a", "b", "b/a"]);
+}
