@@ -72,7 +72,7 @@ pub struct Snapshot {
     pub reference: SnapshotRef,
     /// The space.
     pub space: Id<Space>,
-    /// The start of the backup, by its writer's clock.
+    /// The moment of the files, by its writer's clock. For older versions, it is the start of the backup.
     pub time: Timestamp,
     /// The event that led to the backup.
     pub reason: BackupReason,
@@ -114,7 +114,7 @@ pub struct SnapshotGaps {
     pub partial: BTreeSet<Bytes>,
     /// Whether trees of the space had disappeared from the engine.
     pub lost_trees: bool,
-    /// Whether files changed while they were read.
+    /// Whether files changed while they were read, so that they are not from one moment.
     pub changing_files: bool,
     /// The snapshot from which the space got these files. The snapshots in between have other files.
     pub restored_from: Option<SnapshotRef>,
@@ -173,6 +173,25 @@ pub struct SpaceBackups {
     /// The last entry of `queued` that had [newer work](Snapshot::newer_work), in case its keeper loses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_archives: Option<(Generation, Vec<String>)>,
+    /// The room that a backup has lacked on a keeper, until one fits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<Shortage>,
+}
+
+/// A backup that does not fit on a keeper.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shortage {
+    /// The keeper.
+    pub keeper: ServerId,
+    /// The number of bytes that the backup would add there.
+    pub need: u64,
+    /// The number of bytes that the keeper would have to free.
+    pub missing: u64,
+    /// The spaces whose history on the keeper would make that room. Their homes drop it.
+    pub donors: BTreeSet<Id<Space>>,
+    /// When the request to the donors ends, and the home may choose others.
+    pub review: Timestamp,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -23,6 +23,7 @@ mod pipe;
 mod read;
 mod repository;
 pub mod retention;
+mod sizes;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -54,7 +55,7 @@ pub use self::{
     layers::Layers,
     read::Reader,
     verify::{Verified, verify},
-    write::Draft,
+    write::{Base, Draft},
 };
 use crate::{
     bucket::{self, Uploads},

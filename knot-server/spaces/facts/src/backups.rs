@@ -5,13 +5,16 @@ pub mod backlog;
 pub mod coverage;
 pub mod currency;
 pub mod due;
+pub mod incomplete;
 mod last;
 pub mod members;
 #[cfg(test)]
 mod samples;
 mod second_copy;
+mod shortage;
 mod standing;
 mod troubles;
+pub mod untouched;
 
 pub use self::{
     audit_request::{AuditRequest, request_audit},
@@ -19,6 +22,7 @@ pub use self::{
     last::last_backup,
     members::{has_other_keeper, may_keep, set_draining},
     second_copy::{SecondCopy, Unkept, kept_on, second_copy},
+    shortage::shortage,
     standing::{Shortfall, Standing, standing},
     troubles::{Trouble, troubles},
 };

@@ -4,8 +4,15 @@ use knot_backups::keepers;
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
-    model::{DesiredState, KeeperStatus, Snapshot, SnapshotRef, SpaceBackups, SpaceStatus},
+    model::{
+        DesiredState, KeeperStatus, ObservedState, Snapshot, SnapshotGaps, SnapshotRef,
+        SpaceBackups, SpaceStatus,
+    },
     net::AgentRoute,
+};
+use knot_facts::{
+    backups::untouched,
+    image_stock::{Held, Item, Needed, Role},
 };
 use knot_server::app::ReachError;
 use reqwest::header;
@@ -74,6 +81,15 @@ impl Scene {
         self.cluster.sync().await;
     }
 
+    /// Changes the home's record of the backups.
+    async fn change_record(&self, change: impl FnOnce(&mut SpaceBackups)) {
+        let (home, subject) =
+            (&self.cluster.b.replica, SpaceBackups::subject(self.space.parse().unwrap()));
+        let mut record: SpaceBackups = home.record(subject, home.me()).unwrap();
+        change(&mut record);
+        home.publish_record(subject, &record).await.unwrap();
+    }
+
     async fn field(&self, client: &Client, name: &str) -> Value {
         client.get(&format!("/spaces/{}?files=true", self.space)).await.ok()[name].clone()
     }
@@ -131,6 +147,38 @@ async fn the_offer_needs_a_copy_and_a_space_that_cannot_be_reached() {
 
     scene.cluster.a.agents.routes.lock().insert(scene.space.parse().unwrap(), AgentRoute::Direct);
     assert!(scene.field(&scene.anna, "continuation").await.is_null(), "the agent answers");
+}
+
+#[tokio::test]
+async fn the_offer_says_what_is_known_against_its_copy() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let torn = scene.change_record(|record| {
+        let mut gaps = SnapshotGaps::default();
+        gaps.changing_files = true;
+        record.snapshots[0].gaps = Some(gaps.into());
+        record.snapshots[0].problems.push("volumes/data/ledger: it has changed".to_owned());
+    });
+    torn.await;
+    let (id, (slot, key)) = (scene.space.parse().unwrap(), Default::default());
+    let images = vec![Item { role: Role::Named, slot, key, id: "image".to_owned(), size: 1 }];
+    let needed = Needed { images: images.clone(), ..Needed::default() };
+    scene.cluster.b.replica.publish_record(Needed::subject(id), &needed).await.unwrap();
+    scene.cluster.sync().await;
+    scene.cluster.partition().await;
+
+    let damaged = "files that kept changing may be damaged";
+    let all = format!("{damaged}; an image of the space is missing");
+    for client in [&scene.anna, &scene.bert] {
+        let offer = scene.field(client, "continuation").await;
+        assert_has(&offer["message"], &format!(". Warning: {all}"));
+        assert!(!offer.to_string().contains("ledger"), "{offer}");
+    }
+    assert_has(scene.page("anna").await, &all);
+
+    let held = Held { images, failure: None };
+    scene.cluster.a.replica.publish_record(Held::subject(id), &held).await.unwrap();
+    assert_eq!(scene.field(&scene.anna, "continuation").await["warnings"], json!([damaged]));
 }
 
 #[tokio::test]
@@ -203,15 +251,43 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
 }
 
 #[tokio::test]
+async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_opened_since() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let (id, generation) = (scene.space.parse().unwrap(), Generation { term: 1, n: 1 });
+    let status =
+        SpaceStatus { state: ObservedState::Stopped, generation, ..SpaceStatus::default() };
+    scene.cluster.b.publish_status(&scene.space, status).await;
+    let stopped = scene.change_record(|record| {
+        (record.ended, record.snapshots[0].generation) = (generation, generation);
+        record.snapshots[0].roots = [("home".to_owned(), 1)].into();
+    });
+    stopped.await;
+    untouched::vouch(&scene.cluster.b.replica, id, generation).await.unwrap();
+    scene.cluster.partition().await;
+    let path = format!("/spaces/{}", scene.space);
+    scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    let offer = scene.field(&scene.bert, "continuation").await;
+    assert_eq!((&offer["allowed"], &offer["warnings"]), (&json!(true), &json!([])));
+
+    untouched::withdraw(&scene.cluster.b.replica, id).await.unwrap();
+    scene.cluster.heal().await;
+    scene.cluster.partition().await;
+    assert!(scene.field(&scene.bert, "continuation").await.is_null());
+    let request = json!({"term": offer["term"], "snapshot": offer["snapshot"]});
+    scene.bert.post(&format!("{path}/recover"), request).await.problem("forbidden");
+}
+
+#[tokio::test]
 async fn a_store_withholds_a_former_owners_backup_from_after_the_last_run() {
     let scene = Scene::start(VOLUME).await;
     scene.keep().await;
-    let (home, subject) =
-        (&scene.cluster.b.replica, SpaceBackups::subject(scene.space.parse().unwrap()));
-    let mut record: SpaceBackups = home.record(subject, home.me()).unwrap();
-    (record.keeper, record.ended) = (None, Generation { term: 1, n: 1 });
-    record.snapshots[0].reference.repository = "store".to_owned();
-    home.publish_record(subject, &record).await.unwrap();
+    let stored = scene.change_record(|record| {
+        (record.keeper, record.ended) = (None, Generation { term: 1, n: 1 });
+        record.snapshots[0].reference.repository = "store".to_owned();
+    });
+    stored.await;
     let path = format!("/spaces/{}", scene.space);
     scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
     scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();

@@ -1,9 +1,13 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
+mod downgrades;
 mod healing;
+mod history;
 mod lost_home;
 mod places;
 mod returning;
+mod room;
+mod untouched;
 
 use std::{
     fs,

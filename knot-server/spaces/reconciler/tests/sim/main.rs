@@ -32,6 +32,7 @@ mod interruptions;
 mod keepers;
 mod lifecycle;
 mod lives;
+mod moments;
 mod moves;
 mod restored;
 mod spaces;
