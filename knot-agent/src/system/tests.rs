@@ -277,7 +277,7 @@ fn a_scope_lists_only_the_unchanged_directories_that_it_names() {
     wanted.scope.open = ["".into(), "b".into()].into();
     wanted.scope.closed = ["a".into()].into();
     let mut list = |item| {
-        if let knot_protocol::agent::files::Item::Entry(entry) = item {
+        if let Item::Entry(entry) = item {
             paths.push(entry.path);
         }
         Ok(())
