@@ -160,7 +160,7 @@ impl Isolation {
             environment: BTreeMap::new(),
             max_processes: u64::MAX,
         };
-        let sandbox = self.sandbox(data, Uuid::nil(), directory, Vec::new(), agent)?;
+        let sandbox = self.sandbox(data, Uuid::nil(), directory, Vec::new(), agent, users::Role::Space)?;
         let input = sandbox.map(|sandbox| sandbox.to_bytes()).transpose()?.unwrap_or_default();
         let command = Sandbox::launcher(&self.launcher, "trial");
         let mut launcher = tokio::process::Command::from(command)
@@ -204,12 +204,13 @@ impl Isolation {
         directory: &SpaceDirectory,
         volumes: Vec<PathBuf>,
         agent: AgentCommand,
+        role: users::Role,
     ) -> io::Result<Option<Sandbox>> {
         let Some(level) = self.level else { return Ok(None) };
         let temporary = directory.temporary();
         let mut paths = vec![&*temporary];
         paths.extend(volumes.iter().map(PathBuf::as_path));
-        let assign = |users: &Arc<Users>| users.assign(data, space, &agent.home, &paths);
+        let assign = |users: &Arc<Users>| users.assign(data, space, &agent.home, &paths, role);
         let user = self.users.as_ref().map(assign).transpose()?;
         if level == Level::Files && user.is_some() {
             // Without a mount namespace, the space needs the paths of the host.

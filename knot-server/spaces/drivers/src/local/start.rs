@@ -7,6 +7,7 @@ use knot_engine::{
 use tracing::error;
 
 use super::{
+    users::Role,
     Inner, agent,
     command::AgentCommand,
     failed,
@@ -63,9 +64,10 @@ impl Inner {
             .and_then(|agent| agent.with_trees(&self.data, spec))
             .map_err(|error| Platform::Local.unknown("write the agent's settings", error))?;
         let volumes = spec.mounts.iter().map(|mount| volumes::data(&self.data, mount.volume.id));
+        let role = if spec.launch.helper { Role::Helper } else { Role::Space };
         let mut sandbox = self
             .isolation
-            .sandbox(&self.data, labels.space, directory, volumes.collect(), agent.clone())
+            .sandbox(&self.data, labels.space, directory, volumes.collect(), agent.clone(), role)
             .map_err(failed_to_prepare)?;
         if let Some(rules) = &spec.outgoing {
             let cause = "`outgoing` needs the isolation level `full`".to_owned();

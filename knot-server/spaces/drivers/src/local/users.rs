@@ -127,6 +127,14 @@ impl UserRange {
     }
 }
 
+/// The purpose of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Space,
+    /// It takes the user of its volumes, because their space may be running.
+    Helper,
+}
+
 /// Gives users to spaces.
 #[derive(Debug, Default)]
 pub(super) struct Users {
@@ -148,10 +156,14 @@ impl Users {
         space: Uuid,
         home: &Path,
         others: &[&Path],
+        role: Role,
     ) -> io::Result<u32> {
         let _guard = self.lock.lock();
         let owner = fs::metadata(home).map_err(with_path(home))?.uid();
-        let user = if self.range.contains(owner) {
+        let borrowed = others.iter().filter(|_| role == Role::Helper);
+        let borrowed = borrowed.filter_map(|path| Some(fs::metadata(path).ok()?.uid()));
+        let mut owners = [owner].into_iter().chain(borrowed);
+        let user = if let Some(owner) = owners.find(|owner| self.range.contains(*owner)) {
             owner
         } else {
             self.range.choose(data, space, &taken(data)?).ok_or_else(|| {
@@ -280,13 +292,18 @@ mod tests {
         std::os::unix::fs::symlink("../outside", home.join("link")).unwrap();
         std::os::unix::fs::symlink("..", home.join("deep/up")).unwrap();
         let users = Users::default();
-        let user = users.assign(data, space, &home, &[&volume]).unwrap();
+        let user = users.assign(data, space, &home, &[&volume], Role::Space).unwrap();
         let owner = |path: &Path| fs::symlink_metadata(path).unwrap().uid();
         for path in [&home, &home.join("deep/er"), &home.join("link"), &volume] {
             assert_eq!(owner(path), user, "{}", path.display());
         }
         assert_eq!((owner(&data.join("outside")), owner(data)), (0, 0));
-        assert_eq!(users.assign(data, Uuid::from_u128(2), &home, &[]).unwrap(), user);
+        assert_eq!(users.assign(data, Uuid::from_u128(2), &home, &[], Role::Space).unwrap(), user);
+        for (name, role) in [("helper", Role::Helper), ("next", Role::Space)] {
+            fs::create_dir(data.join(name)).unwrap();
+            let other = users.assign(data, Uuid::from_u128(3), &data.join(name), &[&volume], role).unwrap();
+            assert_eq!((other == user, owner(&volume)), (role == Role::Helper, other));
+        }
     }
 
     #[test]
