@@ -160,7 +160,8 @@ impl Isolation {
             environment: BTreeMap::new(),
             max_processes: u64::MAX,
         };
-        let sandbox = self.sandbox(data, Uuid::nil(), directory, Vec::new(), agent, users::Role::Space)?;
+        let sandbox =
+            self.sandbox(data, Uuid::nil(), directory, Vec::new(), agent, users::Role::Space)?;
         let input = sandbox.map(|sandbox| sandbox.to_bytes()).transpose()?.unwrap_or_default();
         let command = Sandbox::launcher(&self.launcher, "trial");
         let mut launcher = tokio::process::Command::from(command)

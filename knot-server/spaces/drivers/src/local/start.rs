@@ -7,7 +7,6 @@ use knot_engine::{
 use tracing::error;
 
 use super::{
-    users::Role,
     Inner, agent,
     command::AgentCommand,
     failed,
@@ -16,6 +15,7 @@ use super::{
     level::Level,
     mounts,
     sandbox::Sandbox,
+    users::Role,
     volumes,
 };
 

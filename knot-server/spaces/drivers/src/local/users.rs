@@ -301,7 +301,8 @@ mod tests {
         assert_eq!(users.assign(data, Uuid::from_u128(2), &home, &[], Role::Space).unwrap(), user);
         for (name, role) in [("helper", Role::Helper), ("next", Role::Space)] {
             fs::create_dir(data.join(name)).unwrap();
-            let other = users.assign(data, Uuid::from_u128(3), &data.join(name), &[&volume], role).unwrap();
+            let other =
+                users.assign(data, Uuid::from_u128(3), &data.join(name), &[&volume], role).unwrap();
             assert_eq!((other == user, owner(&volume)), (role == Role::Helper, other));
         }
     }
