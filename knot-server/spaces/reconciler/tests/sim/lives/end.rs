@@ -146,9 +146,13 @@ impl Lives<'_> {
             "the space does not start"
         );
         let is_kept = |world: &World| matches!(world.second_copy(), SecondCopy::Kept { .. });
-        world
-            .until("the space to count as not kept", |world| (!is_kept(world)).then_some(()))
-            .await;
+        let has_older_copy = world.until("the space to count as not kept", |world| {
+            if is_kept(world) { world.claim().map(|_| true) } else { Some(false) }
+        });
+        // An earlier keeper can still have history.
+        if has_older_copy.await {
+            world.try_start().await.expect("the space is kept, but does not start");
+        }
     }
 }
 

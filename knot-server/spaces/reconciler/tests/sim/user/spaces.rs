@@ -81,6 +81,8 @@ impl World {
     ) -> Id<Space> {
         self.story.add(format_args!("the user creates {name}"));
         let (id, name) = (self.id_for(name), name.to_owned());
+        // The oracle must know the space, because even its empty volume can be lost.
+        self.oracle.lock().files(id.uuid());
         let placement = Placement { term: 1, server: self.id(server) };
         let space = self.replica().put(id, self.author(), move |edit| {
             edit.set(Space::name, name);
