@@ -6,7 +6,7 @@
 //! 3. Each space starts, unless a fault has destroyed its files. Then users must not be told that it is kept.
 //! 4. After the deletion of all spaces, the engines have only the volumes that they report as orphans.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use knot_core::model::{DesiredState, ObservedState, ServerStatus, Stage};
 use knot_engine::{Instance, State};
@@ -21,10 +21,14 @@ use crate::{
     world::{SERVERS, World},
 };
 
+/// How long a server that has just returned may take to link to the others.
+const LINKING_TIME: Duration = Duration::from_secs(3);
+
 impl Lives<'_> {
     pub(super) async fn end(&mut self) {
         self.mend_all().await;
         self.world.story.add("the faults end");
+        self.world.pass(LINKING_TIME).await;
         self.come_to_rest().await;
         let mut living = Vec::new();
         for life in 0..self.spaces.len() {
