@@ -27,8 +27,10 @@ fn step(volume: &Path, n: u64) {
     fs::create_dir_all(volume.join(from)).unwrap();
     fs::write(volume.join(from).join("thing"), "thing").unwrap();
     fs::rename(volume.join(from), volume.join(to)).unwrap();
+    // These agents trust even the newest stamps, so the size must tell two writes in one tick apart.
+    let zeros = "0".repeat(n as usize % 1_000);
     for name in ["b-count", "y-count"] {
-        fs::write(volume.join(name), n.to_string()).unwrap();
+        fs::write(volume.join(name), format!("{zeros}{n}")).unwrap();
     }
 }
 
