@@ -88,9 +88,6 @@ impl Base {
     pub async fn preload(&mut self, source: &dyn Source) -> Result<(), Error> {
         let repository = &self.writer.repository;
         let (file, _) = read_once(repository, source, self.parent.take()).await?;
-        if self.writer.allowance().is_some_and(|allowance| allowance.spent().withheld > 0) {
-            return Err(Error::Repository("the keeper lacks room for the files".to_owned()));
-        }
         self.added += growth(&file);
         self.parent = Parent::open(repository, &file.id.to_hex()).await;
         Ok(())

@@ -74,10 +74,9 @@ pub(super) async fn run(
         false => None,
     };
     let facts = refreshed.as_ref().unwrap_or(facts);
-    let (tally, has_write_failed, is_deferred) = Default::default();
+    let (tally, has_write_failed) = Default::default();
     let began = context.replica.now();
-    let backup =
-        Backup { context, facts, reason, began, turn, tally, has_write_failed, is_deferred };
+    let backup = Backup { context, facts, reason, began, turn, tally, has_write_failed };
     let result = tokio::select! {
         result = backup.run() => result,
         result = backup.publish_progress() => result,
@@ -114,14 +113,13 @@ struct Backup<'a> {
     tally: Tally,
     /// Whether the repository has failed, and not the space.
     has_write_failed: AtomicBool,
-    is_deferred: AtomicBool,
 }
 
 impl Backup<'_> {
     async fn run(&self) -> Result<Outcome, Failure> {
         let mut faults = Faults::default();
         let draft = self.read_between_commands(&mut faults).await;
-        if self.is_deferred.load(Ordering::Relaxed) {
+        if self.turn.refused().is_some() {
             return Ok(Outcome { is_deferred: true, ..Outcome::default() });
         }
         let is_interrupted = matches!(&draft, Ok(Some(stored)) if stored.draft.is_interrupted());
@@ -269,10 +267,7 @@ impl Backup<'_> {
             .map_err(|_| Failure(format!("the backup took more than {hours} hours")))?
         {
             Ok(stored) => Ok(Some(stored)),
-            Err(Unstored::Deferred) => {
-                self.is_deferred.store(true, Ordering::Relaxed);
-                Ok(None)
-            }
+            Err(Unstored::Deferred) => Ok(None),
             Err(Unstored::Space(failure)) => Err(failure),
             Err(Unstored::Repository(failure)) => {
                 self.has_write_failed.store(true, Ordering::Relaxed);
