@@ -34,7 +34,7 @@ pub fn effect(replica: &Replica, snapshot: &Snapshot, all: &[Snapshot]) -> Strin
 
 /// Like [`effect`], with this name for the space in the advice.
 pub fn effect_on(space: &str, snapshot: &Snapshot, all: &[Snapshot]) -> String {
-    let effect = gaps::describe(snapshot, all);
+    let effect = gaps::effect(snapshot, all);
     let Some(steady) = gaps::last_steady(snapshot, all) else { return effect };
     let (time, id) = (steady.time, &steady.reference.id);
     let seconds = u64::try_from(snapshot.time.0.saturating_sub(time.0) / 1_000).unwrap_or_default();

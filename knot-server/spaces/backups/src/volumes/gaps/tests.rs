@@ -108,11 +108,12 @@ fn the_newest_snapshot_yields_only_to_a_recent_one_whose_files_stood_still() {
 }
 
 #[test]
-fn a_snapshot_with_changing_files_leads_to_one_without_them() {
+fn the_warning_about_changing_files_names_a_backup_without_them() {
     let mut all = ["newest", "busy", "steady"].map(|id| snapshot(id, &["unreadable"]));
     assert_eq!(last_steady(&all[0], &all), None);
     all[..2].iter_mut().for_each(|one| one.gaps.as_mut().unwrap().changing_files = true);
-    assert_eq!(last_steady(&all[0], &all), Some(&all[2]));
+    let effect = describe(&all[0], &all);
+    assert!(effect.contains("`knot backup restore SPACE --backup steady --new NAME`"), "{effect}");
 }
 
 #[test]
