@@ -22,7 +22,7 @@ const MAX_HEADROOM: u64 = 1 << 30;
 #[derive(Clone, Debug)]
 pub struct Allowance(Arc<Shared>);
 
-/// What a backup has done with its [`Allowance`]. Sizes are in bytes.
+/// A backup's use of its [`Allowance`]. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Spent {
@@ -47,7 +47,7 @@ struct Shared {
 struct Count {
     /// The size of the largest backup that fits.
     room: u64,
-    /// The bytes by which the keeper is beyond its limits.
+    /// How far the keeper exceeds its limits, in bytes.
     excess: u64,
     /// The most bytes that are sent.
     limit: u64,

@@ -88,7 +88,7 @@ pub(crate) struct State {
     /// The number of further bytes that the keeper accepts. Keepers of 0.3 do not say.
     #[serde(default)]
     pub(crate) room: Option<u64>,
-    /// The number of bytes by which the keeper is beyond its limits.
+    /// How far the keeper exceeds its limits, in bytes.
     #[serde(default)]
     pub(crate) excess: u64,
 }

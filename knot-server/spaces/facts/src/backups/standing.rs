@@ -17,7 +17,7 @@ use super::{
     troubles::{incomplete, overdue, stays_incomplete},
 };
 
-/// What the loss of a space's home would cost now.
+/// The present cost of losing a space's home.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The copy that would survive.

@@ -1,7 +1,7 @@
 //! Decides how often a running space is checked for changed files.
 //!
 //! The spaces of each [`Class`] share a budget of time, so idle spaces do not slow active ones. The more the checks and
-//! backups of a space cost, the rarer they are. Time on the way to the repository is no cost, because it depends on the
+//! backups of a space cost, the rarer they are. Time on the way to the repository does not count, because it depends on the
 //! link and on other spaces.
 
 use std::time::Duration;
@@ -148,7 +148,7 @@ impl Pace {
     pub(super) fn needed(&self, next: Timestamp, now: Timestamp) -> Option<Timestamp> {
         match self.found {
             _ if self.is_still() => None,
-            // The costs of a space that keeps changing are no excuse.
+            // A space that keeps changing becomes late, however much its backups cost.
             Found::Changed(_) => Some(next.min(after(self.began, MIN_INTERVAL, now))),
             _ => Some(next),
         }

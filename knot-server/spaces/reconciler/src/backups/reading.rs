@@ -28,7 +28,7 @@ use crate::{
 /// How long a backup may pause programs. Open sessions outlast 30 s.
 const MAX_PAUSE: Duration = Duration::from_secs(20);
 
-/// What a backup has read so far.
+/// The progress of a backup.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) progress: Mutex<BackupProgress>,
@@ -48,7 +48,7 @@ pub(super) struct Stored {
     pub(super) doubts: Vec<String>,
 }
 
-/// There is no draft.
+/// The reason why a backup has no draft.
 pub(super) enum Unstored {
     /// The job must wait for a place.
     Deferred,

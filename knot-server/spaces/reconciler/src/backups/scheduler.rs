@@ -115,7 +115,7 @@ struct Queue {
     all_changed: bool,
     entries: BTreeMap<Id<Space>, Entry>,
     backlogs: BTreeMap<Id<Space>, Backlog>,
-    /// What all servers know of each space.
+    /// The last published state of each space.
     published: BTreeMap<Id<Space>, (Option<Confirmed>, Option<Backlog>)>,
     /// A place becomes free only here, so that it goes to the job that has waited longest.
     running: HashMap<task::Id, (Id<Space>, Arc<Turn>)>,

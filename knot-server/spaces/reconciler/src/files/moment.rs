@@ -45,7 +45,7 @@ pub(crate) trait Origin {
     /// Reads a tree. An older agent ignores the scope.
     async fn read(&self, tree: &Tree, known: &[Stamp], scope: Scope) -> Result<Self::Items, Error>;
 
-    /// Pauses all programs that can write to these trees. Returns the pause, and the time by which it must end.
+    /// Pauses all programs that can write to these trees. Returns the pause, and its deadline.
     async fn pause(
         &mut self,
         trees: &[Tree],
@@ -64,7 +64,7 @@ pub(crate) trait Receiver<O> {
     async fn take_bulk(&mut self, origin: &O) -> Result<(), AttemptError>;
 }
 
-/// There is no capture.
+/// The reason why a capture has failed.
 pub(crate) enum Error {
     /// The receiver has not admitted the files.
     NotAdmitted,

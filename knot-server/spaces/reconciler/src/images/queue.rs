@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 
 /// Maximum number of images of one [class](Fetch::class) that are fetched at the same time.
 const PLACES: usize = 4;
-/// The sizes at which a new class begins, in bytes.
+/// The minimum size of each further class, in bytes.
 const CLASSES: [u64; 4] = [64 << 20, 256 << 20, 1 << 30, 4 << 30];
 /// Maximum number of short questions to the engine at the same time.
 const MAX_QUESTIONS: usize = 4;

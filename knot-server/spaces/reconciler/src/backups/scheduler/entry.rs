@@ -33,7 +33,7 @@ const PAUSE_SHARES: u32 = 100;
 /// How long a job must have been due before other servers learn of it. Most end sooner.
 const MIN_BACKLOG: Duration = Duration::from_secs(2);
 
-/// What documents and records ask of the scheduler.
+/// The work that follows from documents and records.
 #[derive(Clone, Copy)]
 pub(super) struct Demand {
     planned: Next,
