@@ -146,6 +146,12 @@ async fn main() -> BenchResult<()> {
         {
             return observers::measure(count).await;
         }
+        [part, minutes]
+            if part == "steady"
+                && let Ok(minutes) = minutes.parse() =>
+        {
+            return machines::on_switch(async |switch| api::steady::measure(switch, minutes).await);
+        }
         [part] if part == "book" => {
             run(BOOK).await?;
             table::print();
@@ -209,7 +215,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
                 api::writes::measure(switch, api::Sizes::FULL).await
             })?,
             "steady" => machines::on_switch(async |switch| {
-                api::steady::measure(switch, api::Sizes::FULL).await
+                api::steady::measure(switch, api::steady::MINUTES).await
             })?,
             "distant" => machines::on_switch(async |switch| {
                 api::distant::measure(switch, api::Sizes::FULL).await
