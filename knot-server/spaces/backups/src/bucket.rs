@@ -25,7 +25,7 @@ use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _, Put
 use tokio::sync::watch;
 use uuid::Uuid;
 
-pub use self::connect::Location;
+pub use self::{connect::Location, uploads::SizeClass};
 pub(crate) use self::{failure::Explained, names::Names, uploads::Uploads};
 use self::{
     failure::{Cause, Failure},
@@ -187,7 +187,7 @@ impl Bucket {
     /// [`Error::Exists`] if the object has other content.
     pub async fn create(&self, name: &str, content: Bytes) -> Result<(), Error> {
         let _turn = match &self.queues {
-            Some(queues) => queues.enter(content.len()).await,
+            Some(queues) => queues.enter(content.len() as u64).await,
             None => None,
         };
         let path = Path::from(name);

@@ -13,13 +13,16 @@ mod compat;
 mod error;
 mod feed;
 pub mod gaps;
+mod gate;
 mod inherited;
 mod kept;
 mod layers;
 pub mod lineage;
 pub mod newer_work;
 mod node;
+mod outbox;
 mod pipe;
+mod pruning;
 mod read;
 mod repository;
 pub mod retention;
@@ -28,6 +31,7 @@ mod sizes;
 mod tests;
 mod upkeep;
 mod verify;
+mod view;
 mod write;
 
 use std::{
@@ -43,12 +47,11 @@ use knot_core::{
     secrets::Keyring,
 };
 use tokio::{
-    sync::{Mutex, OwnedRwLockReadGuard, RwLock, RwLockWriteGuard, watch},
-    time::{sleep, timeout},
+    sync::{Mutex, watch},
+    time::sleep,
 };
 use uuid::Uuid;
 
-use self::repository::Repository;
 pub use self::{
     error::Error,
     feed::Source,
@@ -57,6 +60,11 @@ pub use self::{
     verify::{Verified, verify},
     write::{Base, Draft},
 };
+use self::{
+    gate::{Closed, Gate, Pass},
+    pruning::Pruning,
+    repository::Repository,
+};
 use crate::{
     bucket::{self, Uploads},
     cuts::{self, Signer, void},
@@ -64,9 +72,9 @@ use crate::{
     settings::{self, Destination},
 };
 
-/// How long pruning waits for running backups. New backups wait behind it.
+/// How long a step of pruning waits for running backups. New backups wait only for that.
 const PRUNE_WAIT: Duration = Duration::from_secs(15);
-/// How often it does that, and how long backups can begin in between.
+/// How often the first step does that, and how long backups can begin in between.
 const PRUNE_ATTEMPTS: usize = 10;
 const PRUNE_PAUSE: Duration = Duration::from_secs(45);
 /// The number of index files above which a repository should be pruned early.
@@ -85,8 +93,6 @@ pub struct Repositories {
     setback: Option<watch::Sender<Option<String>>>,
     /// Held while the server's repository is created.
     creating: Arc<Mutex<()>>,
-    /// Shared by backups, and exclusive for pruning, which would take their data for unused.
-    writing: Arc<RwLock<()>>,
     keepers: Option<Access>,
     locks: Arc<kept::AllLocks>,
     /// The user whose share of the link new objects take.
@@ -97,10 +103,15 @@ pub struct Repositories {
 /// The right to add snapshots to this server's repository. Keep it until they are committed.
 pub struct Writer {
     repository: Repository,
-    _no_pruning: OwnedRwLockReadGuard<()>,
+    _pass: Pass,
 }
 
 impl Writer {
+    async fn new(repository: &Repository, gate: &Gate) -> Result<Self, Error> {
+        let (_pass, view) = gate.enter().await;
+        Ok(Self { repository: repository.with_view(view)?, _pass })
+    }
+
     /// Returns the name of the repository.
     pub fn repository(&self) -> &str {
         &self.repository.name
@@ -111,7 +122,7 @@ impl Repositories {
     /// Creates the access. `writer` begins the names of this server's repositories, and no other
     /// process may use it. The directory `cache` gets encrypted copies of indexes and listings.
     pub fn new(keyring: Keyring, cluster: Uuid, writer: String, cache: PathBuf) -> Self {
-        let (signer, is_patient, creating, writing, keepers, locks) = Default::default();
+        let (signer, is_patient, creating, keepers, locks) = Default::default();
         Self {
             keyring,
             cluster,
@@ -121,7 +132,6 @@ impl Repositories {
             is_patient,
             setback: None,
             creating,
-            writing,
             keepers,
             locks,
             user: None,
@@ -231,10 +241,10 @@ impl Repositories {
     /// Backups are not set up, or the store fails.
     pub async fn writer(&self) -> Result<Writer, Error> {
         let repository = self.current()?;
-        let _no_pruning = Arc::clone(&self.writing).read_owned().await;
+        let writer = Writer::new(&repository, &self.gate_of(&repository.name)).await?;
         let _creating = self.creating.lock().await;
         repository.create().await?;
-        Ok(Writer { repository, _no_pruning })
+        Ok(writer)
     }
 
     /// Deletes a snapshot. Its data remains until the repository's writer prunes it.
@@ -257,33 +267,31 @@ impl Repositories {
         Ok(self.current()?.count_indexes().await? > MAX_INDEXES)
     }
 
-    /// Marks unused data in this server's repositories, and deletes what was marked 23 hours ago.
+    /// Marks unused data in this server's repositories, and deletes what was marked 23 hours ago. Backups continue.
     ///
     /// # Errors
     /// The store fails, or [`Error::Busy`].
     pub async fn prune(&self) -> Result<(), Error> {
-        let _exclusive = self.exclude_backups().await?;
         self.clear_cache().await;
         for name in self.own_names()?.iter().rev() {
-            self.repository(name)?.prune().await?;
+            let (repository, gate) = (self.repository(name)?, self.gate_of(name));
+            if repository.exists().await? {
+                let closed = Some(close_patiently(&gate).await?);
+                let pruning =
+                    Pruning { repository: &repository, gate: &gate, wait: PRUNE_WAIT, closed };
+                pruning.in_store().await?;
+            }
         }
         Ok(())
     }
 
-    /// Waits briefly several times, so that small backups do not queue behind a large one.
-    async fn exclude_backups(&self) -> Result<RwLockWriteGuard<'_, ()>, Error> {
-        for _ in 0..PRUNE_ATTEMPTS {
-            if let Ok(exclusive) = timeout(PRUNE_WAIT, self.writing.write()).await {
-                return Ok(exclusive);
-            }
-            sleep(PRUNE_PAUSE).await;
-        }
-        Err(Error::Busy)
-    }
-
     /// Empties the cache. Nothing else removes what it holds of other servers' repositories.
     pub async fn clear_cache(&self) {
-        tokio::fs::remove_dir_all(&self.cache).await.ok();
+        // The directory itself stays, because a backup fails if it disappears at the wrong moment.
+        let Ok(mut entries) = tokio::fs::read_dir(&self.cache).await else { return };
+        while let Ok(Some(entry)) = entries.next_entry().await {
+            tokio::fs::remove_dir_all(entry.path()).await.ok();
+        }
     }
 
     fn has_lost_keeper(&self, snapshot: &SnapshotRef) -> bool {
@@ -316,6 +324,17 @@ impl Repositories {
         }
         Ok(destination)
     }
+}
+
+/// Waits briefly several times, so that small backups do not queue behind a large one.
+async fn close_patiently(gate: &Gate) -> Result<Closed, Error> {
+    for _ in 0..PRUNE_ATTEMPTS {
+        if let Ok(closed) = gate.close(PRUNE_WAIT).await {
+            return Ok(closed);
+        }
+        sleep(PRUNE_PAUSE).await;
+    }
+    Err(Error::Busy)
 }
 
 fn of_keeper(error: keepers::Error) -> Error {

@@ -8,6 +8,7 @@ pub(crate) mod helpers;
 pub mod logs;
 pub(crate) mod outbound;
 pub(crate) mod own_images;
+pub(crate) mod places;
 pub(crate) mod rounds;
 pub(crate) mod task;
 pub mod usage;

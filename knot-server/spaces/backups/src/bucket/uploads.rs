@@ -12,10 +12,35 @@ use knot_core::{id::Id, model::User};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// An object of fewer bytes waits for no other.
-const MIN_MEDIUM: usize = 256 << 10;
-/// An object of fewer bytes waits for no full pack.
-const MIN_LARGE: usize = 4 << 20;
+/// The minimum of each class above the smallest, in bytes.
+const MIN_MEDIUM: u64 = 256 << 10;
+const MIN_LARGE: u64 = 4 << 20;
+const MIN_HUGE: u64 = 32 << 20;
+
+/// The size of an object, or of all that one backup sends. Neither waits for one of a much larger size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SizeClass {
+    /// Below 256 KiB, which waits for nothing.
+    Small,
+    /// Below 4 MiB.
+    Medium,
+    /// Below 32 MiB, such as a full pack.
+    Large,
+    /// Any larger size.
+    Huge,
+}
+
+impl SizeClass {
+    pub(crate) fn of(bytes: u64) -> Self {
+        match bytes {
+            ..MIN_MEDIUM => Self::Small,
+            MIN_MEDIUM..MIN_LARGE => Self::Medium,
+            MIN_LARGE..MIN_HUGE => Self::Large,
+            MIN_HUGE.. => Self::Huge,
+        }
+    }
+}
 
 /// A user, and the place of a repository.
 type Key = (Id<User>, String);
@@ -46,11 +71,11 @@ impl Uploads {
 
 impl Queues {
     /// Waits until an object may be sent. Each running backup has at most a few objects ahead of it.
-    pub(super) async fn enter(&self, size: usize) -> Option<SemaphorePermit<'_>> {
-        let queue = match size {
-            ..MIN_MEDIUM => return None,
-            MIN_MEDIUM..MIN_LARGE => &self.medium,
-            MIN_LARGE.. => &self.large,
+    pub(super) async fn enter(&self, size: u64) -> Option<SemaphorePermit<'_>> {
+        let queue = match SizeClass::of(size) {
+            SizeClass::Small => return None,
+            SizeClass::Medium => &self.medium,
+            SizeClass::Large | SizeClass::Huge => &self.large,
         };
         queue.acquire().await.ok()
     }

@@ -13,6 +13,10 @@ use rustic_core::{
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use super::{
+    outbox::{Outbox, Verdict},
+    view::View,
+};
 use crate::{
     bucket::{self, Bucket, Object},
     keepers::Allowance,
@@ -36,6 +40,9 @@ pub(super) struct Backend {
     pub(super) loaded: Mutex<Vec<Weak<Loaded>>>,
     /// The room on the keeper, if the objects are those of a backup to one.
     pub(super) allowance: OnceLock<Allowance>,
+    /// The new objects, if they are those of a backup that needs admission.
+    pub(super) outbox: OnceLock<Mutex<Outbox>>,
+    pub(super) view: View,
 }
 
 /// A part of a pack in memory.
@@ -79,6 +86,27 @@ impl Backend {
         }
     }
 
+    fn send(&self, kind: FileType, name: String, content: Bytes) -> RusticResult<()> {
+        let Some(outbox) = self.outbox.get() else {
+            return self.wait(self.bucket.create(&name, content));
+        };
+        // Locked while it is sent, so that no index file passes its packs.
+        let mut outbox = outbox.lock();
+        match outbox.add(kind, name, content) {
+            Verdict::Hold => return Ok(()),
+            Verdict::Send => {}
+            Verdict::Refuse => {
+                self.cancel.cancel();
+                return Err(RusticError::new(ErrorKind::Backend, "the backup is not admitted"));
+            }
+        }
+        while let Some((name, content)) = outbox.waiting.front().cloned() {
+            self.wait(self.bucket.create(&name, content))?;
+            outbox.waiting.pop_front();
+        }
+        Ok(())
+    }
+
     fn wait<T>(&self, request: impl Future<Output = Result<T, bucket::Error>>) -> RusticResult<T> {
         let reply = self.runtime.block_on(self.cancel.run_until_cancelled(request));
         let reply = reply.ok_or_else(|| RusticError::new(ErrorKind::Backend, "cancelled"))?;
@@ -101,10 +129,16 @@ impl ReadBackend for Backend {
             Some((name.rsplit('/').next()?.parse().ok()?, size.try_into().ok()?))
         };
         let directory = format!("{}/{}", self.directory, kind.dirname());
-        Ok(self.wait(self.bucket.list(&directory))?.into_iter().filter_map(parse).collect())
+        let objects = self.wait(self.bucket.list(&directory))?;
+        let mut listing: Vec<(Id, u32)> = objects.into_iter().filter_map(parse).collect();
+        self.view.amend(kind, &mut listing);
+        Ok(listing)
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        if let Some(content) = self.view.staged(id) {
+            return Ok(content);
+        }
         let draft = self.draft.lock().clone();
         match draft {
             Some((draft, content)) if draft == *id => Ok(content),
@@ -143,6 +177,9 @@ impl WriteBackend for Backend {
         content: BytesList,
     ) -> RusticResult<()> {
         let content = Bytes::from(content.into_vec().concat());
+        if !self.view.note_write(kind, *id, &content) {
+            return Ok(());
+        }
         if kind == FileType::Snapshot {
             // No later reading may build on withheld data.
             if self.allowance.get().is_some_and(|allowance| allowance.spent().withheld > 0) {
@@ -151,10 +188,13 @@ impl WriteBackend for Backend {
             *self.draft.lock() = Some((*id, content));
             return Ok(());
         }
-        self.wait(self.bucket.create(&self.name(kind, id), content))
+        self.send(kind, self.name(kind, id), content)
     }
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
+        if !self.view.note_removal(kind, *id) {
+            return Ok(());
+        }
         self.wait(self.bucket.delete(&self.name(kind, id)))
     }
 }

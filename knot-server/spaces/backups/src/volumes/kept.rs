@@ -17,12 +17,14 @@ use knot_core::{
     model::{KeeperSettings, RestoreNumber, SnapshotRef},
 };
 use tokio::{
-    sync::{Mutex, OwnedMutexGuard, RwLock},
+    sync::{Mutex, OwnedMutexGuard},
     time::timeout,
 };
 
 use super::{
     Repositories, Writer, error,
+    gate::Gate,
+    pruning::Pruning,
     repository::Repository,
     upkeep::{self, Packs},
 };
@@ -34,14 +36,14 @@ use crate::{
     settings::Destination,
 };
 
-/// How long pruning and mending wait for running backups. New backups wait behind them.
+/// How long mending and each step of pruning wait for running backups. New backups wait behind them.
 const WAIT_FOR_BACKUPS: Duration = Duration::from_secs(5);
-/// How long other work waits for pruning and mending.
+/// How long other work waits for mending.
 const WAIT_FOR_UPKEEP: Duration = Duration::from_secs(5 * 60);
 /// The number of index files above which a repository should be pruned early.
 const MAX_INDEXES: usize = 100;
 
-/// The epoch in which a repository was last found sound. Its holder may create, mend or prune the repository.
+/// The epoch in which a repository was last found sound. Its holder may create, mend or delete the repository.
 type Checked = OwnedMutexGuard<Option<u64>>;
 
 /// The locks of each repository, so that a hanging keeper delays no other.
@@ -49,10 +51,9 @@ pub(super) type AllLocks = parking_lot::Mutex<HashMap<String, Locks>>;
 
 #[derive(Clone, Default)]
 pub(super) struct Locks {
-    /// Taken before `writing`.
+    /// Taken before the gate.
     checked: Arc<Mutex<Option<u64>>>,
-    /// Shared by backups, and exclusive for pruning and mending.
-    writing: Arc<RwLock<()>>,
+    gate: Gate,
     /// Whether an interrupted backup may have left packs that no index names.
     has_leftovers: Arc<AtomicBool>,
 }
@@ -66,7 +67,10 @@ impl Writer {
 
 impl From<error::Error> for Error {
     fn from(error: error::Error) -> Self {
-        Self::Other(error.to_string())
+        match error {
+            error::Error::Busy => Self::Busy,
+            error => Self::Other(error.to_string()),
+        }
     }
 }
 
@@ -118,15 +122,15 @@ impl Repositories {
             state.room.or_else(|| Some(keepers::status(self.keyring.replica(), keeper)?.room));
         let allowance = Allowance::new(room.unwrap_or(u64::MAX), state.excess, locks.has_leftovers);
         let repository = self.kept(client.within(allowance.clone()))?;
-        repository.allowance().get_or_init(|| allowance);
-        let _no_pruning = locks.writing.read_owned().await;
-        Ok(Writer { repository, _no_pruning })
+        let writer = Writer::new(&repository, &locks.gate).await?;
+        writer.repository.allowance().get_or_init(|| allowance);
+        Ok(writer)
     }
 
     /// Lets backups use the packs of an interrupted one. This waits for no running backup, because rustic indexes packs
     /// every five minutes anyway.
     async fn adopt_leftovers(&self, client: &Client, locks: &Locks) -> Result<(), Error> {
-        let Ok(_exclusive) = locks.writing.try_write() else { return Ok(()) };
+        let Some(_closed) = locks.gate.close_if_idle() else { return Ok(()) };
         if locks.has_leftovers.swap(false, Relaxed) {
             let repository = self.kept(client.clone().freeing())?;
             upkeep::index_all(&repository).await?;
@@ -169,7 +173,7 @@ impl Repositories {
         Ok(self.kept(self.client(&name)?)?.count_indexes().await? > MAX_INDEXES)
     }
 
-    /// Prunes this server's repositories on a keeper, and deletes those without a snapshot.
+    /// Prunes this server's repositories on a keeper, and deletes those without a snapshot. Backups continue.
     ///
     /// # Errors
     /// The keeper fails, or a backup or a restore is [in the way](Error::is_busy).
@@ -185,25 +189,33 @@ impl Repositories {
         if !client.ask::<State>(Operation::Check).await?.exists {
             return Ok(());
         }
-        let (_checked, state) = self.make_sound(client, self.lock(client).await?).await?;
-        let exclusive = timeout(WAIT_FOR_BACKUPS, self.locks_of(client).writing.write_owned());
-        let _exclusive = exclusive.await.map_err(|_| Error::Busy)?;
+        let (checked, state) = self.make_sound(client, self.lock(client).await?).await?;
+        drop(checked);
         self.prune_kept(client, state, urgency).await
     }
 
-    /// Prunes a repository to which no backup is writing.
+    /// Prunes a repository to which no other server writes.
     pub(super) async fn prune_kept(
         &self,
         client: &Client,
         state: State,
         urgency: Urgency,
     ) -> Result<(), Error> {
-        let client = client.relying_on(state).freeing();
-        if !state.exists || client.ask::<bool>(Operation::RemoveIfEmpty).await? {
+        if !state.exists {
             return Ok(());
         }
+        let (client, gate) = (client.relying_on(state).freeing(), self.gate_of(&client.repository));
+        let checked = self.lock(&client).await?;
+        let closed = Some(gate.close(WAIT_FOR_BACKUPS).await?);
+        if client.ask::<bool>(Operation::RemoveIfEmpty).await? {
+            return Ok(());
+        }
+        drop(checked);
         let urgency = if state.is_full { Urgency::Full } else { urgency };
-        Ok(upkeep::prune(&self.kept(client)?, urgency).await?)
+        let repository = self.kept(client)?;
+        let pruning =
+            Pruning { repository: &repository, gate: &gate, wait: WAIT_FOR_BACKUPS, closed };
+        Ok(pruning.on_keeper(urgency).await?)
     }
 
     /// Ensures that the index names only data that the keeper has.
@@ -218,7 +230,7 @@ impl Repositories {
         }
         let client = client.relying_on(state).freeing();
         let repository = self.kept(client.clone())?;
-        let Locks { writing, has_leftovers, .. } = self.locks_of(&client);
+        let Locks { gate, has_leftovers, .. } = self.locks_of(&client);
         // As a task, a long repair ends even if no caller waits that long.
         let task = tokio::spawn(async move {
             let packs = match state.is_suspect {
@@ -227,8 +239,7 @@ impl Repositories {
             };
             has_leftovers.fetch_or(packs == Packs::Unindexed, Relaxed);
             if packs == Packs::Absent {
-                let exclusive = timeout(WAIT_FOR_BACKUPS, writing.write_owned()).await;
-                let _exclusive = exclusive.map_err(|_| Error::Busy)?;
+                let _closed = gate.close(WAIT_FOR_BACKUPS).await?;
                 mend(&client, &repository).await?;
             }
             *checked = Some(state.epoch);
@@ -244,6 +255,11 @@ impl Repositories {
 
     fn locks_of(&self, client: &Client) -> Locks {
         self.locks.lock().entry(client.repository.clone()).or_default().clone()
+    }
+
+    /// Returns the gate of a repository in the store or on a keeper.
+    pub(super) fn gate_of(&self, repository: &str) -> Gate {
+        self.locks.lock().entry(repository.to_owned()).or_default().gate.clone()
     }
 
     pub(super) fn client(&self, repository: &str) -> Result<Client, Error> {

@@ -1,4 +1,4 @@
-//! Creates, opens and prunes one restic repository.
+//! Creates and opens one restic repository.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use knot_core::{clock::Timestamp, model::SnapshotRef};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus,
-    PruneOptions, RepairIndexOptions, RepositoryBackends, RepositoryOptions, RusticResult,
+    RepositoryBackends, RepositoryOptions, RusticResult,
     repofile::{KeyId, MasterKey, SnapshotFile},
 };
 use sha2::{Digest as _, Sha512};
@@ -21,8 +21,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{
     backend::{Backend, Loaded},
     error::{Error, blocking},
+    outbox::Outbox,
+    view::View,
 };
-use crate::{keepers::Allowance, settings::Destination};
+use crate::{bucket::Bucket, keepers::Allowance, settings::Destination};
 
 /// The size of the objects with file contents. Each backup has a few of them in memory.
 const PACK_SIZE: &str = "16 MiB";
@@ -35,6 +37,7 @@ pub(super) type Indexed = Arc<rustic_core::Repository<IndexedFullStatus>>;
 pub(super) struct Repository {
     pub(super) name: String,
     password: String,
+    cache: Option<PathBuf>,
     backend: Arc<Backend>,
     closed: rustic_core::Repository<()>,
     _cancel: Arc<DropGuard>,
@@ -49,26 +52,58 @@ impl Repository {
     ) -> Result<Self, Error> {
         let password = name.rsplit_once('-').and_then(|(_, key)| destination.volume_keys.get(key));
         let password = password.ok_or_else(|| Error::NoKey(name.to_owned()))?.clone();
+        Self::build(name, password, destination.bucket.clone(), cache, View::Plain)
+    }
+
+    /// Returns a new handle for the same repository, whose work ends independently.
+    pub(super) fn with_view(&self, view: View) -> Result<Self, Error> {
+        let (password, bucket) = (self.password.clone(), self.backend.bucket.clone());
+        Self::build(&self.name, password, bucket, self.cache.clone(), view)
+    }
+
+    fn build(
+        name: &str,
+        password: String,
+        bucket: Bucket,
+        cache: Option<PathBuf>,
+        view: View,
+    ) -> Result<Self, Error> {
         let backend = Arc::new(Backend {
-            bucket: destination.bucket.clone(),
+            bucket,
             directory: format!("volumes/{name}"),
             runtime: Handle::current(),
             cancel: CancellationToken::new(),
             draft: None.into(),
             loaded: Vec::new().into(),
             allowance: OnceLock::new(),
+            outbox: OnceLock::new(),
+            view,
         });
         let mut options = RepositoryOptions::default().no_cache(cache.is_none());
-        options.cache_dir = cache;
+        options.cache_dir.clone_from(&cache);
         let backends = RepositoryBackends::new(backend.clone(), None);
         let closed = rustic_core::Repository::new(&options, &backends)?;
         let _cancel = Arc::new(backend.cancel.clone().drop_guard());
-        Ok(Self { name: name.to_owned(), password, backend, closed, _cancel })
+        Ok(Self { name: name.to_owned(), password, cache, backend, closed, _cancel })
     }
 
     /// Returns the place for the allowance of the backup that uses this handle.
     pub(super) fn allowance(&self) -> &OnceLock<Allowance> {
         &self.backend.allowance
+    }
+
+    /// Makes new objects pass through an outbox, unless the handle has one.
+    pub(super) fn set_outbox(&self, outbox: Outbox) {
+        self.backend.outbox.get_or_init(|| outbox.into());
+    }
+
+    /// Ends work as soon as the outbox refuses the backup. rustic itself would still read all files.
+    pub(super) async fn unless_refused<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let refusal = || Err(Error::Repository("the backup is not admitted".to_owned()));
+        self.backend.cancel.run_until_cancelled(work).await.unwrap_or_else(refusal)
     }
 
     /// Derives the master key from the password, which is random and needs no slow hash. So only
@@ -97,7 +132,7 @@ impl Repository {
         self.backend.load(pack, range).await.map_err(|error| Error::Repository(error.to_string()))
     }
 
-    async fn exists(&self) -> Result<bool, Error> {
+    pub(super) async fn exists(&self) -> Result<bool, Error> {
         let config = self.backend.name(FileType::Config, &Id::default());
         Ok(self.backend.bucket.size(&config).await?.is_some())
     }
@@ -129,8 +164,10 @@ impl Repository {
 
     /// Stores a snapshot whose data is in the repository.
     pub(super) async fn commit(&self, snapshot: SnapshotFile) -> Result<SnapshotRef, Error> {
+        let root = snapshot.tree;
         let (id, content) = self.save_draft(snapshot).await?;
-        self.backend.bucket.create(&self.backend.name(FileType::Snapshot, &id), content).await?;
+        self.backend.view.note_snapshot(root);
+        self.put(FileType::Snapshot, &id, content).await?;
         Ok(SnapshotRef { repository: self.name.clone(), id: id.to_hex().to_string() })
     }
 
@@ -153,31 +190,15 @@ impl Repository {
     }
 
     pub(super) async fn forget(&self, snapshot: &str) -> Result<(), Error> {
-        let name = self.backend.name(FileType::Snapshot, &snapshot.parse()?);
-        Ok(self.backend.bucket.delete(&name).await?)
+        let id: Id = snapshot.parse()?;
+        self.delete(FileType::Snapshot, &id).await
     }
 
-    /// Prunes in two phases, so that a restore can finish with the index that it has read.
-    pub(super) async fn prune(&self) -> Result<(), Error> {
-        if !self.exists().await? {
-            return Ok(());
-        }
-        self.prune_with(PruneOptions::default()).await.map(drop)
+    pub(super) async fn put(&self, kind: FileType, id: &Id, content: Bytes) -> Result<(), Error> {
+        Ok(self.backend.bucket.create(&self.backend.name(kind, id), content).await?)
     }
 
-    /// Prunes once, and returns whether packs were rewritten.
-    pub(super) async fn prune_with(&self, options: PruneOptions) -> Result<bool, Error> {
-        let pruned = self.with(move |open| {
-            let mut plan = open.prune_plan(&options)?;
-            // Unless it rewrites an index, rustic does not save its marks on the packs of interrupted backups.
-            let loses_marks = plan.stats.packs_unref > 0 && plan.stats.index_files_rebuild == 0;
-            if loses_marks && !options.instant_delete {
-                open.repair_index(&RepairIndexOptions::default(), false)?;
-                plan = open.prune_plan(&options)?;
-            }
-            let repacks = !plan.repack_packs().is_empty();
-            open.prune(&options, plan).map(|()| repacks)
-        });
-        pruned.await
+    pub(super) async fn delete(&self, kind: FileType, id: &Id) -> Result<(), Error> {
+        Ok(self.backend.bucket.delete(&self.backend.name(kind, id)).await?)
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of repositories in a directory, with streams that no honest file system would produce.
 
+mod beside;
 mod kept;
 
 use std::{fs, process::Command};
@@ -52,6 +53,7 @@ struct Store {
     directory: TempDir,
     destination: Destination,
     repository: Repository,
+    gate: Gate,
 }
 
 impl Store {
@@ -68,7 +70,7 @@ impl Store {
         let destination = Destination { location, bucket, volume_keys };
         let repository = Repository::new(&destination, name, None).unwrap();
         repository.create().await.unwrap();
-        Self { directory, destination, repository }
+        Self { directory, destination, repository, gate: Gate::default() }
     }
 
     async fn write(
@@ -76,8 +78,7 @@ impl Store {
         readings: &[Vec<Item>],
         previous: Option<&Snapshot>,
     ) -> Result<Snapshot, Error> {
-        let _no_pruning = Arc::new(RwLock::new(())).read_owned().await;
-        let writer = Writer { repository: self.repository.clone(), _no_pruning };
+        let writer = Writer::new(&self.repository, &self.gate).await?;
         let script = Script(readings.to_vec().into());
         let draft = writer.write(&script, previous.map(|one| &one.reference)).await?;
         assert!(script.0.lock().is_empty(), "too few readings");
@@ -134,7 +135,8 @@ async fn entries_return_unchanged_also_after_pruning() {
     let slow = Reader::open(&store.repository, &gone.reference.id).await.unwrap();
 
     store.repository.forget(&gone.reference.id).await.unwrap();
-    store.repository.prune().await.unwrap();
+    let Store { repository, gate, .. } = &store;
+    Pruning { repository, gate, wait: PRUNE_WAIT, closed: None }.in_store().await.unwrap();
     assert_eq!(store.read(&kept).await, items);
     let pruned = Reader::open(&store.repository, &kept.reference.id).await.unwrap();
     assert!(pruned.indexed.get_tree(&slow.snapshot.tree).is_err());

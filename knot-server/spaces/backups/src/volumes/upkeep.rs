@@ -1,24 +1,13 @@
-//! rustic's part in checking, mending and pruning a repository on a keeper.
+//! rustic's part in checking and mending a repository on a keeper.
 
 use std::collections::BTreeSet;
 
-use jiff::Span;
 use rustic_core::{
-    IndexedFullStatus, LimitOption, PruneOptions, RepairIndexOptions, RusticResult, TreeId,
+    IndexedFullStatus, RepairIndexOptions, RusticResult, TreeId,
     repofile::{IndexFile, PackId},
 };
 
 use super::{error::Error, repository::Repository};
-use crate::keepers::Urgency;
-
-/// How long unused packs stay, in minutes. This protects a restore whose hold a restart of the keeper has ended.
-const GRACE_MINUTES: i64 = 50;
-/// The size of the new packs that a full keeper gets before the old ones go.
-const REPACK_STEP: &str = "128 MiB";
-/// Maximum number of such steps in one pruning.
-const MAX_REPACK_STEPS: usize = 8;
-/// The unused data that such a pruning leaves. Some history may have been dropped for the rest.
-const MAX_UNUSED: LimitOption = LimitOption::Percentage(1);
 
 /// The relation between the index of a repository and its packs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,28 +89,4 @@ fn is_intact(
     }
     intact.extend(seen);
     Ok(true)
-}
-
-pub(super) async fn prune(repository: &Repository, urgency: Urgency) -> Result<(), Error> {
-    if urgency == Urgency::Routine {
-        let options = PruneOptions::default().keep_delete(Span::new().minutes(GRACE_MINUTES));
-        return repository.prune_with(options).await.map(drop);
-    }
-    let nothing = LimitOption::Percentage(0);
-    let deleting = PruneOptions::default().instant_delete(true).no_resize(true).max_repack(nothing);
-    let step = REPACK_STEP.parse::<LimitOption>()?;
-    let repacking = deleting.clone().max_repack(step).max_unused(MAX_UNUSED);
-    repository.prune_with(deleting.clone()).await?;
-    for _ in 0..MAX_REPACK_STEPS {
-        match repository.prune_with(repacking.clone()).await {
-            Ok(true) => {}
-            Ok(false) => break,
-            Err(error) => {
-                tracing::warn!(repository = %repository.name, %error, "repacking on a keeper failed");
-                // The packs of that attempt must not stay.
-                return repository.prune_with(deleting).await.map(drop);
-            }
-        }
-    }
-    Ok(())
 }

@@ -14,10 +14,12 @@ use super::{
     error::{Error, blocking},
     feed::{Feed, MAX_UNRELIABLE, Reading, Source},
     layers::{Found, Layers},
+    outbox::Outbox,
     pipe::pipe,
     read::Reader,
     repository::Repository,
 };
+use crate::bucket::SizeClass;
 
 /// How often files are read if they keep changing.
 const MAX_READINGS: usize = 3;
@@ -39,6 +41,14 @@ pub struct Base {
 }
 
 impl Writer {
+    /// Makes the backup ask before it sends data, with the size of all that it has sent by then. If `admits` returns
+    /// `false`, the backup fails without sending that data. Only the first call has an effect.
+    #[must_use]
+    pub fn admitted_by(self, admits: impl Fn(SizeClass) -> bool + Send + Sync + 'static) -> Self {
+        self.repository.set_outbox(Outbox::new(admits));
+        self
+    }
+
     /// Stores the files of a space. `previous` is its last snapshot, if there is one.
     ///
     /// # Errors
@@ -206,7 +216,8 @@ async fn read_once(
         Ok(indexed.archive(&options, &outlet, SnapshotFile::default(), &["/".into()])?)
     });
     let feed = async { Ok(feed_all(Feed::new(inlet, distrusted), source, parent.as_ref()).await) };
-    let (mut file, reading) = tokio::try_join!(archive, feed)?;
+    let both = Box::pin(async { tokio::try_join!(archive, feed) });
+    let (mut file, reading) = repository.unless_refused(both).await?;
     // rustic leaves out files that it cannot store, and still succeeds.
     let stored = file.summary.as_ref().map_or(0, |summary| summary.total_files_processed);
     if stored != reading.files {

@@ -251,6 +251,7 @@ impl Backup<'_> {
             snapshots.iter().rfind(|one| one.reference.repository == writer.repository());
         // If the clock was set back, a changed file can have the times of the previous snapshot.
         let previous = previous.filter(|one| one.time <= self.began);
+        let writer = writer.admitted_by(turn.admission());
         let base = writer.begin(previous.map(|one| &one.reference)).await;
         let reading = Reading { base, turn, tally };
         let stored = timeout(DEADLINE, async {

@@ -1,7 +1,7 @@
 //! Frees the disk space of the snapshots that this server has removed from keepers, and of data that got no snapshot.
 //!
-//! The writer of a backup excludes pruning. After an interruption, its data waits for the next attempt, unless the room
-//! is needed.
+//! Pruning begins between backups, and then runs next to them. The data of an interrupted backup waits for the next
+//! attempt, unless the room is needed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::context::Context;
 const TICK: Duration = Duration::from_secs(5);
 /// The time between two routine prunings. The second deletes what the first has marked an hour before.
 const INTERVAL: Duration = Duration::from_secs(61 * 60);
-/// The shortest time between two prunings at one keeper. Backups wait for each.
+/// The shortest time between two prunings at one keeper. Each reads all directories of the repository.
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the index files at a keeper are counted.
 const INDEX_INTERVAL: Duration = Duration::from_secs(60);

@@ -245,7 +245,7 @@ impl Queue {
         let space = facts.id;
         let Some(entry) = self.entries.get_mut(&space) else { return };
         let Some(Next { job, lane, .. }) = entry.ready(&self.places, now) else { return };
-        let Some(turn) = self.places.take(lane, entry.owner).map(Arc::new) else { return };
+        let Some(turn) = self.places.take(lane, entry.owner) else { return };
         let snapshot = facts.newest().map(|one| one.reference.clone());
         let listings = entry.begin(job, snapshot, now).filter(|_| !facts.lacks_copy());
         let held = Arc::clone(&turn);

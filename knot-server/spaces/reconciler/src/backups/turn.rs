@@ -1,25 +1,28 @@
 //! Limits how many jobs run at the same time, so that a job waits only for others of its kind and size.
 //!
-//! A job begins in the [`Lane`] of its kind, because nobody knows its size yet. Once it has found many changes, it moves
-//! to the lane of that size. If that lane is full, the job ends, and begins again there. So a job that waits holds
-//! nothing.
+//! A job begins in the [`Lane`] of its kind, because nobody knows its size yet. It moves on before it reads many bytes,
+//! and before it sends many. So a small change to a large file waits for no large copy. If the next lane is full, the job
+//! ends, and begins again there. So a job that waits holds nothing.
 //!
-//! A user gets another place in a lane only while more are free than the user has. So one user gets half of a lane, and
-//! two users never get all of it.
+//! Users share the [`places`] of each lane.
 
-use std::{num::NonZero, sync::Arc, thread};
+use std::{
+    num::NonZero,
+    sync::{Arc, Weak},
+    thread,
+};
 
+use knot_backups::bucket::SizeClass;
 use knot_core::{id::Id, model::User};
 use parking_lot::Mutex;
+
+use crate::{context::places, files::moment::BULK};
 
 /// The range for the number of active spaces of one user that are checked at the same time.
 const MIN_SLOTS: usize = 3;
 const MAX_SLOTS: usize = 6;
 /// The number of cores for each of these checks.
 const CORES_PER_SLOT: usize = 4;
-/// The lanes of sizes from the largest down, each with its minimum in bytes.
-const SIZES: [(Lane, u64); 3] =
-    [(Lane::Huge, 32 << 20), (Lane::Large, 4 << 20), (Lane::Medium, 256 << 10)];
 
 /// A kind or a size of jobs. A job only ever moves to a later lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,9 +35,13 @@ pub(super) enum Lane {
     Active,
     /// Checks of idle spaces.
     Background,
+    /// Jobs that send [`SizeClass::Medium`].
     Medium,
+    /// Jobs that send [`SizeClass::Large`].
     Large,
-    /// Each of these jobs has several packs in memory.
+    /// Jobs that read at least [`BULK`], but send less than [`SizeClass::Huge`].
+    Reading,
+    /// Jobs that send more. Each has several packs in memory.
     Huge,
 }
 
@@ -50,6 +57,7 @@ type Place = (Lane, Id<User>);
 
 /// The place of one running job, until it is dropped.
 pub(super) struct Turn {
+    this: Weak<Self>,
     places: Places,
     owner: Id<User>,
     lane: Mutex<Lane>,
@@ -69,12 +77,15 @@ impl Places {
     }
 
     /// Returns `None` if the lane has no room for a job of this user.
-    pub(super) fn take(&self, lane: Lane, owner: Id<User>) -> Option<Turn> {
-        self.occupy((lane, owner)).then(|| Turn {
-            places: self.clone(),
-            owner,
-            lane: Mutex::new(lane),
-            refused: Mutex::new(None),
+    pub(super) fn take(&self, lane: Lane, owner: Id<User>) -> Option<Arc<Turn>> {
+        self.occupy((lane, owner)).then(|| {
+            Arc::new_cyclic(|this| Turn {
+                this: Weak::clone(this),
+                places: self.clone(),
+                owner,
+                lane: Mutex::new(lane),
+                refused: Mutex::new(None),
+            })
         })
     }
 
@@ -82,12 +93,11 @@ impl Places {
         let capacity: usize = match lane {
             Lane::Active => 2 * self.slots,
             Lane::Medium => 6,
-            Lane::Planned | Lane::Commands | Lane::Large | Lane::Huge => 4,
+            Lane::Planned | Lane::Commands | Lane::Large | Lane::Reading | Lane::Huge => 4,
             Lane::Background => 2,
         };
-        let all = taken.iter().filter(|(other, _)| *other == lane).count();
-        let own = taken.iter().filter(|other| **other == (lane, owner)).count();
-        own < capacity.saturating_sub(all)
+        let holders = taken.iter().filter(|(other, _)| *other == lane).map(|(_, user)| *user);
+        places::claim(owner, holders, capacity).is_some()
     }
 
     fn occupy(&self, place: Place) -> bool {
@@ -106,17 +116,37 @@ impl Places {
 }
 
 impl Turn {
-    /// Notes that the job is about to send at least `bytes` of changed files. Returns `false` if no place for a job of
+    /// Notes that the job is about to read at least `bytes` of changed files. Returns `false` if no place for a job of
     /// that size is free. The job must then end at once, without a snapshot and without a failure.
     pub(super) fn admit(&self, bytes: u64) -> bool {
+        bytes < BULK || self.advance(Lane::Reading)
+    }
+
+    /// Returns a function like [`Self::admit`] for the bytes that the job sends. It does not hold the place.
+    pub(super) fn admission(&self) -> impl Fn(SizeClass) -> bool + Send + Sync + use<> {
+        let this = Weak::clone(&self.this);
+        move |size| {
+            let lane = match size {
+                SizeClass::Small => return true,
+                SizeClass::Medium => Lane::Medium,
+                SizeClass::Large => Lane::Large,
+                _ => Lane::Huge,
+            };
+            this.upgrade().is_some_and(|turn| turn.advance(lane))
+        }
+    }
+
+    /// Moves to a lane, unless the job is in a later one. Returns `false` if the lane is full.
+    fn advance(&self, next: Lane) -> bool {
         let mut lane = self.lane.lock();
-        let size = SIZES.into_iter().find(|(_, min)| bytes >= *min).map(|(size, _)| size);
-        let Some(size) = size.filter(|size| *size > *lane) else { return true };
-        if !self.places.occupy((size, self.owner)) {
-            *self.refused.lock() = Some(size);
+        if next <= *lane {
+            return true;
+        }
+        if !self.places.occupy((next, self.owner)) {
+            *self.refused.lock() = Some(next);
             return false;
         }
-        self.places.vacate((std::mem::replace(&mut *lane, size), self.owner));
+        self.places.vacate((std::mem::replace(&mut *lane, next), self.owner));
         true
     }
 
@@ -153,19 +183,24 @@ mod tests {
     }
 
     #[test]
-    fn large_jobs_leave_their_places_to_smaller_ones() {
-        let places = Places::default();
-        let begin = |bytes| {
-            let turn = places.take(Lane::Planned, user(1)).unwrap();
-            (turn.admit(bytes), turn)
-        };
-        let running = [1 << 30, 1 << 30, 30 << 20, 30 << 20, 1 << 20, 6].map(begin);
-        assert!(running.iter().all(|(is_admitted, _)| *is_admitted));
-        assert!(running[0].1.admit(30 << 20), "a job keeps the place for its largest amount");
+    fn a_job_waits_only_for_those_that_send_as_much() {
+        use SizeClass::{Huge, Large, Medium, Small};
 
-        let (is_admitted, third) = begin(1 << 30);
+        let places = Places::default();
+        let begin = |(read, sent): (u64, SizeClass)| {
+            let turn = places.take(Lane::Planned, user(1)).unwrap();
+            (turn.admit(read) && turn.admission()(sent), turn)
+        };
+        let copies = [(1 << 30, Huge), (1 << 30, Huge), (30 << 20, Large), (30 << 20, Large)];
+        let copies = copies.map(begin);
+        let edits = [(1 << 30, Small), (30 << 20, Medium), (6, Small)].map(begin);
+        assert!(copies.iter().chain(&edits).all(|(is_admitted, _)| *is_admitted));
+        assert!(copies[0].1.admission()(Large), "a job keeps the place for its largest amount");
+
+        let (is_admitted, third) = begin((1 << 30, Huge));
         assert_eq!((is_admitted, third.refused()), (false, Some(Lane::Huge)));
-        drop((running, third));
+        let _outliving = third.admission();
+        drop((copies, edits, third));
         assert!(places.taken.lock().is_empty());
     }
 }

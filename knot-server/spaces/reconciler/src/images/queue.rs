@@ -1,6 +1,6 @@
 //! Decides which images a keeper fetches at the same time.
 //!
-//! An image waits only for images of a similar size, so small ones pass large ones. No user gets all places of a size.
+//! An image waits only for images of a similar size, so small ones pass large ones. Users share the [`places`] of a size.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,8 @@ use knot_core::{
     model::{Space, User},
 };
 use tokio::sync::{Semaphore, watch};
+
+use crate::context::places;
 
 /// Maximum number of images of one [class](Fetch::class) that are fetched at the same time.
 const PLACES: usize = 4;
@@ -70,12 +72,10 @@ impl State {
 
     /// Returns how many places of its class the owner of a fetch has; `None` if the fetch must wait.
     fn places_before(&self, fetch: &Fetch) -> Option<usize> {
-        let rivals = || self.running.iter().filter(|one| one.class() == fetch.class());
-        let own = rivals().filter(|one| one.owner == fetch.owner).count();
-        let free = PLACES.saturating_sub(rivals().count());
+        let rivals = self.running.iter().filter(|one| one.class() == fetch.class());
         // The second space that needs an image finds it on the engine.
         let is_coming = self.running.iter().any(|one| one.tag == fetch.tag);
-        (own < free && !is_coming).then_some(own)
+        places::claim(fetch.owner, rivals.map(|one| one.owner), PLACES).filter(|_| !is_coming)
     }
 
     fn reserve(&mut self, space: Id<Space>, bytes: u64, room: u64) -> bool {

@@ -32,13 +32,11 @@ async fn start_and_save(world: &mut World) -> usize {
 }
 
 /// Starts another space of the user, and fills it before its first copy. The oracle does not see the file.
-async fn start_large(world: &mut World, name: &str) -> Id<Space> {
+async fn start_with(world: &mut World, name: &str, content: &[u8]) -> Id<Space> {
     let before = world.space;
     world.space = world.create_space(name).await;
     world.start().await;
-    let mut noise = vec![0; LARGE];
-    rand::rng().fill_bytes(&mut noise);
-    fs::write(world.engines[0].enter(world.space.uuid()).unwrap().join("noise"), noise).unwrap();
+    fs::write(world.engines[0].enter(world.space.uuid()).unwrap().join("noise"), content).unwrap();
     std::mem::replace(&mut world.space, before)
 }
 
@@ -63,7 +61,9 @@ fn edits_requests_and_stops_pass_the_first_copies_on_a_slow_link() {
         world.limit_link(0, Some(SLOW));
         let mut large = Vec::new();
         for name in ["first", "second", "third", "fourth"] {
-            large.push(start_large(world, name).await);
+            let mut noise = vec![0; LARGE];
+            rand::rng().fill_bytes(&mut noise);
+            large.push(start_with(world, name, &noise).await);
         }
         let are_under_way = |world: &World| {
             [Delay::Copying, Delay::Queued].map(|delay| count_delayed(world, &large, delay))
@@ -73,6 +73,8 @@ fn edits_requests_and_stops_pass_the_first_copies_on_a_slow_link() {
         let waits = SecondCopy::Only(Unkept::Waiting(Delay::Queued));
         assert!(large.iter().any(|space| standing_of(world, *space).copy == waits));
 
+        // The home must read as much as for the others, but sends little.
+        let compressible = start_with(world, "fifth", &vec![0xff; LARGE]).await;
         world.write("note", "edited");
         let written = world.replica().now();
         let newer = |world: &World| world.backups().into_iter().find(|one| one.time >= written);
@@ -82,6 +84,7 @@ fn edits_requests_and_stops_pass_the_first_copies_on_a_slow_link() {
         world.write("note", "stopped");
         world.stop().await;
         let stopped = world.wait_for_backup(BackupReason::Stopped).await;
+        world.until("the fifth copy", |world| has_backup(world, compressible).then_some(())).await;
         let ended = large.iter().filter(|space| has_backup(world, **space)).count();
         assert!(ended <= 1, "the small backups have waited for {ended} large ones");
 
