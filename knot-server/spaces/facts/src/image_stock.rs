@@ -4,6 +4,7 @@
 
 use knot_core::{
     agent::workspace::digest,
+    clock::Timestamp,
     generation::Generation,
     id::{DocId, Id, Kind, ServerId},
     model::Space,
@@ -99,6 +100,8 @@ pub struct Held {
     pub images: Vec<Item>,
     /// Why the keeper lacks an image that the space needs.
     pub failure: Option<String>,
+    /// When the keeper began to fetch the images that it lacks, by its clock. Keepers of 0.3 do not say.
+    pub fetching_since: Option<Timestamp>,
 }
 
 impl Held {
@@ -129,20 +132,4 @@ pub fn all_held(replica: &Replica, space: Id<Space>) -> Vec<(ServerId, Item)> {
     }
     all.sort_by_key(|(server, item)| (!needed.images.contains(item), *server != replica.me()));
     all
-}
-
-/// Returns why a keeper lacks an image that a space needs, if it has tried to get it.
-pub(crate) fn missing_image(
-    replica: &Replica,
-    space: Id<Space>,
-    keeper: ServerId,
-) -> Option<String> {
-    let why = Held::of(replica, space, keeper).failure?;
-    Some(format!("the keeper lacks an image of the space: {why}"))
-}
-
-/// Returns whether a keeper has yet to finish its first attempt to get the images of a space.
-pub(crate) fn awaits_images(replica: &Replica, space: Id<Space>, keeper: ServerId) -> bool {
-    Held::of(replica, space, keeper) == Held::default()
-        && !Needed::of(replica, space).images.is_empty()
 }

@@ -176,7 +176,7 @@ async fn the_offer_says_what_is_known_against_its_copy() {
     }
     assert_has(scene.page("anna").await, &all);
 
-    let held = Held { images, failure: None };
+    let held = Held { images, ..Held::default() };
     scene.cluster.a.replica.publish_record(Held::subject(id), &held).await.unwrap();
     assert_eq!(scene.field(&scene.anna, "continuation").await["warnings"], json!([damaged]));
 }

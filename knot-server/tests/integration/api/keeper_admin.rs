@@ -11,9 +11,14 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{KeeperStatus, ObservedState, RestoreNumber, Snapshot, SpaceBackups, SpaceStatus},
+    model::{
+        KeeperStatus, ObservedState, RestoreNumber, Snapshot, Space, SpaceBackups, SpaceStatus,
+    },
 };
-use knot_facts::image_stock::{Held, Item, Role};
+use knot_facts::{
+    backups::standing,
+    image_stock::{Held, Item, Needed, Role},
+};
 use knot_server_monitoring::health::{
     Contact, Finding, Overview, SetUp, TURN_ON_KEEPERS,
     keepers::{
@@ -254,12 +259,36 @@ async fn a_former_keeper_is_needed_while_the_present_one_lacks_an_image() {
     let (subject, (slot, key, id)) =
         (Held::subject(scene.space.parse().unwrap()), Default::default());
     let images = vec![Item { role: Role::Named, slot, key, id, size: 1 }];
-    gamma.replica.publish_record(subject, &Held { images, failure: None }).await.unwrap();
+    gamma.replica.publish_record(subject, &Held { images, ..Held::default() }).await.unwrap();
     wait_until(replica, || replica.record::<Held>(subject, former).is_some()).await;
     assert!(Outstanding::of(replica, former).is_empty());
 
-    let lacking = Held { images: Vec::new(), failure: Some("it has no engine".to_owned()) };
+    let lacking = Held { failure: Some("it has no engine".to_owned()), ..Held::default() };
     scene.cluster.b.replica.publish_record(subject, &lacking).await.unwrap();
     wait_until(replica, || replica.all_records::<Held>(subject).len() == 2).await;
     assert_eq!(Outstanding::of(replica, former).waiting, BTreeSet::from(["root/dev".to_owned()]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_keeper_that_fetches_an_image_for_minutes_is_late() {
+    let scene = Scene::start().await;
+    scene.keep().await;
+    let (home, keeper) = (&scene.cluster.a.replica, &scene.cluster.b.replica);
+    let space = home.get::<Space>(scene.space.parse().unwrap()).unwrap();
+    let image = |id: &str| {
+        let (slot, key) = Default::default();
+        Item { role: Role::Named, slot, key, id: id.to_owned(), size: 1 }
+    };
+    let needed = Needed { images: vec![image("new")], ..Needed::default() };
+    home.publish_record(Needed::subject(space.id()), &needed).await.unwrap();
+    let cases = [(vec![], 1), (vec![], 3), (vec![image("old")], 1), (vec![image("old")], 3)];
+    for (images, minutes) in cases {
+        let since = home.now().minus(Duration::from_secs(60 * minutes));
+        let held = Held { images, failure: None, fetching_since: Some(since) };
+        keeper.publish_record(Held::subject(space.id()), &held).await.unwrap();
+        wait_until(home, || Held::of(home, space.id(), keeper.me()) == held).await;
+        let problem = standing(home, &space).shortfall.filter(|one| one.is_problem);
+        let is_named = problem.map(|one| one.why.contains("still fetching the images"));
+        assert_eq!(is_named, (minutes == 3).then_some(true), "{held:?}");
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::{fmt, time::Duration};
 
-use knot_backups::keepers;
+use knot_backups::keepers::keeper_of;
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id, Kind, ServerId},
@@ -15,7 +15,8 @@ use knot_core::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::due::Facts;
+use super::{due::Facts, members::has_keepers};
+use crate::image_stock::{Held, Needed};
 
 /// The kind of the subjects. No document has this kind.
 pub(super) const KIND: Kind = Kind::new("backup-backlog");
@@ -50,6 +51,8 @@ pub enum Delay {
     Pauses,
     /// The space has used up its share of the home's time, or of the repository's growth.
     Costs,
+    /// The keeper has the files, but is still fetching images.
+    Images,
     /// The home has no link to this server.
     HomeAway,
     /// The home gives no reason, or one that this version does not know.
@@ -66,6 +69,7 @@ impl fmt::Display for Delay {
             Self::Restored => "the copy waits until the restored home has caught up",
             Self::Pauses => "copies are rare, because each must pause the space",
             Self::Costs => "copies are rare, because each takes much time or room",
+            Self::Images => "the keeper is still fetching the images of the space",
             Self::HomeAway => "the home does not answer",
             Self::NotBegun => "the home has not begun the copy",
         })
@@ -85,6 +89,24 @@ impl Backlog {
             };
             Some(Self { due, is_urgent: facts.is_urgent(reason), delay })
         })
+    }
+
+    /// Returns the backlog of the images of a space on a keeper; `None` if the keeper has them, or has failed.
+    pub(super) fn of_images(
+        facts: &Facts,
+        keeper: ServerId,
+        held: &Held,
+        needed: &Needed,
+    ) -> Option<Self> {
+        if held.failure.is_some() || held.covers(needed) {
+            return None;
+        }
+        // A keeper that does not say has had the duty since the start of the space, and since its first snapshot.
+        let snapshots = facts.record.snapshots.iter().rev();
+        let kept = snapshots.take_while(|one| keeper_of(&one.reference) == Some(keeper));
+        let since = kept.map(|one| one.time).min().unwrap_or_default().max(facts.status.since);
+        let due = held.fetching_since.or(held.images.is_empty().then_some(since))?;
+        Some(Self { due, is_urgent: true, delay: Delay::Images })
     }
 
     /// Returns the time after which the backup is late.
@@ -119,10 +141,10 @@ pub fn published(replica: &Replica, space: Id<Space>, home: ServerId) -> Option<
     of(replica, subject(space), home)
 }
 
-/// Returns whether a server would have [announced its start](keepers::announce_start), if it had a link to this one.
+/// Returns whether a server would have [announced its start](knot_backups::keepers::announce_start), if it had a link to this one.
 pub(super) fn is_away(replica: &Replica, server: ServerId) -> bool {
     server != replica.me()
-        && keepers::status(replica, server).is_some()
+        && has_keepers(replica, server)
         && of::<Uuid>(replica, KeeperStatus::subject(server), server).is_none()
 }
 
@@ -133,9 +155,33 @@ fn of<T: DeserializeOwned>(replica: &Replica, subject: DocId, server: ServerId) 
 
 #[cfg(test)]
 mod tests {
-    use knot_core::wire;
+    use knot_core::{model::Snapshot, wire};
 
     use super::*;
+    use crate::{
+        backups::samples::{A, B, on},
+        image_stock::{Item, Role},
+    };
+
+    #[test]
+    fn images_are_due_from_the_beginning_of_their_fetch_until_its_end() {
+        let image = |id: &str| {
+            let (slot, key) = Default::default();
+            Item { role: Role::Named, slot, key, id: id.to_owned(), size: 1 }
+        };
+        let needed = Needed { images: vec![image("new")], ..Needed::default() };
+        let mut facts = Facts::default();
+        for (keeper, time) in [(A, 1), (B, 2), (A, 3), (A, 4)] {
+            facts.record.snapshots.push(Snapshot { time: Timestamp(time), ..on(keeper, 1) });
+        }
+        let due = |held: Held| Backlog::of_images(&facts, A, &held, &needed).map(|one| one.due.0);
+        let fetching = Held { fetching_since: Some(Timestamp(9)), ..Held::default() };
+        assert_eq!(due(Held::default()), Some(3));
+        assert_eq!(due(fetching.clone()), Some(9));
+        assert_eq!(due(Held { images: vec![image("old")], ..fetching.clone() }), Some(9));
+        assert_eq!(due(Held { images: vec![image("new")], ..fetching.clone() }), None);
+        assert_eq!(due(Held { failure: Some(String::new()), ..fetching }), None);
+    }
 
     #[test]
     fn the_reason_of_a_newer_version_does_not_hide_its_backlog() {

@@ -22,7 +22,7 @@ use super::{
     due::Facts,
     members::{document, has_keepers, has_other_keeper, share_engine},
 };
-use crate::image_stock::{awaits_images, missing_image};
+use crate::image_stock::{Held, Needed};
 
 /// The copy of a space's files that would survive the loss of its home.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +112,9 @@ impl Unkept {
                 "an admin can free disk space, or add or upgrade a server in the template's zones"
             }
             Self::UnderWay | Self::Waiting(_) => return None,
+            Self::Late(Backlog { delay: Delay::Images, .. }) => {
+                "an admin can check the keeper's engine and network"
+            }
             Self::Late(_) => "an admin can check the home's engine, load and network",
             Self::HomeAway => "an admin can start that server, or the owner can continue the space",
             Self::OldHome => "an admin can upgrade that server",
@@ -190,9 +193,6 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
         Some(keeper) if !counts(replica, space, &facts, keeper) => {
             SecondCopy::Only(why_none(replica, space, &facts))
         }
-        Some(keeper) if facts.uses_keepers && awaits_images(replica, space.id(), keeper) => {
-            SecondCopy::Only(Unkept::UnderWay)
-        }
         Some(keeper) => kept(replica, space, &facts, keeper, snapshot),
     }
 }
@@ -266,13 +266,21 @@ fn kept(
     keeper: ServerId,
     snapshot: Snapshot,
 ) -> SecondCopy {
-    let home = space.placement.server;
+    let (home, held) = (space.placement.server, Held::of(replica, space.id(), keeper));
+    let fetch = Backlog::of_images(facts, keeper, &held, &Needed::of(replica, space.id()));
+    let fetch = fetch.filter(|_| facts.uses_keepers);
+    let late = fetch.filter(|fetch| fetch.is_late(replica.now()));
+    // Without any image, the space could not continue there.
+    if fetch.is_some() && held.images.is_empty() {
+        return SecondCopy::Only(late.map_or(Unkept::UnderWay, Unkept::Late));
+    }
     let files_time = files_time(replica, space, facts, &snapshot);
     let is_stuck = facts.lasting_failure().is_some() || facts.record.present_keeper().is_none();
     let stuck = (is_stuck && !is_final(facts, &snapshot) && facts.has_current_files())
         .then(|| why_none(replica, space, facts));
     let flaw = stuck.filter(Unkept::is_problem).map(|why| why.to_string());
-    let flaw = flaw.or_else(|| missing_image(replica, space.id(), keeper));
+    let missing = held.failure.map(|why| format!("the keeper lacks an image of the space: {why}"));
+    let flaw = flaw.or(missing).or(late.map(|late| late.to_string()));
     let shares_engine = share_engine(replica, home, keeper);
     SecondCopy::Kept { keeper, snapshot, files_time, shares_engine, flaw }
 }

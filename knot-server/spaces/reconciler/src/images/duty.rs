@@ -73,7 +73,7 @@ mod tests {
             size: 1,
         };
         let needed = Needed { images: vec![item("new")], ..Needed::default() };
-        let held = Held { images: held.iter().copied().map(item).collect(), failure: None };
+        let held = Held { images: held.iter().copied().map(item).collect(), ..Held::default() };
         duty.retained(&held, &needed).into_iter().map(|item| item.id).collect()
     }
 

@@ -100,10 +100,15 @@ impl Stock {
         }
         let duty = Duty::of(&context.replica, space, &needed);
         let mut held = Held::of(&context.replica, space, context.me);
-        let has_failed = held.failure.take().is_some();
+        let (has_failed, since) = (held.failure.take().is_some(), held.fetching_since.take());
         if !(duty.fetches && (must_verify || has_failed || !held.covers(&needed))) {
             held.images = duty.retained(&held, &needed);
             return self.record(space, held).await;
+        }
+        // In the record, so that a restart of the keeper does not make a late fetch new.
+        if !has_failed && since.is_none() && !held.covers(&needed) {
+            let fetching_since = Some(context.replica.now());
+            self.record(space, Held { fetching_since, ..held.clone() }).await;
         }
         self.attempts.insert(space, Attempt { images: needed.images.clone(), is_outdated: false });
         self.tasks.spawn(async move {
