@@ -10,9 +10,12 @@ use knot_core::{
     model::{self, Placement, Server, ServerStatus, Template},
     replica::Doc,
 };
-use knot_facts::placement::{
-    self, Candidate, reservation,
-    roll_call::{self, Answers, Until},
+use knot_facts::{
+    backups::members::has_keepers,
+    placement::{
+        self, Candidate, reservation,
+        roll_call::{self, Answers, Until},
+    },
 };
 use knot_server_monitoring::health::Vitals;
 use knot_server_state::{
@@ -209,7 +212,7 @@ pub fn candidates(app: &App, template: &Template) -> Vec<ServerId> {
         let is_new_enough = template
             .needs
             .difference(&status.features)
-            .all(|need| need == KEEPERS && keepers::status(&app.replica, id).is_some());
+            .all(|need| need == KEEPERS && has_keepers(&app.replica, id));
         (has_engine && is_new_enough && template.allows_zone(&server.zone)).then_some(id)
     });
     candidates.collect()

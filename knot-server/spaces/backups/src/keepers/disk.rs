@@ -174,11 +174,11 @@ impl Disk {
         Ok(work(&mut account, Capacity { total, free }))
     }
 
-    /// Returns the room for backups, and the [excess](Account::excess), in bytes.
-    pub(super) async fn room(&self) -> Result<(u64, u64), Fault> {
+    /// Returns the room for backups, and the [excess](Account::excess), in bytes, and whether the keeper is full.
+    pub(super) async fn room(&self) -> Result<(u64, u64, bool), Fault> {
         self.tidy().await?;
         self.with_account(|account, disk| {
-            (account.room(disk, Purpose::Backup), account.excess(disk))
+            (account.room(disk, Purpose::Backup), account.excess(disk), account.is_full(disk))
         })
     }
 

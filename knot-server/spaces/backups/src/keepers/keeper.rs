@@ -26,7 +26,7 @@ use super::{
     files,
     messages::{self, MAX_BODY, Operation, Reply, Request, SILENCE, State, within},
     names::{Name, Part, Right},
-    room::{Limits, Purpose, SMALL_BACKUP},
+    room::{Limits, Purpose},
 };
 
 /// Each request counts as at least this many bytes of memory, which limits their number.
@@ -230,12 +230,12 @@ impl Keeper {
     }
 
     async fn state(&self, repository: &str, guards: &Guards) -> Result<State, Fault> {
-        let (room, excess) = self.0.disk.room().await?;
+        let (room, excess, is_full) = self.0.disk.room().await?;
         Ok(State {
             epoch: guards.epoch.load(Relaxed),
             exists: self.exists(repository).await?,
             is_suspect: self.0.disk.size(repository, SUSPECT).await?.is_some(),
-            is_full: room < SMALL_BACKUP,
+            is_full,
             room: Some(room),
             excess,
         })

@@ -15,6 +15,7 @@ use knot_core::{
     model::Space,
     replica::{EditError, Replica},
 };
+use knot_facts::backups::members::has_keepers;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -171,7 +172,7 @@ impl Round {
             let report: Report = replica.record(Report::SUBJECT, home).unwrap_or_default();
             if report.request >= request {
                 round.results.extend(report.result(replica, &name));
-            } else if keepers::status(replica, home).is_some() {
+            } else if has_keepers(replica, home) {
                 match is_on && Vitals::of(replica, home).is_some_and(|one| one.is_healthy()) {
                     true => round.running.push(name),
                     false => round.absent.push(name),
