@@ -21,8 +21,8 @@ for path in sys.argv[1:]:
     fcntl.ioctl(file, 0x8004587D, struct.pack('I', 2))";
 const PYTHON: &str = "/usr/bin/python3";
 
-/// A file system in a file, which plays the disk. The kernel writes to it only when it is told to, or
-/// after half a minute.
+/// A file system in a file, which plays the disk. The kernel writes to it only at a sync, or after half a
+/// minute.
 pub(crate) struct Disk(TempDir);
 
 impl Disk {

@@ -2,7 +2,7 @@
 //! its own check on every copy. `moments/programs.py` has the programs and their checks.
 //!
 //! `KNOT_MOMENTS_SEED` chooses the writers and what they write, and `KNOT_MOMENTS_COPIES` is the number of backups on
-//! each engine. The instants at which they meet differ in each run.
+//! each engine. Writers and backups meet at other instants in each run.
 
 mod fixture;
 mod power_cut;

@@ -1,6 +1,6 @@
 //! Shares the disk of a keeper, so that a space that does not fit harms only itself.
 //!
-//! 1. A backup that exceeds its [allowance](keepers::Allowance) sends no more, and measures the rest. Its home prunes
+//! 1. A backup that exceeds its [allowance](keepers::Allowance) stops sending, and measures the rest. Its home prunes
 //!    what it has sent, and records a [`Shortage`]. Later backups only measure, until one would fit.
 //! 2. The home changes to another keeper, if that has room.
 //! 3. All homes prune their unused data on the keeper.

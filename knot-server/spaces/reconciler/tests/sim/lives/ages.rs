@@ -45,7 +45,10 @@ impl World {
         let written = self.oracle.lock().last_write(self.space.uuid());
         let is_saved = found.files_time.is_some_and(|time| time >= written);
         let is_reported = found.shortfall.as_ref().is_some_and(|one| one.is_problem);
-        assert!(waited <= MAX_SILENCE || is_saved || is_reported, "nobody is told: {found:?}");
+        assert!(
+            waited <= MAX_SILENCE || is_saved || is_reported,
+            "no alarm reports the wait: {found:?}"
+        );
     }
 
     pub(super) fn is_late(&self) -> bool {
