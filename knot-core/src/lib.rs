@@ -49,6 +49,8 @@ pub use causes::with_causes;
 pub use error::Error;
 /// The fingerprint of a public key, which documents contain also without feature `net`.
 pub use knot_protocol::net::KeyFingerprint;
+#[doc(hidden)]
+pub use knot_protocol::sftp;
 pub use knot_protocol::{agent, backoff, clock, generation, version, wire};
 #[cfg(feature = "net")]
 pub use node::Node;

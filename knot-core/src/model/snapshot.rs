@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{Placement, Space, User, string_enum};
 use crate::{
@@ -118,6 +119,9 @@ pub struct SnapshotGaps {
     pub changing_files: bool,
     /// The snapshot from which the space got these files. The snapshots in between have other files.
     pub restored_from: Option<SnapshotRef>,
+    /// Whether a backup command of the template has failed; `None` in snapshots of releases up to 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_command: Option<bool>,
 }
 
 impl Snapshot {
@@ -139,7 +143,7 @@ pub struct SpaceBackups {
     pub snapshots: Vec<Snapshot>,
     /// The last [`backup_request`](struct@Space) that has a result.
     pub served: u64,
-    /// The last generation whose files were backed up after it had ended.
+    /// The last generation whose files were backed up after it had ended. Each of the `edits` resets it.
     pub ended: Generation,
     /// The names of the archived volumes and home directories that are backed up or queued.
     pub archives: Vec<String>,
@@ -176,6 +180,15 @@ pub struct SpaceBackups {
     /// The room that a backup has lacked on a keeper, until one fits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<Shortage>,
+    /// The number of times that users have changed the files without a start.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub edits: u64,
+    /// When one of the `edits` has outdated the newest snapshot, which had all files until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outdated: Option<Timestamp>,
+    /// The engine's ids of the volumes that the space had at its last backup. Older versions do not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<BTreeSet<Uuid>>,
 }
 
 /// A backup that does not fit on a keeper.

@@ -1,4 +1,4 @@
-//! Narrows the reading of a tree, so that a home can find a moment at which all files were as it has them.
+//! Narrows the reading of a tree, so that a home can prove that its copy has the files of one moment.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct Scope {
     /// The purpose of the reading.
     pub purpose: Purpose,
-    /// The directories whose entries are wanted, with all directories above them. If it is empty, all are.
+    /// The directories whose entries the stream lists, with all directories above them. An empty set means all.
     pub open: BTreeSet<Bytes>,
-    /// Directories in those that the stream must list. That of a system would leave out one that has not changed.
+    /// Subdirectories of those that the stream must name. A system's stream would otherwise omit unchanged ones.
     pub closed: BTreeSet<Bytes>,
 }
 
@@ -33,7 +33,7 @@ pub enum Purpose {
 }
 
 impl Scope {
-    /// Returns whether the entries of a directory are wanted.
+    /// Returns whether the stream lists the entries of a directory.
     pub fn enters(&self, directory: &[u8]) -> bool {
         self.open.is_empty() || self.open.contains(directory)
     }
