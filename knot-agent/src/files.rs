@@ -38,7 +38,7 @@ const NICENESS: i32 = 10;
 pub struct Trees {
     paths: BTreeMap<Uuid, PathBuf>,
     writable: bool,
-    /// Replaces the wall clock.
+    /// Returns the time, in place of the system's clock.
     clock: Option<fn() -> Timestamp>,
 }
 

@@ -54,7 +54,7 @@ impl Process {
         self.id
     }
 
-    /// Returns a key by which parents come before their children.
+    /// Returns a key that sorts parents before their children.
     pub(super) fn age(&self) -> (u64, u32) {
         (self.began, self.id)
     }
