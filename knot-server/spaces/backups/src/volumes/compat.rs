@@ -1,10 +1,15 @@
-//! Releases up to 0.2 record the gaps of a snapshot only as sentences.
+//! Releases up to 0.2 record the gaps of a snapshot only as sentences, and those up to 0.3 a failed command.
 
 use bytes::Bytes;
 use knot_core::{
     agent::files::Problem,
     model::{Snapshot, SnapshotGaps},
 };
+
+/// Returns whether a problem from a release is that of a backup command.
+pub(super) fn is_of_command(problem: &str) -> bool {
+    problem.starts_with("the command `")
+}
 
 /// Returns the gaps that the problems from a release describe.
 pub(super) fn gaps_in(snapshot: &Snapshot) -> SnapshotGaps {
@@ -24,7 +29,7 @@ pub(super) fn gaps_in(snapshot: &Snapshot) -> SnapshotGaps {
             }
             // The path is escaped, ambiguous or cut off.
             (Some(root), _) => gaps.partial.extend([bytes(root)]),
-            _ if problem.starts_with("the command `") => {}
+            _ if is_of_command(problem) => {}
             _ if problem.starts_with("the space has no files") => {
                 gaps.missing.extend(roots().map(bytes));
             }

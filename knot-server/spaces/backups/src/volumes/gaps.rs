@@ -27,6 +27,12 @@ pub fn of(snapshot: &Snapshot) -> SnapshotGaps {
     snapshot.gaps.as_deref().cloned().unwrap_or_else(|| compat::gaps_in(snapshot))
 }
 
+/// Returns whether a backup command of the template has failed.
+pub fn has_failed_command(snapshot: &Snapshot) -> bool {
+    let recorded = snapshot.gaps.as_ref().and_then(|gaps| gaps.failed_command);
+    recorded.unwrap_or_else(|| snapshot.problems.iter().any(|one| compat::is_of_command(one)))
+}
+
 /// Returns whether every tree was read to its end. Single files may be missing.
 pub fn has_all_trees(snapshot: &Snapshot) -> bool {
     let Extent { roots, gaps } = Extent::of(snapshot);

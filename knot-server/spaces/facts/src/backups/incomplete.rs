@@ -10,13 +10,11 @@ const UNITS: [u64; 3] = [24 * 60 * 60, 60 * 60, 60];
 pub fn faults(snapshot: &Snapshot) -> Vec<&'static str> {
     let (found, has_all_trees) = (gaps::of(snapshot), gaps::has_all_trees(snapshot));
     let lacks_files = !found.missing.is_empty() || !found.partial.is_empty();
-    // No field records a failed command.
-    let has_failed = snapshot.problems.iter().any(|problem| problem.starts_with("the command `"));
     let kinds = [
         (found.changing_files, "files that kept changing may be damaged"),
         (!has_all_trees, "a volume was not read completely, so its files are older or missing"),
         (has_all_trees && lacks_files, "files that could not be read are older or missing"),
-        (has_failed, "a backup command of the template has failed"),
+        (gaps::has_failed_command(snapshot), "a backup command of the template has failed"),
     ];
     let mut faults =
         Vec::from_iter(kinds.into_iter().filter_map(|(is, fault)| is.then_some(fault)));
@@ -65,8 +63,8 @@ mod tests {
         assert_eq!(faults(&flawed(0, "", |_| ())), ["the backup is incomplete"]);
         let lost = faults(&flawed(0, "", |found| found.lost_trees = true));
         assert!(lost.len() == 1 && lost[0].starts_with("a volume"), "{lost:?}");
-        let several = flawed(0, "the command `before` exited with status 1", |found| {
-            found.changing_files = true;
+        let several = flawed(0, "the agent is not connected", |found| {
+            (found.changing_files, found.failed_command) = (true, Some(true));
             found.missing.insert("home/secret".into());
         });
         assert_eq!(
@@ -77,6 +75,17 @@ mod tests {
                 "a backup command of the template has failed"
             ]
         );
+    }
+
+    #[test]
+    fn only_the_snapshot_of_a_release_names_a_failed_command_in_words() {
+        let words = "the command `before` exited with status 1";
+        let [new, of_0_3] =
+            [Some(false), None].map(|field| flawed(0, words, |found| found.failed_command = field));
+        assert_eq!(faults(&new), ["the backup is incomplete"]);
+        for released in [Snapshot { gaps: None, ..of_0_3.clone() }, of_0_3] {
+            assert_eq!(faults(&released), ["a backup command of the template has failed"]);
+        }
     }
 
     #[test]

@@ -225,9 +225,12 @@ impl Backup<'_> {
             return self.read(writer, faults).await;
         }
         faults.problems.extend(commands::before(self.context, self.facts).await?);
+        let has_failed = !faults.problems.is_empty();
         let draft = self.read(writer, faults).await;
         let after = commands::after(self.context, self.facts).await;
-        faults.problems.extend(after.unwrap_or_else(|Failure(why)| Some(why)));
+        let after = after.unwrap_or_else(|Failure(why)| Some(why));
+        faults.gaps.failed_command = Some(has_failed || after.is_some());
+        faults.problems.extend(after);
         draft
     }
 
@@ -284,6 +287,7 @@ impl Backup<'_> {
         let Some(Stored { draft, time, doubts }) = draft? else { return Ok(None) };
         let (facts, reason, time) = (self.facts, self.reason, time.unwrap_or(self.began));
         gaps.changing_files = !doubts.is_empty();
+        gaps.failed_command.get_or_insert(false);
         problems.extend(doubts.iter().map(|doubt| files::shorten(doubt)));
         let (generation, files_of) = match (reason, facts.record.queued.first()) {
             (BackupReason::Archived, Some((last, _))) => {
