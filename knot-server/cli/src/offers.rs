@@ -44,22 +44,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let request = ForUser { user };
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
-            eprintln!(
-                "Note: some of its backups, such as those from knot 0.2, can show the new owner files that you \
-                 delete; a space from `knot space copy` has no backups"
-            );
-            if space.value.enterable {
-                eprintln!(
-                    "Note: {} is running, and keeps any secret variables and parameters until you stop it",
-                    clean(&space.value.name)
-                );
-            }
-            if !space.value.home_reachable {
-                eprintln!(
-                    "Note: {} does not answer, so the new owner may get the last backup, with any file that you \
-                     have deleted since",
-                    clean(&space.value.home)
-                );
+            for warning in space.value.transfer_warnings() {
+                eprintln!("Note: {}", clean(&warning));
             }
             context.output.show(&space.raw, |_| {
                 let (name, user) = (clean(&space.value.name), clean(&request.user));

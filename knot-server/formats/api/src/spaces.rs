@@ -227,6 +227,26 @@ impl Space {
         self.repository.as_ref().is_some_and(|repository| repository.rebuild_available)
             || self.system.as_ref().is_some_and(|system| system.rebuild_available)
     }
+
+    /// Returns the ways in which a new owner can get secrets or deleted files, as clauses for the present owner.
+    pub fn transfer_warnings(&self) -> Vec<String> {
+        let Self { name, home, .. } = self;
+        let backups = "some of its backups, such as those from knot 0.2, can show the new owner files that you \
+                       delete; a space from `knot space copy` has no backups";
+        let mut warnings = vec![backups.to_owned()];
+        if self.enterable {
+            warnings.push(format!(
+                "{name} is running, and keeps any secret variables and parameters until you stop it"
+            ));
+        }
+        if !self.home_reachable {
+            warnings.push(format!(
+                "{home} does not answer, so the new owner may get the last backup, with any file that you \
+                 have deleted since"
+            ));
+        }
+        warnings
+    }
 }
 
 /// How a server reaches the agent of a space.

@@ -95,8 +95,12 @@ impl Scene {
     }
 
     async fn page(&self, user: &str) -> String {
+        self.tab(user, "").await
+    }
+
+    async fn tab(&self, user: &str, path: &str) -> String {
         let browser = self.cluster.a.sign_in_browser(user).await;
-        let request = http().get(self.cluster.a.url(&format!("/spaces/{}", self.space)));
+        let request = http().get(self.cluster.a.url(&format!("/spaces/{}{path}", self.space)));
         let page = fetch(request.header(header::COOKIE, browser.cookies)).await;
         assert!(page.status.is_success(), "{}", page.text);
         page.text
@@ -230,6 +234,21 @@ async fn commands_name_the_offer_and_one_accepts_it() {
         assert_eq!((space.placement.server, space.placement.term), (alpha.replica.me(), term + 1));
         assert_eq!(space.desired, DesiredState::Running);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_and_the_command_warn_before_a_space_with_a_silent_home_is_given_away() {
+    let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
+    let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
+    let warning = "beta does not answer, so the new owner may get the last backup";
+    assert!(!scene.tab("anna", "/sharing").await.contains(warning));
+
+    alpha.peers.set_reachable(scene.cluster.b.replica.me(), false);
+    let page = scene.tab("anna", "/sharing").await;
+    let (_, question) = page.split_once("id=\"ask-transfer\"").unwrap();
+    assert_has(question.split_once("</dialog>").unwrap().0, warning);
+    let arguments = ["--token", token, "--no-failover", "space", "give", "api", "bert"];
+    assert_has(knot(alpha, home.path(), &arguments, "").await.errors, warning);
 }
 
 #[tokio::test]
