@@ -178,12 +178,12 @@ impl DriverConfig {
             drivers.push(Arc::new(Local::new(owner, data.to_owned(), agent, isolation)));
         }
         if let Some(docker) = self.docker(owner) {
-            drivers.push(Arc::new(docker.keeping_unused(KEEP_UNUSED)));
+            drivers.push(Arc::new(docker.keeping_unused(KEEP_UNUSED).noting_pauses(data)));
         }
         if self.podman.enabled.0 {
             let podman = Docker::podman(owner, self.podman.host.clone(), agent)
                 .with_other_agents(knot_agent_binary::others);
-            drivers.push(Arc::new(podman.keeping_unused(KEEP_UNUSED)));
+            drivers.push(Arc::new(podman.keeping_unused(KEEP_UNUSED).noting_pauses(data)));
         }
         if self.manual.enabled.0 {
             drivers.push(Arc::new(Manual::new(owner, data)));

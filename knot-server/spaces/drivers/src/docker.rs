@@ -54,7 +54,7 @@ mod trial;
 mod user;
 mod volume;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{ADDRESSES_PATH, Launch, system::START_LINE};
@@ -157,6 +157,13 @@ impl Docker {
     #[must_use]
     pub fn keeping_unused(self, keep: Duration) -> Self {
         Self { keep, ..self }
+    }
+
+    /// Notes pauses in a server's data directory, so that the next server ends them after a kill.
+    pub(crate) fn noting_pauses(self, data: &Path) -> Self {
+        let directory = data.join("paused").join(self.flavour.platform().as_str());
+        let is_remote = self.host.as_ref().is_some_and(|host| !host.starts_with("unix://"));
+        Self { paused: pause::Paused::noted_in(directory, is_remote), ..self }
     }
 
     /// Adds agents for engines of other architectures. The function is only called for such an engine.
@@ -313,7 +320,7 @@ impl Driver for Docker {
             let found = async {
                 let client = self.client().await?;
                 let found = find::find(&client, Labels::filters_by_owner(self.owner)).await?;
-                self.resume_leftovers(&client).await;
+                self.paused.resume_leftovers(&client).await;
                 Ok(found)
             };
             found.await.map_err(|failure| {

@@ -2,17 +2,16 @@
 //!
 //! If a pause meets the start of a program in the container, the engine waits for that start, and never resumes the
 //! container. So the driver's pauses and programs take turns.
+//!
+//! The driver resumes only the containers in its [`Notes`], and so none that an admin has paused.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+mod notes;
+#[cfg(test)]
+mod tests;
 
-use bollard::models::ContainerSummaryStateEnum;
+use std::{collections::HashMap, future::ready, path::PathBuf, sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
 use knot_engine::{Labels, MAX_PAUSE, State};
 use tokio::{
     sync::{oneshot, watch},
@@ -21,23 +20,60 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use self::notes::Notes;
 use super::{
     Docker,
-    engine::{Client, EngineResult, failure::refusal},
+    engine::{
+        Client, EngineResult,
+        failure::{is_conflict, refusal},
+    },
     find::find,
-    labels::SERVICE_HOME,
     service_lists,
 };
 
 /// How long a pause waits for programs. One that is still running by then has long started.
 const MAX_WAIT: Duration = Duration::from_secs(20);
 
+/// The state of a container's programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Motion {
+    Running,
+    Paused,
+    /// The container has not started, has ended, or is gone.
+    Absent,
+}
+
+/// The requests to an engine that pauses need.
+pub(super) trait Freezer: Clone + Send + Sync + 'static {
+    fn motion<'a>(&'a self, id: &'a str) -> BoxFuture<'a, EngineResult<Motion>>;
+    fn set_paused<'a>(&'a self, id: &'a str, is_paused: bool) -> BoxFuture<'a, EngineResult<()>>;
+}
+
+impl Freezer for Client {
+    fn motion<'a>(&'a self, id: &'a str) -> BoxFuture<'a, EngineResult<Motion>> {
+        Box::pin(async move {
+            Ok(match self.inspect(id).await?.and_then(|container| container.state) {
+                Some(state) if state.paused == Some(true) => Motion::Paused,
+                Some(state) if state.running == Some(true) => Motion::Running,
+                _ => Motion::Absent,
+            })
+        })
+    }
+
+    fn set_paused<'a>(&'a self, id: &'a str, is_paused: bool) -> BoxFuture<'a, EngineResult<()>> {
+        Box::pin(
+            async move { if is_paused { self.pause(id).await } else { self.resume(id).await } },
+        )
+    }
+}
+
 /// The driver's work on one container.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Use {
     /// The number of callers that need it paused.
     pauses: usize,
-    is_resuming: bool,
+    /// Whether a caller is pausing or resuming it.
+    is_changing: bool,
     programs: usize,
 }
 
@@ -45,8 +81,7 @@ struct Use {
 #[derive(Clone, Default)]
 pub(super) struct Paused {
     all: watch::Sender<HashMap<String, Use>>,
-    /// Whether no other container can be left paused, by a killed server or by a failure of the engine.
-    is_complete: Arc<AtomicBool>,
+    notes: Arc<Notes>,
 }
 
 /// Keeps a container from being paused, until it is dropped.
@@ -59,58 +94,99 @@ impl Drop for Running<'_> {
 }
 
 impl Paused {
+    /// Continues with the notes in a directory. A remote engine also outlasts a power cut of the server.
+    pub(super) fn noted_in(directory: PathBuf, is_remote: bool) -> Self {
+        Self { notes: Arc::new(Notes::open(directory, is_remote)), ..Self::default() }
+    }
+
     fn contains(&self, container: &str) -> bool {
-        self.all.borrow().get(container).is_some_and(|used| used.pauses > 0 || used.is_resuming)
+        self.all.borrow().get(container).is_some_and(|used| used.pauses > 0 || used.is_changing)
     }
 
     /// Waits for the end of a container's pauses. Keep the result while a program runs in the container.
     pub(super) async fn keep_running<'a>(&'a self, container: &'a str) -> Running<'a> {
-        let is_free = |used: &Use| used.pauses == 0 && !used.is_resuming;
+        let is_free = |used: &Use| used.pauses == 0 && !used.is_changing;
         self.change_when(container, is_free, |used| used.programs += 1).await;
         Running(self, container)
     }
 
-    /// Pauses a container until `thaw` is cancelled. One that has ended cannot be paused, and need not be.
+    /// Keeps a container paused until `thaw` is cancelled. One that has ended cannot be paused, and need not be.
     pub(super) async fn hold(
         &self,
-        client: &Client,
+        engine: &impl Freezer,
         id: &str,
         thaw: &CancellationToken,
     ) -> EngineResult<()> {
-        if self.try_to_hold(client, id.to_owned(), thaw).await {
-            return Ok(());
-        }
-        // Another caller may have paused it.
-        let state = client.inspect(id).await?.and_then(|container| container.state);
-        match state.is_some_and(|state| state.running == Some(true) && state.paused == Some(false))
-        {
-            true => Err(refusal("the engine cannot pause containers; stop the space")),
-            false => Ok(()),
-        }
-    }
-
-    async fn try_to_hold(&self, client: &Client, id: String, thaw: &CancellationToken) -> bool {
-        let (paused, is_paused) = oneshot::channel();
-        let (client, all, thaw) = (client.clone(), self.clone(), thaw.clone());
+        let (sender, paused) = oneshot::channel();
+        let (engine, all, id, thaw) = (engine.clone(), self.clone(), id.to_owned(), thaw.clone());
         // A task of its own resumes the container, also if this call is dropped.
         tokio::spawn(async move {
-            all.begin(&id).await;
-            let _ = paused.send(client.pause(&id).await.is_ok());
+            let result = all.begin(&id, all.pause(&engine, &id)).await;
+            let _ = sender.send(result);
             let _ = timeout(MAX_PAUSE, thaw.cancelled()).await;
-            let resume = async {
-                if client.resume(&id).await.is_err() {
-                    all.is_complete.store(false, Ordering::Relaxed);
-                }
-            };
-            all.end(&id, resume).await;
+            all.end(&id, all.resume(&engine, &id)).await;
         });
-        is_paused.await.unwrap_or_default()
+        paused.await.unwrap_or_else(|_| Err(refusal("the server is stopping; try again")))
     }
 
-    async fn begin(&self, container: &str) {
-        self.change_when(container, |used| !used.is_resuming, |used| used.pauses += 1).await;
+    /// Resumes the containers that a killed server, or a failure of the engine, has left paused.
+    pub(super) async fn resume_leftovers(&self, engine: &impl Freezer) {
+        for id in self.notes.all() {
+            if self.contains(&id) {
+                continue;
+            }
+            let (engine, all) = (engine.clone(), self.clone());
+            // A task of its own ends its turn, also if this call is dropped.
+            let resumed = tokio::spawn(async move {
+                all.begin(&id, ready(())).await;
+                all.end(&id, all.resume(&engine, &id)).await;
+            });
+            let _ = resumed.await;
+        }
+    }
+
+    /// Pauses a container, unless an admin or another caller has.
+    async fn pause(&self, engine: &impl Freezer, id: &str) -> EngineResult<()> {
+        if engine.motion(id).await? != Motion::Running {
+            return Ok(());
+        }
+        let is_new = self.notes.add(id).await.map_err(|error| {
+            refusal(&format!("noting the pause failed: {error}; check the server's disk"))
+        })?;
+        let Err(failure) = engine.set_paused(id, true).await else { return Ok(()) };
+        // After a conflict, an admin was faster. After any other failure, this request may have had its effect.
+        if is_new && is_conflict(&failure) {
+            self.notes.remove(id).await;
+        }
+        match engine.motion(id).await? {
+            Motion::Running => Err(refusal("the engine cannot pause containers; stop the space")),
+            Motion::Paused | Motion::Absent => Ok(()),
+        }
+    }
+
+    /// Resumes a container if the driver has paused it. After a failure, its note stays for the next attempt.
+    async fn resume(&self, engine: &impl Freezer, id: &str) {
+        if !self.notes.contains(id) {
+            return;
+        }
+        if let Err(failure) = engine.set_paused(id, false).await
+            && !matches!(engine.motion(id).await, Ok(Motion::Running | Motion::Absent))
+        {
+            tracing::warn!(container = id, %failure, "resuming a container failed");
+            return;
+        }
+        self.notes.remove(id).await;
+    }
+
+    /// Callers pause the container one after the other.
+    async fn begin<T>(&self, container: &str, pause: impl Future<Output = T>) -> T {
+        let enter = |used: &mut Use| (used.pauses, used.is_changing) = (used.pauses + 1, true);
+        self.change_when(container, |used| !used.is_changing, enter).await;
         let _ =
             timeout(MAX_WAIT, self.change_when(container, |used| used.programs == 0, |_| ())).await;
+        let result = pause.await;
+        self.change(container, |used| used.is_changing = false);
+        result
     }
 
     /// Only the last caller resumes the container.
@@ -119,11 +195,11 @@ impl Paused {
         self.change(container, |used| {
             used.pauses -= 1;
             is_last = used.pauses == 0;
-            used.is_resuming = is_last;
+            used.is_changing |= is_last;
         });
         if is_last {
             resume.await;
-            self.change(container, |used| used.is_resuming = false);
+            self.change(container, |used| used.is_changing = false);
         }
     }
 
@@ -170,58 +246,5 @@ impl Docker {
             self.paused.hold(client, &id, thaw).await?;
         }
         Ok(())
-    }
-
-    /// Resumes this server's containers that a killed server has left paused. If that fails, the next call does it.
-    pub(super) async fn resume_leftovers(&self, client: &Client) {
-        if self.paused.is_complete.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        if let Err(failure) = self.resume_unheld(client).await {
-            tracing::warn!(%failure, "resuming paused containers failed");
-            self.paused.is_complete.store(false, Ordering::Relaxed);
-        }
-    }
-
-    async fn resume_unheld(&self, client: &Client) -> EngineResult<()> {
-        let mut all = client.list(&Labels::filters_by_owner(self.owner)).await?;
-        all.extend(client.list(&[format!("{SERVICE_HOME}={}", self.owner.home)]).await?);
-        all.retain(|one| one.state == Some(ContainerSummaryStateEnum::PAUSED));
-        for id in BTreeSet::from_iter(all.into_iter().filter_map(|one| one.id)) {
-            if !self.paused.contains(&id) {
-                client.resume(&id).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn programs_and_pauses_of_one_container_take_turns() {
-        let all = Paused::default();
-        let program = all.keep_running("db").await;
-        let (mut pause, mut next) = (pin!(all.begin("db")), pin!(all.keep_running("db")));
-        assert!(pause.as_mut().now_or_never().is_none() && next.as_mut().now_or_never().is_none());
-        assert!(all.keep_running("other").now_or_never().is_some());
-        drop(program);
-        assert!(pause.now_or_never().is_some() && all.contains("db"));
-
-        all.begin("db").await;
-        assert!(all.end("db", std::future::pending::<()>()).now_or_never().is_some());
-        let resume = async {
-            assert!(next.as_mut().now_or_never().is_none());
-            assert!(all.begin("db").now_or_never().is_none());
-        };
-        all.end("db", resume).await;
-        assert!(next.now_or_never().is_some());
-        assert!(all.all.borrow().is_empty());
     }
 }

@@ -61,7 +61,8 @@ pub(super) fn pause(
             return Ok(paused);
         }
         seen.extend(new.iter().cloned());
-        new.retain(|process| !process.states().iter().all(|state| *state == b'T'));
+        // A suspended process can have threads that have ended.
+        new.retain(|process| !process.states().iter().all(|state| b"TZX".contains(state)));
         new.sort_by_key(Process::age);
         paused.processes.extend(new.iter().cloned());
         // The file need not survive a power cut, because the processes do not.

@@ -42,6 +42,8 @@ pub(super) fn details(container: &Value) -> Option<Value> {
         "Mounts": mounts(container),
         "State": {
             "Status": status(state.get("Status")).unwrap_or(otherwise),
+            "Running": is_running,
+            "Paused": state.get("Paused"),
             "ExitCode": state.get("ExitCode"),
             "OOMKilled": state.get("OOMKilled"),
             "Error": state.get("Error"),
