@@ -1,5 +1,5 @@
 //! Backups of the files of spaces: when they change, by the template's schedule, on request, after
-//! a stop, before they are removed, and when they are archived.
+//! a stop and after later `edits`, before they are removed, and when they are archived.
 //!
 //! [`due`](knot_facts::backups::due) derives each space's next job from documents and records, so a restart loses none.
 //! The `scheduler` gives each job its `turn`, and adds checks for changed files at each space's `pace`.
@@ -12,6 +12,7 @@ mod audit;
 mod check;
 mod choice;
 mod commands;
+mod edits;
 mod healing;
 mod history;
 mod job;
@@ -35,6 +36,7 @@ mod upkeep;
 
 pub(crate) use self::{
     archives::queue_archives,
+    edits::note_edit,
     scheduler::{delays_removal, schedule},
     upkeep::maintain,
 };

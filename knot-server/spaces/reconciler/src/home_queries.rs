@@ -22,7 +22,7 @@ use quinn::{RecvStream, SendStream};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use uuid::Uuid;
 
-use super::{context::Context, files::rescue};
+use super::{backups, context::Context, files::rescue};
 use crate::{
     context::{given_secrets, usage::usage_now},
     images::ImageRequest,
@@ -118,7 +118,8 @@ impl HomeQueryServer {
         user: Id<User>,
         client: impl AsyncRead + AsyncWrite + Unpin,
     ) {
-        if let Err(error) = rescue::serve(&self.0, space, user, client).await {
+        let note_edit = || backups::note_edit(&self.0, space);
+        if let Err(error) = rescue::serve(&self.0, space, user, client, note_edit).await {
             tracing::debug!(%space, %error, "a session with the files of a stopped space broke");
         }
     }

@@ -270,7 +270,7 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
 }
 
 #[tokio::test]
-async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_opened_since() {
+async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_changed_since() {
     let mut scene = Scene::start(VOLUME).await;
     scene.keep().await;
     let (id, generation) = (scene.space.parse().unwrap(), Generation { term: 1, n: 1 });
@@ -290,7 +290,7 @@ async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_opened
     let offer = scene.field(&scene.bert, "continuation").await;
     assert_eq!((&offer["allowed"], &offer["warnings"]), (&json!(true), &json!([])));
 
-    untouched::withdraw(&scene.cluster.b.replica, id).await.unwrap();
+    scene.change_record(|record| (record.ended, record.edits) = (Generation::default(), 1)).await;
     scene.cluster.heal().await;
     scene.cluster.partition().await;
     assert!(scene.field(&scene.bert, "continuation").await.is_null());

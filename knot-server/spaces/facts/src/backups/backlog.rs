@@ -44,6 +44,8 @@ pub enum Delay {
     Queued,
     /// The engine does not respond, or has yet to stop a deleted space.
     Engine,
+    /// A command such as `knot cp` is changing the files of a space that does not run.
+    Edited,
     /// The home's database may be stale.
     Restored,
     /// The space has used up its share of pauses.
@@ -63,6 +65,7 @@ impl fmt::Display for Delay {
             Self::Copying => "a copy is under way",
             Self::Queued => "the copy waits for others of its size",
             Self::Engine => "the copy waits for the home's engine",
+            Self::Edited => "the copy waits for a command that is changing the files",
             Self::Restored => "the copy waits until the restored home has caught up",
             Self::Pauses => "copies are rare, because each must pause the space",
             Self::Costs => "copies are rare, because each takes much time or room",

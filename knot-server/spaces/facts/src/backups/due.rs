@@ -131,7 +131,8 @@ impl Facts {
         if self.uses_keepers && !self.can_use_keeper(now) {
             return None;
         }
-        let (interval, since) = (self.interval(), status.since.max(record.keeper_since).min(now));
+        let changed = status.since.max(record.outdated.unwrap_or_default());
+        let (interval, since) = (self.interval(), changed.max(record.keeper_since).min(now));
         let current = match status.state {
             ObservedState::Gone => return None,
             _ if !self.is_settled() || !self.has_current_files() => None,
@@ -196,9 +197,14 @@ impl Facts {
         self.record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived)
     }
 
-    /// Returns whether the files were backed up after their last use.
+    /// Returns whether the files were backed up after their last use, and their last change without a start.
     pub(super) fn is_at_rest(&self) -> bool {
         !self.status.is_usable() && self.record.ended >= last_use(&self.status)
+    }
+
+    /// Returns whether this is the home of a live space, and its last backup counts as final.
+    pub fn rests_at_home(&self) -> bool {
+        self.is_home && !self.is_deleted && self.has_current_files() && self.is_at_rest()
     }
 
     /// Returns whether the files need a backup even if they have not changed: their keeper has no snapshot

@@ -253,9 +253,10 @@ pub(super) fn files_time(
     facts: &Facts,
     snapshot: &Snapshot,
 ) -> Timestamp {
+    let outdated = facts.record.outdated.filter(|_| facts.newest() == Some(snapshot));
     match is_final(facts, snapshot) {
         true => replica.now(),
-        false => currency::files_time(replica, space, snapshot),
+        false => currency::files_time(replica, space, snapshot).max(outdated.unwrap_or_default()),
     }
 }
 

@@ -95,7 +95,7 @@ fn shortfall_of(
     }
     if !facts.is_at_rest() && matches!(facts.automatic(now), Some((_, BackupReason::Stopped))) {
         let delay = backlog.map_or(Delay::NotBegun, |backlog| backlog.delay);
-        let why = format!("the last changes before the stop are not saved yet: {delay}");
+        let why = format!("the last changes are not saved yet: {delay}");
         return Some(Shortfall { why, is_problem: false, is_owed: true });
     }
     (!snapshot.is_complete()).then(|| Shortfall {

@@ -1,7 +1,7 @@
 //! Tells whether the backup after a space's last stop still has exactly the space's files.
 //!
-//! Owners can change the files of a stopped space, as with `knot rm`, and no backup follows. So the home vouches for the
-//! files from each start until it opens them without one. If it does not vouch, the files may have changed.
+//! Owners can change the files of a stopped space, as with `knot rm`. The record of its backups says so, but not with
+//! older releases. So the home vouches for that record from each start until such a release has run in its place.
 //!
 //! Other servers cannot know what a home has done since it lost its last link.
 
@@ -20,14 +20,14 @@ use super::coverage::Coverage;
 
 /// The kind of the subjects. No document has this kind.
 const KIND: Kind = Kind::new("untouched-files");
-/// The first release that withdraws its record before it opens the files of a stopped space.
+/// The first release that records the changes to the files of a stopped space.
 const FIRST_RELEASE: [u64; 2] = [0, 4];
 
 /// A home's record about a space.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Untouched {
-    /// The last start, if only its programs have had the files since.
+    /// The last start, if no older release has had the files since.
     since: Option<Generation>,
 }
 
@@ -45,7 +45,7 @@ fn is_unaware(replica: &Replica, server: ServerId) -> bool {
     status.is_some_and(|status| status.predates(FIRST_RELEASE))
 }
 
-/// Vouches for the files of a space that starts. The home must end all sessions with the files afterwards.
+/// Vouches for the files of a space that starts.
 ///
 /// # Errors
 /// The record cannot be written.
@@ -60,17 +60,6 @@ pub async fn vouch(
     replica.publish_record(subject(space), &Untouched { since: Some(generation) }).await
 }
 
-/// Stops vouching for the files of a space.
-///
-/// # Errors
-/// The record cannot be written.
-pub async fn withdraw(replica: &Replica, space: Id<Space>) -> Result<(), EditError> {
-    if since(replica, space, replica.me()).is_none() {
-        return Ok(());
-    }
-    replica.publish_record(subject(space), &Untouched::default()).await
-}
-
 /// Stops vouching for all spaces if an older release has run this server last. It must precede the server's new record.
 ///
 /// # Errors
@@ -78,7 +67,9 @@ pub async fn withdraw(replica: &Replica, space: Id<Space>) -> Result<(), EditErr
 pub async fn note_upgrade(replica: &Replica) -> Result<(), EditError> {
     if is_unaware(replica, replica.me()) {
         for space in catalogue::spaces(replica) {
-            withdraw(replica, space).await?;
+            if since(replica, space, replica.me()).is_some() {
+                replica.publish_record(subject(space), &Untouched::default()).await?;
+            }
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ use knot_facts::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    archives, commands, healing, left_behind,
+    archives, commands, edits, healing, left_behind,
     listing::Listings,
     reading::{Reading, Stored, Tally, Unstored},
     record::{self, Attempt},
@@ -74,6 +74,10 @@ pub(super) async fn run(
         false => None,
     };
     let facts = refreshed.as_ref().unwrap_or(facts);
+    // An edit that begins after this check raises the number in the record.
+    if edits::have_outdated(context, facts) {
+        return Ok(Outcome::default());
+    }
     let (tally, has_write_failed) = Default::default();
     let began = context.replica.now();
     let backup = Backup { context, facts, reason, began, turn, tally, has_write_failed };
@@ -117,7 +121,7 @@ struct Backup<'a> {
 
 impl Backup<'_> {
     async fn run(&self) -> Result<Outcome, Failure> {
-        let mut faults = Faults::default();
+        let (mut faults, volumes) = (Faults::default(), edits::volumes(self.context, self.facts));
         let draft = self.read_between_commands(&mut faults).await;
         if self.turn.refused().is_some() {
             return Ok(Outcome { is_deferred: true, ..Outcome::default() });
@@ -155,6 +159,8 @@ impl Backup<'_> {
             request: self.facts.space.backup_request,
             archives: self.facts.record.queued.first().cloned(),
             ended: (!self.is_live()).then(|| last_use(&self.facts.status)),
+            edits: self.facts.record.edits,
+            volumes: Some(volumes),
             snapshot,
             failure: cause,
             failed_keeper: self.failed_keeper(),
@@ -176,7 +182,7 @@ impl Backup<'_> {
         }
     }
 
-    /// Returns whether the keeper was replaced or turned off, or a deletion has stopped waiting for it.
+    /// Returns whether the keeper was replaced or turned off, a deletion has stopped waiting for it, or an edit has come.
     fn is_obsolete(&self) -> bool {
         let Context { replica, me, .. } = self.context;
         let is_wanted = |now: Facts| {
@@ -184,8 +190,10 @@ impl Backup<'_> {
                 && now.record.present_keeper() == self.facts.record.present_keeper()
                 && (!now.is_deleted || now.can_use_keeper(replica.now()))
         };
-        self.facts.uses_keepers
-            && !Facts::read(&Coverage::read(replica), self.facts.id, *me).is_some_and(is_wanted)
+        edits::have_outdated(self.context, self.facts)
+            || (self.facts.uses_keepers
+                && !Facts::read(&Coverage::read(replica), self.facts.id, *me)
+                    .is_some_and(is_wanted))
     }
 
     async fn writer(&self) -> Result<Writer, Failure> {

@@ -264,6 +264,9 @@ fn obstacle(context: &Context, space: Id<Space>, platform: Option<Platform>) -> 
     if !context.freshness.of(space).may_act() {
         return Some(Delay::Restored);
     }
+    if context.helpers.has_writer(space) {
+        return Some(Delay::Edited);
+    }
     let instances = context.engines.instances_of(space.uuid(), platform);
     // A deleted space must have stopped before a helper can read its files.
     let is_readable =

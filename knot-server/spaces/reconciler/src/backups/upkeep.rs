@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{
     audit::Audit,
+    edits,
     healing::{self, is_setting},
     pruning::{self, Garbage},
     retention,
@@ -35,6 +36,7 @@ pub(crate) async fn maintain(context: Arc<Context>) {
         () = context.stop.cancelled() => {}
         () = retention::run(&context) => {}
         () = healing::run(&context) => {}
+        () = edits::follow_volumes(&context) => {}
         () = audit_and_trim(&context, &garbage) => {}
         () = pruning::run(&context, &garbage) => {}
     }

@@ -76,6 +76,8 @@ struct Active {
     blocks: Option<Id<Space>>,
     /// Whether the owner of that space uses the helper.
     is_rescue: bool,
+    /// Whether the owner has begun to change files through it.
+    is_writer: bool,
     /// The space whose users wait for the helper.
     serves: Option<Id<Space>>,
     /// The instance of the blocked space with which the helper dies.
@@ -147,8 +149,15 @@ impl Helpers {
     pub(crate) fn reserve(&self, blocks: Option<Id<Space>>) -> Reservation {
         let (id, stop, removed) =
             (Uuid::new_v4(), self.stop.child_token(), CancellationToken::new());
-        let state =
-            Active { blocks, is_rescue: false, serves: blocks, tied_to: None, stop, removed };
+        let state = Active {
+            blocks,
+            is_rescue: false,
+            is_writer: false,
+            serves: blocks,
+            tied_to: None,
+            stop,
+            removed,
+        };
         self.active.lock().insert(id, state.clone());
         Reservation { id, state, active: Arc::clone(&self.active) }
     }
@@ -174,6 +183,16 @@ impl Helpers {
         while let Some(helper) = next() {
             helper.removed.cancelled().await;
         }
+    }
+
+    /// Notes that the owner of a space changes files through a helper. That lasts until the helper is removed.
+    pub(crate) fn mark_as_writer(&self, helper: Uuid) {
+        self.active.lock().entry(helper).and_modify(|one| one.is_writer = true);
+    }
+
+    /// Returns whether the owner of a space may be changing its files through a helper.
+    pub(crate) fn has_writer(&self, space: Id<Space>) -> bool {
+        self.active.lock().values().any(|one| one.is_writer && one.blocks == Some(space))
     }
 
     /// Renews an engine's reserve of disk for helpers, in the background.

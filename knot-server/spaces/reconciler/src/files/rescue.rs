@@ -11,6 +11,8 @@
 //! Until the first start after a move, a copy or a restore, a system has only its changes. Files named `.knot-deleted`
 //! then list its deletions.
 
+mod relay;
+
 use std::{collections::BTreeMap, io, time::Duration};
 
 use knot_core::{
@@ -24,18 +26,16 @@ use knot_core::{
     wire::{MAX_AGENT_FRAME, write_frame},
 };
 use knot_engine::rescue::ImageUser;
-use knot_facts::{
-    backups::untouched, failure::Failure, host_policy, resolved_template::public_values,
-};
+use knot_facts::{failure::Failure, host_policy, resolved_template::public_values};
 use knot_templates::render;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, copy_bidirectional_with_sizes, join},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
     time::{sleep, timeout},
 };
 use uuid::Uuid;
 
 use super::{
-    BUFFER, last_run,
+    last_run,
     storage::{Location, Storage},
     volumes::{HOME_VOLUME, OTHER_VOLUMES, PREVIOUS_PATH},
 };
@@ -52,11 +52,14 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends an [`Answer`], and serves the files until the client is done or the space needs them.
-pub(crate) async fn serve(
+///
+/// `note_edit` runs before the first change, and returns whether it has worked.
+pub(crate) async fn serve<F: Future<Output = bool>>(
     context: &Context,
     id: Id<Space>,
     user: Id<User>,
     mut client: impl AsyncRead + AsyncWrite + Unpin,
+    note_edit: impl Fn() -> F,
 ) -> io::Result<()> {
     let opened = tokio::select! {
         opened = Box::pin(open(context, id, user)) => opened,
@@ -73,39 +76,34 @@ pub(crate) async fn serve(
                 .map_err(io::Error::other);
         }
     };
-    let is_noted = note_access(context, id).await;
-    let relay = async {
+    let mut is_noted = true;
+    let before_change = async {
+        context.helpers.mark_as_writer(helper.id);
+        is_noted = note_edit().await;
+    };
+    let session = async {
         let (mut send, receive) = helper.connection.open_bi().await?;
         write_frame(&mut send, &Open::Sftp, MAX_AGENT_FRAME).await.map_err(io::Error::other)?;
         write_frame(&mut send, &layout, MAX_AGENT_FRAME).await.map_err(io::Error::other)?;
-        copy_bidirectional_with_sizes(&mut client, &mut join(receive, send), BUFFER, BUFFER).await
+        relay::run(&mut client, send, receive, before_change).await
     };
     let mut changes = context.replica.watch(&[Space::KIND]);
-    let mut relay = std::pin::pin!(relay);
-    let mut outcome = Ok(());
-    while check(context, id, user).is_ok() {
-        tokio::select! {
-            relayed = &mut relay => {
-                outcome = relayed.map(drop);
-                break;
-            }
-            () = context.stop.cancelled() => break,
-            _ = changes.next() => {}
+    let refused = async {
+        while check(context, id, user).is_ok() {
+            changes.next().await;
         }
-    }
+    };
+    let outcome = tokio::select! {
+        biased;
+        () = refused => Ok(()),
+        () = context.stop.cancelled() => Ok(()),
+        relayed = session => relayed,
+    };
     // The owner may have come to free a full disk, which must not lock the owner out.
     if !is_noted {
-        note_access(context, id).await;
+        note_edit().await;
     }
     outcome
-}
-
-/// Records that the files may no longer be those of the last backup. Returns whether that has worked.
-async fn note_access(context: &Context, id: Id<Space>) -> bool {
-    let noted = untouched::withdraw(&context.replica, id).await;
-    noted
-        .inspect_err(|error| tracing::warn!(space = %id, %error, "recording an access failed"))
-        .is_ok()
 }
 
 /// Checks that a user may have the files, and that changes to them will last.

@@ -73,6 +73,7 @@ pub(crate) struct Home {
     /// Cancelled once the home must no longer reach its engine.
     pub(crate) killed: CancellationToken,
     pub(crate) backups: Repositories,
+    pub(crate) queries: HomeQueryServer,
     pub(crate) trap: Arc<Mutex<Option<Trap>>>,
     _ended: DropGuard,
     _service: Service,
@@ -115,8 +116,17 @@ impl Home {
         );
         let mut tasks = JoinSet::new();
         tasks.spawn(publish_status(replica, keeper.clone()));
-        tasks.spawn(serve(net, service.query_server(), keeper));
-        Self { killed, backups, trap, _ended: ended.drop_guard(), _service: service, _tasks: tasks }
+        let queries = service.query_server();
+        tasks.spawn(serve(net, queries.clone(), keeper));
+        Self {
+            killed,
+            backups,
+            queries,
+            trap,
+            _ended: ended.drop_guard(),
+            _service: service,
+            _tasks: tasks,
+        }
     }
 }
 

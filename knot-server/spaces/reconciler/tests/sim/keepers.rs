@@ -1,6 +1,7 @@
 //! Keepers and homes are lost, and the files of a space survive.
 
 mod downgrades;
+mod edits;
 mod healing;
 mod history;
 mod lost_home;

@@ -2,6 +2,7 @@
 
 mod backups;
 mod spaces;
+mod stopped;
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 

@@ -199,7 +199,7 @@ impl World {
         &self.running(self.through()).backups
     }
 
-    fn running(&self, server: usize) -> &Home {
+    pub(crate) fn running(&self, server: usize) -> &Home {
         self.homes[server].as_ref().expect("the server must run")
     }
 

@@ -54,6 +54,15 @@ fn unchanged_files_are_copied_again_if_their_copy_no_longer_counts() {
 }
 
 #[test]
+fn an_edit_of_a_space_that_stopped_long_ago_is_due_since_the_edit() {
+    let (mut facts, edited) = (kept(ObservedState::Stopped), NOW.minus(FIRST_COPY));
+    facts.status.since = NOW.minus(DEFAULT_INTERVAL);
+    assert!(facts.rests_at_home());
+    (facts.record.ended, facts.record.outdated) = (Generation::default(), Some(edited));
+    assert_eq!(facts.automatic(NOW), Some((edited, BackupReason::Stopped)));
+}
+
+#[test]
 fn lost_history_and_a_space_without_volumes_cause_no_copy() {
     let mut facts = kept(ObservedState::Stopped);
     facts.record.snapshots.remove(0);

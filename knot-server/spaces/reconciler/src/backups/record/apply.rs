@@ -35,6 +35,14 @@ pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> S
         Event::RoomFound => {
             (record.shortage, record.failure, record.checked) = (None, None, NEVER_CHECKED);
         }
+        Event::Edited { last } => {
+            // Otherwise, older changes already wait for a backup.
+            if record.ended >= last {
+                record.outdated = Some(now);
+            }
+            (record.ended, record.edits) = (Generation::default(), record.edits.wrapping_add(1));
+        }
+        Event::VolumesListed(all) => record.volumes = record.volumes.or(Some(all)),
         Event::KeeperChosen { keeper, away } => choose(&mut record, keeper, away, now),
         Event::ArchivesListed { all, last, left } => queue(&mut record, all, last, left),
         Event::Judged(marks) => {
@@ -61,8 +69,18 @@ pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> S
 }
 
 fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
-    let Attempt { reason, began, request, archives, ended, snapshot, failure, failed_keeper } =
-        attempt;
+    let Attempt {
+        reason,
+        began,
+        request,
+        archives,
+        ended,
+        edits,
+        volumes,
+        snapshot,
+        failure,
+        failed_keeper,
+    } = attempt;
     let (is_requested, found_no_files) = (reason == BackupReason::Requested, snapshot.is_none());
     if let Some(snapshot) = snapshot {
         if snapshot.newer_work {
@@ -88,7 +106,10 @@ fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
         record.queued.retain(|set| Some(set) != archives.as_ref());
     } else {
         (record.checked, record.found_no_files) = (began, found_no_files);
-        record.ended = ended.unwrap_or(record.ended);
+        if edits == record.edits {
+            record.ended = ended.unwrap_or(record.ended);
+            (record.outdated, record.volumes) = (None, volumes);
+        }
     }
 }
 
@@ -139,7 +160,7 @@ fn remove_from_keepers(record: &mut SpaceBackups, gone: &BTreeSet<SnapshotRef>, 
     let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
     if newest.is_some_and(|one| gone.contains(&one.reference)) {
         (record.checked, record.ended) = (NEVER_CHECKED, Generation::default());
-        record.keeper_since = now;
+        (record.keeper_since, record.outdated) = (now, None);
     }
     record.snapshots.retain(|one| !gone.contains(&one.reference));
 }

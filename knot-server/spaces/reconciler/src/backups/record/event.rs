@@ -8,6 +8,7 @@ use knot_core::{
     id::ServerId,
     model::{BackupReason, Shortage, Snapshot, SnapshotRef, Tree},
 };
+use uuid::Uuid;
 
 /// Something that has happened to the backups of a space on this server.
 pub(crate) enum Event {
@@ -21,6 +22,10 @@ pub(crate) enum Event {
     DidNotFit(Box<Attempt>, Shortage),
     /// A backup has only measured its size, and would fit now.
     RoomFound,
+    /// A user changes the files without a start. Generation `last` has used them last.
+    Edited { last: Generation },
+    /// The space has these volumes, and an older version has not recorded those of its last backup.
+    VolumesListed(BTreeSet<Uuid>),
     /// The home has chosen a keeper, or has found which of its present and earlier keepers are `away`.
     KeeperChosen { keeper: Option<ServerId>, away: BTreeSet<ServerId> },
     /// The server has listed `all` its archives. Generation `last` has used those that a recovery has `left` behind.
@@ -55,6 +60,10 @@ pub(crate) struct Attempt {
     pub(crate) archives: Option<(Generation, Vec<String>)>,
     /// The last generation that has used the files, if it had ended.
     pub(crate) ended: Option<Generation>,
+    /// The record's number of edits, at the beginning.
+    pub(crate) edits: u64,
+    /// The volumes of the space, at the beginning.
+    pub(crate) volumes: Option<BTreeSet<Uuid>>,
     /// The new snapshot. An interrupted backup can have one, and a space without volumes has none.
     pub(crate) snapshot: Option<Snapshot>,
     /// Why the backup must be repeated.

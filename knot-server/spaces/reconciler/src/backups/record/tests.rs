@@ -61,6 +61,24 @@ fn a_success_ends_all_failures_and_a_failure_changes_nothing_else() {
 }
 
 #[test]
+fn only_a_backup_that_began_after_an_edit_has_its_changes() {
+    let edit = || Event::Edited { last: LAST };
+    let backup = |edits| {
+        ended(Attempt { ended: Some(LAST), edits, snapshot: Some(on(A, 3)), ..Attempt::default() })
+    };
+    let state = |record: &SpaceBackups| (record.ended == LAST, record.outdated);
+    let record = apply(kept(), edit(), BEGAN);
+    assert_eq!(state(&record), (false, Some(BEGAN)));
+    let record = after(record, [edit(), backup(1)]);
+    assert_eq!(state(&record), (false, Some(BEGAN)));
+    let lost = after(record.clone(), [Event::Lost([on(A, 3).reference].into())]);
+    assert_eq!(state(&lost), (false, None));
+    assert_eq!(state(&after(record, [backup(2)])), (true, None));
+    // The changes of the last run are older than the edit.
+    assert_eq!(state(&after(SpaceBackups::default(), [edit()])), (false, None));
+}
+
+#[test]
 fn one_failure_of_a_keeper_counts_only_if_a_user_waits() {
     let blamed = |reason| after(kept(), [failed(reason, Some(A))]).failed_keepers;
     assert_eq!([BackupReason::Changed, BackupReason::Requested].map(blamed), [vec![], vec![A]]);

@@ -7,12 +7,12 @@ use knot_facts::backups::{members::has_keepers, untouched::has_exact_files};
 use super::save_on_the_only_keeper;
 use crate::world::{World, play};
 
-fn is_exact(world: &World, snapshot: &Snapshot) -> bool {
+pub(super) fn is_exact(world: &World, snapshot: &Snapshot) -> bool {
     has_exact_files(world.replica_of(1), &world.doc(), snapshot)
 }
 
 /// Stops the space, and returns the backup of that stop.
-async fn stop(world: &mut World) -> Snapshot {
+pub(super) async fn stop(world: &mut World) -> Snapshot {
     world.stop().await;
     let generation = world.status().generation;
     let is_last =
