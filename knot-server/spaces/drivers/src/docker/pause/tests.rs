@@ -12,7 +12,7 @@ use crate::docker::engine::Failure;
 #[derive(Clone)]
 struct Engine {
     containers: Arc<Mutex<BTreeMap<&'static str, Motion>>>,
-    /// What goes wrong with the next pause or resumption.
+    /// The fault of the next pause or resumption.
     fault: Arc<Mutex<Option<Fault>>>,
 }
 
