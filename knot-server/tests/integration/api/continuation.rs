@@ -95,8 +95,12 @@ impl Scene {
     }
 
     async fn page(&self, user: &str) -> String {
+        self.tab(user, "").await
+    }
+
+    async fn tab(&self, user: &str, path: &str) -> String {
         let browser = self.cluster.a.sign_in_browser(user).await;
-        let request = http().get(self.cluster.a.url(&format!("/spaces/{}", self.space)));
+        let request = http().get(self.cluster.a.url(&format!("/spaces/{}{path}", self.space)));
         let page = fetch(request.header(header::COOKIE, browser.cookies)).await;
         assert!(page.status.is_success(), "{}", page.text);
         page.text
@@ -232,6 +236,21 @@ async fn commands_name_the_offer_and_one_accepts_it() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_and_the_command_warn_before_a_space_with_a_silent_home_is_given_away() {
+    let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
+    let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
+    let warning = "beta does not answer, so the new owner may get the last backup";
+    assert!(!scene.tab("anna", "/sharing").await.contains(warning));
+
+    alpha.peers.set_reachable(scene.cluster.b.replica.me(), false);
+    let page = scene.tab("anna", "/sharing").await;
+    let (_, question) = page.split_once("id=\"ask-transfer\"").unwrap();
+    assert_has(question.split_once("</dialog>").unwrap().0, warning);
+    let arguments = ["--token", token, "--no-failover", "space", "give", "api", "bert"];
+    assert_has(knot(alpha, home.path(), &arguments, "").await.errors, warning);
+}
+
 #[tokio::test]
 async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
     let mut scene = Scene::start(VOLUME).await;
@@ -251,7 +270,7 @@ async fn only_an_admin_recovers_a_space_with_the_copy_of_a_former_owner() {
 }
 
 #[tokio::test]
-async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_opened_since() {
+async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_changed_since() {
     let mut scene = Scene::start(VOLUME).await;
     scene.keep().await;
     let (id, generation) = (scene.space.parse().unwrap(), Generation { term: 1, n: 1 });
@@ -271,7 +290,7 @@ async fn a_new_owner_continues_with_the_last_backup_unless_the_files_were_opened
     let offer = scene.field(&scene.bert, "continuation").await;
     assert_eq!((&offer["allowed"], &offer["warnings"]), (&json!(true), &json!([])));
 
-    untouched::withdraw(&scene.cluster.b.replica, id).await.unwrap();
+    scene.change_record(|record| (record.ended, record.edits) = (Generation::default(), 1)).await;
     scene.cluster.heal().await;
     scene.cluster.partition().await;
     assert!(scene.field(&scene.bert, "continuation").await.is_null());
