@@ -15,7 +15,7 @@ use knot_core::{
     },
     wire::{MAX_UNAUTHENTICATED_FRAME, write_frame},
 };
-use knot_facts::backups::members::has_keepers;
+use knot_facts::backups::members::{has_keepers, set_closed};
 use serde::Serialize;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -115,7 +115,11 @@ pub(super) async fn publish(node: Node, backups: Repositories) {
     if keepers::announce_start(&node.replica).await.is_err() {
         return;
     }
+    let is_closed = limits().is_ok_and(|limits| limits.max_size == Some(0));
     loop {
+        if let Err(error) = set_closed(&node.replica, is_closed).await {
+            tracing::debug!(%error, "publishing the keeper's limit failed");
+        }
         let status = keeper.status().await;
         if let Err(error) = keepers::publish_status(&node.replica, &status).await {
             tracing::debug!(%error, "publishing the keeper's status failed");

@@ -44,13 +44,18 @@ pub(super) async fn fetch(
     wait: &Wait,
 ) -> Result<(), Failure> {
     let client = context.client()?;
-    let space: Space = client.get(&routes::GET_SPACE.at([name])).await?.value;
+    let space: Space =
+        client.query(&routes::GET_SPACE.at([name]), &[("files", "true")]).await?.value;
     let found = space.other_copies.iter().find_map(|copy| Some((copy, copy.backup.as_deref()?)));
     let Some((copy, backup)) = found else {
         let name = clean(name);
+        if let Some(why) = space.files.as_ref().and_then(|one| one.unsaved_archives.as_deref()) {
+            let why = clean(why);
+            return Err(Failure::operation(format!("cannot fetch a copy of {name} yet: {why}")));
+        }
         return Err(Failure::operation(format!(
-            "{name} has no newer work to fetch: wait until its old home is back, or look for `archived` \
-             in `knot backup ls {name}`"
+            "{name} has no newer work to fetch: wait until its old home is back and has backed up its \
+             files, or look for `archived` in `knot backup ls {name}`"
         )));
     };
     let request = RestoreBackup { name: Some(new.unwrap_or_else(|| copy.new_name(&space.name))) };

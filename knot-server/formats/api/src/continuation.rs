@@ -19,6 +19,9 @@ pub struct SpaceFiles {
     pub reason: Option<String>,
     /// Whether that reason is a fault, rather than a choice or a matter of time.
     pub is_problem: bool,
+    /// Why files that a restore or a recovery has set aside have no backup; left out unless that backup fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsaved_archives: Option<String>,
     /// All of this for users, such as `on knot-1; also on knot-2, 18 s old`.
     pub message: String,
 }

@@ -1,5 +1,6 @@
 //! Tells which spaces are backed up, where their copies are, and which backups are due.
 
+mod archives;
 mod audit_request;
 pub mod backlog;
 pub mod coverage;
@@ -17,6 +18,7 @@ mod troubles;
 pub mod untouched;
 
 pub use self::{
+    archives::ArchiveFailures,
     audit_request::{AuditRequest, request_audit},
     coverage::{Coverage, NotCovered},
     last::last_backup,

@@ -5,8 +5,8 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     model::{
-        DesiredState, KeeperStatus, ObservedState, Snapshot, SnapshotGaps, SnapshotRef,
-        SpaceBackups, SpaceStatus,
+        BackupFailure, DesiredState, KeeperStatus, ObservedState, Snapshot, SnapshotGaps,
+        SnapshotRef, SpaceBackups, SpaceStatus,
     },
     net::AgentRoute,
 };
@@ -15,6 +15,7 @@ use knot_facts::{
     image_stock::{Held, Item, Needed, Role},
 };
 use knot_server::app::ReachError;
+use knot_server_monitoring::health::{Contact, Overview};
 use reqwest::header;
 use serde_json::{Value, json};
 
@@ -183,6 +184,25 @@ async fn the_offer_says_what_is_known_against_its_copy() {
     let held = Held { images, ..Held::default() };
     scene.cluster.a.replica.publish_record(Held::subject(id), &held).await.unwrap();
     assert_eq!(scene.field(&scene.anna, "continuation").await["warnings"], json!([damaged]));
+}
+
+#[tokio::test]
+async fn the_offer_and_doctor_know_that_backups_failed_before_the_home_was_lost() {
+    let mut scene = Scene::start(VOLUME).await;
+    scene.keep().await;
+    let (state, generation) = (ObservedState::Running, Generation { term: 1, n: 1 });
+    let status = SpaceStatus { state, generation, ..SpaceStatus::default() };
+    scene.cluster.b.publish_status(&scene.space, status).await;
+    let failure = Some(BackupFailure { time: Timestamp::now(), cause: "ledger".to_owned() });
+    scene.change_record(|record| (record.failure, record.failures) = (failure, 2)).await;
+    scene.cluster.partition().await;
+
+    let warning = "later work is probably missing, because the last backup failed";
+    assert_eq!(scene.field(&scene.anna, "continuation").await["warnings"], json!([warning]));
+    assert_has(scene.page("anna").await, warning);
+    let overview = Overview::collect(&scene.cluster.a.replica, |_| Contact::Online { skew: None });
+    let outdated = overview.findings().into_iter().find(|one| one.key == "keepers/outdated");
+    assert_has(outdated.unwrap().remedy, "Start the home");
 }
 
 #[tokio::test]

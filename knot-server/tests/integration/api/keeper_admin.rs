@@ -16,7 +16,7 @@ use knot_core::{
     },
 };
 use knot_facts::{
-    backups::standing,
+    backups::{members, standing},
     image_stock::{Held, Item, Needed, Role},
 };
 use knot_server_monitoring::health::{
@@ -196,6 +196,10 @@ async fn one_copy_is_a_problem_unless_it_is_chosen_or_the_first() {
     let what = scene.finding("keepers/one-copy").unwrap().what;
     assert_eq!(what, "There is only one copy of 1 space: root/dev.");
     assert!(scene.finding("server/beta/keeper-full").is_some());
+    let (alpha, beta) = (&scene.cluster.a.replica, &scene.cluster.b.replica);
+    members::set_closed(beta, true).await.unwrap();
+    wait_until(alpha, || members::is_closed(alpha, beta.me())).await;
+    assert_eq!(scene.finding("server/beta/keeper-full"), None);
 
     scene.turn(false).await;
     assert_eq!(scene.finding("keepers/"), None);

@@ -18,6 +18,7 @@ use knot_core::{
     replica::{Batch, CausalityToken, Doc, Incomplete},
     schema::Entity as _,
 };
+use knot_facts::backups::ArchiveFailures;
 use knot_server_monitoring::health::minute;
 use knot_server_state::{
     access::{
@@ -234,7 +235,12 @@ impl<'a> Bin<'a> {
         let needs_volumes_now = || {
             let backups = replica
                 .record::<SpaceBackups>(SpaceBackups::subject(space.id()), space.placement.server);
-            backups.is_some_and(|record| record.failure.is_some())
+            let archives = replica.record::<ArchiveFailures>(
+                ArchiveFailures::subject(space.id()),
+                space.placement.server,
+            );
+            (backups.is_some_and(|record| record.failure.is_some())
+                || archives.is_some_and(|record| record.failure.is_some()))
                 && matches!(Files::of(replica, space), Files::Volumes { is_local: false, .. })
         };
         lifecycle::awaits_removal(self.app, space) && !needs_volumes_now()

@@ -15,11 +15,16 @@ use knot_server_state::app::{App, cluster::server_name};
 
 /// Returns where the files of a space are; `None` if it has none that outlast a stop.
 pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
-    let Standing { copy, files_time, shortfall, .. } = standing(&app.replica, space);
+    let Standing { copy, files_time, shortfall, unsaved_archives, .. } =
+        standing(&app.replica, space);
     let mut files = SpaceFiles::default();
     files.time = files_time.map(|time| time.to_string());
-    files.is_problem = shortfall.as_ref().is_some_and(|one| one.is_problem);
+    files.is_problem =
+        unsaved_archives.is_some() || shortfall.as_ref().is_some_and(|one| one.is_problem);
     files.reason = shortfall.map(|one| one.why);
+    let archives = unsaved_archives.as_ref().filter(|why| files.reason.as_ref() != Some(*why));
+    let archives = archives.map(|why| format!("; {why}"));
+    files.unsaved_archives = unsaved_archives;
     let place = match copy {
         SecondCopy::NoFiles => return None,
         SecondCopy::InStore(_) => {
@@ -40,11 +45,13 @@ pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
             let holder = server_name(app, holder.unwrap_or(space.placement.server));
             files.message = format!("only on {holder}: {why}");
             files.message.extend(why.remedy().map(|remedy| format!("; {remedy}")));
+            files.message.extend(archives);
             return Some(files);
         }
     };
     files.message = format!("on {}; also {place}", server_name(app, space.placement.server));
     files.message.extend(files_time.map(|time| format!(", {} old", age(time, Timestamp::now()))));
     files.message.extend(files.reason.as_ref().map(|why| format!("; {why}")));
+    files.message.extend(archives);
     Some(files)
 }

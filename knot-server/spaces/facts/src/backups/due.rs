@@ -14,12 +14,12 @@ use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
     model::{
-        BackupFailure, BackupReason, DesiredState, ObservedState, Snapshot, Space, SpaceBackups,
-        SpaceStatus, Template,
+        BackupFailure, BackupReason, DesiredState, ObservedState, Shortage, Snapshot, Space,
+        SpaceBackups, SpaceStatus, Template,
     },
 };
 
-use super::coverage::Coverage;
+use super::{archives::ArchiveFailures, coverage::Coverage};
 
 /// The default time between scheduled backups of a running space.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -77,6 +77,8 @@ pub struct Facts {
     pub status: SpaceStatus,
     /// The server's record of the space's backups.
     pub record: SpaceBackups,
+    /// The server's failures with the archives that the record has queued.
+    pub of_archives: ArchiveFailures,
     is_home: bool,
     /// Whether the space is deleted.
     pub is_deleted: bool,
@@ -95,6 +97,7 @@ impl Facts {
         let template = (*coverage.template(&space).ok()?).clone();
         let record: SpaceBackups =
             replica.record(SpaceBackups::subject(id), server).unwrap_or_default();
+        let of_archives = replica.record(ArchiveFailures::subject(id), server).unwrap_or_default();
         let request = space.backup_request;
         let is_requested = request > record.served && request > catalogue::served(replica, id);
         let (space, is_deleted) = ((*space).clone(), replica.tombstone(id).is_some());
@@ -105,6 +108,7 @@ impl Facts {
             template,
             status,
             record,
+            of_archives,
             is_home,
             is_deleted,
             is_requested,
@@ -126,7 +130,7 @@ impl Facts {
 
     /// Returns the next backup that needs no request, and its time.
     pub fn automatic(&self, now: Timestamp) -> Option<(Timestamp, BackupReason)> {
-        let Self { status, record, .. } = self;
+        let Self { status, record, of_archives, .. } = self;
         let after = |time, delay| after(time, delay, now);
         if self.uses_keepers && !self.can_use_keeper(now) {
             return None;
@@ -154,11 +158,17 @@ impl Facts {
         let archived = record.queued.first().map(|_| (since, BackupReason::Archived));
         // A deletion does not wait because of a failure that came before it.
         let is_new_deletion = |last| self.is_deleted && last < status.since && status.since <= now;
-        let failed = record.failure.as_ref().map(|last| last.time);
-        let retry = failed.filter(|last| !is_new_deletion(*last));
-        let retry = retry.map(|last| after(last, self.retry_delay().min(interval)));
+        let retry = |reason: BackupReason| {
+            let (failure, failures) = match reason {
+                BackupReason::Archived => (&of_archives.failure, of_archives.failures),
+                _ => (&record.failure, record.failures),
+            };
+            let last =
+                failure.as_ref().map(|last| last.time).filter(|last| !is_new_deletion(*last));
+            last.map(|last| after(last, self.retry_delay(failures).min(interval)))
+        };
         let all = current.into_iter().chain(archived);
-        all.map(|(time, reason)| (retry.unwrap_or(time), reason)).min()
+        all.map(|(time, reason)| (retry(reason).unwrap_or(time), reason)).min()
     }
 
     /// Returns whether the space has a keeper that answers. A deletion gives it one short attempt.
@@ -177,8 +187,8 @@ impl Facts {
         }
     }
 
-    fn retry_delay(&self) -> Duration {
-        let factor = 2_u32.saturating_pow(self.record.failures.saturating_sub(1));
+    fn retry_delay(&self, failures: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
         if self.uses_keepers {
             FIRST_RETRY.saturating_mul(factor).min(RETRY_DELAY)
         } else {
@@ -188,8 +198,19 @@ impl Facts {
 
     /// Returns the last failure, if users should know about it.
     pub(super) fn lasting_failure(&self) -> Option<&BackupFailure> {
-        let is_lasting = !self.uses_keepers || self.record.failures >= LASTING_FAILURES;
-        self.record.failure.as_ref().filter(|_| is_lasting)
+        self.record.failure.as_ref().filter(|_| self.is_lasting(self.record.failures))
+    }
+
+    pub(super) fn is_lasting(&self, failures: u32) -> bool {
+        !self.uses_keepers || failures >= LASTING_FAILURES
+    }
+
+    /// Returns the room that backups with this reason have lacked.
+    pub fn shortage(&self, reason: BackupReason) -> Option<&Shortage> {
+        match reason {
+            BackupReason::Archived => self.of_archives.shortage.as_ref(),
+            _ => self.record.shortage.as_ref(),
+        }
     }
 
     /// Returns the server's last snapshot that is not one of archives.

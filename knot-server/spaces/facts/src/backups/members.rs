@@ -14,6 +14,8 @@ use super::coverage::template_of;
 
 /// The kind of the presence of a draining server. No document has this kind.
 const DRAINING: Kind = Kind::new("keeper-draining");
+/// The kind of the records that say whether a server [is closed](is_closed). No document has this kind.
+const CLOSED: Kind = Kind::new("keeper-closed");
 
 /// A member of the cluster that is new enough to keep files.
 #[derive(Debug, PartialEq, Eq)]
@@ -93,6 +95,22 @@ pub async fn set_draining(replica: &Replica, is_draining: bool) -> Result<(), Ed
         return Ok(());
     }
     replica.publish_presence(subject, is_draining.then_some(&true)).await
+}
+
+/// Returns whether an admin has given a server no room for copies. Its status says only that it is full.
+pub fn is_closed(replica: &Replica, server: ServerId) -> bool {
+    replica.record(DocId { kind: CLOSED, uuid: server.0 }, server).unwrap_or_default()
+}
+
+/// Publishes whether this server [is closed](is_closed).
+///
+/// # Errors
+/// The record cannot be committed.
+pub async fn set_closed(replica: &Replica, closed: bool) -> Result<(), EditError> {
+    if is_closed(replica, replica.me()) == closed {
+        return Ok(());
+    }
+    replica.publish_record(DocId { kind: CLOSED, uuid: replica.me().0 }, &closed).await
 }
 
 /// Returns whether two servers use the engine of one machine. An engine such as Nomad has machines of its own.

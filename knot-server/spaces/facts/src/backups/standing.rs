@@ -10,6 +10,7 @@ use knot_core::{
 };
 
 use super::{
+    archives::unsaved_archives,
     backlog::{Backlog, Delay},
     coverage::Coverage,
     due::Facts,
@@ -31,6 +32,10 @@ pub struct Standing {
     pub backlog: Option<Backlog>,
     /// Why the space does not count as kept.
     pub shortfall: Option<Shortfall>,
+    /// What the records say about work that the copy lacks, as a clause for users. It outlasts the home.
+    pub unsaved_work: Option<&'static str>,
+    /// Why files that a restore or a recovery has set aside have no backup.
+    pub unsaved_archives: Option<String>,
 }
 
 impl Standing {
@@ -55,7 +60,9 @@ pub struct Shortfall {
 /// Returns the standing of a space.
 pub fn standing(replica: &Replica, space: &Doc<Space>) -> Standing {
     let (copy, now) = (second_copy(replica, space), replica.now());
-    let facts = Facts::read(&Coverage::read(replica), space.id(), space.placement.server);
+    let coverage = Coverage::read(replica);
+    let facts = Facts::read(&coverage, space.id(), space.placement.server);
+    let unsaved_archives = unsaved_archives(&coverage, space.id());
     let facts = facts.as_ref().filter(|_| copy != SecondCopy::NoFiles);
     let backlog = facts.and_then(|facts| Backlog::read(replica, facts, now));
     let backlog = backlog.filter(|backlog| backlog.due <= now);
@@ -69,7 +76,9 @@ pub fn standing(replica: &Replica, space: &Doc<Space>) -> Standing {
         }
         (SecondCopy::Kept { snapshot, .. } | SecondCopy::InStore(snapshot), Some(facts)) => {
             let time = files_time(replica, space, facts, snapshot);
-            (Some(time), shortfall_of(facts, snapshot, backlog, now))
+            let archives = unsaved_archives.clone();
+            let archives = archives.map(|why| Shortfall { why, is_problem: true, is_owed: false });
+            (Some(time), shortfall_of(facts, snapshot, backlog, now).or(archives))
         }
         _ => (None, None),
     };
@@ -80,7 +89,36 @@ pub fn standing(replica: &Replica, space: &Doc<Space>) -> Standing {
     };
     let since = facts.filter(is_behind).map(|facts| time.unwrap_or(facts.status.since));
     let unsaved_since = since.filter(|since| *since != Timestamp::default());
-    Standing { copy, files_time: time, unsaved_since, backlog, shortfall }
+    let unsaved_work = facts.and_then(|facts| unsaved_work(facts, now));
+    Standing {
+        copy,
+        files_time: time,
+        unsaved_since,
+        backlog,
+        shortfall,
+        unsaved_work,
+        unsaved_archives,
+    }
+}
+
+/// Returns why the newest snapshot lacks work. It quotes no cause, because that can name a file.
+fn unsaved_work(facts: &Facts, now: Timestamp) -> Option<&'static str> {
+    let record = &facts.record;
+    if facts.is_at_rest() || !facts.has_current_files() {
+        None
+    } else if record.shortage.is_some() {
+        Some("later work is missing, because its backup did not fit on the keeper")
+    } else if record.failure.is_some() {
+        Some("later work is probably missing, because the last backup failed")
+    } else if facts.uses_keepers && record.present_keeper().is_none() {
+        Some("later work may be missing, because the home could not reach a keeper")
+    } else if matches!(facts.automatic(now), Some((_, BackupReason::Stopped))) {
+        Some(
+            "later work may be missing, because the last files of the stopped space have no backup",
+        )
+    } else {
+        None
+    }
 }
 
 /// Returns what speaks against the newest snapshot of a space.

@@ -16,6 +16,7 @@ use knot_core::{
 use parking_lot::Mutex;
 
 use super::{
+    archives::{ArchiveFailures, unsaved_archives},
     backlog::{self, Backlog},
     coverage::Coverage,
     due::Facts,
@@ -53,6 +54,7 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
         BackupSettings::KIND,
         KeeperSettings::KIND,
         backlog::KIND,
+        ArchiveFailures::KIND,
     ];
     let suspects = replica.shared(|| Suspects(Tracker::new(replica.watch(&kinds)).into()));
     let mut tracker = suspects.0.lock();
@@ -64,8 +66,11 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
         let space = replica.get(id).or_else(|| replica.deleted(id))?;
         let facts = Facts::read(&coverage, id, space.placement.server)?;
         let backlog = Backlog::read(replica, &facts, now);
-        tracker.set_expiry(id.into(), earliest_trouble(&facts, backlog));
-        Some(Trouble { space: id, why: why(&facts, backlog, now)?, name: facts.space.name })
+        let archives = unsaved_archives(&coverage, id);
+        let earliest = archives.is_some().then_some(AT_ONCE);
+        tracker.set_expiry(id.into(), earliest.or(earliest_trouble(&facts, backlog)));
+        let why = why(&facts, backlog, now).or(archives)?;
+        Some(Trouble { space: id, why, name: facts.space.name })
     };
     let mut troubles: Vec<_> = ids.into_iter().filter_map(trouble).collect();
     troubles.sort_by_key(|trouble| trouble.space);

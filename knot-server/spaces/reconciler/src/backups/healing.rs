@@ -16,6 +16,7 @@ use knot_core::{
 };
 use knot_facts::{
     backups::{
+        ArchiveFailures,
         coverage::Coverage,
         due::Facts,
         members::{Member, document, share_engine},
@@ -73,7 +74,8 @@ pub(super) fn is_setting(changed: Changed) -> bool {
 async fn follow(context: &Context) {
     let replica = &context.replica;
     let changes = replica.watch_where(|changed| {
-        is_setting(changed) || [Space::KIND, SpaceBackups::KIND].contains(&changed.subject().kind)
+        let kinds = [Space::KIND, SpaceBackups::KIND, ArchiveFailures::KIND];
+        is_setting(changed) || kinds.contains(&changed.subject().kind)
     });
     let mut changes = changes.ignoring(&Space::REMARKS);
     let (mut known, mut spaces) = (None, BTreeSet::<Id<Space>>::new());
@@ -172,7 +174,7 @@ fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Server
         shares_zone: peer.shares_zone,
         can_run: peer.member.can_run(template),
         has_copy: holders.contains(&Some(peer.member.id)),
-        lacks_room: room::is_lacking(&context.replica, before, peer.member.id),
+        lacks_room: room::is_lacking(&context.replica, facts, peer.member.id),
     }));
     choose(space.uuid(), before.keeper, need, candidates)
 }

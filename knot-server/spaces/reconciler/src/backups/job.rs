@@ -203,7 +203,7 @@ impl Backup<'_> {
         }
         let why = "no other server can keep the files: ask an admin to add or upgrade one in the template's zones";
         let keeper = self.facts.record.keeper.ok_or_else(|| Failure(why.to_owned()))?;
-        self.written(room::writer(self.context, self.facts, keeper).await)
+        self.written(room::writer(self.context, self.facts, self.reason, keeper).await)
     }
 
     /// Passes on the result of work on the repository, and notes a failure.

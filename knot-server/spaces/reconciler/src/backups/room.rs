@@ -2,7 +2,8 @@
 //!
 //! 1. A backup that exceeds its [allowance](keepers::Allowance) stops sending, and measures the rest. Its home prunes
 //!    what it has sent, and records a [`Shortage`]. Later backups only measure, until one would fit.
-//! 2. The home changes to another keeper, if that has room.
+//! 2. The home changes to another keeper, if that has room. Once a backup would fit there, the shortage misses nothing,
+//!    and holds the space on that keeper until the backup has ended.
 //! 3. All homes prune their unused data on the keeper.
 //! 4. If the shortage lasts, the home measures the `usage` of the keeper, and names donors by their `shares`. Their
 //!    homes drop their history there. One server decides: room appears late, so several would drop too much.
@@ -23,7 +24,7 @@ use knot_backups::{
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{Shortage, Snapshot, Space, SpaceBackups},
+    model::{BackupReason, Shortage, Snapshot, Space, SpaceBackups},
     replica::Replica,
 };
 use knot_facts::{
@@ -67,12 +68,13 @@ impl Drop for Leftovers {
 pub(super) async fn writer(
     context: &Context,
     facts: &Facts,
+    reason: BackupReason,
     keeper: ServerId,
 ) -> Result<Writer, keepers::Error> {
     let backups = context.backups.on_behalf_of(facts.space.owner());
     let writer = Box::pin(backups.writer_at(keeper)).await?;
     if let Some(allowance) = writer.allowance() {
-        if facts.record.shortage.is_some() {
+        if facts.shortage(reason).is_some_and(|one| one.missing > 0 || one.keeper != keeper) {
             allowance.only_measure();
         }
         Garbage::of(&context.replica).begin_upload(facts.id, keeper, allowance);
@@ -89,7 +91,7 @@ pub(super) async fn record_attempt(
     let upload = Garbage::of(&context.replica).end_upload(facts.id);
     let event = match upload.filter(|(_, spent)| spent.withheld > 0) {
         None => Event::Attempted(Box::new(attempt)),
-        Some((_, spent)) if spent.missing == 0 => Event::RoomFound,
+        Some((keeper, spent)) if spent.missing == 0 => Event::RoomFound(attempt.reason, keeper),
         Some((keeper, spent)) => {
             // At once, because the next attempt would be in the way of pruning.
             if pruning::has_overflowed(spent)
@@ -97,8 +99,8 @@ pub(super) async fn record_attempt(
             {
                 tracing::debug!(%keeper, %error, "removing a backup that did not fit failed");
             }
-            let shortage = Box::pin(review(context, facts, keeper, spent)).await;
-            let failure = Some(describe(&context.replica, &shortage));
+            let shortage = Box::pin(review(context, facts, attempt.reason, keeper, spent)).await;
+            let failure = Some(describe(&context.replica, &shortage, attempt.reason));
             Event::DidNotFit(
                 Box::new(Attempt { failure, failed_keeper: None, ..attempt }),
                 shortage,
@@ -109,9 +111,16 @@ pub(super) async fn record_attempt(
 }
 
 /// Returns the shortage after a backup that did not fit, with new donors if it is time for them.
-async fn review(context: &Context, facts: &Facts, keeper: ServerId, spent: Spent) -> Shortage {
+async fn review(
+    context: &Context,
+    facts: &Facts,
+    reason: BackupReason,
+    keeper: ServerId,
+    spent: Spent,
+) -> Shortage {
     let replica = &context.replica;
-    let earlier = facts.record.shortage.clone().filter(|one| one.keeper == keeper);
+    let earlier =
+        facts.shortage(reason).filter(|one| one.keeper == keeper && one.missing > 0).cloned();
     let first =
         Shortage { keeper, review: replica.now().plus(FIRST_REVIEW), ..Shortage::default() };
     let mut shortage = earlier.unwrap_or(first);
@@ -143,11 +152,12 @@ fn can_be_freed(replica: &Replica, shortage: &Shortage) -> bool {
     keepers::status(replica, shortage.keeper).is_some_and(|status| shortage.missing <= status.bytes)
 }
 
-fn describe(replica: &Replica, shortage: &Shortage) -> String {
+fn describe(replica: &Replica, shortage: &Shortage, reason: BackupReason) -> String {
     let server = replica.get(document(shortage.keeper));
     let name = server.map_or_else(|| shortage.keeper.to_string(), |server| server.name.clone());
     let [need, missing] = [shortage.need, shortage.missing].map(|bytes| bytes.div_ceil(1 << 20));
     let remedy = match shortage.donors.is_empty() {
+        true if reason == BackupReason::Archived => "ask an admin for more room on keepers",
         true => "delete files in the space, or ask an admin for more room on keepers",
         false => "wait until old backups have been removed there",
     };
@@ -156,9 +166,13 @@ fn describe(replica: &Replica, shortage: &Shortage) -> String {
     )
 }
 
-/// Returns whether the backup that has lacked room probably lacks it on this keeper.
-pub(super) fn is_lacking(replica: &Replica, record: &SpaceBackups, keeper: ServerId) -> bool {
-    record.shortage.as_ref().is_some_and(|shortage| {
+/// Returns whether the backup that has lacked room probably lacks it on this keeper. Current files precede archives.
+pub(super) fn is_lacking(replica: &Replica, facts: &Facts, keeper: ServerId) -> bool {
+    let Facts { record, of_archives, .. } = facts;
+    record.shortage.as_ref().or(of_archives.shortage.as_ref()).is_some_and(|shortage| {
+        if shortage.missing == 0 {
+            return keeper != shortage.keeper;
+        }
         let room = keepers::status(replica, keeper).map_or(0, |status| status.room);
         let need = estimate(record, shortage, keeper);
         // A backup leaves some room to others, and the status is approximate.

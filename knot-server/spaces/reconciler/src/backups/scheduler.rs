@@ -99,7 +99,7 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
     }
     let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY);
     facts.automatic(context.replica.now()).filter(|_| !is_over)?;
-    Some(match facts.record.failure {
+    Some(match facts.record.failure.or(facts.of_archives.failure) {
         Some(failure) => {
             format!("the files wait up to a day for their last backup: {}", failure.cause)
         }

@@ -8,7 +8,10 @@ use knot_core::{
     replica::Changed,
     schema::Entity as _,
 };
-use knot_facts::{backups::AuditRequest, failure::Failure};
+use knot_facts::{
+    backups::{ArchiveFailures, AuditRequest},
+    failure::Failure,
+};
 use tokio::time::Instant;
 
 use super::{
@@ -48,7 +51,9 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
     let changes = replica.watch_where(|changed| match changed {
         Changed::Document(doc) => doc.kind == Space::KIND || is_setting(changed),
         // A keeper's presence changes with each start of it, and with each new link.
-        Changed::Record(doc) => [SpaceBackups::KIND, KeeperStatus::KIND].contains(&doc.kind),
+        Changed::Record(doc) => {
+            [SpaceBackups::KIND, ArchiveFailures::KIND, KeeperStatus::KIND].contains(&doc.kind)
+        }
     });
     let mut rounds = Rounds::new(replica, changes.ignoring(&Space::REMARKS).relaxed(), PAUSE);
     let (mut audit, mut failed) = (Audit::default(), BTreeSet::<ServerId>::new());

@@ -13,7 +13,10 @@ use knot_core::{
     replica::{Replica, Watch},
     schema::Entity as _,
 };
-use knot_facts::image_stock::{Held, Needed};
+use knot_facts::{
+    backups::ArchiveFailures,
+    image_stock::{Held, Needed},
+};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The time between two rounds over all spaces, and the longest delay after a failure.
@@ -69,7 +72,11 @@ impl Rounds {
 
     fn add(&mut self, DocId { kind, uuid }: DocId) {
         match kind {
-            Space::KIND | SpaceBackups::KIND | Needed::KIND | Held::KIND => {
+            Space::KIND
+            | SpaceBackups::KIND
+            | ArchiveFailures::KIND
+            | Needed::KIND
+            | Held::KIND => {
                 self.include(Id::from_uuid(uuid));
             }
             Volume::KIND => {

@@ -13,10 +13,11 @@ use knot_core::{
     model::{KeeperStatus, Outage},
     replica::Replica,
 };
-use knot_facts::backups::{Unkept, shortage, troubles};
+use knot_facts::backups::{Unkept, members::is_closed, shortage, troubles};
 
 use super::{
     drills::Report,
+    leaving::is_online,
     names::full_name,
     suspects::{Lack, lacking},
 };
@@ -74,13 +75,16 @@ pub(crate) fn of_server(
     found
 }
 
-/// Describes a keeper that is full, or on which the backups of some spaces do not fit.
+/// Describes a keeper that is full, or on which the backups of some spaces do not fit. A size of 0 is an admin's choice.
 fn lack_of_room(
     replica: &Replica,
     server: ServerId,
     name: &str,
     status: &KeeperStatus,
 ) -> Option<String> {
+    if is_closed(replica, server) {
+        return None;
+    }
     let mut spaces = BTreeSet::new();
     for (space, _) in lacking(replica, Timestamp::now()) {
         if let Some(one) = shortage(replica, &space).filter(|one| one.keeper == server) {
@@ -132,7 +136,12 @@ pub(crate) fn of_spaces(replica: &Replica) -> Vec<Outage> {
             &format!("For a second copy, {remedy}."),
         )
     });
-    let outdated = flawed.values().next().map(|(name, why)| {
+    let outdated = flawed.first_key_value().map(|(&id, (name, why))| {
+        let space = replica.get(id).or_else(|| replica.deleted(id));
+        let remedy = match space.is_some_and(|space| is_online(replica, space.placement.server)) {
+            true => "Remove the cause; the home tries again by itself.",
+            false => "Start the home of that space: only it has the unsaved work.",
+        };
         let names: BTreeSet<_> = flawed.values().map(|(name, _)| name.clone()).collect();
         problem(
             "keepers/outdated".to_owned(),
@@ -140,7 +149,7 @@ pub(crate) fn of_spaces(replica: &Replica) -> Vec<Outage> {
             &format!(
                 "A lost disk would lose more than the last seconds. The cause for {name}: {why}."
             ),
-            "Remove the cause; the home tries again by itself.",
+            remedy,
         )
     });
     single.chain(outdated).collect()

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_facts::{
-    backups::{incomplete, members::has_keepers},
+    backups::{incomplete, members::has_keepers, standing},
     image_stock::{Needed, all_held},
 };
 use knot_server_state::app::{App, cluster::server_name};
@@ -26,6 +26,7 @@ pub(super) fn of(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<Stri
 pub(super) fn around(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Vec<String> {
     let all = catalogue::of_space(&app.replica, snapshot.space);
     let mut warnings = Vec::from_iter(gaps::passed_over(snapshot, &all));
+    warnings.extend(standing(&app.replica, space).unsaved_work.map(str::to_owned));
     if former_owners::is_private(&app.replica, space, snapshot) {
         warnings.push("the backup can have files that a former owner has deleted".to_owned());
     }

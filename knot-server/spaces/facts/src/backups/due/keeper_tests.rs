@@ -117,3 +117,14 @@ fn a_store_gets_a_backup_for_a_new_owner() {
     facts.space.ownership.user = Id::from_uuid(B.0);
     assert_eq!(due(&facts), Some(NOW));
 }
+
+#[test]
+fn archives_and_current_files_wait_only_for_their_own_retries() {
+    let mut facts = kept(ObservedState::Running);
+    facts.record.queued.push(Default::default());
+    let failure = Some(BackupFailure { time: NOW, cause: String::new() });
+    facts.of_archives = ArchiveFailures { failure, failures: 1, shortage: None };
+    assert_eq!(facts.automatic(NOW), Some((NOW.plus(FIRST_RETRY), BackupReason::Archived)));
+    facts.of_archives.swap(&mut facts.record);
+    assert_eq!(facts.automatic(NOW), Some((NOW, BackupReason::Archived)));
+}

@@ -7,14 +7,39 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{BackupFailure, BackupReason, SnapshotRef, SpaceBackups, Tree},
+    model::{BackupFailure, BackupReason, Shortage, SnapshotRef, SpaceBackups, Tree},
 };
-use knot_facts::backups::due::{LASTING_FAILURES, NEVER_CHECKED};
+use knot_facts::backups::{
+    ArchiveFailures,
+    due::{LASTING_FAILURES, NEVER_CHECKED},
+};
 
 use super::{Attempt, Event};
 
 /// The number of snapshots above which a record drops those that the store does not delete.
 pub(super) const MAX_RECORDED: usize = 200;
+
+/// Like [`apply`], but keeps the failures of archives in `of_archives`. The same rules hold for them.
+pub(super) fn apply_with(
+    record: SpaceBackups,
+    of_archives: &mut ArchiveFailures,
+    event: Event,
+    now: Timestamp,
+) -> SpaceBackups {
+    let mut for_archives = |mut record: SpaceBackups, event: Event| {
+        of_archives.swap(&mut record);
+        record = apply(record, event, now);
+        of_archives.swap(&mut record);
+        record
+    };
+    if event.is_about_archives() {
+        return for_archives(record, event);
+    }
+    if let Event::KeeperChosen { keeper, away } = &event {
+        for_archives(record.clone(), Event::KeeperChosen { keeper: *keeper, away: away.clone() });
+    }
+    apply(record, event, now)
+}
 
 /// Returns the record after an event.
 pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> SpaceBackups {
@@ -32,8 +57,13 @@ pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> S
             record.shortage = Some(shortage);
         }
         // The number of failures stays, in case the measurement is wrong again and again.
-        Event::RoomFound => {
-            (record.shortage, record.failure, record.checked) = (None, None, NEVER_CHECKED);
+        Event::RoomFound(reason, keeper) => {
+            // Without a shortage, the space would return to the keeper that has its earlier copies, and no room.
+            (record.shortage, record.failure) =
+                (Some(Shortage { keeper, ..Shortage::default() }), None);
+            if reason != BackupReason::Archived {
+                record.checked = NEVER_CHECKED;
+            }
         }
         Event::Edited { last } => {
             // Otherwise, older changes already wait for a backup.
@@ -96,6 +126,7 @@ fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
     }
     record.failed_keepers.retain(|other| Some(*other) != blamed);
     record.failed_keepers.extend(blamed);
+    record.shortage.take_if(|found| found.missing == 0 && blamed.is_some());
     record.failure = failure.map(|cause| BackupFailure { time: now, cause });
     if record.failure.is_some() {
         return;
@@ -145,14 +176,20 @@ fn queue(
     for n in 0..by_tree.iter().map(|all| all.len()).max().unwrap_or_default() {
         let set = by_tree.iter().filter_map(|all| all.get(n)).map(|(_, name)| name.clone());
         record.queued.push((last, set.collect()));
-        record.checked = NEVER_CHECKED;
+        begin_with_other_files(record);
     }
     // The archives of a recovery need one snapshot, even if they are created in several steps.
     if left.iter().any(|name| !known.contains(name)) {
         record.queued.retain(|(_, set)| !set.iter().all(|name| left.contains(name)));
         record.queued.push((last, left));
-        record.checked = NEVER_CHECKED;
+        begin_with_other_files(record);
     }
+}
+
+/// The failures so far concern files that are archives now.
+fn begin_with_other_files(record: &mut SpaceBackups) {
+    (record.checked, record.failure, record.failures, record.shortage) =
+        (NEVER_CHECKED, None, 0, None);
 }
 
 /// Without their newest snapshot, the files need another backup, even if they have not been used since.

@@ -6,12 +6,12 @@ use knot_core::{
     id::ServerId,
     model::{BackupReason, Shortage, Snapshot, SpaceBackups, Tree},
 };
-use knot_facts::backups::due::NEVER_CHECKED;
+use knot_facts::backups::{ArchiveFailures, due::NEVER_CHECKED};
 use uuid::Uuid;
 
 use super::{
     Attempt, Event,
-    apply::{MAX_RECORDED, apply},
+    apply::{MAX_RECORDED, apply, apply_with},
 };
 use crate::backups::samples::{A, B, in_store, on};
 
@@ -122,8 +122,24 @@ fn a_backup_that_does_not_fit_blames_no_keeper_and_is_repeated_once_it_fits() {
     let record = after(record, [chosen, too_large()]);
     assert_eq!((record.served, record.failures, record.failed_keepers.len()), (7, 2, 0));
     assert_eq!(after(record.clone(), [ended(Attempt::default())]).shortage, None);
-    let record = after(record, [Event::RoomFound]);
-    assert_eq!((record.shortage, record.failure, record.checked), (None, None, NEVER_CHECKED));
+    let record = after(record, [Event::RoomFound(BackupReason::Changed, B)]);
+    assert_eq!((&record.failure, record.checked), (&None, NEVER_CHECKED));
+    assert_eq!(record.shortage, Some(Shortage { keeper: B, ..Shortage::default() }));
+    assert_eq!(after(record, [failed(BackupReason::Changed, Some(B))]).shortage, None);
+}
+
+#[test]
+fn only_a_backup_of_archives_or_a_new_keeper_ends_their_failures() {
+    let (reason, mut of_archives) = (BackupReason::Archived, ArchiveFailures::default());
+    let chosen = Event::KeeperChosen { keeper: Some(B), away: [].into() };
+    for end in [ended(Attempt { reason, ..Attempt::default() }), chosen] {
+        let record = apply_with(kept(), &mut of_archives, failed(reason, None), NOW);
+        assert_eq!(record, kept());
+        let record = apply_with(record, &mut of_archives, ended(Attempt::default()), NOW);
+        assert_eq!(of_archives.failures, 1);
+        apply_with(record, &mut of_archives, end, NOW);
+        assert_eq!(of_archives, ArchiveFailures::default());
+    }
 }
 
 #[test]

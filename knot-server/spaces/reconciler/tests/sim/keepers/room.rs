@@ -5,9 +5,9 @@ use std::{fs, time::Duration};
 use knot_backups::{keepers, volumes::catalogue};
 use knot_core::{
     id::Id,
-    model::{Snapshot, Space},
+    model::{BackupReason, Snapshot, Space},
 };
-use knot_facts::backups::shortage;
+use knot_facts::backups::{shortage, standing, troubles};
 
 use super::{
     files_below, has,
@@ -62,6 +62,18 @@ async fn wait_for_files(world: &mut World, count: u64) -> Snapshot {
     let backup = backup.await;
     assert_eq!(shortage(world.replica(), &world.doc()), None);
     backup
+}
+
+/// Waits until users and admins are told that archives do not fit. Returns the text.
+async fn wait_for_unsaved_archives(world: &mut World) -> String {
+    let why = world.until("the report of the archives", |world| {
+        standing(world.replica(), &world.doc()).unsaved_archives
+    });
+    let why = why.await;
+    assert!(why.contains("does not fit on the keeper") && !why.contains("delete files"), "{why}");
+    let troubled = troubles(world.replica(), world.replica().now());
+    assert_eq!(Vec::from_iter(troubled.iter().map(|one| one.space)), [world.space]);
+    why
 }
 
 /// Returns the size of all copies on a server.
@@ -137,5 +149,52 @@ fn the_history_of_the_largest_space_makes_room() {
         let left = catalogue::of_space(world.replica(), large);
         assert_eq!(Vec::from_iter(left.iter().map(|one| &one.reference)), [&newest.reference]);
         world.read_file(&newest, "rewritten").await.unwrap();
+    });
+}
+
+#[test]
+fn newer_work_that_does_not_fit_is_named_and_goes_where_room_appears() {
+    play(46, async |world| {
+        let keeper = save_on_a_small_keeper(world, &[1, 2]).await;
+        outgrow(world, &["a", "b", "c", "d"]).await;
+        world.spread().await;
+        world.kill(0).await;
+        let warning = standing(world.replica(), &world.doc()).unsaved_work.unwrap();
+        assert!(warning.contains("did not fit"), "{warning}");
+        world.request_to_continue().await;
+        world.settle().await;
+        world.run(0);
+        let why = wait_for_unsaved_archives(world).await;
+        assert!(why.contains("may have newer work"), "{why}");
+
+        // The first keeper has the earlier copies of the old home, and still no room.
+        world.restart(3 - keeper, |settings| settings.limits.max_size = None).await;
+        let work = world.until("the notice", |world| world.newer_work().pop()).await;
+        assert!(has(world, 3 - keeper, &work));
+        assert_eq!(standing(world.replica(), &world.doc()).unsaved_archives, None);
+    });
+}
+
+#[test]
+fn replaced_files_that_do_not_fit_are_named_and_cause_no_other_backups() {
+    play(47, async |world| {
+        world.remove_server(2).await;
+        save_on_a_small_keeper(world, &[1]).await;
+        let small = world.backups().remove(0);
+        for name in ["a", "b", "c", "d"] {
+            write_random(world, name);
+        }
+        world.restore(&small).await;
+        wait_for_unsaved_archives(world).await;
+        let newest = world.back_up().await;
+        world.pass(Duration::from_secs(30)).await;
+        assert_eq!(world.backups().remove(0).reference, newest.reference);
+        let shortfall = standing(world.replica(), &world.doc()).shortfall.unwrap();
+        assert!(shortfall.is_problem && shortfall.why.contains("replaced files"), "{shortfall:?}");
+
+        world.restart(1, |settings| settings.limits.max_size = None).await;
+        let archived = world.wait_for_backup(BackupReason::Archived).await;
+        assert_eq!(archived.bytes() / FILE_SIZE, 4);
+        assert_eq!(standing(world.replica(), &world.doc()).unsaved_archives, None);
     });
 }
