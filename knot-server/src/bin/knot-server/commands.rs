@@ -130,6 +130,9 @@ fn print_losses(server: &str, losses: &Losses) {
             Loss::Second => {
                 ("keeps the second copy of", "`knot keepers` shows when other servers keep them")
             }
+            Loss::History => {
+                ("has older backups of", "No other server has them, so they end with the removal")
+            }
         };
         let spaces = Vec::from_iter(spaces.iter().map(String::as_str)).join(", ");
         println!("{server} {what}: {spaces}\n  {advice}");

@@ -20,7 +20,7 @@ const DRILL_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// The options of `drain` for the copies that the server keeps.
 #[derive(Args)]
 pub(crate) struct Copies {
-    /// How long to wait until other servers keep the backups that this server keeps
+    /// How long to wait until other servers keep the newest files of each space; older backups stay here
     #[arg(long = "backups-wait", visible_alias = "copies-wait")]
     #[arg( value_name = "DURATION", default_value = "10m", value_parser = duration::parse)]
     copies_wait: Duration,
@@ -38,6 +38,7 @@ pub(crate) async fn hand_off(config: &Config, options: &Copies) -> Result<(), Fa
         if is_needed {
             eprintln!("Warning: without {name}, these spaces have no second copy: {}", all(&left));
         }
+        print_history(name, &left);
         return Ok(());
     } else if !left.stuck.is_empty() {
         return Err(Failure(format!(
@@ -68,7 +69,15 @@ pub(crate) async fn hand_off(config: &Config, options: &Copies) -> Result<(), Fa
     if is_needed {
         println!("No space needs {name} for its second copy");
     }
+    print_history(name, &left);
     Ok(())
+}
+
+fn print_history(name: &str, Outstanding { history, .. }: &Outstanding) {
+    if !history.is_empty() {
+        println!("Only {name} has older backups of: {}", joined(history));
+        println!("  Nobody can read them until it is back, and removing it ends them");
+    }
 }
 
 fn all(left: &Outstanding) -> String {

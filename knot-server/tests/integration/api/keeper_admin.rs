@@ -248,6 +248,15 @@ async fn a_leaving_server_names_the_spaces_that_depend_on_it() {
     scene.report(&gamma, KeeperStatus::default()).await;
     assert_eq!(Outstanding::of(replica, beta).waiting, dev);
     assert_eq!(losses(replica)[&beta], Losses::from([(Loss::Second, dev)]));
+
+    let subject = SpaceBackups::subject(scene.space.parse().unwrap());
+    let mut record: SpaceBackups = replica.record(subject, alpha).unwrap();
+    scene.copy().await;
+    record.snapshots.extend(replica.record::<SpaceBackups>(subject, alpha).unwrap().snapshots);
+    replica.publish_record(subject, &record).await.unwrap();
+    let older = BTreeSet::from(["root/dev (1 backup)".to_owned()]);
+    assert_eq!(Outstanding::of(replica, beta).history, older);
+    assert_eq!(losses(replica)[&beta][&Loss::History], older);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use knot_api::counted;
 use knot_backups::{
     keepers::{self, Mode, keeper_of},
-    volumes::catalogue,
+    volumes::{catalogue, lineage},
 };
 use knot_core::{
     id::ServerId,
@@ -28,6 +29,8 @@ pub struct Outstanding {
     pub waiting: BTreeSet<String>,
     /// Those whose home is offline, or that no other server can keep.
     pub stuck: BTreeSet<String>,
+    /// The spaces with [older backups](Loss::History) on the server. These stay there, so nothing waits for them.
+    pub history: BTreeSet<String>,
 }
 
 impl Outstanding {
@@ -37,6 +40,7 @@ impl Outstanding {
         if !matches!(mode, Mode::On | Mode::Store) {
             return found;
         }
+        found.history = history(replica).remove(&server).unwrap_or_default();
         let mut spaces = kept_on(replica, server);
         if mode == Mode::On {
             let all = replica.list::<Space>().into_iter();
@@ -84,6 +88,8 @@ pub enum Loss {
     Home,
     /// The keeper is removed, and the home has the files.
     Second,
+    /// The server has older backups, or those of a deleted space. Their number follows the name of each space.
+    History,
 }
 
 /// The full names of the spaces that lose a copy with a server.
@@ -120,6 +126,35 @@ pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
         if let Some(keeper) = keeper.filter(|keeper| *keeper != home) {
             let is_restored = space.pending_fill().is_none();
             add(keeper, if is_restored { if_online(home, Loss::Second) } else { Loss::Last });
+        }
+    }
+    for (server, spaces) in history(replica) {
+        all.entry(server).or_default().insert(Loss::History, spaces);
+    }
+    all
+}
+
+/// Returns the [`Loss::History`] of each keeper. No backup is on two keepers.
+fn history(replica: &Replica) -> BTreeMap<ServerId, BTreeSet<String>> {
+    let mut all = BTreeMap::<ServerId, BTreeSet<String>>::new();
+    for space in replica.list::<Space>().into_iter().chain(replica.all_deleted()) {
+        let id = space.id();
+        if lineage::last_id(replica, id) != id {
+            continue;
+        }
+        let is_deleted = replica.tombstone(id).is_some();
+        let newest = catalogue::latest(replica, id).filter(|_| !is_deleted);
+        let mut counts = BTreeMap::<ServerId, usize>::new();
+        for one in catalogue::of_space(replica, id) {
+            let is_older = newest.as_ref().is_none_or(|newest| newest.reference != one.reference);
+            if let Some(keeper) = keeper_of(&one.reference).filter(|_| is_older) {
+                *counts.entry(keeper).or_default() += 1;
+            }
+        }
+        let state = if is_deleted { "deleted, " } else { "" };
+        for (keeper, count) in counts {
+            let (name, count) = (full_name(replica, &space), counted(count, "backup"));
+            all.entry(keeper).or_default().insert(format!("{name} ({state}{count})"));
         }
     }
     all
