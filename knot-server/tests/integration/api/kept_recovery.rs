@@ -175,8 +175,11 @@ async fn a_space_keeps_its_home_until_its_backup_opens() {
     scene.set_reachable(beta, false);
     assert!(scene.offer().await.is_null());
     assert!(recover_all().await.ok()["spaces"][0]["server"].is_null());
-    scene.set_reachable(beta, true);
     alpha.keepers.disconnect(beta.replica.me());
+    let file = format!("/spaces/dev/backups/{}/file?path=home/page.html", snapshot.id);
+    let refusal = scene.root.get(&file).await.problem("upstream_failed").to_string();
+    assert!(refusal.contains("the backup is on beta, which does not answer"), "{refusal}");
+    scene.set_reachable(beta, true);
     scene.recover(json!({})).await.problem("upstream_failed");
 
     let data = alpha.keepers.add(beta.replica.me());

@@ -87,6 +87,15 @@ async fn only_users_who_may_enter_a_space_read_its_backups() {
         assert!(download.headers()[name].to_str().unwrap().starts_with(start), "{name}");
     }
     assert_eq!(download.text().await.unwrap(), "<script>");
+    for (path, expected) in [
+        ("home", "`home` is a directory"),
+        ("home/none", "has no file `home/none`: see"),
+        ("page.html", "paths begin with"),
+    ] {
+        let refused = anna.get(&format!("/spaces/{space}/backups/{id}/file?path={path}")).await;
+        let problem = refused.problem("not_found").to_string();
+        assert!(problem.contains(expected), "{problem}");
+    }
     bert.get(&file(&bert.create_space("own", "box").await)).await.problem("not_found");
 
     root.put("/roles/watcher", json!({"permissions": ["see-spaces"]})).await.ok();

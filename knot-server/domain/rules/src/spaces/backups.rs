@@ -91,6 +91,9 @@ pub async fn restore_as(
 ) -> Result<Created, Problem> {
     let space = Lookup::new(app).find_to_enter(caller, key)?;
     let snapshot = find(app, caller, &space, backup)?;
+    if let Some(problem) = kept::out_of_reach(app, &snapshot.reference) {
+        return Err(problem);
+    }
     let new = duplicate::request_like(app, caller, &space, name).await?;
     let wish =
         newer_work::home_for(app, caller, &space, &snapshot).map_or(Wish::Any, Wish::Preferred);
@@ -133,19 +136,39 @@ pub async fn open(
     snapshot: &SnapshotRef,
 ) -> Result<(Reader, Slot), Problem> {
     let slot = app.open_backups.wait(caller.user).await?;
-    Ok((app.backups.open(snapshot).await.map_err(problem)?, slot))
+    let opened = app.backups.open(snapshot).await;
+    Ok((opened.map_err(|error| problem(app, snapshot, &error))?, slot))
 }
 
 /// Returns the problem for a backup that could not be read.
-pub fn problem(error: volumes::Error) -> Problem {
-    if let volumes::Error::NotFound(..) = error {
-        let detail =
-            format!("{error}: paths begin with `home` or `volumes`; see `knot backup files`");
-        return Problem::new(Code::NotFound, detail);
+pub fn problem(app: &App, snapshot: &SnapshotRef, error: &volumes::Error) -> Problem {
+    if let volumes::Error::NotFound(_, path) = error {
+        let hint = match path.split('/').find(|name| !name.is_empty()) {
+            Some("home" | "volumes") => "",
+            _ => "paths begin with `home` or `volumes`; ",
+        };
+        return Problem::new(Code::NotFound, format!("{error}: {hint}see `knot backup files`"));
+    }
+    if let Some(problem) = kept::out_of_reach(app, snapshot) {
+        return problem;
     }
     tracing::error!(%error, "reading a backup failed");
-    let detail = "cannot read the backup from the backup store or its keeper: try again, or ask an admin to check the server's log";
+    let place = keeper_of(snapshot).map_or_else(
+        || "the backup store".to_owned(),
+        |keeper| format!("its keeper {}", server_name(app, keeper)),
+    );
+    let detail = format!(
+        "cannot read the backup from {place}: try again, or ask an admin to check the server's log"
+    );
     Problem::new(Code::UpstreamFailed, detail)
+}
+
+/// Returns the problem for a request to download a directory.
+pub fn is_directory(path: &str) -> Problem {
+    let detail = format!(
+        "`{path}` is a directory: list it with `knot backup files`, or get all files with `knot backup restore SPACE --new NAME`"
+    );
+    Problem::new(Code::NotFound, detail)
 }
 
 /// Finds a backup among those of one space. Repositories also have the backups of other users.

@@ -41,12 +41,18 @@ pub(super) fn absence(app: &App, keeper: ServerId) -> (&'static str, &'static st
     }
 }
 
+/// Returns the problem for a snapshot whose keeper is [absent](absent_keeper).
+pub(super) fn out_of_reach(app: &App, snapshot: &SnapshotRef) -> Option<Problem> {
+    let keeper = absent_keeper(app, snapshot)?;
+    let (name, (why, remedy)) = (server_name(app, keeper), absence(app, keeper));
+    let detail = format!("the backup is on {name}, which {why}: {remedy}");
+    Some(Problem::new(Code::UpstreamFailed, detail))
+}
+
 /// Returns an error if `home` could not get a snapshot from its keeper.
 pub(super) fn check(app: &App, home: ServerId, snapshot: &SnapshotRef) -> Result<(), Problem> {
-    if let Some(keeper) = absent_keeper(app, snapshot) {
-        let (name, (why, remedy)) = (server_name(app, keeper), absence(app, keeper));
-        let detail = format!("the backup is on {name}, which {why}: {remedy}");
-        return Err(Problem::new(Code::UpstreamFailed, detail));
+    if let Some(problem) = out_of_reach(app, snapshot) {
+        return Err(problem);
     }
     if !can_read(&app.replica, home, snapshot) {
         let detail = format!(

@@ -38,7 +38,7 @@ pub async fn directory(
     let path = unescape(&query.path);
     let (space, snapshot) = find_readable(app, caller, key, backup, &path).await?;
     let (reader, _slot) = open(app, caller, &snapshot).await?;
-    let all = reader.list(&path).await.map_err(problem)?;
+    let all = reader.list(&path).await.map_err(|error| problem(app, &snapshot, &error))?;
     let next = Some(query.offset.saturating_add(PAGE_SIZE)).filter(|next| *next < all.len());
     let entries = all.iter().skip(query.offset).take(PAGE_SIZE).map(show).collect();
     Ok((space, BackupDirectory { backup: snapshot.id, entries, next }))

@@ -13,8 +13,12 @@ use knot_server_http::http::{
     causality::{WithToken, document_token},
     extract::{PathParam, QueryParams},
 };
-use knot_server_rules::spaces::backups::{find_readable, open, problem};
-use knot_server_state::{access::Caller, app::App, problem::Problem};
+use knot_server_rules::spaces::backups::{find_readable, is_directory, open, problem};
+use knot_server_state::{
+    access::Caller,
+    app::App,
+    problem::{Code, Problem},
+};
 use knot_server_views::spaces::backups::files::{FileQuery, directory, unescape};
 use percent_encoding::percent_encode_byte;
 
@@ -52,7 +56,15 @@ async fn download(
 ) -> Result<Response, Problem> {
     let (space, snapshot) = find_readable(&app, &caller, &key, &backup, &unescape(&path)).await?;
     let (reader, slot) = open(&app, &caller, &snapshot).await?;
-    let (size, content) = reader.file(&unescape(&path)).await.map_err(problem)?;
+    let unescaped = unescape(&path);
+    let (size, content) = match reader.clone().file(&unescaped).await {
+        Ok(file) => file,
+        Err(error) => {
+            let problem = problem(&app, &snapshot, &error);
+            let can_list = problem.code == Code::NotFound && reader.list(&unescaped).await.is_ok();
+            return Err(if can_list { is_directory(&path) } else { problem });
+        }
+    };
     let name = path.rsplit('/').next().unwrap_or_default();
     let name: String = name.bytes().map(percent_encode_byte).collect();
     // The body ends before its `content-length` if the data is damaged, or if the caller loses access to the space.
