@@ -1,6 +1,7 @@
 //! Servers keep each other's files. These tests use real servers and commands; the reconciler's simulation has the
 //! decisions of homes.
 
+mod deleted;
 pub(crate) mod fixture;
 mod healing;
 mod images;

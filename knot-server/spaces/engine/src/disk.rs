@@ -46,6 +46,15 @@ pub trait Disk: Send + Sync {
         Box::pin(async { Ok(0) })
     }
 
+    /// Gives the home directory of a deleted space to the undeleted one, unless that has its own. Does nothing if the
+    /// directory does not exist.
+    ///
+    /// # Errors
+    /// The directory cannot be renamed.
+    fn pass_home(&self, _from: Uuid, _to: Uuid) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Removes the archived home directory with this name, if it exists.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ pub mod port_variables;
 pub mod rendezvous;
 pub mod reserved;
 pub mod resolved_template;
+pub mod retained_home;
 pub mod secrets;
 pub mod servers;
 pub mod setbacks;

@@ -1,9 +1,17 @@
 //! Deleted spaces on servers that have missed their last changes.
 
-use knot_core::{id::Id, model::Space};
+use knot_core::{
+    generation::Generation,
+    id::Id,
+    model::{ObservedState, Space, SpaceStatus},
+};
+use knot_facts::retained_home::RetainedHome;
 use serde_json::json;
 
-use crate::api::fixture::{Cluster, Server, wait_until};
+use crate::api::{
+    fixture::{Cluster, Server, start_server, wait_until},
+    space_backups::Stored,
+};
 
 async fn wait_for_last_state(server: &Server, space: &str) {
     let id: Id<Space> = space.parse().unwrap();
@@ -81,4 +89,29 @@ async fn an_undelete_by_name_says_how_to_get_the_other_space_of_that_name() {
     assert!(first.contains(&format!("run `knot undelete space {other}`")), "{first}");
     let second = root.post(&format!("/spaces/{other}/undelete"), json!({})).await.ok().to_string();
     assert!(!second.contains("knot undelete"), "{second}");
+}
+
+#[tokio::test]
+async fn an_undelete_takes_an_outdated_backup_only_after_the_retention_and_says_so() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    let stored = Stored::create(&server).await;
+    for (name, is_offered, expected) in [
+        ("retained", true, "Files: volumes and the home directory"),
+        ("expired", false, "later changes are missing"),
+    ] {
+        let space = root.create_space(name, "rust").await;
+        stored.give_to(&server, &space).await;
+        root.delete(&format!("/spaces/{space}")).await.ok();
+        let record = RetainedHome { is_offered };
+        record.publish(&server.replica, space.parse().unwrap()).await.unwrap();
+        let (state, generation) = (ObservedState::Gone, Generation { term: 1, n: 1 });
+        let status = SpaceStatus { state, generation, ..SpaceStatus::default() };
+        server.publish_status(&space, status).await;
+        let done = root.post(&format!("/spaces/{space}/undelete"), json!({})).await.ok();
+        assert!(done.to_string().contains(expected), "{done}");
+        let new = server.space(done["id"].as_str().unwrap());
+        assert_eq!(new.pending_fill().is_none(), is_offered);
+    }
 }

@@ -4,7 +4,7 @@
 //! The object returns under a new id, without its history, and only for its last owner. A space
 //! needs its owner and its template first. It gets the first of these that exists: a complete
 //! backup from after its last stop, its volumes, or its newest backup. A `local` space prefers any
-//! backup to its volumes, because its home directory was removed with it.
+//! backup to volumes without the home directory, which stays only if the last backup has failed.
 //!
 //! Spaces that got a new owner at a user's deletion stay with that owner, who can give them back.
 
@@ -33,7 +33,7 @@ use knot_server_state::{
 };
 
 use super::{
-    files::Files,
+    files::{Files, Home},
     references::Successors,
     table::DeletedRow,
     undelete::{Plan, Undeletable, UndeleteError},
@@ -235,7 +235,7 @@ impl<'a> Bin<'a> {
             let backups = replica
                 .record::<SpaceBackups>(SpaceBackups::subject(space.id()), space.placement.server);
             backups.is_some_and(|record| record.failure.is_some())
-                && matches!(Files::of(replica, space), Files::Volumes { is_local: false, .. })
+                && matches!(Files::of(replica, space), Files::Volumes { home: Home::None, .. })
         };
         lifecycle::awaits_removal(self.app, space) && !needs_volumes_now()
     }

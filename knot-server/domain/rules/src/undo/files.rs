@@ -6,8 +6,8 @@ use knot_backups::{keepers::keeper_of, volumes::catalogue};
 use knot_core::{
     id::ServerId,
     model::{
-        BackupReason, Fill, Placement, Reattach, Snapshot, Source, Space, SpaceStatus, Volume,
-        VolumeStatus,
+        BackupReason, Fill, Placement, Reattach, Snapshot, Source, Space, SpaceBackups,
+        SpaceStatus, Volume, VolumeStatus,
     },
     replica::{Doc, Replica},
 };
@@ -15,6 +15,8 @@ use knot_engine::Platform;
 use knot_facts::{
     backups::{incomplete, last_backup, members::has_keepers},
     indexes::{released_volumes, volumes_of},
+    retained_home::RetainedHome,
+    servers::is_removed,
     volumes::engine_id,
 };
 use knot_server_monitoring::health::{keepers::leaving::is_online, minute};
@@ -26,12 +28,36 @@ use crate::spaces::{former_owners, kept};
 #[derive(Debug)]
 pub(crate) enum Files {
     Backup(Snapshot),
-    /// The volumes on the engine of its home. A local space has lost its home directory.
+    /// The volumes on the engine of its home.
     Volumes {
         volumes: Vec<Doc<Volume>>,
-        is_local: bool,
+        home: Home,
     },
     None,
+}
+
+/// The home directory of a deleted space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Home {
+    /// The platform has none apart from volumes.
+    None,
+    Retained,
+    Removed,
+}
+
+impl Home {
+    fn of(replica: &Replica, space: &Doc<Space>, volumes: &[Doc<Volume>]) -> Self {
+        let server = space.placement.server;
+        let is_offered =
+            RetainedHome::find(replica, space.id(), server).is_some_and(|(_, one)| one.is_offered);
+        if is_offered && space.pending_fill().is_none() && !is_removed(replica, server) {
+            Self::Retained
+        } else if volumes.iter().any(|volume| volume.platform.parse() == Ok(Platform::Local)) {
+            Self::Removed
+        } else {
+            Self::None
+        }
+    }
 }
 
 impl Files {
@@ -54,14 +80,15 @@ impl Files {
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };
         let volumes = volumes(replica, space);
-        let is_local = volumes.iter().any(|volume| volume.platform.parse() == Ok(Platform::Local));
+        let home = Home::of(replica, space, &volumes);
+        let is_empty = volumes.is_empty() && home != Home::Retained;
         match last_backup(replica, space) {
             // If both have the same files, the backup is safer: the home may be removing the volumes.
-            Some(snapshot) if is_final(&snapshot) || is_local || volumes.is_empty() => {
+            Some(snapshot) if is_final(&snapshot) || home == Home::Removed || is_empty => {
                 Self::Backup(snapshot)
             }
-            _ if volumes.is_empty() => Self::None,
-            _ => Self::Volumes { volumes, is_local },
+            _ if is_empty => Self::None,
+            _ => Self::Volumes { volumes, home },
         }
     }
 
@@ -69,6 +96,10 @@ impl Files {
         plan.notes.push(format!("The space is stopped. Files: {self}."));
         match self {
             Self::Backup(snapshot) => {
+                if lacks_last_backup(replica, &plan.old) {
+                    let note = "No backup followed its last use, so later changes are missing.";
+                    plan.notes.push(note.to_owned());
+                }
                 if !snapshot.is_complete() {
                     let all = catalogue::of_space(replica, snapshot.space);
                     let effect = incomplete::effect_on(&plan.document().name, &snapshot, &all);
@@ -112,13 +143,22 @@ impl fmt::Display for Files {
                 write!(f, "backup of {}", minute(snapshot.time))
             }
             Self::Backup(snapshot) => write!(f, "incomplete backup of {}", minute(snapshot.time)),
-            Self::Volumes { is_local: true, .. } => {
-                f.write_str("volumes, without the home directory")
-            }
-            Self::Volumes { is_local: false, .. } => f.write_str("volumes"),
+            Self::Volumes { home, .. } => f.write_str(match home {
+                Home::None => "volumes",
+                Home::Retained => "volumes and the home directory",
+                Home::Removed => "volumes, without the home directory",
+            }),
             Self::None => f.write_str("none"),
         }
     }
+}
+
+/// Returns whether a space has run on its home, and no backup has followed that.
+fn lacks_last_backup(replica: &Replica, space: &Doc<Space>) -> bool {
+    let (id, home) = (space.id(), space.placement.server);
+    let status: SpaceStatus = replica.record(id, home).unwrap_or_default();
+    let record: SpaceBackups = replica.record(SpaceBackups::subject(id), home).unwrap_or_default();
+    status.generation.n > 0 && record.ended < status.generation && space.pending_fill().is_none()
 }
 
 /// Returns the declared volumes of a space that knot has not removed, and that no other space uses. The next start

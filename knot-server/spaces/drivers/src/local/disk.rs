@@ -29,6 +29,18 @@ impl Disk for Local {
         Box::pin(self.blocking("measure a home directory", move |_| Ok(size(path))))
     }
 
+    fn pass_home(&self, from: Uuid, to: Uuid) -> BoxFuture<'_, Result<(), Error>> {
+        let action = "take over the home directory of the deleted space";
+        Box::pin(async move {
+            let guard = self.inner.locks.lock(from).await;
+            self.blocking(action, move |inner| {
+                let _guard = guard;
+                homes::pass(&inner.data, from, to).map_err(failed(action))
+            })
+            .await
+        })
+    }
+
     fn remove_archived_home(&self, name: String) -> BoxFuture<'_, Result<(), Error>> {
         let action = "remove an archived home directory";
         let path = homes::path(&self.inner.data, &HomeDirectory::Archived(name));

@@ -84,3 +84,43 @@ pub(super) fn install(root: &Path, space: Uuid, volume: Uuid, term: u64) -> io::
     }
     removal::remove_all(&volumes::directory(root, volume))
 }
+
+/// Gives the home directory of a deleted space to the undeleted one, unless that has its own.
+pub(super) fn pass(root: &Path, from: Uuid, to: Uuid) -> io::Result<()> {
+    let [old, new] = [from, to].map(|space| path(root, &HomeDirectory::Current(space)));
+    if !old.try_exists()? || new.try_exists()? {
+        return Ok(());
+    }
+    let directory = SpaceDirectory::of(root, from);
+    if directory.record()?.is_some() {
+        return Err(io::Error::other("the deleted space has yet to stop"));
+    }
+    // After a crash, an empty home would count as the space's own.
+    new.parent().map_or(Ok(()), files::create_private_dir)?;
+    fs::rename(&old, &new).map_err(with_path(&old))?;
+    new.ancestors().skip(1).take(2).try_for_each(|parent| File::open(parent)?.sync_all())?;
+    directory.remove()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_undeleted_space_gets_the_home_directory_but_never_loses_its_own() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, [deleted, undeleted, other]) =
+            (directory.path(), [1, 2, 3].map(Uuid::from_u128));
+        let home = |space| path(root, &HomeDirectory::Current(space));
+        for (space, text) in [(deleted, "work"), (other, "other")] {
+            files::create_private_dir(&home(space)).unwrap();
+            fs::write(home(space).join("note"), text).unwrap();
+        }
+        for from in [deleted, deleted, other] {
+            pass(root, from, undeleted).unwrap();
+        }
+        let note = |space| fs::read_to_string(home(space).join("note")).unwrap();
+        assert_eq!([undeleted, other].map(note), ["work", "other"]);
+        assert_eq!(all(root).unwrap().len(), 2);
+    }
+}

@@ -243,6 +243,15 @@ impl Facts {
         }
     }
 
+    /// Returns whether this is the home, and what it has of the current files may be missing from all backups.
+    pub fn has_unsaved_files(&self) -> bool {
+        let Self { space, status, .. } = self;
+        let is_replaced = space.pending_fill().is_some()
+            || status.files_term().is_some_and(|term| term < space.volumes_reset_at.term);
+        let is_saved = self.is_at_rest() && self.newest().is_some_and(Snapshot::is_complete);
+        self.is_home && !is_replaced && !is_saved
+    }
+
     fn has_commands(&self) -> bool {
         !self.template.backup_before.is_empty() || !self.template.backup_after.is_empty()
     }

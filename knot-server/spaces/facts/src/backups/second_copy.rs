@@ -10,7 +10,8 @@ use knot_core::{
     clock::Timestamp,
     id::ServerId,
     model::{
-        BackupReason, DesiredState, ObservedState, Snapshot, Source, Space, SpaceStatus, Stage,
+        BackupReason, DesiredState, ObservedState, Placement, Snapshot, Source, Space, SpaceStatus,
+        Stage,
     },
     replica::{Doc, Replica},
 };
@@ -71,6 +72,8 @@ pub enum Unkept {
     HomeAway,
     /// The home's version has no keepers.
     OldHome,
+    /// The home has yet to restore the files from their backup.
+    Restoring,
     /// The home could not restore the files from their keeper.
     NotRestored,
     /// The space has changed its home on a shared engine, and has been stopped ever since.
@@ -95,6 +98,7 @@ impl Unkept {
             Self::Late(_) => "late",
             Self::HomeAway => "home_away",
             Self::OldHome => "old_home",
+            Self::Restoring => "restoring",
             Self::NotRestored => "not_restored",
             Self::NotStarted => "not_started",
             Self::KeeperAway(_) => "keeper_away",
@@ -111,7 +115,7 @@ impl Unkept {
             Self::NoServer => {
                 "an admin can free disk space, or add or upgrade a server in the template's zones"
             }
-            Self::UnderWay | Self::Waiting(_) => return None,
+            Self::UnderWay | Self::Waiting(_) | Self::Restoring => return None,
             Self::Late(Backlog { delay: Delay::Images, .. }) => {
                 "an admin can check the keeper's engine and network"
             }
@@ -129,12 +133,12 @@ impl Unkept {
     pub fn is_problem(&self) -> bool {
         let is_chosen =
             matches!(self, Self::Undecided | Self::Off | Self::Template | Self::SingleServer);
-        !is_chosen && !matches!(self, Self::UnderWay | Self::Waiting(_))
+        !is_chosen && !matches!(self, Self::UnderWay | Self::Waiting(_) | Self::Restoring)
     }
 
     /// Returns whether the home is going to write a copy, unless something fails.
     pub fn is_pending(&self) -> bool {
-        matches!(self, Self::UnderWay | Self::Waiting(_) | Self::Late(_))
+        matches!(self, Self::UnderWay | Self::Waiting(_) | Self::Restoring | Self::Late(_))
     }
 }
 
@@ -153,6 +157,7 @@ impl fmt::Display for Unkept {
             Self::Late(backlog) => return write!(f, "{backlog}"),
             Self::HomeAway => return write!(f, "{}", Delay::HomeAway),
             Self::OldHome => "the home's version is too old for keepers",
+            Self::Restoring => "the home has yet to restore the files from their backup",
             Self::NotRestored => "restoring the files from their keeper failed",
             Self::NotStarted => "the space has not run on its new home",
             Self::KeeperAway(name) => return write!(f, "the keeper {name} does not answer"),
@@ -220,6 +225,11 @@ fn newest(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
             let of_another = || space.pending_fill().and_then(|_| among(catalogue::all(replica)));
             among(catalogue::of_space(replica, space.id())).or_else(of_another)
         }
+        // An undeleted space has taken over the files of its earlier id.
+        _ if space.predecessor().is_some() && space.volumes_reset_at == Placement::default() => {
+            let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;
+            status.files_term().and_then(|_| catalogue::latest(replica, space.id()))
+        }
         _ => None,
     })
 }
@@ -273,7 +283,7 @@ fn kept(
     let late = fetch.filter(|fetch| fetch.is_late(replica.now()));
     // Without any image, the space could not continue there.
     if fetch.is_some() && held.images.is_empty() {
-        return SecondCopy::Only(late.map_or(Unkept::UnderWay, Unkept::Late));
+        return SecondCopy::Only(late.map_or(Unkept::Waiting(Delay::Images), Unkept::Late));
     }
     let files_time = files_time(replica, space, facts, &snapshot);
     let is_stuck = facts.lasting_failure().is_some() || facts.record.present_keeper().is_none();
@@ -319,6 +329,7 @@ fn why_none(replica: &Replica, space: &Doc<Space>, facts: &Facts) -> Unkept {
     let now = replica.now();
     match Backlog::read(replica, facts, now) {
         Some(backlog) if backlog.is_late(now) => Unkept::Late(backlog),
+        _ if matches!(space.pending_fill(), Some(Source::Snapshot(_))) => Unkept::Restoring,
         None | Some(Backlog { delay: Delay::Copying | Delay::NotBegun, .. }) => Unkept::UnderWay,
         Some(backlog) => Unkept::Waiting(backlog.delay),
     }

@@ -6,6 +6,7 @@
 
 mod archives;
 mod copies;
+pub(crate) mod homes;
 pub(crate) mod missing;
 mod mount;
 pub(crate) mod old_archives;
@@ -128,6 +129,7 @@ pub(crate) async fn reconcile(context: Arc<Context>, data: PathBuf) {
             remove_deleted(&context).await?;
             // While this server was down, a space may have been undeleted.
             if context.freshness.is_certain(&context.replica) {
+                homes::review(&context).await?;
                 clean_up_deleted_spaces(&context).await?;
                 sweeper.sweep(&context, &volumes, &orphans).await?;
             }

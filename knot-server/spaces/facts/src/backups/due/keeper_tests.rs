@@ -110,6 +110,18 @@ fn a_deletion_does_not_wait_for_a_keeper_in_trouble() {
 }
 
 #[test]
+fn the_files_of_a_deleted_space_are_unsaved_until_their_last_backup_is_complete() {
+    let mut facts = kept(ObservedState::Deleting);
+    assert!(facts.has_unsaved_files());
+    facts.record.ended = facts.status.generation;
+    assert!(!facts.has_unsaved_files());
+    facts.record.snapshots[1].problems.push(String::new());
+    assert!(facts.has_unsaved_files());
+    facts.space.volumes_reset_at.term = 2;
+    assert!(!facts.has_unsaved_files());
+}
+
+#[test]
 fn a_store_gets_a_backup_for_a_new_owner() {
     let mut facts = Facts { uses_keepers: false, ..kept(ObservedState::Stopped) };
     facts.record.snapshots.push(Snapshot { owner: Some(facts.space.owner()), ..in_store(3) });

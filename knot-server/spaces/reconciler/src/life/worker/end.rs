@@ -183,7 +183,14 @@ impl Worker {
             self.record(Event::Noted(notices::waiting(message))).await?;
             return Ok(Next::WaitAtMost(RETRY_DELAY));
         }
-        if let Ok(driver) = self.driver(&status.driver)
+        let is_retained = match volumes::homes::retain(&self.context, self.space).await {
+            Ok(is_retained) => is_retained,
+            Err(Failure(why)) => {
+                return Ok(Next::Retry(format!("retaining its home directory failed: {why}")));
+            }
+        };
+        if !is_retained
+            && let Ok(driver) = self.driver(&status.driver)
             && let Err(error) = driver.remove_leftovers(self.space.uuid()).await
         {
             // Leftover directories cost only disk space, and the error names them.

@@ -33,6 +33,7 @@ pub(super) use self::check::RestartCheck;
 use super::{Worker, platform};
 use crate::{
     context::given_secrets,
+    files::volumes::homes,
     life::{protections, transfer},
     plan::copying_move,
     record::{self, Event, Start},
@@ -126,6 +127,7 @@ impl Worker {
     ) -> Result<Outcome, StartFailure> {
         let Attempt { space, generation, .. } = *attempt;
         let [of_files, of_template] = [CauseKind::Files, CauseKind::Template].map(Failure::of);
+        homes::take_into_use(&self.context, self.space).await.map_err(of_files)?;
         transfer::restore(&self.context, space).await.map_err(of_files)?;
         let settled = parameters::settle(&self.context.replica, space).await?;
         given_secrets::remember(&self.context, &settled, template, generation);

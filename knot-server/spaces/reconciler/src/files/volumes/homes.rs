@@ -1,0 +1,87 @@
+//! [Retains](RetainedHome) the home directories of deleted spaces, and passes them to the undeleted ones.
+
+use knot_backups::volumes::lineage;
+use knot_core::{id::Id, model::Space, replica::EditError};
+use knot_engine::{Disk, HomeDirectory, Platform};
+use knot_facts::{
+    backups::{Coverage, due::Facts},
+    failure::Failure,
+    retained_home::RetainedHome,
+};
+
+use super::has_retention_ended;
+use crate::context::Context;
+
+fn disk(context: &Context) -> Option<&dyn Disk> {
+    context.engines.driver(Platform::Local).and_then(|driver| driver.disk())
+}
+
+fn is_offered(context: &Context, space: Id<Space>) -> bool {
+    RetainedHome::of(&context.replica, space, context.me).is_some_and(|record| record.is_offered)
+}
+
+async fn offer(context: &Context, space: Id<Space>, is_wanted: bool) -> Result<(), EditError> {
+    if is_offered(context, space) == is_wanted {
+        return Ok(());
+    }
+    RetainedHome { is_offered: is_wanted }.publish(&context.replica, space).await
+}
+
+/// Retains the home directory of a deleted space if its last backup has failed. Returns whether the directory must stay.
+pub(crate) async fn retain(context: &Context, space: Id<Space>) -> Result<bool, Failure> {
+    let Context { replica, me, engines, .. } = context;
+    let facts = Facts::read(&Coverage::read(replica), space, *me);
+    let is_unsaved = facts.is_some_and(|facts| facts.has_unsaved_files());
+    let is_wanted = is_unsaved || is_offered(context, space);
+    let Some(driver) = engines.driver(Platform::Local).filter(|_| is_wanted) else {
+        return Ok(false);
+    };
+    let exists = driver.homes(space.uuid()).await?.contains(&HomeDirectory::Current(space.uuid()));
+    offer(context, space, exists).await?;
+    Ok(exists)
+}
+
+/// Gives an undeleted space the home directory that this server has retained for it, if there is one.
+pub(crate) async fn inherit(context: &Context, space: Id<Space>) -> Result<(), Failure> {
+    let replica = &context.replica;
+    let found = RetainedHome::find(replica, space, context.me);
+    let found = found.filter(|(old, _)| *old != space && replica.get(space).is_some());
+    let (Some((old, record)), Some(disk)) = (found, disk(context)) else { return Ok(()) };
+    // The retention may have ended just before the undelete arrived.
+    disk.pass_home(old.uuid(), space.uuid()).await?;
+    if record.is_offered {
+        // The space may be deleted again before its first start.
+        offer(context, space, true).await?;
+        offer(context, old, false).await?;
+    }
+    Ok(())
+}
+
+/// Like [`inherit`], for a start. From then on, the directory is an ordinary one.
+pub(crate) async fn take_into_use(context: &Context, space: Id<Space>) -> Result<(), Failure> {
+    inherit(context, space).await?;
+    Ok(offer(context, space, false).await?)
+}
+
+/// Passes on the retained directories of undeleted spaces, and stops offering those whose retention has ended. The
+/// [sweeper](super::remains) removes them.
+pub(super) async fn review(context: &Context) -> Result<(), EditError> {
+    let replica = &context.replica;
+    let Some(disk) = disk(context) else { return Ok(()) };
+    let homes = disk.all_homes().await.unwrap_or_default();
+    for (id, _) in homes {
+        let old = Id::<Space>::from_uuid(id);
+        if !is_offered(context, old) {
+            continue;
+        }
+        let last = lineage::last_id(replica, old);
+        if replica.get(last).is_some() {
+            if let Err(Failure(why)) = inherit(context, last).await {
+                tracing::warn!(space = %last, why, "taking over a home directory failed");
+            }
+        } else if has_retention_ended(context, last) {
+            offer(context, old, false).await?;
+        }
+    }
+    Ok(())
+}

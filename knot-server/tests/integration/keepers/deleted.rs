@@ -1,0 +1,20 @@
+//! A space is deleted while its keeper has no room for the last backup.
+
+use super::fixture::{Keepers, ON_REQUEST, set_full};
+
+#[test]
+#[ignore = "slow"]
+fn an_undelete_brings_back_the_home_directory_and_the_volume_that_no_backup_has() {
+    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
+    site.save("echo old | tee note > data/note");
+    site.restart(1, |server| set_full(server, true));
+    site.shell("dev", "echo new | tee note > data/note");
+    // The second deletion finds a space that has not run.
+    for _ in 0..2 {
+        site.knot("space delete dev");
+        let output = site.knot("undelete space dev");
+        assert!(output.contains("Files: volumes and the home directory"), "{output}");
+    }
+    site.knot("space start dev");
+    assert_eq!(site.shell("dev", "cat note data/note"), "new\nnew\n");
+}
