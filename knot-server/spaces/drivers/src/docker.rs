@@ -391,7 +391,7 @@ impl Driver for Docker {
         &'a self,
         architecture: &'a str,
         checksum: &'a str,
-        archive: &'a std::path::Path,
+        archive: &'a Path,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             // An engine that is away or not installed has no space that waits.
