@@ -1,6 +1,7 @@
 //! The items of a list, as the member of a struct.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, VecDeque},
     fmt, mem,
     ops::{Deref, Index, IndexMut},
@@ -138,10 +139,39 @@ impl<T> Items<T> {
         true
     }
 
+    /// Moves two items to each other's places. Returns whether the list has both.
+    pub fn swap(&mut self, one: usize, other: usize) -> bool {
+        let has_both = one.max(other) < self.len();
+        if has_both && one != other {
+            let (first, last) = (one.min(other), one.max(other));
+            self.move_item(first, last);
+            self.move_item(last - 1, first);
+        }
+        has_both
+    }
+
+    /// Reverses the order by moving the items.
+    pub fn reverse(&mut self) {
+        self.slots.reverse();
+        self.values.reverse();
+    }
+
     /// Removes the items for which `keep` returns `false`.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
-        let kept = self.take().filter(|(_, value)| keep(value));
+        self.retain_mut(|value| keep(value));
+    }
+
+    /// Like [`Items::retain`], and lets `keep` change the items.
+    pub fn retain_mut(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+        let kept =
+            self.take().filter_map(|(slot, mut value)| keep(&mut value).then_some((slot, value)));
         self.refill(kept);
+    }
+
+    /// Removes all items after the first `len`.
+    pub fn truncate(&mut self, len: usize) {
+        self.slots.truncate(len);
+        self.values.truncate(len);
     }
 
     /// Removes all items.
@@ -154,6 +184,23 @@ impl<T> Items<T> {
         let mut items: Vec<_> = self.take().collect();
         items.sort_by_cached_key(|(_, value)| key(value));
         self.refill(items.into_iter());
+    }
+
+    /// Like [`Items::sort_by_key`], with a comparison.
+    pub fn sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        let mut items: Vec<_> = self.take().collect();
+        items.sort_by(|(_, one), (_, other)| compare(one, other));
+        self.refill(items.into_iter());
+    }
+
+    /// Returns the value of the first item, to change it.
+    pub fn first_mut(&mut self) -> Option<&mut T> {
+        self.values.first_mut()
+    }
+
+    /// Returns the value of the last item, to change it.
+    pub fn last_mut(&mut self) -> Option<&mut T> {
+        self.values.last_mut()
     }
 
     /// Returns the value of an item, to change it.
@@ -239,6 +286,15 @@ impl<'a, T> IntoIterator for &'a Items<T> {
 
     fn into_iter(self) -> Self::IntoIter {
         self.values.iter()
+    }
+}
+
+impl<'a, T> IntoIterator for &'a mut Items<T> {
+    type Item = &'a mut T;
+    type IntoIter = slice::IterMut<'a, T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter_mut()
     }
 }
 
