@@ -95,6 +95,18 @@ impl<E: Editable> Collection<E> {
         self.write(Target::Key(key.into()), Purpose::Large, change).await
     }
 
+    /// Gives the document with a natural key this value, such as the body of a `PUT`, but **changes no counter** that
+    /// the document has, and lowers no `[LargestWins]` value. Only a new document, entry or item starts with the counts of `value`.
+    ///
+    /// Otherwise this is an [`upsert`](Collection::upsert) with `*doc = value`, which would subtract all additions since
+    /// the value was read. It writes only the differences, so give each list of structs a [key](crate::schema::List#keys).
+    ///
+    /// # Errors
+    /// The change cannot be stored.
+    pub async fn assign(&self, key: impl Into<String>, value: E) -> Result<Saved<E>, Error> {
+        self.write(Target::Key(key.into()), Purpose::Assign, |doc: &mut E| *doc = value).await
+    }
+
     /// Edits an existing document.
     ///
     /// # Errors

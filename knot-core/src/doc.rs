@@ -50,7 +50,7 @@ use bytes::Bytes;
 pub use commit_message::MAX_BELOW;
 use layer::{HoldOptions, Layer};
 pub(crate) use snapshot::snapshot;
-pub(crate) use split::{split_large, split_removals};
+pub(crate) use split::{split_any, split_large, split_removals};
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
 

@@ -62,7 +62,7 @@ pub use nested::{Member, Members, Nested};
 pub use plain::Plain;
 pub use serde_value::Serde;
 pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
-pub(crate) use structs::revert_items;
+pub(crate) use structs::{last_members, revert_items, spare_lasting};
 pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub use view::{Conflict, ConflictingValue, View};

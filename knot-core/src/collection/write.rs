@@ -31,6 +31,8 @@ pub(super) enum Purpose {
     Seed,
     /// The edit may become several changes.
     Large,
+    /// The closure assigns a value whose counts may be outdated.
+    Assign,
     /// Resolves the conflict of a key. With `seen`, all its values must have one of these hashes.
     Resolve {
         key: String,
@@ -110,6 +112,7 @@ impl<F, O: Outcome> Call<F, O> {
             }
             Purpose::Edit | Purpose::Seed => {}
             Purpose::Large => edit.make_large(),
+            Purpose::Assign => edit.make_stale(),
             Purpose::Resolve { key, seen } => {
                 if let Err(refusal) = confirm(edit, key, seen) {
                     self.refusal = Some(refusal);
@@ -130,19 +133,24 @@ impl<F, O: Outcome> Call<F, O> {
     }
 }
 
-/// Writes the current value of a key again, which ends its conflict.
+/// Ends the conflict of a key: writes its current value again, or leaves one of several items with one key.
 fn confirm<E: Editable>(
     edit: &mut Edit<'_, E>,
     key: String,
     seen: Option<Vec<u64>>,
 ) -> Result<(), Error> {
-    let Some(conflict) = edit.conflict(&key) else { return Err(Error::NoConflict(key)) };
+    let twins = edit.resolve_twins(&key);
+    let Some(conflict) = twins.as_ref().or(edit.conflict(&key)) else {
+        return Err(Error::NoConflict(key));
+    };
     Schema::new().with::<E>().known_rule(E::KIND, &key).map_err(EditError::from)?;
     if seen.is_some_and(|seen| !conflict.iter().all(|one| seen.contains(&hash(&one.value)))) {
         return Err(Error::UnseenValue(key));
     }
-    let current = edit.stored(&key).cloned().unwrap_or(Scalar::Null);
-    edit.set_key(key, current);
+    if twins.is_none() {
+        let current = edit.stored(&key).cloned().unwrap_or(Scalar::Null);
+        edit.set_key(key, current);
+    }
     Ok(())
 }
 

@@ -11,13 +11,16 @@ use crate::schema::{
 /// The maximum size of all keys and values of an edit that [`split_large`] splits, in bytes: 8 MiB.
 const MAX_LARGE_EDIT: usize = 32 * MAX_EDIT;
 
-/// Returns edits with the same effect that each fit into one change. Returns the edit alone if it exceeds
-/// [`MAX_LARGE_EDIT`], or if one value is too large.
-pub(crate) fn split_large(mut puts: Puts) -> Vec<Puts> {
-    let sizes = || puts.values.iter().map(|(key, value)| key.len() + size(value));
+/// Like [`split_any`], but returns the edit alone if it exceeds [`MAX_LARGE_EDIT`].
+pub(crate) fn split_large(puts: Puts) -> Vec<Puts> {
+    let bytes: usize = puts.values.iter().map(|(key, value)| key.len() + size(value)).sum();
+    if bytes > MAX_LARGE_EDIT { vec![puts] } else { split_any(puts) }
+}
+
+/// Returns edits with the same effect that each fit into one change. Returns the edit alone if one value is too large.
+pub(crate) fn split_any(mut puts: Puts) -> Vec<Puts> {
     if fits(puts.values.iter())
-        || sizes().any(|bytes| bytes > MAX_EDIT)
-        || sizes().sum::<usize>() > MAX_LARGE_EDIT
+        || puts.values.iter().any(|(key, value)| key.len() + size(value) > MAX_EDIT)
     {
         return vec![puts];
     }
@@ -73,4 +76,16 @@ fn into_parts(values: Vec<(String, Scalar)>, puts: &Puts) -> Vec<Puts> {
 fn fits<'a>(values: impl Iterator<Item = (&'a String, &'a Scalar)> + Clone) -> bool {
     values.clone().count() <= MAX_PUTS
         && values.map(|(key, value)| key.len() + size(value)).sum::<usize>() <= MAX_EDIT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_edit_has_a_limit() {
+        let value = |n: usize| (n.to_string(), Scalar::Text("x".repeat(MAX_EDIT - 2)));
+        let puts = Puts::from(BTreeMap::from_iter((0..33).map(value)));
+        assert_eq!((split_large(puts.clone()).len(), split_any(puts).len()), (1, 33));
+    }
 }

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     clock::Timestamp,
     id::{Author, DocId, Id, Kind},
-    schema::{Edit, Entity, Fields, Scalar},
+    schema::{Edit, Entity, Fields, Puts, Scalar},
 };
 
 /// Maximum number of documents in one commit of [`Replica::commit_large`]. All other writes wait for
@@ -197,5 +197,9 @@ impl Replica {
 pub(super) fn fields_fn(
     puts: impl FnOnce(&Fields) -> BTreeMap<String, Scalar> + Send + 'static,
 ) -> EditFn {
-    Box::new(move |now| Ok(puts(now.map_or(&Fields::new(), |now| &now.view.fields)).into()))
+    Box::new(move |now| {
+        let mut puts = Puts::from(puts(now.map_or(&Fields::new(), |now| &now.view.fields)));
+        puts.intents.has_any_size = true;
+        Ok(puts)
+    })
 }

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::sync::oneshot;
 
-use super::{CommitError, Committed, EditError, Replica, core::Input};
+use super::{CommitError, Committed, EditError, EditFn, Replica, core::Input};
 use crate::{
     doc::history::{History, UnknownHeads},
-    id::{Author, ChangeHash, DocId, Id},
+    id::{Author, ChangeHash, DocId, Id, Kind},
     replica::index::Entry,
     schema::{
-        Entity, Field, Fields, MergeRule, Scalar, View, counter::counter_of, list::is_item_key,
-        revert_items,
+        Entity, Field, Fields, MergeRule, Puts, Scalar, View, counter::counter_of, is_seed,
+        item_keys::depth, last_members, list::is_item_key, revert_items,
     },
     store::Error as StoreError,
 };
@@ -94,8 +94,10 @@ impl Replica {
     /// Fields that this version does not declare stay as they are, and so do those that are already
     /// equal. A revert leaves counters as they are, never lowers a field whose largest value wins,
     /// and only removes from sets and maps in which removals win. Lists get their earlier items.
-    /// A struct that the revert removes loses all its members, as in any other removal.
-    /// The revert fails if a removed struct would return without members that this version does not declare.
+    /// A removed struct returns with its latest counts and largest values.
+    /// The revert fails if it would return without members that this version does not declare.
+    ///
+    /// A revert can have any size. Above the limits of an edit, other nodes may see a part of it for a while.
     ///
     /// # Errors
     /// Fails if the heads are not held here, and for the same reasons as [`Replica::edit`].
@@ -119,7 +121,7 @@ impl Replica {
         heads: &[ChangeHash],
         author: Author,
     ) -> Result<Vec<ChangeHash>, EditError> {
-        let then = self.view_at(doc, heads).await.map_err(|error| match error {
+        let (then, last) = self.past(doc, heads).await.map_err(|error| match error {
             HistoryError::Unknown(doc) => EditError::Unknown(doc),
             HistoryError::Stopped => EditError::Commit(CommitError::Stopped),
             HistoryError::Store(error) => EditError::Commit(CommitError::Store(error)),
@@ -128,22 +130,43 @@ impl Replica {
         if !self.schema.knows(doc.kind) {
             return Err(EditError::Undeclared(doc.kind));
         }
+        self.ask_edit(doc, true, author, self.reverting(doc.kind, then, last)).await
+    }
+
+    /// Returns the view at the given heads, and the [`last_members`] of all items that the document has had.
+    async fn past(&self, doc: DocId, heads: &[ChangeHash]) -> Result<(View, Fields), HistoryError> {
+        let history = self.history(doc).await?;
+        let (heads, schema) = (heads.to_vec(), Arc::clone(&self.schema));
+        let read = tokio::task::spawn_blocking(move || {
+            let has_items = history.keys().iter().any(|key| depth(key) > 0);
+            let ranked = if has_items { history.ranked() } else { Vec::new() };
+            let changes = ranked.iter().rev().filter_map(|hash| history.change(hash));
+            let changes = changes.map(|one| (one.fields, is_seed((one.author, one.time))));
+            history.at(&heads, doc.kind, &schema).map(|then| (then, last_members(changes)))
+        });
+        Ok(read.await.map_err(|_| HistoryError::Stopped)??)
+    }
+
+    /// Returns the edit that reverts a document to `then`. `last` has the [`last_members`] of its items.
+    pub(crate) fn reverting(&self, kind: Kind, then: View, last: Fields) -> EditFn {
         let schema = Arc::clone(&self.schema);
-        let edit = Box::new(move |now: Option<&Entry>| {
+        Box::new(move |now: Option<&Entry>| {
             let none = Fields::new();
             let now = now.map_or(&none, |entry| &entry.view.fields);
             let mut puts = difference(now, &then.fields);
-            puts.retain(|key, value| match schema.known_rule(doc.kind, key) {
+            puts.retain(|key, value| match schema.known_rule(kind, key) {
                 Ok(MergeRule::Register) => true,
                 Ok(MergeRule::RemovalWins) => {
                     *value == Scalar::Null || is_item_key(&then.fields, key)
                 }
                 Ok(MergeRule::LargestWins) | Err(_) => false,
             });
-            revert_items(now, &then.fields, &mut puts, |key| schema.known_rule(doc.kind, key))?;
-            Ok(puts.into())
-        });
-        self.ask_edit(doc, true, author, edit).await
+            let rule = |key: &str| schema.known_rule(kind, key);
+            let totals = revert_items(now, &then.fields, &last, &mut puts, rule)?;
+            let mut puts = Puts::from(puts);
+            (puts.intents.has_any_size, puts.intents.copied_totals) = (true, totals);
+            Ok(puts)
+        })
     }
 }
 

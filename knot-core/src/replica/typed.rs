@@ -1,6 +1,10 @@
 //! A document as readers see it.
 
-use std::{fmt, ops::Deref, sync::Arc};
+use std::{
+    fmt,
+    ops::Deref,
+    sync::{Arc, OnceLock},
+};
 
 use serde::{Serialize, Serializer};
 
@@ -8,7 +12,9 @@ use super::index::Entry;
 use crate::{
     id::{ChangeHash, Id},
     schema::{
-        Conflict, Entity, Fields, Inspect, Scalar, Schema, UnknownRule, item_keys::is_left_over,
+        Conflict, Entity, Fields, Inspect, Scalar, Schema, UnknownRule,
+        item_keys::is_left_over,
+        list::{KeyedList, Twins},
     },
 };
 
@@ -20,13 +26,15 @@ pub struct Doc<E> {
     id: Id<E>,
     value: Arc<E>,
     pub(super) entry: Entry,
+    /// Finding them reads each list with keys, so that waits for [`Doc::conflicts`].
+    twins: OnceLock<Box<[Twins]>>,
 }
 
 impl<E: Entity> Doc<E> {
     pub(super) fn new(id: Id<E>, entry: Entry) -> Option<Self> {
         // A document has no heads if its first change is damaged.
         let value = entry.read().filter(|_| !entry.heads.is_empty())?;
-        Some(Self { id, value, entry })
+        Some(Self { id, value, entry, twins: OnceLock::new() })
     }
 
     /// Returns the document's id.
@@ -45,19 +53,24 @@ impl<E: Entity> Doc<E> {
     }
 
     /// Returns the fields that have several concurrent values. The value that readers get comes
-    /// first.
+    /// first. Items of a list that have the same [key](crate::schema::List#keys) are a conflict too.
     pub fn conflicts(&self) -> impl Iterator<Item = (&str, &Conflict)> {
         let conflicts = self.entry.view.plain().into_iter().flat_map(|view| &view.conflicts);
         let conflicts = conflicts.filter(|(key, all)| {
             !is_left_over(self.fields(), key) && !crate::schema::is_seeded_order(key, all)
         });
-        conflicts.map(|(key, conflict)| (key.as_str(), conflict))
+        let twins = self.twins.get_or_init(|| {
+            let lists = KeyedList::all::<E>().into_iter();
+            lists.flat_map(|list| list.twins(&self.entry.view.to_arc().fields)).collect()
+        });
+        let twins = twins.iter().map(|twins| (&twins.key, &twins.conflict));
+        conflicts.chain(twins).map(|(key, conflict)| (key.as_str(), conflict))
     }
 
     /// Returns whether a field has a value that this version does not know. It reads as its default, or
     /// as the variant for unknown ones.
     ///
-    /// For a list, a map, a set or a nested struct, unknown keys and members count too.
+    /// For a list, a map, a set or a nested struct, unknown keys and members count too. Retired members do not.
     pub fn is_unknown<T>(&self, field: impl Inspect<E, Value = T>) -> bool {
         field.is_unknown(&self.entry.view.to_arc().fields)
     }
@@ -101,7 +114,8 @@ impl<E: Serialize> Serialize for Doc<E> {
 
 impl<E> Clone for Doc<E> {
     fn clone(&self) -> Self {
-        Self { id: self.id, value: Arc::clone(&self.value), entry: self.entry.clone() }
+        let (value, entry) = (Arc::clone(&self.value), self.entry.clone());
+        Self { id: self.id, value, entry, twins: OnceLock::new() }
     }
 }
 

@@ -1,10 +1,14 @@
 //! Refuses edits that move known members between items, and so pair them with the unknown members of another item.
+//!
+//! This is only for lists without keys. Their items have nothing but their values to tell them apart.
 
-use super::{FieldValue, Fields, Plain, Scalar, knowledge::Knowledge, ordinary::encode};
+use super::{
+    FieldValue, Fields, Plain, Scalar, counter::counter_of, knowledge::Knowledge, ordinary::encode,
+};
 use crate::wire;
 
 const MOVED: &str = "its items have members of another version, and this edit moves a value from one item to another \
-    without them; use `move_item`, or change one item in each edit";
+    without them; use `move_item`, change one item in each edit, or give a list of structs a `[Key(member)]`";
 
 /// An item that an edit changes or removes.
 pub(super) struct Touched {
@@ -27,7 +31,7 @@ impl Touched {
         if after.as_ref() == Some(&before) {
             return None;
         }
-        let unknown = if Knowledge::of_entry::<T>(stored) == Knowledge::Full {
+        let unknown = if Knowledge::of::<T>(stored) == Knowledge::Full {
             Some(Fields::new())
         } else {
             let rest = T::default()
@@ -53,8 +57,10 @@ impl Touched {
         self.after.as_ref().is_some_and(|after| after.get(key) == source.before.get(key))
     }
 
+    /// Returns whether a value has moved here from `other`. An addition moves nothing, whatever count it reaches.
     fn takes_from(&self, other: &Self) -> bool {
         self.differences(other)
+            .filter(|key| counter_of(key).is_none())
             .any(|key| self.has_value_of(other, key) && !other.has_value_of(other, key))
     }
 
@@ -67,7 +73,7 @@ impl Touched {
     }
 }
 
-/// Checks the items of one list or map, and returns the reason if the edit must fail.
+/// Checks the items of one list, and returns the reason if the edit must fail.
 pub(super) fn check(items: &[Touched]) -> Result<(), &'static str> {
     if items.iter().all(|item| item.unknown.as_ref().is_some_and(Fields::is_empty)) {
         return Ok(());

@@ -6,7 +6,8 @@
 use std::{collections::BTreeMap, marker::PhantomData};
 
 use super::{
-    Edit, Entity, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable, Writer, value::entries,
+    Edit, Entity, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable, Writer,
+    item_keys::is_left_over, value::entries,
 };
 
 /// A field that counts. Concurrent additions all count: 5 on one server and 5 on another make 10.
@@ -14,6 +15,7 @@ use super::{
 /// The member of the struct is an `i64`. An edit stores the difference that it has made, **also for an
 /// assignment:** if three servers each assign 10 to a counter at 0, it counts 30. To give it a value, use
 /// [`seed`](crate::collection::Collection::seed) or [`reset`](crate::collection::Collection::reset).
+/// To store a struct without its counts, use [`assign`](crate::collection::Collection::assign).
 ///
 /// ```
 /// use knot_core::{id::ServerId, prelude::*, replica::Service, schema::Schema};
@@ -68,7 +70,7 @@ impl<E: Entity> Shape<E> for Counter<E> {
     }
 
     fn write(&self, before: &i64, after: &i64, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        if before != after {
+        if before != after && !edit.intents.may_be_stale {
             // At its limit, `before` may not be the true count.
             let is_at_limit = matches!(*before, i64::MIN | i64::MAX);
             let before = if is_at_limit { sum(edit.fields(), self.name) } else { (*before).into() };
@@ -149,10 +151,11 @@ pub(crate) fn reset(
     add(fields, name, i128::from(count) - sum(fields, name), &Writer::shared())
 }
 
-/// Returns the fields for a copy of a document. Each counter has a single key, which no writer owns.
+/// Returns the fields for a copy of a document. Each counter has a single key, which no writer owns. The copy
+/// has no history, so it needs nothing of removed items.
 pub(crate) fn with_totals(fields: &Fields) -> Fields {
     let (mut copy, mut sums) = (Fields::new(), BTreeMap::<&str, i128>::new());
-    for (key, value) in fields {
+    for (key, value) in fields.iter().filter(|(key, _)| !is_left_over(fields, key)) {
         // The writer comes last, after the ids of the items that contain the counter.
         match counter_of(key).and(key.rsplit_once('/')) {
             Some((counter, _)) => *sums.entry(counter).or_default() += amount(value),

@@ -32,7 +32,7 @@ macro_rules! __declare {
         @struct { $caller:ident $extra:tt $(#[$doc:meta])* $vis:vis struct $name:ident [$($retired:tt)*] }
         $([$($cfg:tt)*] {
             [$($attribute:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
@@ -55,16 +55,18 @@ macro_rules! __declare {
             $(
                 $crate::__declare! {
                     @constant [$(#[cfg $cfg])*] [$($attribute)*]
-                    $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
+                    $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> = $crate::entity!(@keyed
                         <$crate::schema::$shape<$name $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
-                            $(.with_default(|| $default))?;
+                            $(.with_default(|| $default))?,
+                        $shape [$($($part),+)?] $($($by)?)?
+                    );
                 }
             )+
         }
 
         $crate::__declare! {
             @check $caller { $name $extra [$( [$($cfg)*] $field )+] }
-            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)? })+
+            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)? })+
             $($retired)*
         }
     };
@@ -74,7 +76,7 @@ macro_rules! __declare {
         @check $caller:ident $head:tt
         $({
             [$($cfg:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
@@ -92,13 +94,7 @@ macro_rules! __declare {
                 ));
                 #[allow(unused_variables)]
                 let field = $crate::schema::$shape::<checks::Outer $($(, $part)+)?>::new(key);
-                $(
-                    let rule = $crate::schema::MergeRule::$rule;
-                    assert!(checks::allows::<checks::Outer, _>(&field, rule), "{}", concat!(
-                        "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
-                        "`: its type has no stored order, or merges by a rule of its own"
-                    ));
-                )?
+                $( $crate::__declare!(@rule field $field $shape $rule $($by)?); )?
                 $(
                     assert!(checks::allows_default(&field), "{}", concat!(
                         "field `", stringify!($field), "` cannot have the default `", stringify!($default),
@@ -110,8 +106,26 @@ macro_rules! __declare {
 
         $crate::$caller! {
             @impls $head
-            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)? })+
+            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)? })+
         }
+    };
+
+    (@rule $value:ident $field:ident List Key $by:ident) => {};
+    (@rule $value:ident $field:ident $shape:ident Key $($by:ident)?) => {
+        compile_error!(concat!(
+            "`Key` does not fit field `", stringify!($field),
+            "`: it names a member of the structs in a list, as in `List<Nested<Rule>> [Key(name)]`"
+        ))
+    };
+    (@rule $value:ident $field:ident $shape:ident $rule:ident $by:ident) => {
+        compile_error!(concat!("`", stringify!($rule), "` takes no member: write `[", stringify!($rule), "]`"))
+    };
+    (@rule $value:ident $field:ident $shape:ident $rule:ident) => {
+        let rule = $crate::schema::MergeRule::$rule;
+        assert!($crate::schema::checks::allows::<$crate::schema::checks::Outer, _>(&$value, rule), "{}", concat!(
+            "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
+            "`: its type has no stored order, or merges by a rule of its own"
+        ));
     };
 
     (@default $shape:ident) => { ::std::default::Default::default() };

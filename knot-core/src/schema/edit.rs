@@ -7,11 +7,9 @@ use std::{
 };
 
 use super::{
-    Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, Scalar, Set, View, Writer,
-    assignment::{self, Touched},
+    Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set, View, Writer,
     intents::Intents,
     item_keys::members_of_entry,
-    knowledge::Knowledge,
     value::{UNPLACED, entries},
 };
 
@@ -92,12 +90,26 @@ impl<'a, E: Entity> Edit<'a, E> {
         self.intents.is_large = true;
     }
 
+    /// Makes the edit that of a value which may be outdated: it changes no counter, and lowers no largest value. A new
+    /// document, entry or item still gets its counts.
+    pub(crate) fn make_stale(&mut self) {
+        self.intents.may_be_stale = self.view.is_some();
+    }
+
     /// Returns the concurrent values of a key before the edit.
     pub(crate) fn conflict(&self, key: &str) -> Option<&'a Conflict> {
         self.view?.conflicts.get(key)
     }
 
-    pub(crate) fn into_puts(self) -> Puts {
+    pub(crate) fn into_puts(mut self) -> Puts {
+        if self.intents.may_be_stale && !self.puts.is_empty() {
+            let (rules, fields) = (E::rules(), self.fields());
+            self.puts.retain(|key, value| {
+                let name = key.split_once('/').map_or(key.as_str(), |(name, _)| name);
+                !rules.iter().any(|&(other, rule)| other == name && rule == MergeRule::LargestWins)
+                    || fields.get(key) < Some(&*value)
+            });
+        }
         Puts { values: self.puts, forced: self.forced, intents: self.intents }
     }
 
@@ -192,14 +204,7 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Sets an entry of a map. `None` removes it.
     pub fn put<K: MapKey, T: FieldValue>(&mut self, map: Map<E, K, T>, key: &K, value: T) {
-        self.set_entry(format!("{}/{}", map.name, key.to_key()), &value);
-    }
-
-    fn set_entry<T: FieldValue>(&mut self, key: String, value: &T) {
-        if T::HAS_MEMBERS && self.stored(&key).is_none() {
-            self.record_insertion(&key);
-        }
-        self.set_value(key, value);
+        self.set_value(format!("{}/{}", map.name, key.to_key()), &value);
     }
 
     /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
@@ -217,8 +222,7 @@ impl<'a, E: Entity> Edit<'a, E> {
         }
     }
 
-    /// Makes a map equal to `desired`, entry by entry. The edit fails if it removes an entry with unknown members and
-    /// adds another one.
+    /// Makes a map equal to `desired`, entry by entry.
     pub fn replace<K, T>(
         &mut self,
         map: Map<E, K, T>,
@@ -228,28 +232,11 @@ impl<'a, E: Entity> Edit<'a, E> {
         K: MapKey,
         T: FieldValue + PartialEq + Clone,
     {
-        let touched = |(key, old): (&K, &T)| {
-            Touched::of_value(
-                self.stored(&format!("{}/{}", map.name, key.to_key())),
-                old,
-                desired.get(key),
-            )
-        };
-        let touched = Vec::from_iter(current.iter().filter_map(touched));
-        if let Err(why) = assignment::check(&touched) {
-            self.intents.refusal = Some((map.name.to_owned(), why));
-        }
         for key in current.keys().filter(|key| !desired.contains_key(key)) {
-            let key = format!("{}/{}", map.name, key.to_key());
-            let stored = self.stored(&key).filter(|_| T::HAS_MEMBERS);
-            let knowledge = stored.map(Knowledge::of_entry::<T>).unwrap_or_default();
-            match self.intents.transfers.remove(knowledge) {
-                Ok(()) => self.set_key(key, Scalar::Null),
-                Err(why) => self.intents.refusal = Some((key, why)),
-            }
+            self.set_key(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
         }
         for (key, value) in desired {
-            self.set_entry(format!("{}/{}", map.name, key.to_key()), value);
+            self.set_value(format!("{}/{}", map.name, key.to_key()), value);
         }
     }
 }

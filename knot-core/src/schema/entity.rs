@@ -33,7 +33,7 @@ use super::{Field, FieldValue, MergeRule, Shape};
 /// `BTreeMap<K, T>`, `i64` for a [`Counter`](crate::schema::Counter), `Items<T>` for a
 /// [`List`](crate::schema::List), or `T` for a [`Nested<T>`](crate::schema::Nested)), and an associated
 /// constant of the same name, which the setters of [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in
-/// brackets can follow each field.
+/// brackets can follow each field. A list of structs can have a [key](crate::schema::List#keys) there: `[Key(name)]`.
 ///
 /// A `Field` can end with a default, unless it holds an option. Documents without a stored value read it, so it must be
 /// the same in every run and version.
@@ -52,7 +52,7 @@ use super::{Field, FieldValue, MergeRule, Shape};
 /// fails, and names the key. Assigning the default changes nothing; use `reset`, or `Edit::put` for
 /// an entry of a map. These edits fail too:
 ///
-/// - Removing, copying or sorting an unreadable item of a list. Use the later version, or `reset`.
+/// - Removing an unreadable item of a list, and without keys also copying or sorting it. Use the later version, or `reset`.
 /// - Removing an unreadable entry of a map, which reads leave out and a closure sees as the
 ///   default. Use `revoke`.
 /// - Removing the last readable key of a `[RemovalWins]` set or map that has unreadable keys. Use
@@ -75,14 +75,14 @@ macro_rules! entity {
         $vis:vis struct $name:ident($kind:literal $(, $version:literal)?) {
             $(
                 $(#[$($attribute:tt)+])*
-                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
                 $(= $default:expr)?
             ),+ $(,)?
         }
         $(retired {
             $(
                 $(#[doc = $old_doc:expr])*
-                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident])?
+                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident $(($old_by:ident))?])?
                 $(= $old_default:expr)?
             ),* $(,)?
         })?
@@ -92,12 +92,12 @@ macro_rules! entity {
             @sort {
                 entity [$kind [$($version)?] $($retention)?] $(#[$doc])* $vis struct $name
                 [$($({
-                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule])? $(= $old_default)?
+                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule $(($old_by))?])? $(= $old_default)?
                 })*)?]
             }
             [] []
             $([$(#[$($attribute)+])*] {
-                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)?
+                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)?
             })+
         }
     };
@@ -109,7 +109,7 @@ macro_rules! entity {
         }
         $({
             [$($cfg:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
@@ -124,7 +124,7 @@ macro_rules! entity {
             const VERSION: u32 = $crate::entity!(@version $name $($version)?);
             const FIELDS: &'static [&'static str] = &[$(
                 $(#[cfg $cfg])*
-                stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule])? $(= $default)?),
+                stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)?),
             )+];
             $( const RETENTION: ::std::time::Duration = $retention; )?
 
@@ -169,10 +169,11 @@ macro_rules! entity {
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
-                    $crate::schema::checks::Part::layout(
-                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
-                            $(.with_default(|| $default))?
-                    )
+                    $crate::schema::checks::Part::layout(&$crate::entity!(@keyed
+                        <$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                            $(.with_default(|| $default))?,
+                        $shape [$($($part),+)?] $($($by)?)?
+                    ))
                 ),+]
             }
         }
@@ -193,6 +194,14 @@ macro_rules! entity {
         ))
     };
 
+    (@keyed $field:expr, List [$type:ty] $by:ident) => {
+        $field.with_key(<<$type as $crate::schema::checks::Item>::Value>::$by)
+    };
+    (@keyed $field:expr, $($other:tt)+) => { $field };
+
+    (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident Key) => {
+        $crate::entity!(@rules $rules, $prefix, $key, $parts, $shape)
+    };
     (@rules $rules:ident, $prefix:tt, $key:expr, [$keys:ty, $type:ty], Map $($rule:ident)?) => {{
         let key = $crate::entity!(@below $prefix, $key);
         $( $rules.push((key, $crate::schema::MergeRule::$rule)); )?

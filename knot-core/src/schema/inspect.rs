@@ -1,8 +1,10 @@
 //! Finds the parts of a field that this version does not know.
 
+use std::cell::LazyCell;
+
 use super::{
     Counter, Field, FieldValue, Fields, List, Map, MapKey, Members, Nested, Scalar, Set,
-    knowledge::Knowledge,
+    knowledge::Knowledge, known::names,
 };
 
 /// A field that [`Doc::is_unknown`](crate::replica::Doc::is_unknown) accepts. All types of fields implement it.
@@ -72,7 +74,12 @@ impl<E, S: Members> Inspect<E> for Nested<E, S> {
 
     fn take(&self, fields: &mut Fields) -> Knowledge {
         let declared = S::take_members(self.name, fields);
-        declared.max(take_all(fields, &format!("{}.", self.name), |_, _| Knowledge::Partial))
+        // Of the remaining keys, only those of retired members are in the layout.
+        let known = LazyCell::new(|| names(&S::layout()));
+        declared.max(take_all(fields, &format!("{}.", self.name), |key, _| {
+            let name = key.split_once('/').map_or(key, |(name, _)| name);
+            if known.contains(name) { Knowledge::Full } else { Knowledge::Partial }
+        }))
     }
 }
 

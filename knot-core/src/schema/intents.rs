@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fields, Scalar, knowledge::Transfers};
+use super::{Fields, Scalar, knowledge::Transfers, list::Twins};
 
 /// The changes to counters and lists, by the key of each field.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +27,14 @@ pub(crate) struct Intents {
     pub(crate) is_seed: bool,
     /// Whether the edit may become several changes.
     pub(crate) is_large: bool,
+    /// Whether the edit may become any number of changes. It restores stored values, and a removal can have any size.
+    pub(crate) has_any_size: bool,
+    /// The totals of other writers that a revert takes from the history; see `structs/lasting.rs`.
+    pub(crate) copied_totals: Fields,
+    /// Whether the new value may be an outdated copy. It then changes no counter, and lowers no largest value.
+    pub(super) may_be_stale: bool,
+    /// The items with one key whose conflict the edit resolves.
+    pub(super) twins: Option<Box<Twins>>,
     /// A key that a setter could not write, and the reason. It fails the edit.
     pub(crate) refusal: Option<(String, &'static str)>,
 }
@@ -65,6 +73,7 @@ impl ItemEdit {
 impl Intents {
     pub(crate) fn is_empty(&self) -> bool {
         self.refusal.is_none()
+            && self.twins.is_none()
             && self.lists.is_empty()
             && self.entries.is_empty()
             && self.removals.is_empty()

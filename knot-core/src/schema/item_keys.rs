@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fields, incarnation};
+use super::{Fields, MergeRule, counter::counter_of, incarnation};
 
 /// Separates the name of a list or a map from that of a member. No declared key contains it.
 const MEMBER: &str = "@.";
@@ -62,12 +62,18 @@ pub(crate) fn current_id(fields: &Fields, name: &str, key: &str) -> Option<Strin
     incarnation::current(fields, name, "", key).map(|number| entry_id(key, number))
 }
 
-/// Returns for each item that contains a key whether it exists, from the outermost one on.
-pub(super) fn owners_exist(fields: &Fields, key: &str) -> Vec<bool> {
+/// Returns the name of the list or map and the id of each item that contains a key, from the outermost one on. Only the
+/// id of an entry has a `:`.
+pub(super) fn owners(key: &str) -> impl Iterator<Item = (&str, &str)> {
     let (head, path) = key.split_once('/').unwrap_or_default();
+    let names = head.match_indices(MEMBER).map(move |(end, _)| head.get(..end).unwrap_or_default());
+    names.zip(path.split('/'))
+}
+
+/// Returns for each of the [`owners`] of a key whether it exists.
+pub(super) fn owners_exist(fields: &Fields, key: &str) -> Vec<bool> {
     let (mut outer, mut all) = (String::new(), Vec::new());
-    for ((end, _), id) in head.match_indices(MEMBER).zip(path.split('/')) {
-        let name = head.get(..end).unwrap_or_default();
+    for (name, id) in owners(key) {
         all.push(match id.rsplit_once(':') {
             Some((entry, number)) => {
                 let entry = entry.replace("%2F", "/").replace("%25", "%");
@@ -81,7 +87,7 @@ pub(super) fn owners_exist(fields: &Fields, key: &str) -> Vec<bool> {
     all
 }
 
-/// Returns whether a key is a member of a removed item. An edit that is concurrent with the removal leaves such keys.
+/// Returns whether a key is a member of a removed item: a lasting one, or that of an edit concurrent with the removal.
 pub(crate) fn is_left_over(fields: &Fields, key: &str) -> bool {
     owners_exist(fields, key).contains(&false)
 }
@@ -95,6 +101,12 @@ pub(crate) fn counts_resets(key: &str) -> bool {
 /// Returns whether a key only keeps ids from being used again.
 pub(crate) fn is_bookkeeping(key: &str) -> bool {
     counts_resets(key) || key.split_once('/').is_some_and(|(head, _)| head.ends_with("@#"))
+}
+
+/// Returns whether a key with this rule outlasts the removal of its item; see `structs/lasting.rs`.
+pub(crate) fn is_lasting(key: &str, rule: MergeRule) -> bool {
+    depth(key) > 0
+        && (counter_of(key).is_some() || is_bookkeeping(key) || rule == MergeRule::LargestWins)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use super::{FieldValue, Scalar, value::empty_entry};
 pub(super) const UNREADABLE_ENTRY: &str = "this version cannot read its stored value; edit it with the version that wrote it, or `revoke` it";
 
 const REBUILT: &str = "this edit removes an item with members of another version and inserts an item, which would lack them; \
-    change or move the item in place, or remove it in a separate edit";
+    change or move the item in place, remove it in a separate edit, or give a list of structs a `[Key(member)]`";
 
 /// How much of a stored value this version knows. The largest one of its parts counts for a struct.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +45,7 @@ pub(super) fn stand_in<T: FieldValue>(stored: &Scalar) -> Option<Scalar> {
     })
 }
 
-/// The removals and insertions of structs in one edit, in all its lists and maps. An inserted struct may be a
+/// The removals and insertions of structs in one edit, in all its lists without keys. An inserted struct may be a
 /// removed one, without its unknown members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Transfers {

@@ -63,9 +63,8 @@ pub(super) fn names(fields: &[Layout]) -> BTreeSet<String> {
             Form::Counter => (&["+"], "", &[]),
             Form::List(..) => (&["", "@"], "", &[]),
             Form::Nested(members) => (&[], ".", members.as_slice()),
-            Form::StructList(members) | Form::StructMap(_, members) => {
-                (&["", "@"], "@.", members.as_slice())
-            }
+            Form::StructList(members) => (&["", "@"], "@.", members.as_slice()),
+            Form::StructMap(_, members) => (&["", "@", "@#"], "@.", members.as_slice()),
         };
         all.extend(suffixes.iter().map(|suffix| format!("{key}{suffix}")));
         all.extend(names(members).iter().map(|member| format!("{key}{separator}{member}")));

@@ -44,6 +44,8 @@ pub(crate) struct Codec {
     pub(crate) import: fn(&Plain) -> Option<Scalar>,
     /// The default that the field declares, or null.
     pub(crate) default: Scalar,
+    /// Whether the field is the key of the items of a list. `default` is then never null in place of a value.
+    pub(crate) is_key: bool,
     /// Returns the default that an edit sees in place of an unreadable entry of a map.
     pub(crate) stand_in: fn(&Scalar) -> Option<Scalar>,
 }
@@ -54,6 +56,7 @@ impl Codec {
         export: |scalar| scalar.into(),
         import: |_| None,
         default: Scalar::Null,
+        is_key: false,
         stand_in: |_| None,
     };
 
@@ -70,7 +73,7 @@ impl Codec {
             Scalar::Null => Some(empty_entry::<T>()),
             scalar => Some(scalar),
         };
-        Self { export, import, default: Scalar::Null, stand_in: stand_in::<T> }
+        Self { export, import, stand_in: stand_in::<T>, ..Self::UNKNOWN }
     }
 }
 

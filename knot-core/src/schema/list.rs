@@ -6,6 +6,8 @@ mod arrange;
 mod derived;
 pub(super) mod guard;
 mod items;
+pub(super) mod keyed;
+mod twins;
 
 use std::marker::PhantomData;
 
@@ -16,9 +18,11 @@ pub(crate) use derived::reset;
 pub(super) use derived::{reset_items, seed};
 use items::Slot;
 pub use items::{ItemId, Items};
+pub(crate) use twins::{KeyedList, Twins};
 
 use super::{
-    Edit, Entity, FieldValue, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable,
+    Edit, Entity, Field, FieldValue, Fields, MergeRule, Nested, Resettable, Scalar, Shape,
+    Unstorable,
     assignment::{self, Touched},
     intents::Wanted,
     knowledge::{Knowledge, Transfers},
@@ -57,7 +61,26 @@ use super::{
 /// # }
 /// ```
 ///
-/// The items of a `List<Nested<S>>` are structs that merge by member; see [`Nested`](super::Nested).
+/// The items of a `List<Nested<S>>` are structs that merge by member; see [`Nested`].
+///
+/// # Keys
+///
+/// JSON has no ids. So a list of structs can name the `Field` that identifies its items, as in
+/// `rules: List<Nested<Rule>> [Key(name)]`. You can add, change or drop a key in any version: it changes nothing that
+/// is stored, and versions without it match assigned items by their values.
+///
+/// - **An item with the key of an earlier one is that item,** however you put it there. An edit writes only the members
+///   that differ. So concurrent assignments merge by member, and a concurrent removal wins.
+/// - **Counters count only in the list that the closure receives.** An item of an assigned list, or one that you remove
+///   and insert again, may be outdated. So it changes no count, and lowers no `[LargestWins]` value. A new item
+///   starts with its own counts.
+/// - An item whose key you change in place stays the same item. In an assigned list, a new key is a new item, even if
+///   an earlier edit has removed that key. To refuse an outdated list, use
+///   [`edit_if_unchanged`](crate::collection::Collection::edit_if_unchanged).
+/// - An edit fails if it gives two items one key.
+/// - If two nodes insert one key, or seed it with different members, the list has both items. The key `name/<id>` of the
+///   first one then has a conflict, whose values are their ids, without authors and times. Remove or rename one of
+///   them. Otherwise [`resolve_seen`](crate::collection::Collection::resolve_seen) removes all but the first.
 ///
 /// # Limits
 ///
@@ -71,13 +94,29 @@ use super::{
 /// - In a `List<Option<T>>`, `None` beats a concurrent value, as a removal does.
 pub struct List<E, T> {
     pub(super) name: &'static str,
+    /// The stored key of the member that identifies the items.
+    pub(super) key: Option<&'static str>,
     types: PhantomData<fn() -> (E, T)>,
 }
 
 impl<E, T> List<E, T> {
     /// Describes the list `name`.
     pub const fn new(name: &'static str) -> Self {
-        Self { name, types: PhantomData }
+        Self { name, key: None, types: PhantomData }
+    }
+
+    /// Describes the same list under another name, in another struct.
+    pub(super) fn renamed<Other>(&self, name: &'static str) -> List<Other, T> {
+        List { name, key: self.key, types: PhantomData }
+    }
+}
+
+impl<E, S> List<E, Nested<S>> {
+    /// Gives the list the key of its declaration.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_key<T>(self, member: Field<S, T>) -> Self {
+        Self { key: Some(member.key()), ..self }
     }
 }
 
@@ -127,9 +166,10 @@ impl<E, T: FieldValue> List<E, T> {
         let knowledge = |id: &str| stored(id).map(Knowledge::of::<T>).unwrap_or_default();
         let mut own = Transfers::default();
         let transfers = if T::HAS_MEMBERS { transfers } else { &mut own };
-        guard::check([before, after], &origins, T::to_scalar, knowledge, transfers)
+        let after = Vec::from_iter(after.slots());
+        guard::check(before, &after, &origins, T::to_scalar, knowledge, transfers)
             .map_err(refused)?;
-        let outcomes = guard::outcomes([before, after], &origins).into_iter();
+        let outcomes = guard::outcomes(before, &after, &origins).into_iter();
         let touched = outcomes.filter_map(|(id, old, new)| Touched::of_value(stored(id), old, new));
         assignment::check(&Vec::from_iter(touched)).map_err(refused)?;
         Ok(Some(wanted))

@@ -3,7 +3,8 @@
 use std::{marker::PhantomData, sync::OnceLock};
 
 use super::{
-    Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Set, Shape, Unstorable, entity,
+    Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Scalar, Set, Shape, Unstorable,
+    entity,
     knowledge::Knowledge,
     layout::{Form, Layout, Part},
 };
@@ -32,14 +33,14 @@ macro_rules! nested {
         $vis:vis struct $name:ident {
             $(
                 $(#[$($attribute:tt)+])*
-                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
                 $(= $default:expr)?
             ),+ $(,)?
         }
         $(retired {
             $(
                 $(#[doc = $old_doc:expr])*
-                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident])?
+                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident $(($old_by:ident))?])?
                 $(= $old_default:expr)?
             ),* $(,)?
         })?
@@ -48,12 +49,12 @@ macro_rules! nested {
             @sort {
                 nested [] $(#[$doc])* $vis struct $name
                 [$($({
-                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule])? $(= $old_default)?
+                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule $(($old_by))?])? $(= $old_default)?
                 })*)?]
             }
             [] []
             $([$(#[$($attribute)+])*] {
-                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)?
+                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)?
             })+
         }
     };
@@ -65,7 +66,7 @@ macro_rules! nested {
         }
         $({
             [$($cfg:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
@@ -119,6 +120,17 @@ macro_rules! nested {
                 )+ }
             }
 
+            fn scalar(&self, key: &str) -> ::std::option::Option<$crate::schema::Scalar> {
+                $(
+                    $(#[cfg $when])*
+                    if $crate::schema::Member::key(&Self::$member) == key {
+                        let field = $crate::schema::Member::moved::<$crate::schema::checks::Outer>(&Self::$member, "");
+                        return $crate::schema::Shape::scalar(&field, &self.$member);
+                    }
+                )+
+                ::std::option::Option::None
+            }
+
             fn write<OuterEntity: $crate::schema::Entity>(
                 &self,
                 prefix: &'static str,
@@ -140,10 +152,11 @@ macro_rules! nested {
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
-                    $crate::schema::checks::Part::layout(
-                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
-                            $(.with_default(|| $default))?
-                    )
+                    $crate::schema::checks::Part::layout(&$crate::entity!(@keyed
+                        <$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                            $(.with_default(|| $default))?,
+                        $shape [$($($part),+)?] $($($by)?)?
+                    ))
                 ),+]
             }
         }
@@ -184,6 +197,11 @@ pub trait Members: Sized {
     /// Reads the struct that is stored under a key.
     #[doc(hidden)]
     fn read(prefix: &'static str, fields: &Fields) -> Self;
+    /// Encodes the member with this stored key, if it is a [`Field`].
+    #[doc(hidden)]
+    fn scalar(&self, _key: &str) -> Option<Scalar> {
+        None
+    }
     /// Writes the differences between this value and `after`.
     #[doc(hidden)]
     fn write<E: Entity>(
@@ -208,13 +226,13 @@ pub trait Members: Sized {
 /// In these examples, `hosts` is a list of structs, and `users` a map of structs.
 ///
 /// - An item that you change in place, assign to, or move with `move_item` or `sort_by_key` stays
-///   the same item.
+///   the same item. A list with [keys](List#keys) also recognises the items of an assigned list.
 /// - If two nodes change one member, the key `hosts@.weight/ID` or `users@.MEMBER/anna:1` has a
 ///   conflict. Without a rule, a value wins over `None` or a removal.
 /// - If two nodes create one key, they get one entry, merged by member.
 /// - If one node removes a key and another creates it, the key `users/anna` and the cleared members
 ///   have conflicts. If the entry wins, it has its creator's members, except cleared ones with
-///   `[RemovalWins]`. With that rule on the map, there is no entry.
+///   `[RemovalWins]`, and the counts of both nodes. With that rule on the map, there is no entry.
 /// - If one node creates a key while another removes it and then creates it, the key has a
 ///   conflict, and the entries never merge. With `[RemovalWins]`, the entry after the removal wins.
 ///   If each follows a removal that the other has not seen, either can win.
@@ -223,21 +241,29 @@ pub trait Members: Sized {
 /// - A map keeps a hash of each key that it has had. Each removal writes one key, which counts
 ///   towards the limit of an edit.
 /// - `revert` returns a removed item with its earlier members, except those with `[RemovalWins]`. A
-///   version that does not know all of them refuses.
+///   version that does not know all of them refuses. The item has its latest counts and
+///   `[LargestWins]` values, including concurrent ones. So these keys outlast a removal, except in
+///   a `[RemovalWins]` map, whose entries never return. An entry that was created again is another
+///   item: the revert removes it, and the earlier one does not get its counts.
 ///
 /// # Items with unknown members
 ///
-/// An edit fails if it removes an item with unknown or retired members, and also inserts a struct
-/// anywhere or changes a `Serde` field. `map(…).collect()` does that. Change the item in place, or
-/// use two edits. Swapping such items by assignment fails too; use `move_item`.
-///
 /// Assigning to an item, or inserting at an existing key, changes only the members that your
-/// version knows. The unknown ones stay in place. So an edit fails if it gives a member the value
-/// that it takes from another item of that list or map, and their unknown members may differ. It
-/// succeeds if no value moves back and both keep a member that tells them apart, as when you add 1
-/// to each weight of named hosts. This holds for `Serde` items too. No check notices a copy of an
-/// unchanged item, a value from another field, or a move in two edits. To replace an item, remove
-/// it in one edit, and insert in the next.
+/// version knows. The unknown and retired ones stay in place, and a new item has none. In a map or a
+/// list with keys, that is all: they stay with their key.
+///
+/// A list without keys, also one of `Serde` items, refuses edits that may separate items from their
+/// unknown members. Retired members and additions to counters are never the reason. An edit fails:
+///
+/// - If it removes such an item, and also inserts a struct into any list without keys or changes a
+///   `Serde` field. `map(…).collect()` does that. Change the item in place, or use two edits.
+/// - If it swaps such items by assignment. Use `swap` or `move_item`.
+/// - If it gives a member the value that it takes from another item, and their unknown members may
+///   differ. It succeeds if no value moves back and both keep a member that tells them apart, as
+///   when you add 1 to each weight of named hosts.
+///
+/// No check notices a copy of an unchanged item, a value from another field, or a move in two
+/// edits. To replace an item, remove it in one edit, and insert in the next.
 pub struct Nested<E, T = ()> {
     pub(super) name: &'static str,
     types: PhantomData<fn() -> (E, T)>,
@@ -277,7 +303,7 @@ pub trait Member<S> {
     fn key(&self) -> &'static str;
     /// Describes the field with this key.
     fn under<E>(key: &'static str) -> Self::Of<E>;
-    /// Describes the field with this key, and with the member's default.
+    /// Describes the field with this key, and with the rest of the member's declaration.
     #[doc(hidden)]
     fn moved<E>(&self, key: &'static str) -> Self::Of<E> {
         Self::under(key)
@@ -316,7 +342,23 @@ impl<S, T> Member<S> for Field<S, T> {
     }
 }
 
-members!(Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
+impl<S, T> Member<S> for List<S, T> {
+    type Of<E> = List<E, T>;
+
+    fn key(&self) -> &'static str {
+        self.name
+    }
+
+    fn under<E>(key: &'static str) -> List<E, T> {
+        List::new(key)
+    }
+
+    fn moved<E>(&self, key: &'static str) -> List<E, T> {
+        self.renamed(key)
+    }
+}
+
+members!(Set<K>, Map<K, T>, Counter<>, Nested<T>);
 
 crate::entity! {
     /// Stands for the document around a nested struct, where its type does not matter.

@@ -63,6 +63,9 @@ impl Puts {
                 false => list::arrange(fields, name, wanted, writer)?,
             });
         }
+        if let Some(twins) = intents.twins {
+            twins.keep_first(fields, &mut self.values);
+        }
         Ok(self)
     }
 }

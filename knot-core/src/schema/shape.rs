@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set,
-    assignment::{self, Touched},
     knowledge::{Knowledge, UNREADABLE_ENTRY, stand_in},
     value::{edited, empty_entry, entries},
 };
@@ -21,6 +20,11 @@ pub trait Shape<E> {
     const RULES: &'static [MergeRule];
     /// Reads the member from the values of a document.
     fn read(&self, fields: &Fields) -> Self::Value;
+    /// Encodes a value, if the field is stored as one scalar.
+    #[doc(hidden)]
+    fn scalar(&self, _value: &Self::Value) -> Option<Scalar> {
+        None
+    }
     /// Writes the differences between two values of the member.
     ///
     /// # Errors
@@ -63,6 +67,10 @@ impl<E: Entity, T: FieldValue + PartialEq> Shape<E> for Field<E, T> {
 
     fn read(&self, fields: &Fields) -> T {
         Field::read(self, fields)
+    }
+
+    fn scalar(&self, value: &T) -> Option<Scalar> {
+        Some(value.to_scalar())
     }
 
     fn write(&self, before: &T, after: &T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
@@ -125,12 +133,9 @@ impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> 
         }
         for key in before.keys().filter(|key| !after.contains_key(key)) {
             let key = self.key_of(key);
-            let allowed = match edit.stored(&key).map(Knowledge::of_entry::<T>) {
-                Some(Knowledge::Unreadable) => Err(UNREADABLE_ENTRY),
-                Some(knowledge) if T::HAS_MEMBERS => edit.intents.transfers.remove(knowledge),
-                _ => Ok(()),
-            };
-            allowed.map_err(|why| Unstorable::new(&key, why))?;
+            if edit.stored(&key).map(Knowledge::of_entry::<T>) == Some(Knowledge::Unreadable) {
+                return Err(Unstorable::new(key, UNREADABLE_ENTRY));
+            }
             edit.set_key(key, Scalar::Null);
         }
         for (key, value) in after {
@@ -143,21 +148,11 @@ impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> 
             if stored.and_then(stand_in::<T>).is_some() {
                 return Err(refused(UNREADABLE_ENTRY));
             }
-            if stored.is_none() && T::HAS_MEMBERS {
-                edit.intents.transfers.insert().map_err(refused)?;
-            }
             let value =
                 edited(value, stored.filter(|stored| **stored != empty)).map_err(refused)?;
             edit.set_key(stored_key, if value == Scalar::Null { empty } else { value });
         }
-        if !T::HAS_MEMBERS {
-            return Ok(());
-        }
-        let touched = |(key, old): (&K, &T)| {
-            Touched::of_value(edit.stored(&self.key_of(key)), old, after.get(key))
-        };
-        assignment::check(&Vec::from_iter(before.iter().filter_map(touched)))
-            .map_err(|why| Unstorable::new(self.name, why))
+        Ok(())
     }
 }
 

@@ -5,15 +5,17 @@
 //! Each member has the key `name@.member/<id>`. The part before the first `/` names the merge rule,
 //! as for any key. The id of a map's entry is its key with the number of its creation, which
 //! `name/<key>` holds. Random ids would keep two concurrent creations from merging. The key alone
-//! would give a new entry the late edits of a removed one. A removal clears all members, so that
-//! views do not keep removed data.
+//! would give a new entry the late edits of a removed one. A removal clears the members, so that
+//! views do not keep removed data. `lasting.rs` describes the exceptions.
 
+mod lasting;
 mod list;
 mod map;
 mod revert;
 
 use std::sync::OnceLock;
 
+pub(crate) use lasting::{last_members, spare_lasting};
 pub(crate) use revert::revert_items;
 
 use super::{
@@ -78,23 +80,26 @@ fn read_item<S: Members>(name: &'static str, members: Option<&Fields>) -> S {
     S::read(prefix(name), members.unwrap_or(&Fields::new()))
 }
 
-/// Returns how much of an item this version knows. Retired members count as unknown.
+/// Returns how much of an item this version knows. That includes retired members.
 fn inspect_item<S: Members>(name: &'static str, members: Option<&Fields>) -> Knowledge {
     Nested::<(), S>::new(prefix(name)).take(&mut members.cloned().unwrap_or_default())
 }
 
-/// Returns the differences between two states of an item. A new item has no members and no earlier state.
+/// Returns the differences between two states of an item. A new item has no members and no earlier state, and gets
+/// its counts in any case.
 fn edit_item<E: Entity, S: Members>(
     name: &'static str,
     members: Option<&Fields>,
     before: Option<&S>,
     after: &S,
+    may_be_stale: bool,
     transfers: &mut Transfers,
 ) -> Result<ItemEdit, Unstorable> {
     let view = View { fields: members.cloned().unwrap_or_default(), ..View::default() };
     let document = OnceLock::new();
     let mut edit = Edit::<E>::new(&document, Some(&view));
     edit.intents.transfers = *transfers;
+    edit.intents.may_be_stale = may_be_stale && before.is_some();
     match before {
         Some(before) => before.write(prefix(name), after, &mut edit)?,
         None => read_item::<S>(name, None).write(prefix(name), after, &mut edit)?,
@@ -102,6 +107,17 @@ fn edit_item<E: Entity, S: Members>(
     let Puts { values, intents, .. } = edit.into_puts();
     *transfers = intents.transfers;
     Ok(ItemEdit { values, intents })
+}
+
+/// Returns whether two states of an item differ at most as an outdated copy can: in counts, or in lower largest values.
+fn is_same<E: Entity, S: Members>(
+    name: &'static str,
+    members: Option<&Fields>,
+    before: &S,
+    after: &S,
+) -> bool {
+    edit_item::<E, S>(name, members, Some(before), after, true, &mut Transfers::default())
+        .is_ok_and(|difference| difference.is_empty())
 }
 
 /// Records that an edit changes a list or a map. A second change would not see the first one.
@@ -112,7 +128,7 @@ fn change_once<E>(edit: &mut Edit<'_, E>, name: &'static str) -> Result<(), Unst
 
 /// Returns the members that a seed would store for an item. They are the same for equal items.
 fn content<E: Entity, S: Members>(name: &'static str, item: &S) -> Result<Fields, Unstorable> {
-    let new = edit_item::<E, S>(name, None, None, item, &mut Transfers::default())?;
+    let new = edit_item::<E, S>(name, None, None, item, false, &mut Transfers::default())?;
     new.resolve(None, true, &mut Writer::shared())
 }
 
@@ -125,7 +141,9 @@ fn check_assignments<E: Entity, S: Members>(
     let mut touched = Vec::new();
     for &(stored, old, new) in items {
         let edit = new
-            .map(|new| edit_item::<E, S>(name, stored, Some(old), new, &mut Transfers::default()))
+            .map(|new| {
+                edit_item::<E, S>(name, stored, Some(old), new, false, &mut Transfers::default())
+            })
             .transpose()?;
         if edit.as_ref().is_some_and(ItemEdit::is_empty) {
             continue;

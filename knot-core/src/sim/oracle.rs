@@ -24,7 +24,7 @@ use crate::{
     id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::erasure::erased_by,
-    schema::{Schema, View},
+    schema::{Scalar, Schema, View, item_keys::is_lasting},
     store::Transaction,
 };
 
@@ -276,6 +276,12 @@ impl Oracle {
         let seen = held.cloned().unwrap_or_default();
         edit.learn(&written)
             .map_err(|why| Failure::new(format!("edit {number} of {doc}: {why}")))?;
+        // The removal of an item may leave its lasting members.
+        edit.puts.retain(|key, value| {
+            *value != Scalar::Null
+                || written.contains_key(key)
+                || !is_lasting(key, self.schema.rule(doc.kind, key))
+        });
         edit.puts.retain(|key, value| edit.forced.contains(key) || self.differs(&seen, key, value));
         edit.seen = Some(seen);
         self.requests.insert(number, edit);

@@ -11,6 +11,7 @@ mod faults;
 mod fields;
 pub(crate) mod fixture;
 mod health;
+mod identity;
 mod imports;
 mod interchange;
 mod items;

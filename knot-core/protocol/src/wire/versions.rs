@@ -99,22 +99,6 @@ fn has_unknown(stored: &Value, read: &Value) -> bool {
     }
 }
 
-/// Returns whether an edit has renamed the key of a value with unknown members, or swapped it with another value.
-fn moves_unknown(stored: &Members, before: &Members, after: &Members) -> bool {
-    fn changed<'a>(one: &'a Members, other: &Members) -> BTreeSet<&'a Value> {
-        one.iter()
-            .filter(|&(key, value)| other.get(key) != Some(value))
-            .map(|(_, value)| value)
-            .collect()
-    }
-    let (gone, arrived) = (changed(before, after), changed(after, before));
-    before.iter().any(|(key, old)| {
-        arrived.contains(old)
-            && after.get(key).is_none_or(|new| new != old && gone.contains(new))
-            && stored.get(key).is_some_and(|one| has_unknown(one, old))
-    })
-}
-
 /// Returns whether a map has structs of another version as keys. Such keys have no ids either.
 fn has_unknown_keys(stored: &Members, read: &Members) -> bool {
     stored.keys().any(|key| is_compound(key) && !read.contains_key(key))
@@ -163,9 +147,6 @@ impl Merger<'_> {
     }
 
     fn members(&mut self, stored: &Members, before: &Members, after: &Members) -> Option<Members> {
-        if moves_unknown(stored, before, after) {
-            return None;
-        }
         let mut merged = after.clone();
         for (key, one) in stored {
             let kept = match (before.get(key), after.get(key)) {

@@ -16,7 +16,7 @@ use foldhash::HashMap;
 use super::{CommitError, Core, Effects, into_messages, wire_size};
 use crate::{
     clock::Timestamp,
-    doc::{Compaction, Document, Held, Touched, split_large, split_removals, validate},
+    doc::{Compaction, Document, Held, Touched, split_any, split_large, split_removals, validate},
     id::{Author, ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::{
@@ -24,7 +24,7 @@ use crate::{
         index::{Entry, Index},
         watch::PlainEdits,
     },
-    schema::{Fields, Puts, Schema, Writer},
+    schema::{Fields, Puts, SEED_AUTHOR, SEED_TIME, Schema, Writer, spare_lasting},
     store::Transaction,
     sync::{DocChanges, ItemKey, Message, Updates, Want, plumtree::UpdateId},
 };
@@ -195,7 +195,7 @@ impl Core {
         if self.is_deleted(batch, doc) {
             return Err(EditError::Deleted(doc));
         }
-        let entry = self.entry(batch, doc);
+        let mut entry = self.entry(batch, doc);
         if must_exist && entry.is_none() {
             return Err(EditError::Unknown(doc));
         }
@@ -204,8 +204,18 @@ impl Core {
         let restored =
             self.cache.restore_history_if(is_needed, &mut *self.store, doc, &batch.changes);
         restored.map_err(|error| EditError::Commit(error.into()))?;
+        if !puts.intents.copied_totals.is_empty() {
+            for part in split_any(puts.intents.copied_totals.clone().into()) {
+                self.change(batch, doc, entry, part, Some((SEED_AUTHOR, SEED_TIME)))?;
+                entry = self.entry(batch, doc);
+            }
+        }
         let is_seed = puts.intents.is_seed;
-        let split = if puts.intents.is_large { split_large } else { split_removals };
+        let split = match &puts.intents {
+            intents if intents.has_any_size => split_any,
+            intents if intents.is_large => split_large,
+            _ => split_removals,
+        };
         let puts = self.resolve(doc, entry.as_ref(), puts)?;
         let origin = if is_seed { None } else { Some((author, time)) };
         let (mut entry, mut heads) = (entry, Vec::new());
@@ -245,24 +255,28 @@ impl Core {
         Ok(heads)
     }
 
-    /// Turns the changes to counters and lists into values, with the writer of this run.
+    /// Turns the changes to counters and lists into values, with the writer of this run. Removed items keep their
+    /// lasting members.
     fn resolve(
         &mut self,
         doc: DocId,
         entry: Option<&Entry>,
-        puts: Puts,
+        mut puts: Puts,
     ) -> Result<Puts, EditError> {
-        if puts.intents.is_empty() {
-            return Ok(puts);
+        let Self { cache, store, rng, writer, schema, .. } = self;
+        let none = Fields::new();
+        let fields = entry.map_or(&none, |entry| &entry.view.fields);
+        if !puts.intents.is_empty() {
+            let loaded = cache.get(&mut **store, doc, entry.map(|entry| &*entry.heads));
+            loaded.map_err(|error| EditError::Commit(error.into()))?;
+            if cache.is_damaged(doc) {
+                *writer = None;
+            }
+            let writer = writer.get_or_insert_with(|| Writer::new(Self::random(rng)));
+            puts = puts.resolve(fields, writer)?;
         }
-        let Self { cache, store, rng, writer, .. } = self;
-        let loaded = cache.get(&mut **store, doc, entry.map(|entry| &*entry.heads));
-        loaded.map_err(|error| EditError::Commit(error.into()))?;
-        if cache.is_damaged(doc) {
-            *writer = None;
-        }
-        let writer = writer.get_or_insert_with(|| Writer::new(Self::random(rng)));
-        Ok(puts.resolve(entry.map_or(&Fields::new(), |entry| &entry.view.fields), writer)?)
+        spare_lasting(fields, &mut puts.values, |key| schema.rule(doc.kind, key));
+        Ok(puts)
     }
 
     pub(super) fn delete(

@@ -1,21 +1,22 @@
-//! Refuses changes of a list that build on an unreadable item, or that would lose or misplace unknown members.
+//! Refuses changes of a list without keys that build on an unreadable item, or that would lose or misplace unknown members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::items::{ItemId, Items};
+use super::items::{ItemId, Items, Slot};
 use crate::schema::{
     knowledge::{Knowledge, Transfers},
     value::UNREADABLE,
 };
 
 const AMBIGUOUS: &str = "its items have members of another version, and this edit does not show which item is which; \
-    use `move_item`, `insert` and `remove`, or change one item at a time";
+    use `move_item`, `insert` and `remove`, change one item at a time, or give a list of structs a `[Key(member)]`";
 
 /// Checks a change of a list, and returns the reason if the edit must fail.
 ///
 /// `origins` has the earlier id of each item of `after`. `key` makes values comparable.
 pub(in crate::schema) fn check<T, K: Ord>(
-    [before, after]: [&Items<T>; 2],
+    before: &Items<T>,
+    after: &[(&Slot, &T)],
     origins: &[Option<(&ItemId, &T)>],
     key: impl Fn(&T) -> K,
     knowledge: impl Fn(&str) -> Knowledge,
@@ -24,8 +25,8 @@ pub(in crate::schema) fn check<T, K: Ord>(
     if origins.iter().any(Option::is_none) {
         transfers.insert()?;
     }
-    let earlier = || before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)));
-    let mut unknown = Vec::from_iter(earlier().map(|(id, old)| (id, old, knowledge(id.as_str()))));
+    let mut unknown =
+        Vec::from_iter(before.stored().map(|(id, old)| (id, old, knowledge(id.as_str()))));
     unknown.retain(|(.., knowledge)| *knowledge != Knowledge::Full);
     if unknown.is_empty() {
         return Ok(());
@@ -33,7 +34,7 @@ pub(in crate::schema) fn check<T, K: Ord>(
     let (mut kept, mut inserted) = (BTreeMap::new(), BTreeSet::new());
     let (mut found_by_value, mut assigned) = (BTreeSet::new(), BTreeSet::new());
     let mut unmoved = Vec::new();
-    for ((slot, value), origin) in after.slots().zip(origins) {
+    for (&(slot, value), origin) in after.iter().zip(origins) {
         let Some((id, old)) = *origin else {
             inserted.insert(key(value));
             continue;
@@ -46,11 +47,11 @@ pub(in crate::schema) fn check<T, K: Ord>(
         kept.insert(id, key(value));
         unmoved.extend((!slot.moved).then_some(id));
     }
-    let mut order = earlier();
+    let mut order = before.stored();
     let is_reordered = !unmoved.into_iter().all(|id| order.any(|(other, _)| other == id));
     // How many items had each value, and the values that have left their item.
     let (mut counts, mut released) = (BTreeMap::<K, usize>::new(), BTreeSet::new());
-    for (id, old) in earlier() {
+    for (id, old) in before.stored() {
         *counts.entry(key(old)).or_default() += 1;
         released.extend(Some(key(old)).filter(|old| kept.get(id) != Some(old)));
     }
@@ -75,13 +76,13 @@ pub(in crate::schema) fn check<T, K: Ord>(
 
 /// Returns the id and the value of each earlier item, and its new value unless it is removed.
 pub(in crate::schema) fn outcomes<'a, T>(
-    [before, after]: [&'a Items<T>; 2],
+    before: &'a Items<T>,
+    after: &[(&Slot, &'a T)],
     origins: &[Option<(&ItemId, &T)>],
 ) -> Vec<(&'a str, &'a T, Option<&'a T>)> {
-    let pairs = after.slots().zip(origins);
+    let pairs = after.iter().zip(origins);
     let kept = BTreeMap::from_iter(
-        pairs.filter_map(|((_, new), origin)| origin.map(|(id, _)| (id.as_str(), new))),
+        pairs.filter_map(|(&(_, new), origin)| origin.map(|(id, _)| (id.as_str(), new))),
     );
-    let earlier = before.slots().filter_map(|(slot, old)| Some((slot.id.as_ref()?.as_str(), old)));
-    earlier.map(|(id, old)| (id, old, kept.get(id).copied())).collect()
+    before.stored().map(|(id, old)| (id.as_str(), old, kept.get(id.as_str()).copied())).collect()
 }

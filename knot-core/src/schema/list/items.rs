@@ -37,15 +37,15 @@ impl fmt::Display for ItemId {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::schema) struct Slot {
     /// `None` until the item is stored.
-    pub(super) id: Option<ItemId>,
+    pub(in crate::schema) id: Option<ItemId>,
     pub(in crate::schema) moved: bool,
 }
 
 /// The items of a [`List`](crate::schema::List). It dereferences to a slice of their values.
 ///
 /// Unlike a `Vec`, it knows which item is which. So an edit writes only what you have inserted,
-/// changed, moved or removed. If you assign a new list, equal values remain the same items, and the others
-/// count as removed and inserted.
+/// changed, moved or removed. If you assign a new list, as from JSON, items with equal [keys](crate::schema::List#keys)
+/// remain the same items. Without keys, only equal values do, and the others count as removed and inserted.
 #[derive(Clone)]
 pub struct Items<T> {
     values: Vec<T>,
@@ -55,7 +55,7 @@ pub struct Items<T> {
 }
 
 /// For each item of a list, the id and the value that it had before an edit, unless it is new.
-type Origins<'a, T> = Vec<Option<(&'a ItemId, &'a T)>>;
+pub(super) type Origins<'a, T> = Vec<Option<(&'a ItemId, &'a T)>>;
 
 impl<T> Items<T> {
     pub(super) fn of(items: impl Iterator<Item = (Slot, T)>) -> Self {
@@ -69,12 +69,11 @@ impl<T> Items<T> {
         before: &'a Self,
         key: impl Fn(&T) -> Option<K>,
     ) -> Origins<'a, T> {
-        let all = || before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)));
-        let mut unused = BTreeMap::from_iter(all());
+        let mut unused = BTreeMap::from_iter(before.stored());
         let by_id = |slot: &Slot| unused.remove_entry(slot.id.as_ref()?);
         let mut origins = Vec::from_iter(self.slots.iter().map(by_id));
         let mut by_value = BTreeMap::<K, VecDeque<_>>::new();
-        for (id, value) in all().filter(|(id, _)| unused.contains_key(id)) {
+        for (id, value) in before.stored().filter(|(id, _)| unused.contains_key(id)) {
             if let Some(key) = key(value) {
                 by_value.entry(key).or_default().push_back((id, value));
             }
@@ -95,6 +94,11 @@ impl<T> Items<T> {
 
     pub(in crate::schema) fn slots(&self) -> impl Iterator<Item = (&Slot, &T)> {
         self.slots.iter().zip(&self.values)
+    }
+
+    /// Iterates over the items that have an id.
+    pub(in crate::schema) fn stored(&self) -> impl Iterator<Item = (&ItemId, &T)> {
+        self.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)))
     }
 
     fn take(&mut self) -> impl Iterator<Item = (Slot, T)> + use<T> {

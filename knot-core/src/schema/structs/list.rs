@@ -1,15 +1,19 @@
 //! Lists of structs.
 
-use super::{change_once, check_assignments, content, edit_item, inspect_item, read_item};
+use std::collections::BTreeSet;
+
+use super::{change_once, check_assignments, content, edit_item, inspect_item, is_same, read_item};
 use crate::schema::{
-    Edit, Entity, Fields, Inspect, Items, List, Members, MergeRule, Nested, Resettable, Shape,
-    Unstorable, Writer,
+    Edit, Entity, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested, Resettable,
+    Scalar, Shape, Unstorable, Writer,
+    counter::counter_of,
     inspect::take_all,
     intents::{ItemEdit, Wanted},
     item_keys::split,
     knowledge::{Knowledge, Transfers},
     layout::{Form, Layout, Part},
-    list::{guard, is_unchanged, positions, read_with, reset_items},
+    list::{guard, is_unchanged, keyed, positions, read_with, reset_items},
+    value::UNREADABLE,
 };
 
 impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
@@ -27,35 +31,87 @@ impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
         after: &Items<S>,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable> {
-        let (name, items) = (self.name, split(edit.fields(), self.name));
-        let key = |item: &S| content::<E, S>(name, item).ok();
-        let (origins, transfers) = (after.origins(before, key), &mut edit.intents.transfers);
-        let (mut wanted, mut keyless) = (Vec::new(), Vec::new());
-        for ((slot, item), origin) in after.slots().zip(&origins) {
-            let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
-            let stored = id.and_then(|id| items.get(id));
-            let members = edit_item::<E, S>(name, stored, old, item, transfers)?;
-            let changed = old.filter(|old| !members.is_empty() && key(old).is_none());
-            keyless.extend(changed.map(|old| (stored, old, item)));
-            let id = id.map(str::to_owned);
-            wanted.push(Wanted { id, value: None, moved: slot.moved, members });
+        let wanted = match self.key {
+            Some(member) => by_key(self.name, member, before, after, edit)?,
+            None => by_value(self.name, before, after, edit)?,
+        };
+        if !is_unchanged(before, &wanted) {
+            change_once(edit, self.name)?;
+            edit.intents.lists.insert(self.name, wanted);
         }
-        if is_unchanged(before, &wanted) {
-            return Ok(());
-        }
-        check_swaps::<E, S>(name, &keyless)?;
-        let knowledge = |id: &str| inspect_item::<S>(name, items.get(id));
-        guard::check([before, after], &origins, key, knowledge, transfers)
-            .map_err(|why| Unstorable::new(name, why))?;
-        let outcomes = guard::outcomes([before, after], &origins).into_iter();
-        check_assignments::<E, S>(
-            name,
-            &Vec::from_iter(outcomes.map(|(id, old, new)| (items.get(id), old, new))),
-        )?;
-        change_once(edit, name)?;
-        edit.intents.lists.insert(name, wanted);
         Ok(())
     }
+}
+
+/// Compares two states of a list whose items have `member` as their key.
+fn by_key<E: Entity, S: Members>(
+    name: &'static str,
+    member: &str,
+    before: &Items<S>,
+    after: &Items<S>,
+    edit: &mut Edit<'_, E>,
+) -> Result<Vec<Wanted>, Unstorable> {
+    let items = split(edit.fields(), name);
+    let same =
+        |id: &ItemId, old: &S, new: &S| is_same::<E, S>(name, items.get(id.as_str()), old, new);
+    let origins = keyed::origins(before, after, |item| item.scalar(member), same)
+        .map_err(|why| Unstorable::new(name, why))?;
+    let earlier = BTreeSet::from_iter(before.stored().map(|(id, _)| id.as_str()));
+    let (mut removed, mut wanted) = (earlier.clone(), Vec::new());
+    for ((slot, item), origin) in after.slots().zip(origins) {
+        let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
+        let stored = id.inspect(|id| _ = removed.remove(id)).and_then(|id| items.get(id));
+        let is_in_place = slot.id.as_ref().is_some_and(|id| earlier.contains(id.as_str()));
+        let may_be_stale = edit.intents.may_be_stale || !is_in_place;
+        let transfers = &mut edit.intents.transfers;
+        let members = edit_item::<E, S>(name, stored, old, item, may_be_stale, transfers)?;
+        wanted.push(Wanted { id: id.map(str::to_owned), value: None, moved: slot.moved, members });
+    }
+    if removed.iter().any(|id| inspect_item::<S>(name, items.get(id)) == Knowledge::Unreadable) {
+        return Err(Unstorable::new(name, UNREADABLE));
+    }
+    Ok(wanted)
+}
+
+/// Compares two states of a list without keys. Fails if the edit may separate items from their unknown members.
+fn by_value<E: Entity, S: Members>(
+    name: &'static str,
+    before: &Items<S>,
+    after: &Items<S>,
+    edit: &mut Edit<'_, E>,
+) -> Result<Vec<Wanted>, Unstorable> {
+    let (items, may_be_stale) = (split(edit.fields(), name), edit.intents.may_be_stale);
+    let key = |item: &S| {
+        let mut members = content::<E, S>(name, item).ok()?;
+        members.retain(|key, _| !may_be_stale || counter_of(key).is_none());
+        Some(members)
+    };
+    let (origins, transfers) = (after.origins(before, key), &mut edit.intents.transfers);
+    let (mut wanted, mut judged, mut incomparable) = (Vec::new(), Vec::new(), Vec::new());
+    for ((slot, item), origin) in after.slots().zip(&origins) {
+        let (id, old) = origin.map(|(id, old)| (id.as_str(), old)).unzip();
+        let stored = id.and_then(|id| items.get(id));
+        let members = edit_item::<E, S>(name, stored, old, item, may_be_stale, transfers)?;
+        // An addition moves nothing, so the guards do not see it.
+        let same = old.filter(|old| members.is_empty() || is_same::<E, S>(name, stored, old, item));
+        judged.push((slot, same.unwrap_or(item)));
+        let changed = old.filter(|old| same.is_none() && key(old).is_none());
+        incomparable.extend(changed.map(|old| (stored, old, item)));
+        wanted.push(Wanted { id: id.map(str::to_owned), value: None, moved: slot.moved, members });
+    }
+    if is_unchanged(before, &wanted) {
+        return Ok(wanted);
+    }
+    check_swaps::<E, S>(name, &incomparable)?;
+    let knowledge = |id: &str| inspect_item::<S>(name, items.get(id));
+    guard::check(before, &judged, &origins, key, knowledge, transfers)
+        .map_err(|why| Unstorable::new(name, why))?;
+    let outcomes = guard::outcomes(before, &judged, &origins).into_iter();
+    check_assignments::<E, S>(
+        name,
+        &Vec::from_iter(outcomes.map(|(id, old, new)| (items.get(id), old, new))),
+    )?;
+    Ok(wanted)
 }
 
 /// Refuses to give an item the earlier value of another one. Each of the `changed` items has its stored members, and its
@@ -69,7 +125,7 @@ fn check_swaps<E: Entity, S: Members>(
     for &(stored, old, _) in changed {
         for &(.., new) in changed {
             let difference =
-                edit_item::<E, S>(name, stored, Some(old), new, &mut Transfers::default());
+                edit_item::<E, S>(name, stored, Some(old), new, false, &mut Transfers::default());
             if difference.is_ok_and(|difference| difference.is_empty()) {
                 let reason =
                     "this edit swaps items with variants of another version; use `move_item`";
@@ -84,6 +140,10 @@ impl<E: Entity, S: Members> Resettable<E> for List<E, Nested<S>> {
     type Value = Vec<S>;
 
     fn reset(&self, items: Vec<S>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        if let Some(member) = self.key {
+            keyed::check_unique(items.iter().map(|item| item.scalar(member)))
+                .map_err(|why| Unstorable::new(self.name, why))?;
+        }
         let contents = items.iter().map(|item| content::<E, S>(self.name, item));
         let contents = contents.collect::<Result<Vec<_>, _>>()?;
         let writer = Writer::derived(&contents);
@@ -113,6 +173,13 @@ impl<E, S: Members> Part for List<E, Nested<S>> {
     const CANNOT_CONTAIN_ITSELF: () = S::CANNOT_CONTAIN_ITSELF;
 
     fn layout(&self) -> Layout {
-        Layout { key: self.name, form: Form::StructList(S::layout()) }
+        let mut members = S::layout();
+        if let Some(Layout { key, form: Form::Field(codec) }) =
+            members.iter_mut().find(|member| Some(member.key) == self.key)
+        {
+            codec.default = read_item::<S>(self.name, None).scalar(key).unwrap_or(Scalar::Null);
+            codec.is_key = true;
+        }
+        Layout { key: self.name, form: Form::StructList(members) }
     }
 }

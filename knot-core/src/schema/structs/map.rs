@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{change_once, check_assignments, edit_item, inspect_item, read_item};
+use super::{change_once, edit_item, inspect_item, read_item};
 use crate::schema::{
     Edit, Elements, Entity, Fields, Inspect, Map, MapKey, Members, MergeRule, Nested, Scalar,
     Shape, Unstorable, incarnation,
@@ -39,19 +39,15 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
         if after.is_empty() && !before.is_empty() {
             check_emptied::<E, K>(fields, name)?;
         }
-        let (items, transfers) = (split(fields, name), &mut edit.intents.transfers);
+        let (items, may_be_stale) = (split(fields, name), edit.intents.may_be_stale);
         let (mut puts, mut changed) = (Fields::new(), Vec::new());
-        let mut outcomes = Vec::new();
-        for (key, old) in before.iter().filter(|(key, _)| !after.contains_key(key)) {
+        for key in before.keys().filter(|key| !after.contains_key(key)) {
             let entry = self.key_of(key);
             let Some(id) = current_id(fields, name, &key.to_key()) else { continue };
-            let allowed = match inspect_item::<S>(name, items.get(id.as_str())) {
-                Knowledge::Unreadable => Err(UNREADABLE_ENTRY),
-                knowledge => transfers.remove(knowledge),
-            };
-            allowed.map_err(|why| Unstorable::new(&entry, why))?;
+            if inspect_item::<S>(name, items.get(id.as_str())) == Knowledge::Unreadable {
+                return Err(Unstorable::new(entry, UNREADABLE_ENTRY));
+            }
             edit.intents.removals.insert(entry.clone());
-            outcomes.push((items.get(id.as_str()), old, None));
             let gone = keys_of(&items, &id).into_iter().chain([entry]);
             puts.extend(gone.map(|key| (key, Scalar::Null)));
         }
@@ -60,7 +56,6 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
             let refused = |why| Unstorable::new(&entry, why);
             let id = match fields.get(&entry) {
                 None => {
-                    transfers.insert().map_err(refused)?;
                     let removal_wins = E::rules().contains(&(name, MergeRule::RemovalWins));
                     entry_id(
                         &text,
@@ -71,15 +66,14 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
                     current_id(fields, name, &text).ok_or_else(|| refused(UNREADABLE_ENTRY))?
                 }
             };
-            let stored = items.get(id.as_str());
-            let members = edit_item::<E, S>(name, stored, before.get(key), item, transfers)?;
+            let (stored, old) = (items.get(id.as_str()), before.get(key));
+            let transfers = &mut edit.intents.transfers;
+            let members = edit_item::<E, S>(name, stored, old, item, may_be_stale, transfers)?;
             if !members.is_empty() {
-                outcomes.extend(before.get(key).map(|old| (stored, old, Some(item))));
                 changed.push((id, members));
             }
         }
         if !puts.is_empty() || !changed.is_empty() {
-            check_assignments::<E, S>(name, &outcomes)?;
             change_once(edit, name)?;
             puts.into_iter().for_each(|(key, value)| edit.set_key(key, value));
             edit.intents.entries.insert(name, changed);

@@ -1,20 +1,23 @@
 //! Makes a revert treat each item as a whole.
 
+use super::lasting::applied;
 use crate::schema::{
     Fields, MergeRule, Scalar, UnknownRule,
     counter::counter_of,
-    item_keys::{is_bookkeeping, is_left_over, owners_exist},
+    item_keys::{is_bookkeeping, is_lasting, is_left_over, owners_exist},
 };
 
-/// Corrects the writes of a revert from `now` to `then`, which the rules have allowed key by key.
+/// Corrects the writes of a revert from `now` to `then`, which the rules have allowed key by key. `last` has the
+/// [last members](super::last_members). Returns the totals that returning items lack.
 ///
 /// Fails if an item would return without members whose rule this version does not know.
 pub(crate) fn revert_items(
     now: &Fields,
     then: &Fields,
+    last: &Fields,
     puts: &mut Fields,
     rule: impl Fn(&str) -> Result<MergeRule, UnknownRule>,
-) -> Result<(), UnknownRule> {
+) -> Result<Fields, UnknownRule> {
     let after = applied(now, puts);
     puts.retain(|key, value| {
         // In a map where removals win, an earlier entry stays removed, and its successor stays as it is.
@@ -23,33 +26,30 @@ pub(crate) fn revert_items(
         let stays_removed = *value != Scalar::Null && is_left_over(&after, key);
         !(is_successor || stays_removed || is_bookkeeping(key))
     });
-    // A removal clears all members, also undeclared ones. Otherwise a later revert would return their rights.
     let after = applied(now, puts);
-    let is_cleared = |key: &&String| match (is_left_over(now, key), is_left_over(&after, key)) {
-        (false, true) => true,
-        (true, false) => !then.contains_key(*key) && !is_bookkeeping(key),
-        _ => false,
+    let returns = |key: &str| is_left_over(now, key) && !is_left_over(&after, key);
+    // Some keys last by their form, and need no declaration.
+    let lasts = |key: &str| match is_lasting(key, MergeRule::Register) {
+        true => Ok(true),
+        false => rule(key).map(|rule| is_lasting(key, rule)),
     };
-    puts.extend(now.keys().filter(is_cleared).map(|key| (key.clone(), Scalar::Null)));
-    for (key, value) in then {
-        let returns = is_left_over(now, key) && !is_left_over(&after, key);
-        if !returns || now.get(key) == Some(value) {
+    for key in now.keys() {
+        // A removal also clears undeclared members. Otherwise a later revert would return their rights.
+        let is_removed = !is_left_over(now, key) && is_left_over(&after, key);
+        if is_removed || (returns(key) && !then.contains_key(key) && !lasts(key)?) {
+            puts.insert(key.clone(), Scalar::Null);
+        }
+    }
+    let mut totals = Fields::new();
+    for (key, value) in then.iter().chain(last) {
+        if now.get(key) == Some(value) || !returns(key) || !lasts(key)? {
             continue;
         }
-        // A revert leaves these keys alone, but the removal has cleared them.
-        let is_exempt = counter_of(key).is_some()
-            || is_bookkeeping(key)
-            || rule(key)? == MergeRule::LargestWins;
-        if is_exempt && !now.contains_key(key) {
+        if counter_of(key).is_some() {
+            totals.extend((!now.contains_key(key)).then(|| (key.clone(), value.clone())));
+        } else if now.get(key).max(puts.get(key)) < Some(value) {
             puts.insert(key.clone(), value.clone());
         }
     }
-    Ok(())
-}
-
-fn applied(fields: &Fields, puts: &Fields) -> Fields {
-    let mut after = fields.clone();
-    after.extend(puts.clone());
-    after.retain(|_, value| *value != Scalar::Null);
-    after
+    Ok(totals)
 }

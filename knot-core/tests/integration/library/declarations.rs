@@ -125,6 +125,17 @@ fn a_struct_in_a_map_needs_nested_and_cannot_contain_itself() {
 }
 
 #[test]
+fn only_a_list_has_a_key() {
+    check_rejected(&[
+        (
+            r#"entity! { pub struct A("a") { x: Map<u8, u8> [Key(name)] } }"#,
+            "`Key` does not fit field `x`",
+        ),
+        (r#"entity! { pub struct B("b") { y: List<u8> [Key] } }"#, "`Key` does not fit field `y`"),
+    ]);
+}
+
+#[test]
 fn a_node_with_a_reserved_kind_does_not_compile() {
     let source = r#"
         entity! { struct Host("server") { on: Field<bool> } }

@@ -94,7 +94,7 @@ fn a_variant_that_reads_as_another_one_stays() {
 }
 
 #[test]
-fn entries_with_unknown_members_change_no_keys() {
+fn unknown_members_stay_with_their_keys() {
     type Old = BTreeMap<u8, OldUser>;
     let by_number = || BTreeMap::from_iter((0_u8..).zip(users::<Vec<_>>()));
     let swap =
@@ -103,7 +103,9 @@ fn entries_with_unknown_members_change_no_keys() {
         let user = users.remove(&3).unwrap();
         users.insert(9, user);
     };
-    assert_eq!((edited(by_number(), swap), edited(by_number(), rename)), (None, None));
+    let swapped = edited(by_number(), swap).unwrap();
+    assert_eq!((swapped[&2].is_admin, &swapped[&3]), (false, &User { number: 2, is_admin: true }));
+    assert_eq!(edited(by_number(), rename).unwrap()[&9], User { number: 3, is_admin: false });
 
     let by_user = BTreeMap::from_iter(users::<Vec<_>>().into_iter().zip(0_u8..));
     let add = |users: &mut BTreeMap<OldUser, u8>| users.extend([(OldUser { number: 9 }, 0)]);

@@ -169,8 +169,6 @@ fn a_renamed_member_and_a_hash_set_do_not_stop_an_edit() {
 proptest! {
     #[test]
     fn any_edit_of_a_map_of_structs_keeps_unknown_members(before: BTreeMap<bool, (u8, u8)>, after: BTreeMap<bool, u8>) {
-        // A value that moves to the other key is refused.
-        prop_assume!(before.iter().all(|(key, (name, _))| after.get(&!key) != Some(name)));
         let stored = before.iter().map(|(key, (name, weight))| (*key, new::Step { name: *name, weight: *weight }));
         let edited = after.iter().map(|(key, name)| (*key, old::Step { name: *name }));
         let merged = Serde(BTreeMap::from_iter(edited)).to_scalar_over(&Serde(BTreeMap::from_iter(stored)).to_scalar());

@@ -33,7 +33,12 @@ pub(super) fn check(then: &Value, before: &Value, after: &Value) {
     let [then, before, after] = [then, before, after].map(|doc| facts(String::new(), doc));
     for (path, value) in &after {
         let last = before.get(path);
-        assert!(last == Some(value) || then.get(path) == Some(value), "{path} has become {value}");
+        // An item returns with its latest count and mark.
+        let has_grown = last.is_none()
+            && (path.ends_with("/uses") || path.ends_with("/mark"))
+            && then.get(path).is_some_and(|then| then.as_u64() < value.as_u64());
+        let is_earlier = last == Some(value) || then.get(path) == Some(value);
+        assert!(is_earlier || has_grown, "{path} has become {value}");
         // Only the keys of the map `rights` are rights. The other members of its entries can return.
         let is_right = path.contains("/extra/rights/")
             || (path.starts_with("/rights/") && path.ends_with("/name"));

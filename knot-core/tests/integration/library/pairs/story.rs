@@ -146,6 +146,8 @@ impl Story {
         let change = self.change(change);
         let (before, expected) = (self.wide.read(), self.wide.preview(change));
         let may_do_nothing = side == Side::Narrow && self.sees_no_change(change);
+        let known = (side == Side::Narrow && self.leaves_members(change))
+            .then(|| self.narrow.preview(change));
         let outcome = self.on(side).edit(way, change);
         self.exchange(side);
         let after = self.wide.read();
@@ -154,12 +156,28 @@ impl Story {
             assert_eq!(after, before, "{change:?} has failed, but changed the document");
             return;
         }
+        let (after, expected) =
+            known.map_or((after, expected), |known| (self.narrow.read(), known));
         assert!(
             after == expected || (may_do_nothing && after == before),
             "{change:?} has turned\n{before}\ninto\n{after}\ninstead of\n{expected}"
         );
         if change.op.copies() {
             self.history.clear();
+        }
+    }
+
+    /// Returns whether the narrow version may copy an item without the members that it lacks: it has retired them, or the
+    /// copy gets a new key.
+    fn leaves_members(&self, change: Change) -> bool {
+        let is_in_map = matches!(change.place, Place::Map | Place::Rights);
+        match self.difference {
+            Difference::RetireMember => change.op.copies(),
+            Difference::AddMember | Difference::AddVariant | Difference::AddSerdeMember => {
+                change.op == Op::Promote
+                    || (is_in_map && matches!(change.op, Op::Reinsert | Op::Swap))
+            }
+            _ => false,
         }
     }
 
@@ -176,10 +194,11 @@ impl Story {
     /// Limits the failures of the narrow version. Otherwise a library that refuses everything would pass.
     fn may_refuse(&self, op: Op) -> bool {
         match self.difference {
-            Difference::AddField | Difference::RetireField | Difference::RenameField => false,
-            Difference::AddMember | Difference::RetireMember | Difference::AddVariant => {
-                op.copies()
-            }
+            Difference::AddField
+            | Difference::RetireField
+            | Difference::RenameField
+            | Difference::RetireMember => false,
+            Difference::AddMember | Difference::AddVariant => op.copies(),
             Difference::AddSerdeMember | Difference::AddSerdeVariant => {
                 !matches!(op, Op::Title | Op::Reset | Op::Revoke)
             }
