@@ -123,6 +123,18 @@ impl Node {
         self.replica.batch(fill).await
     }
 
+    /// Like [`Node::batch`], with another author for the history than this node.
+    ///
+    /// # Errors
+    /// The same as for [`Node::batch`].
+    pub async fn batch_by(
+        &self,
+        author: Author,
+        fill: impl FnOnce(&mut Edits<'_>),
+    ) -> Result<Writes, Error> {
+        self.replica.batch_by(author, fill).await
+    }
+
     /// Returns the id of this member.
     pub fn id(&self) -> ServerId {
         self.identity.server

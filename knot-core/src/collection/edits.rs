@@ -49,7 +49,19 @@ impl Replica {
     /// # Errors
     /// There are too many documents, one of the writes fails, or the batch cannot be stored.
     pub async fn batch(&self, fill: impl FnOnce(&mut Edits<'_>)) -> Result<Writes, Error> {
-        let batch = Batch::new(Author::Server(self.me()));
+        self.batch_by(Author::Server(self.me()), fill).await
+    }
+
+    /// Like [`Replica::batch`], with another author for the history and the tombstones than this node.
+    ///
+    /// # Errors
+    /// The same as for [`Replica::batch`].
+    pub async fn batch_by(
+        &self,
+        author: Author,
+        fill: impl FnOnce(&mut Edits<'_>),
+    ) -> Result<Writes, Error> {
+        let batch = Batch::new(author);
         let mut edits = Edits { replica: self, batch, named: Vec::new(), deleted: BTreeSet::new() };
         fill(&mut edits);
         let Edits { batch, named, .. } = edits;
@@ -99,7 +111,7 @@ impl Edits<'_> {
         self.batch.edit(id, |edit| apply(edit, change));
     }
 
-    /// Gives a field, a counter or a list a value; see [`Edit::reset`].
+    /// Gives any place in a document a value; see [`Edit::reset`].
     pub fn reset<E: Editable, S: Resettable<E, Value: Send + 'static> + Send + 'static>(
         &mut self,
         at: impl Into<At<E>>,
