@@ -1,16 +1,21 @@
 //! The documents of one type, read by key or id and edited as plain structs.
 
 mod conflicts;
+mod differences;
 mod documents;
 mod edits;
+mod history;
 mod outcome;
+mod seeds;
 mod updates;
 mod write;
 
 use std::ops::Deref;
 
+pub use differences::{ConcurrentValue, Difference, PathConflict};
 pub use documents::{At, Documents};
 pub use edits::Edits;
+pub use history::HistoryEntry;
 pub use outcome::{Outcome, Saved};
 pub use updates::{Update, UpdateStream, Updates};
 use write::{Purpose, Target};
@@ -133,35 +138,8 @@ impl<E: Editable> Collection<E> {
         unchanged(seen).scope(self.edit(seen, change)).await
     }
 
-    /// Creates the document with a natural key, unless this node has it. Every node can do that at each start:
-    /// seeds with equal values are one and the same change, also with counters and lists. An edit beats any seed,
-    /// also a late one with other values. Of different seeds of a counter, one counts.
-    ///
-    /// The history shows a seed without an author and a time.
-    ///
-    /// Only in a `[LargestWins]` field does a larger seed beat an edit. Different seeds merge, so
-    /// keep a seed the same in all versions, and set new members with an edit:
-    ///
-    /// - A seed stores no defaults. If one leaves `admin` at `false` and another sets it, it is
-    ///   `true`, without a conflict. Two different values conflict only if neither is the default.
-    /// - Items of a list that differ in any member are different items. If you seed `[a, b]` and
-    ///   remove `a`, a late seed that sets a new member in both adds both again.
-    ///
-    /// Different seeds of a list keep the items of each, and equal items once.
-    /// Seeds of a counter never add up: one of them counts, together with all additions.
-    ///
-    /// # Errors
-    /// The change cannot be stored.
-    pub async fn seed(
-        &self,
-        key: impl Into<String>,
-        fill: impl FnOnce(&mut E) + Send + 'static,
-    ) -> Result<Saved<E>, Error> {
-        self.write(Target::Key(key.into()), Purpose::Seed, fill).await
-    }
-
-    /// Gives a field, a counter or a list a value, even over an unreadable one; see [`Edit::reset`]. Every node can
-    /// do that at once.
+    /// Gives a field, or the place that a [path](crate::schema::Path) names, a value, even over an unreadable one; see
+    /// [`Edit::reset`]. Every node can do that at once.
     ///
     /// [`Edit::reset`]: crate::schema::Edit::reset
     ///
@@ -171,7 +149,7 @@ impl<E: Editable> Collection<E> {
     /// equally many earlier resets. Otherwise the items can appear twice until the next reset.
     ///
     /// # Errors
-    /// There is no such document, or the change cannot be stored.
+    /// There is no such document or item, or the change cannot be stored.
     pub async fn reset<S: Resettable<E, Value: Send + 'static> + Send + 'static>(
         &self,
         at: impl Into<At<E>>,
@@ -185,21 +163,21 @@ impl<E: Editable> Collection<E> {
     }
 
     /// Removes an element from a set or a map, even if it has not arrived on this node. In a
-    /// `[RemovalWins]` field, the removal then beats a concurrent addition.
+    /// `[RemovalWins]` field, the removal then beats a concurrent addition. A [path](crate::schema::Path) names
+    /// such a field inside an item.
     ///
     /// # Errors
-    /// There is no such document, or the change cannot be stored.
+    /// There is no such document or item, or the change cannot be stored.
     pub async fn revoke<S: Elements<E>>(
         &self,
         at: impl Into<At<E>>,
         field: S,
         element: impl Into<S::Key>,
     ) -> Result<Committed<E>, Error> {
-        let (at, key) = (at.into(), field.key_of(&element.into()));
-        let revoke = self.replica().edit(self.find(&at)?, self.author, |edit| {
-            edit.revoke_key(key);
-            Ok(())
-        });
+        let (at, route, key) = (at.into(), field.route(), field.key_of(&element.into()));
+        let revoke = self
+            .replica()
+            .edit(self.find(&at)?, self.author, move |edit| Ok(edit.revoke_in(&route, &key)?));
         revoke.await.map_err(|error| at.explain(error))
     }
 
@@ -258,6 +236,17 @@ impl<E: Editable> Collection<E> {
     fn find(&self, at: &At<E>) -> Result<Id<E>, Error> {
         self.replica().check_declared::<E>()?;
         self.shown(at).map(|doc| doc.id()).ok_or_else(|| at.not_found())
+    }
+}
+
+impl<E: Entity> Collection<E> {
+    /// Returns the id of a document that may have been deleted. A key names its latest document.
+    fn find_last(&self, at: &At<E>) -> Result<Id<E>, Error> {
+        self.replica().check_declared::<E>()?;
+        match at {
+            At::Key(key) => self.replica().last_with_key(key).ok_or_else(|| at.not_found()),
+            At::Id(id) => Ok(*id),
+        }
     }
 }
 

@@ -39,4 +39,5 @@ mod import;
 mod note;
 
 pub use export::export;
+pub(crate) use export::{form_of, take_members};
 pub use import::{ImportError, MAX_FILE_LEN, import};

@@ -29,6 +29,8 @@ pub(crate) mod layout;
 pub(crate) mod list;
 mod nested;
 mod ordinary;
+mod path;
+mod place;
 mod plain;
 mod position;
 mod resolve;
@@ -59,12 +61,14 @@ pub use known::UnknownRule;
 pub use layout::Portable;
 pub use list::{ItemId, Items, List};
 pub use nested::{Member, Members, Nested};
+pub use path::{ItemPath, Path};
+pub use place::{Place, Step};
 pub use plain::Plain;
 pub use serde_value::Serde;
 pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
 pub(crate) use structs::{last_members, revert_items, spare_lasting};
-pub(crate) use value::by_text;
 pub use value::{FieldValue, Fields, MapKey, Scalar};
+pub(crate) use value::{by_text, entries};
 pub use view::{Conflict, ConflictingValue, View};
 pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed, is_seeded_order};
 pub(crate) use writer::Writer;
@@ -81,6 +85,8 @@ pub mod checks {
         knowledge::Knowledge,
         layout::{Layout, Part},
         nested::{JoinedKeys, Outer},
+        path::Route,
+        shape::reset_member,
         structs::Item,
     };
 }

@@ -28,7 +28,6 @@ pub(super) enum Target<E> {
 #[derive(Clone)]
 pub(super) enum Purpose {
     Edit,
-    Seed,
     /// The edit may become several changes.
     Large,
     /// The closure assigns a value whose counts may be outdated.
@@ -106,11 +105,7 @@ impl<F, O: Outcome> Call<F, O> {
     {
         let change = self.change.take().ok_or_else(refused)?;
         match purpose {
-            Purpose::Seed if !edit.make_seed() => {
-                self.result = Some(change(&mut E::default()).into_result());
-                return Ok(());
-            }
-            Purpose::Edit | Purpose::Seed => {}
+            Purpose::Edit => {}
             Purpose::Large => edit.make_large(),
             Purpose::Assign => edit.make_stale(),
             Purpose::Resolve { key, seen } => {

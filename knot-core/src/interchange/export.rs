@@ -33,7 +33,11 @@ pub(super) fn name_of(key: &'static str, declared: &[Layout]) -> &'static str {
 }
 
 /// Takes all keys with a prefix out of `fields`.
-fn take_members(fields: &mut Fields, prefix: &str, declared: &[Layout]) -> BTreeMap<String, Plain> {
+pub(crate) fn take_members(
+    fields: &mut Fields,
+    prefix: &str,
+    declared: &[Layout],
+) -> BTreeMap<String, Plain> {
     let mut members = BTreeMap::new();
     for Layout { key, form } in declared {
         members.insert(
@@ -56,7 +60,7 @@ fn take_members(fields: &mut Fields, prefix: &str, declared: &[Layout]) -> BTree
 }
 
 /// Returns the form of an undeclared field, as far as its keys show it.
-pub(super) fn form_of(fields: &Fields, name: &str) -> Form {
+pub(crate) fn form_of(fields: &Fields, name: &str) -> Form {
     let has = |mark: &str| {
         let prefix = format!("{name}{mark}");
         fields.range(prefix.clone()..).next().is_some_and(|(key, _)| key.starts_with(&prefix))

@@ -77,6 +77,11 @@ impl Replica {
         Id::from_uuid(self.current_in_family(first::<E>(key)))
     }
 
+    /// Returns the id under which a key is seeded. Only its first document can be a seed, so a deletion is final.
+    pub(crate) fn id_for_seed<E: Entity>(&self, key: &str) -> Id<E> {
+        self.last_with_key(key).unwrap_or_else(|| Id::from_uuid(first::<E>(key).uuid))
+    }
+
     /// Returns the id that the undeleted copy of a document gets, if its natural key is free.
     pub(super) fn free_in_family(&self, doc: DocId) -> Option<Uuid> {
         let uuid =

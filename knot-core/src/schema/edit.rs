@@ -28,7 +28,7 @@ pub struct Edit<'a, E> {
     read: fn(&Fields) -> E,
     view: Option<&'a View>,
     puts: BTreeMap<String, Scalar>,
-    forced: BTreeSet<String>,
+    pub(super) forced: BTreeSet<String>,
     pub(super) intents: Intents,
 }
 
@@ -62,7 +62,7 @@ impl<'a, E: Entity> Edit<'a, E> {
     }
 
     /// Removes an element or an entry, even if it has not arrived.
-    pub(crate) fn revoke_key(&mut self, key: String) {
+    pub(super) fn revoke_key(&mut self, key: String) {
         self.forced.insert(key.clone());
         self.remove_key(key);
     }

@@ -26,6 +26,14 @@ pub(super) fn current(fields: &Fields, name: &str, outer: &str, key: &str) -> Op
     Some(integer(fields.get(&format!("{}!", base(name, outer, key)))).unwrap_or(written))
 }
 
+/// Returns whether a key has an entry, has had one, or was revoked.
+pub(super) fn is_used(fields: &Fields, name: &str, key: &str) -> bool {
+    let base = base(name, "", key);
+    fields.contains_key(&format!("{name}/{key}"))
+        || fields.contains_key(&base)
+        || entries(fields, &base).next().is_some()
+}
+
 /// Adds the writes that create an entry to `puts`, and returns its number.
 pub(super) fn create(
     fields: &Fields,

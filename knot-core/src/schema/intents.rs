@@ -16,14 +16,14 @@ pub(crate) struct Intents {
     pub(crate) counts: BTreeMap<&'static str, i64>,
     /// The values of each list that is reset.
     pub(crate) new_lists: BTreeMap<&'static str, Vec<Scalar>>,
-    /// The changed entries of each map of structs, with their ids.
+    /// The changed entries of each map of structs, and the items that paths lead through, with their ids.
     pub(crate) entries: BTreeMap<&'static str, Vec<(String, ItemEdit)>>,
     /// The keys `name/<key>` of the entries with structs that the edit removes or revokes.
     pub(crate) removals: BTreeSet<String>,
     /// The lists and maps of structs that the edit has changed or reset.
     pub(super) changed: BTreeSet<&'static str>,
     pub(super) transfers: Transfers,
-    /// Whether the edit creates its document with a change that is the same on every server.
+    /// Whether the edit creates its document, or one entry, with values that are the same on every server.
     pub(crate) is_seed: bool,
     /// Whether the edit may become several changes.
     pub(crate) is_large: bool,

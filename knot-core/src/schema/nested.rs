@@ -149,6 +149,22 @@ macro_rules! nested {
                 ::std::result::Result::Ok(())
             }
 
+            fn reset_members<OuterEntity: $crate::schema::Entity>(
+                &self,
+                prefix: &'static str,
+                edit: &mut $crate::schema::Edit<'_, OuterEntity>,
+            ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
+                $(
+                    $(#[cfg $when])*
+                    $crate::schema::checks::reset_member(
+                        &$crate::nested!(@member OuterEntity, prefix, Self::$member),
+                        &self.$member,
+                        edit,
+                    )?;
+                )+
+                ::std::result::Result::Ok(())
+            }
+
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
@@ -210,6 +226,15 @@ pub trait Members: Sized {
         after: &Self,
         edit: &mut Edit<'_, E>,
     ) -> Result<(), Unstorable>;
+    /// Resets each member to its value in this struct.
+    #[doc(hidden)]
+    fn reset_members<E: Entity>(
+        &self,
+        prefix: &'static str,
+        _edit: &mut Edit<'_, E>,
+    ) -> Result<(), Unstorable> {
+        Err(Unstorable::new(prefix, "only a struct from `nested!` can be reset; reset its members"))
+    }
     /// Describes the members, by their own keys.
     #[doc(hidden)]
     fn layout() -> Vec<Layout>;
@@ -236,8 +261,8 @@ pub trait Members: Sized {
 /// - If one node creates a key while another removes it and then creates it, the key has a
 ///   conflict, and the entries never merge. With `[RemovalWins]`, the entry after the removal wins.
 ///   If each follows a removal that the other has not seen, either can win.
-/// - An element of a set inside an item is removed only if it has arrived. `revoke` cannot reach
-///   such a set, so revoke the whole entry.
+/// - An element of a set inside an item is removed only if it has arrived. `revoke` with a
+///   [`Path`](super::Path) also beats additions that have not.
 /// - A map keeps a hash of each key that it has had. Each removal writes one key, which counts
 ///   towards the limit of an edit.
 /// - `revert` returns a removed item with its earlier members, except those with `[RemovalWins]`. A

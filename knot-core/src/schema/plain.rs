@@ -43,6 +43,29 @@ impl Plain {
     }
 }
 
+/// Prints the value on one line, much like JSON. Of bytes, it prints only the number.
+impl fmt::Display for Plain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Null => f.write_str("null"),
+            Self::Bool(value) => write!(f, "{value}"),
+            Self::Int(value) | Self::Counter(value) => write!(f, "{value}"),
+            Self::Unsigned(value) => write!(f, "{value}"),
+            Self::Float(value) => write!(f, "{value:?}"),
+            Self::Text(text) => write!(f, "{text:?}"),
+            Self::Bytes(bytes) => write!(f, "({} bytes)", bytes.len()),
+            Self::Time(time) => write!(f, "{time}"),
+            Self::List(items) => {
+                write!(f, "[{}]", Vec::from_iter(items.iter().map(Self::to_string)).join(", "))
+            }
+            Self::Map(members) => {
+                let members = members.iter().map(|(key, value)| format!("{key:?}: {value}"));
+                write!(f, "{{{}}}", Vec::from_iter(members).join(", "))
+            }
+        }
+    }
+}
+
 /// Dates and counters become integers.
 impl Serialize for Plain {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -47,8 +47,10 @@ impl Puts {
         for (name, changed) in intents.entries {
             let items = split(fields, name);
             for (id, edit) in changed {
-                let members = edit.resolve(items.get(id.as_str()), intents.is_seed, writer)?;
-                self.values.extend(members.into_iter().map(|(key, new)| (with_id(&key, &id), new)));
+                let Self { values, forced, .. } =
+                    edit.into_puts(items.get(id.as_str()), intents.is_seed, writer)?;
+                self.forced.extend(forced.iter().map(|key| with_id(key, &id)));
+                self.values.extend(values.into_iter().map(|(key, new)| (with_id(&key, &id), new)));
             }
         }
         for (name, mut wanted) in intents.lists {
@@ -78,8 +80,18 @@ impl ItemEdit {
         is_seed: bool,
         writer: &mut Writer,
     ) -> Result<Fields, Unstorable> {
+        Ok(self.into_puts(members, is_seed, writer)?.values)
+    }
+
+    /// Like [`ItemEdit::resolve`], with the keys that its resets force.
+    fn into_puts(
+        self,
+        members: Option<&Fields>,
+        is_seed: bool,
+        writer: &mut Writer,
+    ) -> Result<Puts, Unstorable> {
         let mut puts = Puts { intents: self.intents, ..Puts::from(self.values) };
         puts.intents.is_seed = is_seed;
-        Ok(puts.resolve(members.unwrap_or(&Fields::new()), writer)?.values)
+        puts.resolve(members.unwrap_or(&Fields::new()), writer)
     }
 }

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Edit, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set,
+    Edit, Entity, Field, FieldValue, Fields, Items, Map, MapKey, Members, MergeRule, Nested,
+    Scalar, Set,
     knowledge::{Knowledge, UNREADABLE_ENTRY, stand_in},
+    path::Route,
     value::{edited, empty_entry, entries},
 };
+
+pub(super) const UNREADABLE_KEY: &str = "its type could not read this key again";
 
 const ALL_RULES: &[MergeRule] =
     &[MergeRule::Register, MergeRule::RemovalWins, MergeRule::LargestWins];
@@ -156,12 +160,17 @@ impl<E: Entity, K: MapKey, T: FieldValue + PartialEq> Shape<E> for Map<E, K, T> 
     }
 }
 
-/// A field with one key for each element: a [`Set`] or a [`Map`].
+/// A field with one key for each element: a [`Set`], a [`Map`], or a [`Path`](super::Path) to one.
 pub trait Elements<E> {
     /// The elements of the set, or the keys of the map.
     type Key;
-    /// Returns the key under which an element is stored.
+    /// Returns the key under which an element is stored. For a path, it lacks the ids of the items.
     fn key_of(&self, element: &Self::Key) -> String;
+    /// Returns the items around the field.
+    #[doc(hidden)]
+    fn route(&self) -> Route {
+        Route::default()
+    }
 }
 
 impl<E, K: MapKey> Elements<E> for Set<E, K> {
@@ -183,13 +192,19 @@ impl<E, K: MapKey, T> Elements<E> for Map<E, K, T> {
 impl<E: Entity> Edit<'_, E> {
     /// Removes an element from a set or a map, even if it has not arrived on this server. Under
     /// [`MergeRule::RemovalWins`], the removal then beats a concurrent addition.
+    ///
+    /// The edit fails if this server lacks an item on the [path](super::Path) to the field.
     pub fn revoke<S: Elements<E>>(&mut self, field: S, element: &S::Key) {
-        self.revoke_key(field.key_of(element));
+        if let Err(Unstorable { key, reason }) =
+            self.revoke_in(&field.route(), &field.key_of(element))
+        {
+            self.intents.refusal = Some((key, reason));
+        }
     }
 }
 
-/// A field that [`Edit::reset`] can give a value: a [`Field`], a [`Set`], a [`Counter`](super::Counter) or a
-/// [`List`](super::List).
+/// A place that [`Edit::reset`] can give a value: any field, a [`Path`](super::Path) or an
+/// [`ItemPath`](super::ItemPath).
 pub trait Resettable<E> {
     /// The value of the field, the count, or the values of the items.
     type Value;
@@ -224,14 +239,63 @@ impl<E: Entity, K: MapKey> Resettable<E> for Set<E, K> {
     }
 }
 
+impl<E: Entity, K: MapKey, T: FieldValue> Resettable<E> for Map<E, K, T> {
+    type Value = BTreeMap<K, T>;
+
+    fn reset(&self, all: BTreeMap<K, T>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        for (key, _) in entries(edit.fields(), self.name) {
+            edit.set_key(format!("{}/{key}", self.name), Scalar::Null);
+        }
+        all.iter().try_for_each(|(key, value)| reset_entry(check_key(self, key)?, value, edit))
+    }
+}
+
+/// Gives the entry of a map that is stored under `key` a value.
+pub(super) fn reset_entry<E: Entity, T: FieldValue>(
+    key: String,
+    value: &T,
+    edit: &mut Edit<'_, E>,
+) -> Result<(), Unstorable> {
+    let value = edited(value, None).map_err(|why| Unstorable::new(&key, why))?;
+    edit.force_key(key, if value == Scalar::Null { empty_entry::<T>() } else { value });
+    Ok(())
+}
+
+impl<E: Entity, S: Members> Resettable<E> for Nested<E, S> {
+    type Value = S;
+
+    fn reset(&self, value: S, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        value.reset_members(self.name, edit)
+    }
+}
+
+/// Resets a member of a struct to a copy of `value`.
+///
+/// # Errors
+/// The value cannot be stored.
+pub fn reset_member<E, F: Resettable<E>>(
+    field: &F,
+    value: &(impl Clone + Into<F::Value>),
+    edit: &mut Edit<'_, E>,
+) -> Result<(), Unstorable> {
+    field.reset(value.clone().into(), edit)
+}
+
+impl<T> From<Items<T>> for Vec<T> {
+    fn from(items: Items<T>) -> Self {
+        items.into_iter().collect()
+    }
+}
+
 impl<E: Entity> Edit<'_, E> {
-    /// Gives a field, a set, a counter or a list a value, even over an unreadable one. If several servers do that at once
+    /// Gives a field, or the place that a [path](super::Path) names, a value, even over an unreadable one. If several servers do that at once
     /// with equal values, the result is that of one of them.
     ///
-    /// Additions and items that this server has not received yet are kept.
+    /// Additions and items that this server has not received yet are kept. A struct is reset member by member, and keeps
+    /// its unknown and retired members. A missing entry of a map is created.
     ///
     /// # Errors
-    /// The value cannot be stored.
+    /// The value cannot be stored, or this server lacks an item that the path leads through.
     pub fn reset<S: Resettable<E>>(&mut self, field: S, value: S::Value) -> Result<(), Unstorable> {
         field.reset(value, self)
     }
@@ -262,8 +326,9 @@ pub(super) fn check_key<E, S: Elements<E, Key: MapKey>>(
     element: &S::Key,
 ) -> Result<String, Unstorable> {
     let key = field.key_of(element);
-    match S::Key::from_key(&element.to_key()) {
-        Some(_) => Ok(key),
-        None => Err(Unstorable::new(key, "its type could not read this key again")),
+    if S::Key::from_key(&element.to_key()).is_some() {
+        Ok(key)
+    } else {
+        Err(Unstorable::new(key, UNREADABLE_KEY))
     }
 }

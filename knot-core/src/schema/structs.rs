@@ -70,7 +70,7 @@ impl<S: Members> Item for Nested<S> {
 }
 
 /// Returns the name of the nested struct in each item of the list or map `name`.
-fn prefix(name: &'static str) -> &'static str {
+pub(super) fn prefix(name: &'static str) -> &'static str {
     static KEYS: JoinedKeys = JoinedKeys::new();
     KEYS.concat([name, "@", ""])
 }

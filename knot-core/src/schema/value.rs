@@ -342,7 +342,7 @@ pub(super) fn inserted<T, C: Default + Extend<T>>(items: impl Iterator<Item = T>
 }
 
 /// Iterates over the keys `name/…`, without that prefix.
-pub(super) fn entries<'a>(
+pub(crate) fn entries<'a>(
     fields: &'a Fields,
     name: &str,
 ) -> impl Iterator<Item = (&'a str, &'a Scalar)> {

@@ -16,7 +16,7 @@ use crate::{
     id::{DocId, Id},
     live::{self, LiveValue},
     replica::{EditError, EditFn, MAX_DOCUMENTS, Replica, Write, creating, edit_fn, keys},
-    schema::{Edit, Editable, Entity, Resettable, Scalar},
+    schema::{Edit, Editable, Entity, ItemPath, Map, MapKey, Members, Nested, Resettable, Scalar},
     wire,
 };
 
@@ -103,13 +103,18 @@ impl Action {
         })
     }
 
-    /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed).
+    /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed). After a deletion,
+    /// it counts as refused.
     pub fn seed<E: Editable>(
         at: impl Into<At<E>>,
         fill: impl FnOnce(&mut E) + Send + 'static,
     ) -> Self {
         let at = at.into();
-        Self::on(at.clone(), |id| {
+        Self::typed::<E>(|replica| {
+            let id = match &at {
+                At::Key(key) => replica.id_for_seed(key),
+                At::Id(id) => *id,
+            };
             Self::put(id, |edit| {
                 if !edit.make_seed() {
                     return Ok(());
@@ -122,7 +127,18 @@ impl Action {
         })
     }
 
-    /// Gives a field, a counter or a list a value: [`reset`](crate::collection::Collection::reset).
+    /// Creates an entry unless its map has had the key: [`seed_entry`](crate::collection::Collection::seed_entry).
+    pub fn seed_entry<E: Editable, K: MapKey + 'static, S: Members + 'static>(
+        at: impl Into<At<E>>,
+        entry: ItemPath<Map<E, K, Nested<S>>>,
+        fill: impl FnOnce(&mut S) + Send + 'static,
+    ) -> Self {
+        Self::on(at.into(), |id| {
+            Self::edit(id, move |edit| Ok(edit.seed_entry(&entry, fill).map(drop)?))
+        })
+    }
+
+    /// Gives any place in a document a value: [`reset`](crate::collection::Collection::reset).
     pub fn reset<E: Editable, S: Resettable<E, Value: Send + 'static> + Send + 'static>(
         at: impl Into<At<E>>,
         field: S,

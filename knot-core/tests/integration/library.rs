@@ -1,5 +1,6 @@
 //! knot-core as a program that embeds it sees it.
 
+mod audit;
 mod backups;
 mod batches;
 mod cold;
@@ -21,6 +22,7 @@ mod live;
 mod machines;
 mod nodes;
 mod pairs;
+mod paths;
 mod programs;
 mod queue;
 mod registry;

@@ -217,7 +217,11 @@ impl Core {
             _ => split_removals,
         };
         let puts = self.resolve(doc, entry.as_ref(), puts)?;
-        let origin = if is_seed { None } else { Some((author, time)) };
+        // The seed of an entry follows the document's changes. Readers know it by its author and time.
+        let origin = match is_seed {
+            true => entry.is_some().then_some((SEED_AUTHOR, SEED_TIME)),
+            false => Some((author, time)),
+        };
         let (mut entry, mut heads) = (entry, Vec::new());
         for part in split(puts) {
             let entry = entry.take().or_else(|| self.entry(batch, doc));
@@ -226,7 +230,7 @@ impl Core {
         Ok(heads)
     }
 
-    /// Adds one change to a batch, unless it has no effect. A seed has no author and no time.
+    /// Adds one change to a batch, unless it has no effect. The seed of a document has no origin.
     fn change(
         &mut self,
         batch: &mut Batch,

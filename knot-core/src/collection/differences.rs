@@ -1,0 +1,319 @@
+//! Translates stored keys into places and values: the differences between two states, and conflicts.
+//!
+//! The fields of other versions appear too, in the form that their keys show.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use serde::Serialize;
+
+use crate::{
+    clock::Timestamp,
+    id::Author,
+    interchange::{form_of, take_members},
+    replica::Doc,
+    schema::{
+        ConflictingValue, Entity, Fields, Place, Plain, Scalar, Step, counter, entries, is_seed,
+        item_keys::{current_id, split},
+        layout::{Codec, Form, Layout},
+        list::{positions, value_key},
+    },
+};
+
+/// A place whose value has changed. It prints like `tenants["acme"].quota: 100 -> 90`.
+///
+/// An inserted or removed item is one difference, with all its members. A move is one of its [index](Step::Index).
+/// Values have the form of an [export](crate::interchange).
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Difference {
+    /// The place.
+    pub path: Place,
+    /// The earlier value; `None` for a new element, entry or item.
+    pub old: Option<Plain>,
+    /// The later value; `None` after a removal.
+    pub new: Option<Plain>,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |value: &Option<Plain>| value.as_ref().map_or("none".into(), Plain::to_string);
+        write!(f, "{}: {} -> {}", self.path, text(&self.old), text(&self.new))
+    }
+}
+
+/// A place with several concurrent values.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct PathConflict {
+    /// The place.
+    pub path: Place,
+    /// The stored key, for [`resolve_seen`](super::Collection::resolve_seen).
+    pub key: String,
+    /// The values. The one that readers get comes first.
+    pub values: Vec<ConcurrentValue>,
+}
+
+/// One value of a [`PathConflict`].
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct ConcurrentValue {
+    /// The value that the place has if this write wins; `None` for a removal.
+    pub value: Option<Plain>,
+    /// The author. A seed has none.
+    pub author: Option<Author>,
+    /// The time of the write, by the clock of the node that accepted it; 0 for a seed.
+    pub time: Timestamp,
+}
+
+impl<E: Entity> Doc<E> {
+    /// Returns the [conflicts](Doc::conflicts) with readable paths and values.
+    pub fn conflicts_by_path(&self) -> Vec<PathConflict> {
+        let declared = E::declared().unwrap_or_default();
+        let document = Scope::document(&declared);
+        let explain = |(key, all): (&str, &Vec<ConflictingValue>)| {
+            let (path, values) = document.explain(self.fields(), key, all);
+            PathConflict { path, key: key.to_owned(), values }
+        };
+        self.conflicts().map(explain).collect()
+    }
+}
+
+/// A document, or a struct in one of its lists or maps.
+pub(super) struct Scope<'a> {
+    /// The beginning of the keys of all members.
+    prefix: String,
+    declared: &'a [Layout],
+    place: Place,
+}
+
+/// A field of a [`Scope`]. The members of nested structs are fields of their own.
+struct Member<'a> {
+    name: String,
+    form: &'a Form,
+    place: Place,
+}
+
+/// An element of a set, an entry of a map, or an item of a list.
+struct Part {
+    /// The end of the key that makes it exist.
+    key: String,
+    /// Differs from the ids of earlier entries with the same key.
+    id: String,
+    place: Place,
+    /// The stored position of an item, and its index.
+    position: Option<(String, Plain)>,
+    content: Content,
+}
+
+#[derive(PartialEq)]
+enum Content {
+    Value(Scalar),
+    Members(Fields),
+}
+
+impl<'a> Scope<'a> {
+    pub(super) fn document(declared: &'a [Layout]) -> Self {
+        Self { prefix: String::new(), declared, place: Place::default() }
+    }
+
+    /// Returns all members as one value.
+    pub(super) fn whole(&self, fields: &Fields) -> Plain {
+        let mut fields = fields.clone();
+        fields.retain(|key, _| !key.starts_with('#'));
+        Plain::Map(take_members(&mut fields, &self.prefix, self.declared))
+    }
+
+    /// Returns the differences between two states, by the names of the fields.
+    pub(super) fn compare(&self, before: &Fields, after: &Fields) -> Vec<Difference> {
+        let mut both = before.clone();
+        both.extend(after.clone());
+        let changed = both.keys().filter(|key| before.get(*key) != after.get(*key));
+        let names = changed.filter(|key| !key.starts_with('#')).map(|key| self.name_in(key));
+        let mut all = Vec::new();
+        for own in BTreeSet::from_iter(names) {
+            let guess = form_of(&both, &format!("{}{own}", self.prefix));
+            self.member(own, &guess).compare(before, after, &mut all);
+        }
+        all
+    }
+
+    /// Returns the place of a key, and the value that each of its concurrent writes gives that place.
+    fn explain(
+        &self,
+        fields: &Fields,
+        key: &str,
+        writes: &[ConflictingValue],
+    ) -> (Place, Vec<ConcurrentValue>) {
+        let with = |value: &Scalar| {
+            // Without these numbers, the write alone decides which entry a key has.
+            let numbers = format!("{}{}@#", self.prefix, self.name_in(key));
+            let mut fields = fields.clone();
+            fields.insert(key.to_owned(), value.clone());
+            fields.retain(|key, value| *value != Scalar::Null && !key.starts_with(&numbers));
+            fields
+        };
+        let (own, mut known) = (self.name_in(key), fields.clone());
+        known.entry(key.to_owned()).or_insert(Scalar::Null);
+        let guess = form_of(&known, &format!("{}{own}", self.prefix));
+        let member = self.member(own, &guess);
+        let (head, rest) = key.split_once('/').unwrap_or((key, ""));
+        let mark = head.strip_prefix(&member.name).unwrap_or_default();
+        let (id, inner) = match rest.split_once('/') {
+            Some((id, element)) => (id, format!("{head}/{element}")),
+            None => (rest, head.to_owned()),
+        };
+        if mark.starts_with("@.")
+            && let Some(Part { place, content: Content::Members(members), .. }) =
+                member.parts(fields).into_iter().find(|part| part.id == id)
+        {
+            return member.item(place).explain(&members, &inner, writes);
+        }
+
+        let part = |fields: &Fields| member.parts(fields).into_iter().find(|part| part.key == rest);
+        let read = |fields: &Fields| match part(fields) {
+            Some(part) if mark == "@" => part.position.map(|(_, index)| index),
+            Some(part) => Some(member.content(&part)),
+            None => member.value(fields),
+        };
+        let found = writes.iter().find_map(|one| part(&with(&one.value)));
+        let place = found.map_or_else(|| member.place.clone(), |part| part.place);
+        let concurrent = |&ConflictingValue { ref value, author, time }: &ConflictingValue| {
+            let author = author.filter(|_| !is_seed((author, time)));
+            ConcurrentValue { value: read(&with(value)), author, time }
+        };
+        let (mut values, shown) = (Vec::from_iter(writes.iter().map(concurrent)), read(fields));
+        values.sort_by_key(|one| one.value != shown);
+        (if mark == "@" { place.then(Step::Index) } else { place }, values)
+    }
+
+    /// Returns the name of the field that a key belongs to, without the prefix.
+    fn name_in<'k>(&self, key: &'k str) -> &'k str {
+        let own = key.strip_prefix(&self.prefix).unwrap_or(key);
+        own.split(['/', '+', '@']).next().unwrap_or(own)
+    }
+
+    /// Returns a field. It has the form `guess` unless it is declared.
+    fn member<'m>(&'m self, own: &str, guess: &'m Form) -> Member<'m> {
+        let (name, place) = (format!("{}{own}", self.prefix), self.place.member(own));
+        Member { name, form: declared_form(self.declared, own).unwrap_or(guess), place }
+    }
+}
+
+fn declared_form<'a>(declared: &'a [Layout], name: &str) -> Option<&'a Form> {
+    declared.iter().find_map(|Layout { key, form }| match form {
+        Form::Nested(members) => declared_form(members, name.strip_prefix(key)?.strip_prefix('.')?),
+        form => (name == *key).then_some(form),
+    })
+}
+
+impl<'a> Member<'a> {
+    fn compare(&self, before: &Fields, after: &Fields, all: &mut Vec<Difference>) {
+        let differ = |path: &Place, old, new| Difference { path: path.clone(), old, new };
+        let changed = |path: &Place, old, new| (old != new).then(|| differ(path, old, new));
+        all.extend(changed(&self.place, self.value(before), self.value(after)));
+        let (earlier, later) = (self.parts(before), self.parts(after));
+        let staying = BTreeSet::from_iter(later.iter().map(|part| &part.id));
+        for gone in earlier.iter().filter(|part| !staying.contains(&part.id)) {
+            all.push(differ(&gone.place, Some(self.content(gone)), None));
+        }
+        let earlier = BTreeMap::from_iter(earlier.iter().map(|part| (&part.id, part)));
+        for new in &later {
+            let Some(old) = earlier.get(&new.id) else {
+                all.push(differ(&new.place, None, Some(self.content(new))));
+                continue;
+            };
+            if let (Some((left, from)), Some((taken, to))) = (&old.position, &new.position)
+                && left != taken
+            {
+                all.push(differ(
+                    &new.place.then(Step::Index),
+                    Some(from.clone()),
+                    Some(to.clone()),
+                ));
+            }
+            match (&old.content, &new.content) {
+                (old, new) if old == new => {}
+                (Content::Members(before), Content::Members(after)) => {
+                    all.extend(self.item(new.place.clone()).compare(before, after));
+                }
+                _ => all.extend(changed(
+                    &new.place,
+                    Some(self.content(old)),
+                    Some(self.content(new)),
+                )),
+            }
+        }
+    }
+
+    /// Returns the value of a field without parts.
+    fn value(&self, fields: &Fields) -> Option<Plain> {
+        match self.form {
+            Form::Field(codec) => {
+                Some((codec.export)(fields.get(&self.name).unwrap_or(&codec.default)))
+            }
+            Form::Counter => Some(Plain::Counter(counter::count(fields, &self.name))),
+            _ => None,
+        }
+    }
+
+    /// Returns the elements, entries or items, in their order.
+    fn parts(&self, fields: &Fields) -> Vec<Part> {
+        let (name, mut structs) = (self.name.as_str(), split(fields, &self.name));
+        let mut members = |id: &str| Content::Members(structs.remove(id).unwrap_or_default());
+        let entry = |key: &str, id: String, content| {
+            let place = self.place.then(Step::Key(key.to_owned()));
+            Part { key: key.to_owned(), id, place, position: None, content }
+        };
+        let item = |index, (id, position): (&str, &str), content| {
+            let place = self.place.then(Step::Item(id.into()));
+            let position = Some((position.to_owned(), Plain::Int(index)));
+            Part { key: id.to_owned(), id: id.to_owned(), place, position, content }
+        };
+        let items = (0..).zip(positions(fields, name));
+        match self.form {
+            Form::Set(..) | Form::Map(..) => entries(fields, name)
+                .map(|(key, value)| entry(key, key.to_owned(), Content::Value(value.clone())))
+                .collect(),
+            Form::StructMap(..) => entries(fields, name)
+                .filter_map(|(key, _)| {
+                    let id = current_id(fields, name, key)?;
+                    let content = members(&id);
+                    Some(entry(key, id, content))
+                })
+                .collect(),
+            Form::List(..) => items
+                .map(|(index, one)| {
+                    let value = fields.get(&value_key(name, one.0)).unwrap_or(&Scalar::Null);
+                    item(index, one, Content::Value(value.clone()))
+                })
+                .collect(),
+            Form::StructList(..) => {
+                items.map(|(index, one)| item(index, one, members(one.0))).collect()
+            }
+            Form::Field(..) | Form::Counter | Form::Nested(..) => Vec::new(),
+        }
+    }
+
+    /// Returns the value of a part.
+    fn content(&self, part: &Part) -> Plain {
+        match (&part.content, self.form) {
+            (Content::Members(members), _) => self.item(part.place.clone()).whole(members),
+            (Content::Value(value), Form::Map(_, codec) | Form::List(codec)) => {
+                (codec.export)(value)
+            }
+            (Content::Value(value), _) => (Codec::UNKNOWN.export)(value),
+        }
+    }
+
+    /// Returns the scope of a struct in this list or map.
+    fn item(&self, place: Place) -> Scope<'a> {
+        let declared = match self.form {
+            Form::StructList(members) | Form::StructMap(_, members) => members.as_slice(),
+            _ => &[],
+        };
+        Scope { prefix: format!("{}@.", self.name), declared, place }
+    }
+}

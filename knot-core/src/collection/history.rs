@@ -1,0 +1,81 @@
+//! The history of a document by path, as an audit view needs it.
+
+use super::{At, Collection, Difference, differences::Scope};
+use crate::{
+    clock::Timestamp,
+    doc::history::History,
+    error::Error,
+    id::{Author, ChangeHash},
+    record::Tombstone,
+    replica::HistoryError,
+    schema::{Entity, Place, Schema, is_seed},
+};
+
+/// A change of a document, or its deletion.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct HistoryEntry {
+    /// The hash of the change; [`ChangeHash::TOMBSTONE`] for the deletion.
+    pub hash: ChangeHash,
+    /// The author. A seed has none.
+    pub author: Option<Author>,
+    /// The time, by the clock of the node that accepted the change; 0 for a seed.
+    pub time: Timestamp,
+    /// The differences from the state that the author had, so concurrent changes can have the same old value. There are
+    /// none if the change only confirms values, or revokes an element that had not arrived.
+    pub differences: Vec<Difference>,
+}
+
+impl<E: Entity> Collection<E> {
+    /// Returns up to `limit` changes of a document, newest first. For the next page, pass the hash of the last one.
+    ///
+    /// A deleted document has its history for the type's [retention](Entity::RETENTION), with the deletion first. A key
+    /// names its latest document. Each call loads the whole history, and replays it once more for each concurrent change
+    /// on the page.
+    ///
+    /// # Errors
+    /// This node has no history of such a document, or does not hold `last`.
+    pub async fn history(
+        &self,
+        at: impl Into<At<E>>,
+        last: Option<ChangeHash>,
+        limit: usize,
+    ) -> Result<Vec<HistoryEntry>, Error> {
+        let id = self.find_last(&at.into())?;
+        let deletion = self.replica().tombstone(id).filter(|_| last.is_none() && limit > 0);
+        let history = self.replica().history(id).await?;
+        let read = tokio::task::spawn_blocking(move || page::<E>(&history, deletion, last, limit));
+        Ok(read.await.map_err(|_| HistoryError::Stopped)??)
+    }
+}
+
+fn page<E: Entity>(
+    history: &History,
+    deletion: Option<Tombstone>,
+    last: Option<ChangeHash>,
+    limit: usize,
+) -> Result<Vec<HistoryEntry>, HistoryError> {
+    let (schema, declared) = (Schema::new().with::<E>(), E::declared().unwrap_or_default());
+    let (document, mut replay) = (Scope::document(&declared), history.replay());
+    let mut state = |heads: &[ChangeHash]| replay.at(heads, E::KIND, &schema).map(|one| one.fields);
+    let last = last.filter(|hash| *hash != ChangeHash::TOMBSTONE);
+    let changes = history.page(last, limit.saturating_sub(deletion.iter().len()))?;
+    let mut entries = Vec::new();
+    // A replay is fastest from the oldest change on.
+    for change in changes.into_iter().rev() {
+        let differences = document.compare(&state(&change.parents)?, &state(&[change.hash])?);
+        let author = change.author.filter(|_| !is_seed((change.author, change.time)));
+        entries.push(HistoryEntry { hash: change.hash, author, time: change.time, differences });
+    }
+    if let Some(Tombstone { deleted_by, deleted_at, .. }) = deletion {
+        let old = Some(document.whole(&state(&history.heads())?));
+        entries.push(HistoryEntry {
+            hash: ChangeHash::TOMBSTONE,
+            author: Some(deleted_by),
+            time: deleted_at,
+            differences: vec![Difference { path: Place::default(), old, new: None }],
+        });
+    }
+    entries.reverse();
+    Ok(entries)
+}
