@@ -62,6 +62,7 @@ pub use layout::Portable;
 pub use list::{ItemId, Items, List};
 pub use nested::{Member, Members, Nested};
 pub use path::{ItemPath, Path};
+pub(crate) use place::KeyMember;
 pub use place::{Place, Step};
 pub use plain::Plain;
 pub use serde_value::Serde;

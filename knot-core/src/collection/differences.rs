@@ -15,7 +15,8 @@ use crate::{
     interchange::{form_of, take_members},
     replica::Doc,
     schema::{
-        ConflictingValue, Entity, Fields, Place, Plain, Scalar, Step, counter, entries, is_seed,
+        ConflictingValue, Entity, Fields, KeyMember, Place, Plain, Scalar, Step, counter, entries,
+        is_seed,
         item_keys::{current_id, split},
         layout::{Codec, Form, Layout},
         list::{positions, value_key},
@@ -44,7 +45,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// A place with several concurrent values.
+/// A place with several concurrent values. If items of a list have the same key, the values are those items.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct PathConflict {
@@ -62,9 +63,9 @@ pub struct PathConflict {
 pub struct ConcurrentValue {
     /// The value that the place has if this write wins; `None` for a removal.
     pub value: Option<Plain>,
-    /// The author. A seed has none.
+    /// The author. Seeds, and items with the same key, have none.
     pub author: Option<Author>,
-    /// The time of the write, by the clock of the node that accepted it; 0 for a seed.
+    /// The time of the write, by the clock of the node that accepted it; 0 without an author.
     pub time: Timestamp,
 }
 
@@ -182,7 +183,15 @@ impl<'a> Scope<'a> {
         let place = found.map_or_else(|| member.place.clone(), |part| part.place);
         let concurrent = |&ConflictingValue { ref value, author, time }: &ConflictingValue| {
             let author = author.filter(|_| !is_seed((author, time)));
-            ConcurrentValue { value: read(&with(value)), author, time }
+            let value = match (member.form, mark, value) {
+                // Items with one key: each value is the id of one.
+                (Form::StructList(_), "", Scalar::Text(id)) => {
+                    let twin = member.parts(fields).into_iter().find(|part| part.id == *id);
+                    twin.map(|twin| member.content(&twin))
+                }
+                _ => read(&with(value)),
+            };
+            ConcurrentValue { value, author, time }
         };
         let (mut values, shown) = (Vec::from_iter(writes.iter().map(concurrent)), read(fields));
         values.sort_by_key(|one| one.value != shown);
@@ -267,8 +276,14 @@ impl<'a> Member<'a> {
             let place = self.place.then(Step::Key(key.to_owned()));
             Part { key: key.to_owned(), id, place, position: None, content }
         };
+        let key = KeyMember::of(name, self.form);
         let item = |index, (id, position): (&str, &str), content| {
-            let place = self.place.then(Step::Item(id.into()));
+            let place = self.place.then(match (&key, &content) {
+                (Some(key), Content::Members(members)) => {
+                    Step::Key(key.text(members.get(&key.name)))
+                }
+                _ => Step::Item(id.into()),
+            });
             let position = Some((position.to_owned(), Plain::Int(index)));
             Part { key: id.to_owned(), id: id.to_owned(), place, position, content }
         };

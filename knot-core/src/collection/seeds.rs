@@ -42,7 +42,7 @@ impl<E: Editable> Collection<E> {
         fill: impl FnOnce(&mut E) + Send + 'static,
     ) -> Result<Saved<E>, Error> {
         let key = key.into();
-        let id = self.replica().id_for_seed(&key);
+        let id = self.replica().id_for_seed::<E>(&key);
         let seed = self.replica().put(id, self.author, |edit| {
             if edit.make_seed() {
                 edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));

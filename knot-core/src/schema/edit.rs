@@ -27,7 +27,7 @@ pub struct Edit<'a, E> {
     current: &'a OnceLock<Arc<E>>,
     read: fn(&Fields) -> E,
     view: Option<&'a View>,
-    puts: BTreeMap<String, Scalar>,
+    pub(super) puts: BTreeMap<String, Scalar>,
     pub(super) forced: BTreeSet<String>,
     pub(super) intents: Intents,
 }

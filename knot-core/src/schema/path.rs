@@ -8,7 +8,10 @@ mod write;
 use std::{fmt, marker::PhantomData};
 
 use super::{
-    Counter, Field, ItemId, List, Map, MapKey, Member, Nested, Place, Set, Step, structs::prefix,
+    Counter, Field, ItemId, KeyMember, List, Map, MapKey, Member, Members, Nested, Place, Set,
+    Step,
+    layout::{Layout, Part},
+    structs::prefix,
 };
 
 /// A field inside an item of a list or a map. `F` is the type of the field.
@@ -20,10 +23,12 @@ use super::{
 /// |---|---|
 /// | `Flag::tenants.at("acme")` | `reset`, `seed_entry` |
 /// | `Flag::tenants.at("acme").member(Tenant::quota)` | `reset` |
-/// | `Flag::rules.item(id).member(Rule::editors)` | `reset`, `revoke` |
+/// | `Flag::rules.at("beta").member(Rule::editors)` | `reset`, `revoke` |
+/// | `Flag::rules.item(id)` | `reset` |
 ///
 /// `reset` and `revoke` fail if this node lacks an item that the path leads through. A concurrent removal of that item
 /// beats them, as it beats any edit. If concurrent insertions have given several items one key, they change all of them.
+/// A reset cannot change the key of an item.
 #[derive(Clone)]
 pub struct Path<F> {
     route: Route,
@@ -51,13 +56,18 @@ pub struct Route {
 #[derive(Clone, Debug)]
 struct Hop {
     name: &'static str,
-    selector: Selector,
+    by: Selector,
+    /// The key or the id.
+    text: String,
+    /// For a list with keys, the member that has them.
+    key: Option<KeyMember>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 enum Selector {
-    Entry(String),
-    Id(ItemId),
+    MapKey,
+    ListKey,
+    Id,
 }
 
 impl Route {
@@ -66,17 +76,24 @@ impl Route {
         Self { hops: Vec::new(), place: Place::default().member(name) }
     }
 
-    fn select<F>(&self, name: &'static str, selector: Selector) -> ItemPath<F> {
-        ItemPath { outer: self.clone(), hop: Hop { name, selector }, field: PhantomData }
+    fn entry<F>(&self, name: &'static str, key: &impl MapKey) -> ItemPath<F> {
+        let hop = Hop { name, by: Selector::MapKey, text: key.to_key(), key: None };
+        ItemPath { outer: self.clone(), hop, field: PhantomData }
+    }
+
+    fn item<F: Part>(&self, list: &F, by: Selector, text: impl fmt::Display) -> ItemPath<F> {
+        let Layout { key: name, form } = list.layout();
+        let hop = Hop { name, by, text: text.to_string(), key: KeyMember::of(name, &form) };
+        ItemPath { outer: self.clone(), hop, field: PhantomData }
     }
 }
 
 impl<F> ItemPath<F> {
     /// Returns the route into the item.
     fn route(&self) -> Route {
-        let step = match &self.hop.selector {
-            Selector::Entry(key) => Step::Key(key.clone()),
-            Selector::Id(id) => Step::Item(id.clone()),
+        let step = match self.hop.by {
+            Selector::MapKey | Selector::ListKey => Step::Key(self.hop.text.clone()),
+            Selector::Id => Step::Item(self.hop.text.as_str().into()),
         };
         let hops = self.outer.hops.iter().chain([&self.hop]).cloned().collect();
         Route { hops, place: self.outer.place.then(step) }
@@ -90,28 +107,48 @@ impl<F> ItemPath<F> {
 impl<E, K: MapKey, T> Map<E, K, T> {
     /// Names the entry with this key; see [`Path`].
     pub fn at(&self, key: impl Into<K>) -> ItemPath<Self> {
-        Route::to(self.name).select(self.name, Selector::Entry(key.into().to_key()))
+        Route::to(self.name).entry(self.name, &key.into())
     }
 }
 
 impl<E, K: MapKey, T> Path<Map<E, K, T>> {
     /// Names the entry with this key.
     pub fn at(&self, key: impl Into<K>) -> ItemPath<Map<E, K, T>> {
-        self.route.select(self.field.name, Selector::Entry(key.into().to_key()))
+        self.route.entry(self.field.name, &key.into())
     }
 }
 
-impl<E, T> List<E, T> {
+impl<E, T> List<E, T>
+where
+    Self: Part,
+{
     /// Names the item with this [id](super::Items::id); see [`Path`].
     pub fn item(&self, id: &ItemId) -> ItemPath<Self> {
-        Route::to(self.name).select(self.name, Selector::Id(id.clone()))
+        Route::to(self.name).item(self, Selector::Id, id)
     }
 }
 
-impl<E, T> Path<List<E, T>> {
+impl<E, T> Path<List<E, T>>
+where
+    List<E, T>: Part,
+{
     /// Names the item with this [id](super::Items::id).
     pub fn item(&self, id: &ItemId) -> ItemPath<List<E, T>> {
-        self.route.select(self.field.name, Selector::Id(id.clone()))
+        self.route.item(&self.field, Selector::Id, id)
+    }
+}
+
+impl<E, S: Members> List<E, Nested<S>> {
+    /// Names the item whose [key](List#keys) prints like this one; see [`Path`].
+    pub fn at(&self, key: impl fmt::Display) -> ItemPath<Self> {
+        Route::to(self.name).item(self, Selector::ListKey, key)
+    }
+}
+
+impl<E, S: Members> Path<List<E, Nested<S>>> {
+    /// Names the item whose [key](List#keys) prints like this one.
+    pub fn at(&self, key: impl fmt::Display) -> ItemPath<List<E, Nested<S>>> {
+        self.route.item(&self.field, Selector::ListKey, key)
     }
 }
 
@@ -180,7 +217,7 @@ macro_rules! places {
 
 places!(Field<T>, Set<K>, Map<K, T>, Counter<>, List<T>, Nested<T>);
 
-/// They are not `Copy`, because closures would then borrow the descriptors that they own today.
+// With `Copy`, the closures of existing programs would borrow a descriptor instead of owning it.
 macro_rules! clones {
     ($($shape:ident<$($part:ident),*>),+) => {$(
         impl<E, $($part),*> Clone for $shape<E, $($part),*> {

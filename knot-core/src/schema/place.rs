@@ -4,11 +4,15 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use super::ItemId;
+use super::{
+    ItemId, Plain, Scalar,
+    layout::{Codec, Form, Layout},
+};
 
 /// A place in a document of any type. It prints and serialises like `tenants["acme"].rules["beta"].percent`.
 ///
-/// Each [`Path`](super::Path) and each constant of a field converts to it.
+/// Each [`Path`](super::Path) and each constant of a field converts to it. Histories and conflicts name an item by its key
+/// if its list has keys, so compare them with a path that does the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place(Vec<Step>);
 
@@ -66,5 +70,34 @@ impl fmt::Display for Place {
 impl Serialize for Place {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+/// The member that identifies the items of a list.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyMember {
+    /// Its stored key in an item.
+    pub(crate) name: String,
+    codec: Codec,
+}
+
+impl KeyMember {
+    /// Returns that member of the list `name`, if it declares one.
+    pub(crate) fn of(name: &str, list: &Form) -> Option<Self> {
+        let Form::StructList(members) = list else { return None };
+        members.iter().find_map(|Layout { key, form }| match form {
+            Form::Field(codec) if codec.is_key => {
+                Some(Self { name: format!("{name}@.{key}"), codec: codec.clone() })
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the key of an item in which the member has this value, as a [`Step::Key`] has it.
+    pub(crate) fn text(&self, stored: Option<&Scalar>) -> String {
+        match (self.codec.export)(stored.unwrap_or(&self.codec.default)) {
+            Plain::Text(text) => text,
+            other => other.to_string(),
+        }
     }
 }

@@ -148,8 +148,8 @@ impl Oracle {
     pub(super) fn reported_durable(&self, number: RequestNumber) -> Result<(), Failure> {
         let Some((doc, servers)) = self.durable_waits.get(&number) else { return Ok(()) };
         let edit = self.requests.get(&number);
-        // An edit that changed nothing is held wherever the earlier values are.
-        if edit.is_some_and(|edit| edit.seen.is_none() && edit.idle) {
+        // An edit that changed nothing is held wherever the earlier values are. Equal seeds cannot be told apart.
+        if edit.is_some_and(|edit| (edit.seen.is_none() && edit.idle) || edit.intents.is_seed) {
             return Ok(());
         }
         let mut disks = edit.map(|edit| edit.reached.clone()).unwrap_or_default();

@@ -16,30 +16,50 @@ use crate::schema::{
 
 const NO_ITEM: &str =
     "this node lacks an item on that path: it was removed, or has not arrived yet";
+const NO_KEYS: &str =
+    "the list has no keys; declare one with `[Key(member)]`, or name the item by its id";
+const NEW_KEY: &str = "a reset cannot change the key of an item; keep the key, or use an edit";
 
 /// Writes to a document, or to an item as if it were one.
 type Write<'a, E> = &'a mut dyn FnMut(&mut Edit<'_, E>) -> Result<(), Unstorable>;
 
 impl Hop {
-    /// Returns the ids of the items that the hop names.
-    fn ids(&self, fields: &Fields) -> Vec<String> {
-        match &self.selector {
-            Selector::Entry(key) => Vec::from_iter(current_id(fields, self.name, key)),
-            Selector::Id(id) => {
-                let all = positions(fields, self.name).into_iter().map(|(id, _)| id);
-                all.filter(|other| *other == id.as_str()).map(str::to_owned).collect()
+    /// Returns the ids of the items that the hop names. `items` has the members of all items.
+    fn ids(
+        &self,
+        fields: &Fields,
+        items: &BTreeMap<&str, Fields>,
+    ) -> Result<Vec<String>, Unstorable> {
+        let in_list = |is_named: &dyn Fn(&str) -> bool| {
+            let all = positions(fields, self.name).into_iter().map(|(id, _)| id);
+            all.filter(|id| is_named(id)).map(str::to_owned).collect()
+        };
+        Ok(match (self.by, &self.key) {
+            (Selector::MapKey, _) => Vec::from_iter(current_id(fields, self.name, &self.text)),
+            (Selector::Id, _) => in_list(&|id| id == self.text),
+            (Selector::ListKey, Some(key)) => in_list(&|id| {
+                key.text(items.get(id).and_then(|members| members.get(&key.name))) == self.text
+            }),
+            (Selector::ListKey, None) => return Err(Unstorable::new(self.name, NO_KEYS)),
+        })
+    }
+
+    /// Fails if an edit of an item changes its key, which another item may have.
+    fn check_key_stays<E: Entity>(&self, item: &Edit<'_, E>) -> Result<(), Unstorable> {
+        let Some(key) = &self.key else { return Ok(()) };
+        match item.puts.get(&key.name) {
+            Some(new) if key.text(Some(new)) != key.text(item.stored(&key.name)) => {
+                Err(Unstorable::new(self.name, NEW_KEY))
             }
+            _ => Ok(()),
         }
     }
 }
 
-impl<F> ItemPath<F> {
-    /// Returns the key of an entry of a map, if its type can read it again.
-    fn key<K: MapKey>(&self) -> Result<&str, Unstorable> {
-        let key = match &self.hop.selector {
-            Selector::Entry(key) => key.as_str(),
-            Selector::Id(id) => id.as_str(),
-        };
+impl<E, K: MapKey, T> ItemPath<Map<E, K, T>> {
+    /// Returns the key of the entry, if its type can read it again.
+    fn key(&self) -> Result<&str, Unstorable> {
+        let key = self.hop.text.as_str();
         K::from_key(key)
             .map(|_| key)
             .ok_or_else(|| Unstorable::new(self.to_string(), UNREADABLE_KEY))
@@ -65,7 +85,7 @@ impl<E: Entity> Edit<'_, E> {
         entry: &ItemPath<Map<E, K, Nested<S>>>,
         fill: impl FnOnce(&mut S),
     ) -> Result<bool, Unstorable> {
-        let (name, key) = (entry.hop.name, entry.key::<K>()?);
+        let (name, key) = (entry.hop.name, entry.key()?);
         let [empty, mut filled] = [(); 2].map(|()| S::read(prefix(name), &Fields::new()));
         fill(&mut filled);
         let mut is_new = false;
@@ -91,31 +111,31 @@ impl<E: Entity> Edit<'_, E> {
     fn enter(&mut self, hops: &[Hop], write: Write<'_, E>) -> Result<bool, Unstorable> {
         let Some((hop, inner)) = hops.split_first() else { return write(self).map(|()| true) };
         let (items, mut is_found) = (split(self.fields(), hop.name), false);
-        for id in hop.ids(self.fields()) {
-            let members = items.get(id.as_str());
-            is_found |= self.in_item(hop.name, &id, members, |item| item.enter(inner, write))?;
+        for id in hop.ids(self.fields(), &items)? {
+            self.in_item(hop.name, &id, items.get(id.as_str()), |item| {
+                is_found |= item.enter(inner, write)?;
+                hop.check_key_stays(item)
+            })?;
         }
         Ok(is_found)
     }
 
     /// Lets `write` edit an item with these stored members, after the earlier writes of this edit to it.
-    fn in_item<R>(
+    fn in_item(
         &mut self,
         name: &'static str,
         id: &str,
         members: Option<&Fields>,
-        write: impl FnOnce(&mut Edit<'_, E>) -> Result<R, Unstorable>,
-    ) -> Result<R, Unstorable> {
+        write: impl FnOnce(&mut Edit<'_, E>) -> Result<(), Unstorable>,
+    ) -> Result<(), Unstorable> {
         let view = View { fields: members.cloned().unwrap_or_default(), ..View::default() };
         let document = OnceLock::new();
         let mut item = Edit::new(&document, Some(&view));
         let mut changed = self.intents.entries.get_mut(name).into_iter().flatten();
         if let Some((_, earlier)) = changed.find(|(other, _)| other == id) {
-            let ItemEdit { values, intents } = earlier.clone();
-            values.into_iter().for_each(|(key, value)| item.set_key(key, value));
-            item.intents = intents;
+            ItemEdit { values: item.puts, intents: item.intents } = earlier.clone();
         }
-        let result = write(&mut item)?;
+        write(&mut item)?;
         let Puts { values, forced, intents } = item.into_puts();
         let edit = ItemEdit { values, intents };
         if !edit.is_empty() {
@@ -125,16 +145,13 @@ impl<E: Entity> Edit<'_, E> {
             changed.retain(|(other, _)| other != id);
             changed.push((id.to_owned(), edit));
         }
-        Ok(result)
+        Ok(())
     }
 
     /// Creates an entry of a map of structs, and returns its id.
     fn create_entry(&mut self, name: &'static str, key: &str) -> String {
         let removal_wins = E::rules().contains(&(name, MergeRule::RemovalWins));
-        let mut puts = Fields::new();
-        let number = incarnation::create(self.fields(), name, key, removal_wins, &mut puts);
-        puts.into_iter().for_each(|(key, value)| self.set_key(key, value));
-        entry_id(key, number)
+        entry_id(key, incarnation::create(self.fields(), name, key, removal_wins, &mut self.puts))
     }
 
     /// Resets an entry of a map of structs, and creates it if it is missing. `items` has the members of all entries.
@@ -177,7 +194,7 @@ impl<E: Entity, K: MapKey, T: FieldValue> Resettable<E> for ItemPath<Map<E, K, T
     type Value = T;
 
     fn reset(&self, value: T, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        let key = format!("{}/{}", self.hop.name, self.key::<K>()?);
+        let key = format!("{}/{}", self.hop.name, self.key()?);
         edit.follow(&self.outer, &mut |edit| reset_entry(key.clone(), &value, edit))
     }
 }
@@ -186,7 +203,7 @@ impl<E: Entity, K: MapKey, S: Members> Resettable<E> for ItemPath<Map<E, K, Nest
     type Value = S;
 
     fn reset(&self, value: S, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        let (name, key) = (self.hop.name, self.key::<K>()?);
+        let (name, key) = (self.hop.name, self.key()?);
         edit.follow(&self.outer, &mut |edit| {
             edit.reset_struct(name, key, &split(edit.fields(), name), &value)
         })
@@ -215,7 +232,8 @@ impl<E: Entity, T: FieldValue> Resettable<E> for ItemPath<List<E, T>> {
         let refused = |why| Unstorable::new(self.to_string(), why);
         let value = edited(&value, None).map_err(refused)?;
         edit.follow(&self.outer, &mut |edit| {
-            let id = self.hop.ids(edit.fields()).pop().ok_or_else(|| refused(NO_ITEM))?;
+            let mut ids = self.hop.ids(edit.fields(), &BTreeMap::new())?;
+            let id = ids.pop().ok_or_else(|| refused(NO_ITEM))?;
             edit.force_key(value_key(self.hop.name, &id), value.clone());
             Ok(())
         })

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{
     fixture::{exchange, replica},
-    paths::{Flag, Team, Tenant, edit, edit_acme, read, replicas, rule, seed},
+    paths::{Flag, Rule, Step, Team, Tenant, edit, edit_acme, read, replicas, rule, seed},
 };
 
 const ANNA: Author = Author::User(Uuid::from_u128(1));
@@ -82,7 +82,7 @@ async fn pages_begin_with_the_deletion() {
     one.batch_by(ANNA, |batch| batch.delete::<Flag>("dark")).await.unwrap();
     let all = flags.history("dark", None, 9).await.unwrap();
     assert_eq!((all.len(), all[0].hash, all[0].author), (3, ChangeHash::TOMBSTONE, Some(ANNA)));
-    let deleted = r#"#document: {"on": true, "tenants": {}, "trusted": {}} -> none"#;
+    let deleted = r#"#document: {"on": true, "steps": [], "tenants": {}, "trusted": {}} -> none"#;
     assert_eq!(last::<Flag>(one).await, [deleted]);
     for at in 1..=3 {
         let page = flags.history("dark", Some(all[at - 1].hash), 1).await.unwrap();
@@ -192,4 +192,28 @@ async fn a_conflict_of_two_entries_shows_both() {
     let values = conflict.values.iter().flat_map(|one| &one.value).map(Plain::to_string);
     assert_eq!(conflict.path, teams.at("core").into());
     assert_eq!(Vec::from_iter(values), [r#"{"seats": 2}"#, r#"{"seats": 1}"#]);
+}
+
+#[tokio::test]
+async fn items_with_keys_are_named_by_them() {
+    let all @ [one, other] = &replicas().await;
+    edit(one, |flag| flag.steps.push(Step { number: 4, ..Step::default() })).await;
+    exchange(one, other).await;
+    for replica in all {
+        edit(replica, |flag| flag.steps[0].rules.push(rule("beta"))).await;
+    }
+    edit(one, |flag| flag.steps[0].rules[0].percent = 5).await;
+    assert_eq!(last::<Flag>(one).await, [r#"steps["4"].rules["beta"].percent: 100 -> 5"#]);
+    exchange(one, other).await;
+
+    let (seen, beta) = (read(one), Flag::steps.at(4).member(Step::rules).at("beta"));
+    let conflict = seen.conflicts_by_path().pop().unwrap();
+    let text = |Rule { percent, .. }: &Rule| {
+        format!(r#"{{"hits": 0, "name": "beta", "percent": {percent}}}"#)
+    };
+    let values = conflict.values.iter().flat_map(|one| &one.value).map(Plain::to_string);
+    assert_eq!(Vec::from_iter(values), Vec::from_iter(seen.steps[0].rules.iter().map(text)));
+    assert_eq!((conflict.path, conflict.values.len()), (beta.into(), 2));
+    one.all::<Flag>().resolve_seen(&seen, conflict.key, |_| ()).await.unwrap();
+    assert_eq!(read(one).steps[0].rules.len(), 1);
 }

@@ -13,6 +13,9 @@ use knot_core::{
 use super::fixture::{exchange, exchange_all, replica};
 
 nested! { pub(super) struct Rule { name: Field<String>, percent: Field<u8> = 100, hits: Counter } }
+nested! {
+    pub(super) struct Step { number: Field<u8>, rules: List<Nested<Rule>> [Key(name)], admins: Set<u8> [RemovalWins] }
+}
 nested! { pub(super) struct Team { seats: Counter } }
 nested! {
     pub(super) struct Tenant {
@@ -28,6 +31,7 @@ nested! {
 entity! {
     pub(super) struct Flag("flag") {
         on: Field<bool>,
+        steps: List<Nested<Step>> [Key(number)],
         tenants: Map<String, Nested<Tenant>>,
         trusted: Map<String, Nested<Tenant>> [RemovalWins],
     }
@@ -263,6 +267,38 @@ async fn a_revocation_inside_an_item_beats_what_has_not_arrived() {
     assert_eq!(acme(other), standard());
     edit_acme(one, |tenant| _ = tenant.teams.insert("core".into(), Team::default())).await;
     assert_eq!(acme(one).teams["core"].seats, 0);
+}
+
+#[tokio::test]
+async fn a_key_names_all_items_that_have_it() {
+    let all @ [one, other] = &replicas().await;
+    let step = |number| Step { number, rules: vec![rule("beta")].into(), admins: [7].into() };
+    // The key 0 is a default, and so is not stored.
+    for (replica, numbers) in all.iter().zip([vec![0, 1], vec![0]]) {
+        let steps = Vec::from_iter(numbers.into_iter().map(step));
+        replica.all().edit("dark", |flag: &mut Flag| flag.steps.extend(steps)).await.unwrap();
+    }
+    exchange(one, other).await;
+    let (flags, first) = (one.all::<Flag>(), Flag::steps.at(0));
+    flags.revoke("dark", first.member(Step::admins), 7_u8).await.unwrap();
+    flags.reset("dark", first.member(Step::rules).at("beta").member(Rule::hits), 3).await.unwrap();
+    flags.reset("dark", Flag::steps.at(1), Step { number: 1, ..Step::default() }).await.unwrap();
+    let mut steps = read(one).steps.to_vec();
+    steps.sort_by_key(|step| step.number);
+    let twin = Step { rules: vec![Rule { hits: 3, ..rule("beta") }].into(), ..Step::default() };
+    assert_eq!(steps, [twin.clone(), twin, Step { number: 1, ..Step::default() }]);
+
+    seed(one, "acme").await;
+    let unkeyed = Flag::tenants.at("acme").member(Tenant::rules).at("staff");
+    let refusals = [
+        (flags.reset("dark", Flag::steps.at(2), step(2)).await, "lacks an item"),
+        (flags.reset("dark", Flag::steps.at(1), step(0)).await, "cannot change the key"),
+        (flags.reset("dark", first.member(Step::number), 1).await, "cannot change the key"),
+        (flags.reset("dark", unkeyed, rule("staff")).await, "has no keys"),
+    ];
+    for (outcome, reason) in refusals {
+        assert!(outcome.unwrap_err().to_string().contains(reason), "{reason}");
+    }
 }
 
 #[tokio::test]
