@@ -24,7 +24,7 @@ use crate::{
     id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::erasure::erased_by,
-    schema::{Schema, View},
+    schema::{Scalar, Schema, View, item_keys::is_lasting},
     store::Transaction,
 };
 
@@ -148,8 +148,8 @@ impl Oracle {
     pub(super) fn reported_durable(&self, number: RequestNumber) -> Result<(), Failure> {
         let Some((doc, servers)) = self.durable_waits.get(&number) else { return Ok(()) };
         let edit = self.requests.get(&number);
-        // An edit that changed nothing is held wherever the earlier values are.
-        if edit.is_some_and(|edit| edit.seen.is_none() && edit.idle) {
+        // An edit that changed nothing is held wherever the earlier values are. Equal seeds cannot be told apart.
+        if edit.is_some_and(|edit| (edit.seen.is_none() && edit.idle) || edit.intents.is_seed) {
             return Ok(());
         }
         let mut disks = edit.map(|edit| edit.reached.clone()).unwrap_or_default();
@@ -276,6 +276,12 @@ impl Oracle {
         let seen = held.cloned().unwrap_or_default();
         edit.learn(&written)
             .map_err(|why| Failure::new(format!("edit {number} of {doc}: {why}")))?;
+        // The removal of an item may leave its lasting members.
+        edit.puts.retain(|key, value| {
+            *value != Scalar::Null
+                || written.contains_key(key)
+                || !is_lasting(key, self.schema.rule(doc.kind, key))
+        });
         edit.puts.retain(|key, value| edit.forced.contains(key) || self.differs(&seen, key, value));
         edit.seen = Some(seen);
         self.requests.insert(number, edit);
