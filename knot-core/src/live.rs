@@ -1,8 +1,9 @@
 //! Live entries: typed values that no node stores, and that end with their node or their guard.
 //!
 //! Each member owns the entries that it sets, and sends them to the members that it is linked to. These pass them on
-//! to their observers. A lost message is repaired. If a link ends, both members drop each other's entries until it
-//! returns. So an entry is not a lock: several members can use one key, and readers see an entry of each.
+//! to their observers. A lost message is repaired. If a link ends, both members drop each other's entries after their
+//! [grace period](LiveValue::GRACE), until it returns. So an entry is not a lock: several members can use one key, and
+//! readers see an entry of each.
 //!
 //! The [tutorial](crate::tutorial#live-entries) has an example.
 //!

@@ -41,14 +41,19 @@
 //! - An observer needs a new ticket if all members that it knows have left, moved or changed their
 //!   keys while it was away.
 //! - Documents arrive in any order, and states that were replaced quickly may be skipped.
-//! - An observer cannot tell that its member is cut off from the other members. That member also
-//!   serves a revoked ticket until it learns of the revocation.
+//! - A member that is linked to any other one does not count as [cut off](Status::MemberCutOff), even on the smaller
+//!   side of a partition. Nor does a member of release 0.3.0 or earlier.
+//! - A member serves a revoked ticket until it learns of the revocation.
+//! - An observer receives the keys that an edit has changed. It receives whole documents if these are shorter, if they
+//!   have changed while it was not connected, and from members of release 0.3.0 or earlier.
 
 mod builder;
 mod database;
+mod dial;
 mod follow;
 mod holdings;
 mod listing;
+mod round;
 mod status;
 
 use std::time::Duration;
@@ -90,7 +95,8 @@ impl Observer {
     }
 
     /// Returns the live entries of a type that [`ObserverBuilder::with_live`] has named. They stay while the observer
-    /// moves to another member, and end once it has tried all members without success.
+    /// moves to another member, and end once it has tried all members without success, but not before their
+    /// [grace period](LiveValue::GRACE) is over. A member that stops cleanly takes its own entries along.
     pub fn live<T: LiveValue>(&self) -> LiveEntries<T> {
         LiveEntries::new(self.replica.clone())
     }
@@ -113,7 +119,7 @@ impl Observer {
     /// Waits until the status is [`Status::Current`].
     ///
     /// # Errors
-    /// That did not happen within `bound`, or the ticket was revoked.
+    /// That did not happen within `bound`, for example because each member is cut off. Or the ticket was revoked.
     pub async fn wait_until_current(&self, bound: Duration) -> Result<(), Error> {
         let mut status = self.watch_status();
         let is_final = |status: &Status| matches!(status, Status::Current(_) | Status::Revoked);
@@ -124,7 +130,7 @@ impl Observer {
         }
     }
 
-    /// Accepts the state of the next member that responds, even if it is older than the observer's.
+    /// Accepts the state of the next member that serves it, even if it is older than the observer's.
     /// Call this on [`Status::ClusterBehind`] if the cluster was restored from a backup.
     ///
     /// Returns at once. The old data stays readable until it is replaced; watches and indexes follow.

@@ -16,6 +16,7 @@ mod erase;
 pub(crate) mod erasure;
 mod error;
 mod export;
+pub(crate) mod grace;
 mod health;
 mod history;
 mod import;
@@ -41,6 +42,8 @@ mod shared_view;
 mod statistics;
 mod steady;
 mod token;
+#[cfg(feature = "net")]
+mod trail;
 mod typed;
 mod undelete;
 mod wait;
@@ -87,6 +90,8 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
 };
+#[cfg(feature = "net")]
+pub(crate) use trail::Step;
 pub use typed::Doc;
 pub use undelete::UndeleteError;
 pub use wait::Behind;

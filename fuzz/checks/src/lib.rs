@@ -56,7 +56,7 @@ use knot_core::{
     sync::{AntiEntropy, Input, ItemKey, Message, Output, plumtree::Plumtree},
 };
 // For the source files that `observers` and `presence` include.
-use knot_core::{KeyFingerprint, id, record, schema};
+use knot_core::{KeyFingerprint, id, record, schema, wire};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -89,14 +89,13 @@ where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
     targets::cbor::compare::<T>(data);
-    if let Ok(value) = knot_core::wire::decode::<T>(data) {
-        let bytes = knot_core::wire::encode(&value).expect("a decoded value can be encoded");
-        let decoded =
-            knot_core::wire::decode::<T>(&bytes).expect("an encoded value can be decoded");
+    if let Ok(value) = wire::decode::<T>(data) {
+        let bytes = wire::encode(&value).expect("a decoded value can be encoded");
+        let decoded = wire::decode::<T>(&bytes).expect("an encoded value can be decoded");
         assert_eq!(decoded, value);
     }
     let mut stream = data;
-    while let Ok(Some(_)) = poll_ready(knot_core::wire::read_frame::<_, T>(&mut stream, limit)) {}
+    while let Ok(Some(_)) = poll_ready(wire::read_frame::<_, T>(&mut stream, limit)) {}
 }
 
 /// Returns the id of the server with this number.
@@ -135,7 +134,7 @@ pub fn check_replies(message: Message) {
     }
     for output in anti_entropy.handle(Duration::ZERO, Input::Message(peer, message)) {
         if let Output::Send(_, message) = output {
-            let frame = knot_core::wire::encode_frame(&message, knot_core::wire::MAX_PEER_FRAME);
+            let frame = wire::encode_frame(&message, wire::MAX_PEER_FRAME);
             frame.expect("a reply is within the limit");
         }
     }

@@ -15,7 +15,9 @@ use knot_core::{
     schema::{Scalar, View},
     wire,
 };
-use observing::{Hello, Item, Key, MAX_OBSERVER_FRAME, Members, Page, Update, Version};
+use observing::{
+    CutOff, Hello, Item, Key, MAX_OBSERVER_FRAME, Members, Page, Patch, Update, Version,
+};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -37,10 +39,20 @@ pub fn check(data: &[u8]) {
         assert!(keys.len() == page.held.len() && keys.iter().all(|key| key.kind() == DOC.kind));
         assert!(page.is_last || page.end() > Some(after));
     }
-    if let Ok(Update::Members { members }) = wire::decode(data) {
+    if let Ok(Update::Members { members, .. }) = wire::decode(data) {
         let mut known = Members { removed: [server(2)].into(), ..Members::default() };
         known.merge(members);
         assert!(known.keys.values().all(|member| *member != server(2)));
+    }
+    if let Ok(Update::Patch { patch }) = wire::decode(data) {
+        // Whatever view a patch leads to, a member's patches lead there and back.
+        let (before, mut after) = (view(), view());
+        patch.apply(&mut after);
+        for (from, to) in [(&before, &after), (&after, &before)] {
+            let mut patched = from.clone();
+            Patch::between(DOC, (&[], from), (&[], to)).apply(&mut patched);
+            assert_eq!(patched, *to);
+        }
     }
     if let Ok(ticket) = String::from_utf8_lossy(data).parse::<ObserverTicket>() {
         assert_eq!(ticket.to_string().parse(), Ok(ticket));
@@ -60,18 +72,28 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         keys: [(Default::default(), server(2))].into(),
         ..Members::default()
     };
-    let view = View { fields: [("on".to_owned(), Scalar::Bool(true))].into(), ..View::default() };
+    let fields = [("uses".to_owned(), Scalar::Int(1))].into();
+    let later = View { fields, conflicts: [("uses".to_owned(), Vec::new())].into(), unapplied: 1 };
+    let patch = Patch::between(DOC, (&heads, &view()), (&[ChangeHash([2; 32])], &later));
     let deleted_by = Author::Server(server(1));
     let items = [
-        Item::Document { doc: DOC, heads, view: Arc::new(view) },
+        Item::Document { doc: DOC, heads, view: Arc::new(view()) },
         Item::Deleted(Tombstone { doc: DOC, deleted_by, deleted_at: Timestamp(1) }),
         Item::Record(Record { subject: DOC, server: server(1), run: 1, n: 2, value: None }),
     ];
-    let updates =
-        [Update::Members { members }, Update::NextPage {}, Update::Compared { awaited: 1 }];
+    let updates = [
+        Update::Members { members, cut_off: Some(CutOff::Unreachable) },
+        Update::Patch { patch },
+        Update::NextPage {},
+        Update::Compared { awaited: 1 },
+    ];
     let updates = updates.into_iter().chain(items.map(|item| Update::Item { item }));
     let mut seeds: Vec<_> = updates.map(|update| encoded(&update)).collect();
-    seeds.push(encoded(&Hello { kinds: [(DOC.kind, rules)].into(), live: [DOC.kind].into() }));
+    seeds.push(encoded(&Hello {
+        kinds: [(DOC.kind, rules)].into(),
+        live: [DOC.kind].into(),
+        patches: true,
+    }));
     seeds.push(encoded(&Update::Live {
         subject: DOC,
         owners: [(server(1), encoded(&("key", 1)).into())].into(),
@@ -80,6 +102,10 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     seeds.push(encoded(&Page { held, is_last: false }));
     seeds.push(ticket().into_bytes());
     seeds
+}
+
+fn view() -> View {
+    View { fields: [("on".to_owned(), Scalar::Bool(true))].into(), ..View::default() }
 }
 
 fn ticket() -> String {

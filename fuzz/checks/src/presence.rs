@@ -1,5 +1,8 @@
-//! The marks that number and confirm presence, and what both ends of a link do with them.
+//! The marks that number and confirm presence, what both ends of a link do with them, and grace periods.
 
+#[allow(dead_code)]
+#[path = "../../../knot-core/src/replica/grace.rs"]
+mod grace;
 #[path = "../../../knot-core/src/sync/presence/incoming.rs"]
 mod incoming;
 #[path = "../../../knot-core/src/sync/presence/mark.rs"]
@@ -20,6 +23,8 @@ use crate::server;
 
 /// Treats each record as the first one of a message.
 pub(crate) fn check(records: &[Record]) {
+    let mut values = records.iter().filter_map(|record| record.value.as_ref());
+    assert!(values.all(|value| grace::of(value) <= grace::LONGEST));
     let own = BTreeMap::from_iter(records.iter().map(|record| (record.subject, Bytes::new())));
     let (mut incoming, mut outgoing) = (Incoming::default(), Outgoing::new(1, &own));
     let now = Duration::ZERO;
@@ -37,11 +42,14 @@ pub(crate) fn check(records: &[Record]) {
     }
 }
 
-/// Returns a message with a mark of each kind.
+/// Returns a message with a mark of each kind, and a value with a grace period.
 pub(crate) fn seed() -> Message {
     let marks = [
         Mark::Sequence { session: 1, number: 1 },
         Mark::Receipt(Receipt { session: 1, first: 3, last: 3 }),
     ];
-    Message::Presence(marks.map(|mark| mark.to_record(server(1))).into())
+    let [sequence, receipt] = marks.map(|mark| mark.to_record(server(1)));
+    let value = Some(grace::add(Bytes::from_static(&[0]), Duration::from_secs(10)));
+    let entry = Record { value, ..sequence.clone() };
+    Message::Presence(vec![sequence, receipt, entry])
 }

@@ -1,11 +1,13 @@
 //! The types of live entries, and their encoding: the key and the value as a CBOR array.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     id::{DocId, Kind, ServerId},
-    replica::{EditError, LiveTable, encode_within},
+    replica::{EditError, LiveTable, encode_within, grace},
     wire,
 };
 
@@ -17,6 +19,15 @@ pub trait LiveValue: Serialize + DeserializeOwned {
     /// The name of the type on all nodes: 1 to 16 lower-case letters, digits and dashes. Documents may have
     /// the same kind.
     const KIND: &'static str;
+
+    /// How long an entry outlasts the link to its owner: at most an hour, and by default not at all.
+    ///
+    /// A link ends within two seconds of a crash or a partition. If the owner returns with the entry during the
+    /// period, readers notice nothing. An entry that has ended while its owner was away stays for the whole period.
+    /// A clean stop, a removal and a dropped guard end entries at once on each linked member.
+    ///
+    /// The owner's version of the type decides. Members of 0.3.0 end entries without a grace period.
+    const GRACE: Duration = Duration::ZERO;
 }
 
 /// One member's value for a key.
@@ -37,6 +48,10 @@ pub(crate) fn kind<T: LiveValue>() -> Kind {
             Kind::is_valid(T::KIND),
             "invalid kind: expected 1 to 16 lower-case letters, digits and dashes"
         );
+        assert!(
+            T::GRACE.as_millis() <= grace::LONGEST.as_millis(),
+            "invalid grace period: expected at most an hour"
+        );
         Kind::new(T::KIND)
     }
 }
@@ -46,7 +61,7 @@ pub(crate) fn subject<T: LiveValue>(key: &str) -> DocId {
 }
 
 pub(crate) fn encode<T: LiveValue>(key: &str, value: &T) -> Result<Bytes, EditError> {
-    encode_within(&(key, value), MAX_ENTRY_LEN)
+    Ok(grace::add(encode_within(&(key, value), MAX_ENTRY_LEN)?, T::GRACE))
 }
 
 pub(super) fn decode<T: LiveValue>(owner: ServerId, bytes: &[u8]) -> Option<LiveEntry<T>> {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Net, strangers::Caller, tls::KeyStatus};
+use super::{Net, shared::Shared, strangers::Caller, tls::KeyStatus};
 
 /// The state of a node, and its contact with its cluster. It accepts edits unless it was removed, has stopped, or its
 /// store fails.
@@ -72,15 +72,39 @@ impl Net {
     /// Returns the number of servers that keep calling with a certificate of this cluster, and whose keys this
     /// server does not know. They have joined while it was away or after its backup, or were removed long ago.
     pub fn unknown_callers(&self) -> usize {
-        let is_unknown = |caller: &Caller| match caller {
-            Caller::Unknown(key) => self.shared.key_registry.status(key) == KeyStatus::Unknown,
-            Caller::Rejecting => false,
-        };
-        self.shared.strangers.persistent().into_iter().filter(is_unknown).count()
+        self.shared.unknown_callers()
     }
 
-    /// Returns whether callers keep expecting another server at this one's address.
-    pub(crate) fn is_mistaken_for_another(&self) -> bool {
-        self.shared.strangers.persistent().contains(&Caller::Rejecting)
+    /// Returns the worst problem of this server, if it has one.
+    pub(crate) fn status(&self) -> Status {
+        self.shared.status()
+    }
+}
+
+impl Shared {
+    /// See [`Net::status`].
+    pub(super) fn status(&self) -> Status {
+        let replica = &self.replica;
+        match () {
+            () if replica.is_stopped() => Status::Stopped,
+            () if replica.is_removed() => Status::Removed,
+            () if replica.store_error().is_some() => Status::StoreFailing,
+            () if !self.refused_by.borrow().is_empty() => Status::Duplicate,
+            () if replica.is_rebuilding() => Status::CatchingUp,
+            () if self.unknown_callers() > 0 => Status::UnknownMembers,
+            () if replica.is_restored() => Status::Restored,
+            () if !self.links.linked().is_empty() => Status::Linked,
+            () if !self.peers().is_empty() => Status::Unreachable,
+            () if self.strangers.persistent().contains(&Caller::Rejecting) => Status::OtherCluster,
+            () => Status::OnlyMember,
+        }
+    }
+
+    fn unknown_callers(&self) -> usize {
+        let is_unknown = |caller: &Caller| match caller {
+            Caller::Unknown(key) => self.key_registry.status(key) == KeyStatus::Unknown,
+            Caller::Rejecting => false,
+        };
+        self.strangers.persistent().into_iter().filter(is_unknown).count()
     }
 }

@@ -102,6 +102,9 @@ async fn run_link(shared: &Shared, connection: Accepted, established: peer::Esta
     if shared.links.remove(id, &connection) {
         shared.swim.lost(id, run, stops).await;
     }
+    if stops {
+        shared.replica.peer_stopped(id).await;
+    }
     if let Err(error) = ended {
         tracing::info!(peer = %id, %error, "peer disconnected");
     }

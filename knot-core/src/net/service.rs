@@ -163,8 +163,6 @@ impl Service {
         let (swim, events) = Swim::new();
         let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
         let (removed, stop) = (watch::Sender::new(false), CancellationToken::new());
-        let observers =
-            Observers::new(replica.clone(), removed.subscribe(), scheduler.clone(), stop.clone());
         let shared = Shared {
             run: replica.run(),
             identity,
@@ -179,7 +177,7 @@ impl Service {
             strangers,
             links,
             agents,
-            observers,
+            observers: Observers::new(),
             enrolling,
             app_streams: AppStreams::new(),
             swim,
@@ -209,6 +207,9 @@ impl Service {
                 scheduler.task(maintenance::run(shared.clone())),
                 scheduler.task(removed_servers::poll_removed_servers(shared.clone())),
             ]);
+            if shared.replica.schema().knows(ObserverGrant::KIND) {
+                tasks.spawn(scheduler.task(observers::follow_status(shared.clone())));
+            }
             tasks.spawn(accept(shared));
             tasks
         };
@@ -454,7 +455,7 @@ async fn serve(shared: &Shared, connection: Accepted, protocol: &[u8]) {
             shared.enrolling.serve(&connection, space, connection.key()).await;
         }
         Role::Observer(grant) if protocol == observers::ALPN => {
-            shared.observers.serve(&connection, grant, connection.key()).await;
+            observers::serve(shared, &connection, grant, connection.key()).await;
         }
         Role::Helper if protocol == agent::HELPER_ALPN => {
             // The key is valid only once. A connection closes when it is dropped.

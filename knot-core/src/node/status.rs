@@ -15,25 +15,10 @@ impl Node {
     /// Returns whether this node works, has its cluster's data, and is in touch with the cluster. Of several
     /// problems, it returns the worst. Callers count after a few seconds.
     ///
-    /// `CatchingUp` and `Restored` survive restarts. Such a node serves no observer, and observers
-    /// also leave a member whose store fails.
+    /// `CatchingUp` and `Restored` survive restarts. Such a node serves no observer, nor does one whose store fails.
+    /// With any other problem, its observers [say so](crate::observer::Status::MemberCutOff), and try other members.
     pub fn status(&self) -> Status {
-        let data = self.completeness.now();
-        let is_linked = !self.net.links().linked().is_empty();
-        let is_refused = !self.net.refused_by().borrow().is_empty();
-        match () {
-            () if self.running.is_stopping() || self.replica.is_stopped() => Status::Stopped,
-            () if self.is_removed() => Status::Removed,
-            () if self.replica.store_error().is_some() => Status::StoreFailing,
-            () if is_refused => Status::Duplicate,
-            () if data == Data::Partial => Status::CatchingUp,
-            () if self.net.unknown_callers() > 0 => Status::UnknownMembers,
-            () if data == Data::Restored => Status::Restored,
-            () if is_linked => Status::Linked,
-            () if self.members().len() > 1 => Status::Unreachable,
-            () if self.net.is_mistaken_for_another() => Status::OtherCluster,
-            () => Status::OnlyMember,
-        }
+        if self.running.is_stopping() { Status::Stopped } else { self.net.status() }
     }
 
     /// Waits until this node holds everything that some other member holds now. A member that is

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Observer,
+    dial::Dialler,
     follow::Follower,
     holdings::Holdings,
     status::{Error, Status},
@@ -90,8 +91,8 @@ impl ObserverBuilder {
     /// Starts the observer with a ticket from `invite_observer`. The ticket replaces a stored one.
     ///
     /// If the directory already has the data of all declared types, this returns at once, and the
-    /// observer catches up in the background. Otherwise it returns once the data has arrived. A new
-    /// merge rule in a declaration needs the data of its type again.
+    /// observer catches up in the background. Otherwise it returns once the data has arrived, if
+    /// necessary from a member that is cut off. A new merge rule in a declaration needs the data of its type again.
     ///
     /// # Errors
     /// The ticket is invalid or for another cluster, the directory cannot be used, or the observer
@@ -124,17 +125,23 @@ impl ObserverBuilder {
         let key = KeyPair::from_seed(&holdings.state().ticket.secret.0)?;
         let socket = socket.map_or_else(any_socket, Ok)?;
         let (rng, release) = (StdRng::seed_from_u64(socket.seed()), CancellationToken::new());
-        let follower = Follower {
-            holdings: Arc::new(Mutex::new(holdings)),
+        let holdings = Arc::new(Mutex::new(holdings));
+        let dialler = Dialler {
+            holdings: Arc::clone(&holdings),
             certificate: key.self_signed("observer")?,
             endpoint: socket.endpoint_until(None, release.clone())?,
             key,
-            status: watch::Sender::new(Status::Connecting),
-            rng,
             live,
         };
+        let follower = Follower {
+            holdings,
+            replica: replica.clone(),
+            dialler,
+            status: watch::Sender::new(Status::Connecting),
+            unserved: watch::Sender::new(None),
+        };
         let (status, (restarts, requests)) = (follower.status.subscribe(), mpsc::channel(1));
-        let task = tokio::spawn(run(follower, requests, release));
+        let task = tokio::spawn(run(follower, rng, requests, release));
         let replica = replica.with_owner(restarts.clone());
         let observer = Observer { replica, status, restarts, task };
         if !is_complete && let Err(error) = wait_for_data(&observer).await {
@@ -157,7 +164,7 @@ async fn wait_for_data(observer: &Observer) -> Result<(), Error> {
     loop {
         let current = status.borrow_and_update().clone();
         match current {
-            Status::Current(_) => return Ok(()),
+            Status::Current(_) | Status::MemberCutOff(..) => return Ok(()),
             Status::Connecting | Status::MemberBehind(_) => {}
             Status::Disconnected(_) if !patience.is_elapsed() => {}
             _ => return Err(Error::NotCurrent(current)),
@@ -172,7 +179,8 @@ async fn wait_for_data(observer: &Observer) -> Result<(), Error> {
 
 /// Follows the cluster until the observer is stopped or dropped.
 async fn run(
-    mut follower: Follower,
+    follower: Follower,
+    mut rng: StdRng,
     mut restarts: mpsc::Receiver<Option<oneshot::Sender<()>>>,
     release: CancellationToken,
 ) {
@@ -181,7 +189,7 @@ async fn run(
         let request = tokio::select! {
             biased;
             request = restarts.recv() => request,
-            () = follower.run() => restarts.recv().await,
+            () = follower.run(&mut rng) => restarts.recv().await,
         };
         let Some(Some(begun)) = request else { break };
         follower.holdings.lock().await.start_over();
@@ -189,8 +197,8 @@ async fn run(
         begun.send(()).ok();
     }
     follower.report(Status::Stopped);
-    follower.endpoint.close(0_u32.into(), b"the observer is stopping");
+    follower.dialler.endpoint.close(0_u32.into(), b"the observer is stopping");
     let mut holdings = follower.holdings.lock_owned().await;
     spawn_blocking(move || holdings.close()).await.ok();
-    timeout(CLOSE_TIMEOUT, follower.endpoint.wait_idle()).await.ok();
+    timeout(CLOSE_TIMEOUT, follower.dialler.endpoint.wait_idle()).await.ok();
 }

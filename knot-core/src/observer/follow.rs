@@ -1,10 +1,9 @@
 //! Keeps an observer connected: tries the members in turn, and applies what they send.
 
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use quinn::{Connection, Endpoint, RecvStream};
-use rand::{RngExt as _, rngs::StdRng, seq::SliceRandom as _};
-use rustls::pki_types::CertificateDer;
+use quinn::{Connection, RecvStream};
+use rand::{RngExt as _, rngs::StdRng};
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch},
     task::spawn_blocking,
@@ -12,17 +11,19 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{database::State, holdings::Holdings, listing::Listing, status::Status};
+use super::{
+    dial::{Dialler, no_reply, unavailable, use_and_close},
+    holdings::Holdings,
+    listing::{self, Listing},
+    round::{Progress, Round, Turn, status_after},
+    status::Status,
+};
 use crate::{
     backoff::Backoff,
-    id::{Kind, ServerId},
-    net::{
-        KeyPair, liveness,
-        observers::{ALPN, Refusal},
-        reach::{self, Unreached},
-        tls::{self, Accept, KeyStatus},
-    },
-    sync::observing::{Hello, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Update},
+    id::ServerId,
+    net::{observers::Refusal, tls},
+    replica::Replica,
+    sync::observing::{CutOff, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Update},
     wire,
 };
 
@@ -34,6 +35,8 @@ const STABLE: Duration = Duration::from_secs(5);
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same once all members have turned out to be behind.
 const ALL_BEHIND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to stay with a member that is cut off, if a better one has just turned the observer away.
+const TURNED_AWAY_PAUSE: Duration = Duration::from_secs(60);
 /// How long a member may send nothing during the comparison.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of updates that wait for one commit.
@@ -43,102 +46,105 @@ const MAX_QUEUED_BYTES: usize = 8 << 20;
 
 pub(super) struct Follower {
     pub(super) holdings: Arc<Mutex<Holdings>>,
-    pub(super) endpoint: Endpoint,
-    pub(super) key: KeyPair,
-    pub(super) certificate: CertificateDer<'static>,
+    /// The replica of the holdings.
+    pub(super) replica: Replica,
+    pub(super) dialler: Dialler,
     pub(super) status: watch::Sender<Status>,
-    pub(super) rng: StdRng,
-    /// The kinds of live entries to ask for.
-    pub(super) live: BTreeSet<Kind>,
+    /// While no member serves the observer: when the last one did.
+    pub(super) unserved: watch::Sender<Option<Instant>>,
 }
 
-/// How far the comparison with one member has come.
+/// What the observer has learned of one member.
 #[derive(Default)]
 struct Visit {
-    current_since: Option<Instant>,
-    /// The number of items that the member lacks, if it has counted them.
-    awaited: Option<u64>,
+    member: Option<ServerId>,
+    progress: Progress,
+    /// Whether the member has sent its list of live entries.
+    is_listed: bool,
+    caught_up: Option<Instant>,
+}
+
+/// Why the observer leaves a member that would serve it.
+enum Leave {
+    /// The member is cut off, and others come first.
+    Deferred,
+    /// The member is cut off, and the one at this address is not.
+    For(String),
 }
 
 impl Follower {
     /// Follows the cluster until the ticket is revoked. Cancel-safe.
-    pub(super) async fn run(&mut self) {
-        let (mut backoff, mut left, mut survivor) = (BACKOFF, None, None::<String>);
+    pub(super) async fn run(&self, rng: &mut StdRng) {
+        tokio::select! {
+            biased;
+            never = listing::expire(&self.replica, &self.unserved) => match never {},
+            () = self.try_members(rng) => {}
+        }
+        self.replica.live_table().remove_where(|_, _, _| true);
+        self.report(Status::Revoked);
+    }
+
+    async fn try_members(&self, rng: &mut StdRng) {
+        let (mut backoff, mut special, mut survivor) = (BACKOFF, None, None::<String>);
+        let mut listed = Instant::now();
         'rounds: loop {
             self.holdings.lock().await.accept_older(survivor.is_some());
-            let addresses = match survivor.take() {
-                Some(address) => vec![address],
-                None => self.addresses(left.take()).await,
+            let mut round = match survivor.take() {
+                Some(address) => Round::new(vec![(Turn::Fallback, address)], None),
+                None => Round::new(self.dialler.addresses(rng).await, special.take()),
             };
-            let (mut outcome, mut behind) = (None, Vec::new());
-            for address in addresses {
+            while let Some((turn, address)) = round.next(self.has_removed_source().await) {
+                let stay = if round.is_turned_away { TURNED_AWAY_PAUSE } else { Duration::ZERO };
                 let mut visit = Visit::default();
-                let Err(refusal) = self.visit(&address, &mut visit).await;
-                if refusal == Refusal::Behind {
-                    behind.push((visit.awaited.unwrap_or(u64::MAX), address.clone()));
+                let ended = self.visit((turn, &address), stay, &mut visit, rng).await;
+                if visit.is_listed {
+                    listed = Instant::now();
                 }
-                let status = match refusal {
-                    Refusal::Revoked => {
-                        self.end_live_entries().await;
-                        return self.report(Status::Revoked);
+                let refusal = match ended {
+                    Ok(Leave::Deferred) => {
+                        round.defer(address);
+                        continue;
                     }
-                    Refusal::Behind => Status::ClusterBehind,
-                    Refusal::Denied(reason) => Status::Refused(format!("{address}: {reason}")),
-                    Refusal::Unavailable(why) => Status::Disconnected(format!("{address}: {why}")),
+                    Ok(Leave::For(better)) => {
+                        special = Some((Turn::Found, better));
+                        continue 'rounds;
+                    }
+                    Err(Refusal::Revoked) => return,
+                    Err(refusal) => refusal,
                 };
-                if let Some(since) = visit.current_since {
-                    self.report(status);
+                if refusal == Refusal::Stopping {
+                    let table = self.replica.live_table();
+                    table.remove_where(|_, owner, _| Some(owner) == visit.member);
+                }
+                if let Some(since) = visit.caught_up {
+                    self.report(status_after(&address, refusal));
                     if since.elapsed() > STABLE {
                         backoff.reset();
                     }
-                    left = Some(address);
-                    self.pause(&mut backoff).await;
+                    special = Some((Turn::Lost, address));
+                    pause(&mut backoff, rng).await;
                     continue 'rounds;
                 }
-                outcome = outcome.into_iter().chain([status]).max_by_key(|status| match status {
-                    Status::ClusterBehind => 2,
-                    Status::Refused(_) => 1,
-                    _ => 0,
-                });
+                round.note(turn, &address, visit.progress, refusal);
             }
+            let (status, least_behind) = round.end();
             // A member that is behind has still sent its live entries.
-            if behind.is_empty() {
-                self.end_live_entries().await;
+            if least_behind.is_none() {
+                self.unserved.send_replace(Some(listed));
             }
             // No member that responds has these changes, and the one that had them was removed.
-            if self.holdings.lock().await.has_removed_source() {
-                survivor = behind.into_iter().min().map(|(_, address)| address);
+            if self.has_removed_source().await {
+                survivor = least_behind;
             }
-            outcome
-                .filter(|_| survivor.is_none())
-                .into_iter()
-                .for_each(|status| self.report(status));
-            self.pause(&mut backoff).await;
+            if let Some(status) = status.filter(|_| survivor.is_none()) {
+                self.report(status);
+            }
+            pause(&mut backoff, rng).await;
         }
     }
 
-    async fn end_live_entries(&self) {
-        self.holdings.lock().await.replica().live_table().remove_where(|_, _| true);
-    }
-
-    async fn pause(&mut self, backoff: &mut Backoff) {
-        sleep(backoff.next_delay().mul_f64(self.rng.random())).await;
-    }
-
-    /// Returns all known addresses in random order, which spreads the observers over the members.
-    /// The address that the observer has just `left` comes last.
-    async fn addresses(&mut self, left: Option<String>) -> Vec<String> {
-        let holdings = self.holdings.lock().await;
-        let State { ticket, members, .. } = holdings.state();
-        let mut all: Vec<_> =
-            members.addresses.values().chain(&ticket.addresses).cloned().collect();
-        all.sort_unstable();
-        all.dedup();
-        all.shuffle(&mut self.rng);
-        let is_current =
-            |address: &String| members.addresses.values().any(|known| known == address);
-        all.sort_by_key(|address| (!is_current(address), left.as_ref() == Some(address)));
-        all
+    async fn has_removed_source(&self) -> bool {
+        self.holdings.lock().await.has_removed_source()
     }
 
     pub(super) fn report(&self, status: Status) {
@@ -148,7 +154,10 @@ impl Follower {
         }
         if std::mem::discriminant(&before) != std::mem::discriminant(&status) {
             match status {
-                Status::ClusterBehind | Status::Refused(_) | Status::Revoked => {
+                Status::MemberCutOff(..)
+                | Status::ClusterBehind
+                | Status::Refused(_)
+                | Status::Revoked => {
                     tracing::warn!(%status, "the observer's data may be out of date");
                 }
                 _ => tracing::info!(%status, "the observer's status has changed"),
@@ -157,40 +166,48 @@ impl Follower {
         self.status.send_replace(status);
     }
 
-    /// Follows the member at an address for as long as possible.
-    async fn visit(&self, address: &str, visit: &mut Visit) -> Result<Infallible, Refusal> {
-        let connection = self.connect(address).await?;
-        let Err(refusal) = tokio::select! {
-            biased;
-            ended = self.receive(&connection, visit) => ended,
-            () = liveness::silence(&connection) => Err(no_reply()),
+    /// Follows the member at an address for as long as possible. Whenever it is cut off, searches for a better one,
+    /// but not during the time to `stay`.
+    async fn visit(
+        &self,
+        (turn, address): (Turn, &str),
+        stay: Duration,
+        visit: &mut Visit,
+        rng: &mut StdRng,
+    ) -> Result<Leave, Refusal> {
+        let connection = self.dialler.connect(address).await?;
+        let cut_off = watch::Sender::new(None::<CutOff>);
+        let search = async {
+            let mut cut_off = cut_off.subscribe();
+            sleep(stay).await;
+            loop {
+                let is_cut_off = cut_off.borrow_and_update().is_some();
+                tokio::select! {
+                    biased;
+                    _ = cut_off.changed() => {}
+                    found = self.dialler.search(address, rng), if is_cut_off => return found,
+                }
+            }
         };
-        let refusal = connection.close_reason().map_or(refusal, Refusal::from);
-        connection.close(0_u32.into(), b"");
-        Err(refusal)
-    }
-
-    async fn connect(&self, address: &str) -> Result<Connection, Refusal> {
-        let accept = accepted(self.holdings.lock().await.state());
-        let config = tls::client_config(&self.key, vec![self.certificate.clone()], accept, ALPN);
-        let config = config.map_err(unavailable)?;
-        reach::dial(&self.endpoint, &config, address).await.map_err(|error| match error {
-            Unreached::Stranger(error) => error.into(),
-            Unreached::NoReply(_) => no_reply(),
-            error => unavailable(error),
-        })
+        let exchange = async {
+            tokio::select! {
+                biased;
+                found = search => found.map(Leave::For),
+                ended = self.receive(&connection, turn, &cut_off, visit) => ended,
+            }
+        };
+        use_and_close(&connection, exchange).await
     }
 
     async fn receive(
         &self,
         connection: &Connection,
+        turn: Turn,
+        cut_off: &watch::Sender<Option<CutOff>>,
         visit: &mut Visit,
-    ) -> Result<Infallible, Refusal> {
-        let (mut send, receive) = connection.open_bi().await?;
-        let hello =
-            Hello { kinds: self.holdings.lock().await.declared().clone(), live: self.live.clone() };
-        let mut listing = Listing::new(self.holdings.lock().await.replica().clone());
-        wire::write_frame(&mut send, &hello, MAX_OBSERVER_FRAME).await.map_err(unavailable)?;
+    ) -> Result<Leave, Refusal> {
+        let (mut send, receive) = self.dialler.greet(connection).await?;
+        let mut listing = Listing::new(self.replica.clone());
         let (queue, mut queued) = mpsc::channel(MAX_QUEUED_UPDATES);
         let _reader = AbortOnDropHandle::new(tokio::spawn(read_updates(receive, queue)));
         let (mut after, mut behind_until) = (None, None);
@@ -199,7 +216,7 @@ impl Follower {
             let deadline = behind_until.unwrap_or_else(|| Instant::now() + COMPARISON_TIMEOUT);
             tokio::select! {
                 biased;
-                () = sleep_until(deadline), if visit.current_since.is_none() => {
+                () = sleep_until(deadline), if visit.caught_up.is_none() => {
                     return Err(behind_until.map_or_else(no_reply, |_| Refusal::Behind));
                 }
                 _ = queued.recv_many(&mut batch, MAX_QUEUED_UPDATES) => {}
@@ -208,10 +225,25 @@ impl Follower {
             // The member waits for the page, so its request is the last update of a batch.
             let wants_page =
                 matches!(updates.last().ok_or_else(Refusal::broken)?, Update::NextPage {});
-            let awaited = updates.iter().rev().find_map(|update| match update {
-                Update::Compared { awaited } => Some(*awaited),
-                _ => None,
-            });
+            let is_first = visit.progress == Progress::None;
+            if is_first {
+                visit.progress = Progress::Welcomed;
+            }
+            let mut reason = *cut_off.borrow();
+            for update in &updates {
+                match update {
+                    Update::Members { cut_off, .. } => reason = *cut_off,
+                    Update::Compared { awaited } => visit.progress = Progress::Compared(*awaited),
+                    _ => {}
+                }
+            }
+            if is_first {
+                if reason.is_some() && turn != Turn::Fallback {
+                    return Ok(Leave::Deferred);
+                }
+                self.unserved.send_replace(None);
+            }
+            cut_off.send_if_modified(|known| std::mem::replace(known, reason) != reason);
             let (live, updates): (Vec<_>, Vec<_>) = updates
                 .into_iter()
                 .partition(|update| matches!(update, Update::Live { .. } | Update::LiveListed {}));
@@ -220,7 +252,8 @@ impl Follower {
             }
             let member = self.member(connection).await?;
             live.iter().for_each(|update| listing.apply(update));
-            if wants_page && !self.live.is_empty() && !listing.is_complete() {
+            (visit.member, visit.is_listed) = (Some(member), listing.is_complete());
+            if wants_page && !self.dialler.live.is_empty() && !listing.is_complete() {
                 return Err(Refusal::Denied(
                     "its release has no live entries; upgrade it".to_owned(),
                 ));
@@ -232,24 +265,26 @@ impl Follower {
                 let written = wire::write_frame(&mut send, &page, MAX_OBSERVER_FRAME).await;
                 written.map_err(unavailable)?;
             }
-            visit.awaited = awaited.or(visit.awaited);
-            match awaited {
-                Some(0) => {
-                    visit.current_since.get_or_insert_with(Instant::now);
-                    self.report(Status::Current(member));
+            match visit.progress {
+                Progress::Compared(0) => {
+                    visit.caught_up.get_or_insert_with(Instant::now);
+                    self.report(match reason {
+                        Some(reason) => Status::MemberCutOff(member, reason.into()),
+                        None => Status::Current(member),
+                    });
                 }
-                Some(_) if all_behind => {
+                Progress::Compared(_) if all_behind => {
                     behind_until.get_or_insert(Instant::now() + ALL_BEHIND_TIMEOUT);
                 }
-                Some(_) => {
+                Progress::Compared(_) => {
                     behind_until.get_or_insert(Instant::now() + BEHIND_TIMEOUT);
                     self.report(Status::MemberBehind(member));
                 }
-                None if wants_page && !all_behind => self.report(Status::Connecting),
-                None => {}
+                _ if wants_page && !all_behind => self.report(Status::Connecting),
+                _ => {}
             }
             if let Some(until) = &mut behind_until
-                && self.holdings.lock().await.has_removed_source()
+                && self.has_removed_source().await
             {
                 *until = (Instant::now() + BEHIND_TIMEOUT).min(*until);
             }
@@ -260,13 +295,12 @@ impl Follower {
     async fn apply(&self, connection: &Connection, updates: Vec<Update>) -> Result<(), Refusal> {
         let from = tls::key_of(connection).unwrap_or_default();
         let mut holdings = Arc::clone(&self.holdings).lock_owned().await;
-        let applied = match holdings.is_stored() {
+        match holdings.is_stored() {
             true => {
                 spawn_blocking(move || holdings.apply(from, updates)).await.map_err(unavailable)?
             }
             false => holdings.apply(from, updates),
-        };
-        applied.map_err(unavailable)
+        }
     }
 
     /// Returns the member at the other end, unless its key is no longer accepted.
@@ -277,17 +311,8 @@ impl Follower {
     }
 }
 
-/// Returns the servers that the observer trusts. A removed server still has the CA's key, so the CA
-/// counts only until a member has named the members' keys.
-fn accepted(state: &State) -> Accept {
-    if state.is_new_ticket {
-        return Accept::SignedBy(state.ticket.authority);
-    }
-    let keys = state.members.keys.clone();
-    Accept::Known(Arc::new(move |key| match keys.contains_key(key) {
-        true => KeyStatus::Accepted,
-        false => KeyStatus::Unknown,
-    }))
+async fn pause(backoff: &mut Backoff, rng: &mut StdRng) {
+    sleep(backoff.next_delay().mul_f64(rng.random())).await;
 }
 
 /// Queues updates until the stream ends or carries an invalid frame.
@@ -302,12 +327,4 @@ async fn read_updates(
         let permit = Arc::clone(&room).acquire_many_owned(size).await.ok()?;
         queue.send((wire::decode(&frame).ok()?, permit)).await.ok()?;
     }
-}
-
-fn unavailable(reason: impl ToString) -> Refusal {
-    Refusal::Unavailable(reason.to_string())
-}
-
-fn no_reply() -> Refusal {
-    unavailable("no reply; check that the member runs, and that no firewall blocks UDP")
 }

@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
     path::Path,
+    sync::Arc,
 };
 
 use super::{
@@ -13,10 +14,10 @@ use super::{
 use crate::{
     KeyFingerprint,
     id::Kind,
-    net::ObserverTicket,
+    net::{ObserverTicket, observers::Refusal},
     replica::{Observed, Replica},
     schema::Schema,
-    sync::observing::{Item, Key, Members, Page, Rules, Update, Version},
+    sync::observing::{Item, Key, Members, Page, Patch, Rules, Update, Version, checksum},
 };
 
 /// Maximum number of items in a page.
@@ -37,6 +38,8 @@ pub(super) struct Holdings {
     unconfirmed: Option<BTreeSet<Key>>,
     /// Whether starting over also forgets the removed members and keys, as after a restore of the cluster.
     forgets_members: bool,
+    /// The kinds of which a patch has not fitted, until the next comparison has replaced their views.
+    diverged: BTreeSet<Kind>,
 }
 
 impl Holdings {
@@ -83,7 +86,8 @@ impl Holdings {
                 database.commit(&[], &[], Some(&state))?;
             }
         }
-        Ok(Self { observed, database, state, declared, unconfirmed: None, forgets_members: false })
+        let (unconfirmed, forgets_members, diverged) = Default::default();
+        Ok(Self { observed, database, state, declared, unconfirmed, forgets_members, diverged })
     }
 
     pub(super) fn replica(&self) -> &Replica {
@@ -145,7 +149,7 @@ impl Holdings {
                 break;
             }
             let version = match replica.version(key) {
-                Some(Version::Heads(heads)) if !self.state.complete.contains_key(&key.kind()) => {
+                Some(Version::Heads(heads)) if self.is_outdated(key.kind()) => {
                     Version::Outdated(heads)
                 }
                 Some(version) => version,
@@ -163,11 +167,13 @@ impl Holdings {
         &mut self,
         from: KeyFingerprint,
         updates: Vec<Update>,
-    ) -> Result<(), Error> {
-        let (mut items, mut state, mut is_compared) = (Vec::new(), None, false);
+    ) -> Result<(), Refusal> {
+        let (mut items, mut state, mut is_compared) = (BTreeMap::new(), None, false);
+        // The checksums of the items that result from patches.
+        let mut sums = BTreeMap::new();
         for update in updates {
             match update {
-                Update::Members { members } => {
+                Update::Members { members, .. } => {
                     let state = state.get_or_insert_with(|| self.state.clone());
                     if self.forgets_members {
                         state.members = Members::default();
@@ -179,7 +185,13 @@ impl Holdings {
                     if let Some(unconfirmed) = &mut self.unconfirmed {
                         unconfirmed.remove(&item.key());
                     }
-                    items.push(item);
+                    sums.remove(&item.key());
+                    items.insert(item.key(), item);
+                }
+                Update::Patch { patch } => {
+                    if self.patch(&mut items, &patch) {
+                        sums.insert(Key::Document(patch.doc), patch.sum);
+                    }
                 }
                 Update::Compared { awaited: 0 } => {
                     let state = state.get_or_insert_with(|| self.state.clone());
@@ -193,6 +205,18 @@ impl Holdings {
                 | Update::Compared { .. } => {}
             }
         }
+        for (key, sum) in sums {
+            if let Some(Item::Document { view, .. }) = items.get(&key)
+                && checksum(&view.fields) != sum
+            {
+                self.diverged.insert(key.kind());
+                return Err(Refusal::Unavailable(format!(
+                    "it merges `{}` differently from the previous member; fetching it again",
+                    key.kind()
+                )));
+            }
+        }
+        let items = Vec::from_iter(items.into_values());
         let known = state.as_ref().unwrap_or(&self.state);
         if let Some(&member) = known.members.keys.get(&from)
             && (is_compared || !(items.is_empty() || known.sources.contains(&member)))
@@ -207,16 +231,39 @@ impl Holdings {
         if let Some(database) = &mut self.database
             && (!items.is_empty() || !forgotten.is_empty() || state.is_some())
         {
-            database.commit(&items, &forgotten, state.as_ref())?;
+            let committed = database.commit(&items, &forgotten, state.as_ref());
+            committed.map_err(|error| Refusal::Unavailable(error.to_string()))?;
         }
         self.observed.show(items, &forgotten);
         if is_compared {
             (self.unconfirmed, self.forgets_members) = (None, false);
+            self.diverged.clear();
         }
         if let Some(state) = state {
             self.state = state;
         }
         Ok(())
+    }
+
+    /// Applies a patch to a document among `items`, or else to the one that is shown. Returns `false` if the patch
+    /// begins at another state.
+    fn patch(&self, items: &mut BTreeMap<Key, Item>, patch: &Patch) -> bool {
+        let key = Key::Document(patch.doc);
+        let is_base =
+            |item: &Item| matches!(item, Item::Document { heads, .. } if *heads == patch.base);
+        if !items.contains_key(&key) {
+            items.extend(self.replica().item(key).filter(is_base).map(|shown| (key, shown)));
+        }
+        let held = items.get_mut(&key).filter(|item| is_base(item));
+        let Some(Item::Document { heads, view, .. }) = held else { return false };
+        heads.clone_from(&patch.heads);
+        patch.apply(Arc::make_mut(view));
+        true
+    }
+
+    /// Returns whether other rules than the member's may have merged the views of a kind.
+    fn is_outdated(&self, kind: Kind) -> bool {
+        !self.state.complete.contains_key(&kind) || self.diverged.contains(&kind)
     }
 
     /// Returns whether an item should replace what the observer holds. Only the member can order two
@@ -226,7 +273,7 @@ impl Holdings {
         let is_later = || match (self.replica().version(item.key()), item) {
             (Some(Version::Deleted), _) => false,
             (Some(Version::Heads(held)), Item::Document { heads, .. }) => {
-                held != *heads || !self.state.complete.contains_key(&kind)
+                held != *heads || self.is_outdated(kind)
             }
             (Some(Version::Record(run, n)), Item::Record(record)) => {
                 (run, n) < (record.run, record.n)

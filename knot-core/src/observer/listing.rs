@@ -1,8 +1,17 @@
 //! Shows the live entries that one member sends. Those of the previous member stay until the list is complete.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, convert::Infallible};
 
-use crate::{id::DocId, replica::Replica, sync::observing::Update};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+use crate::{
+    id::DocId,
+    replica::{Replica, grace},
+    sync::observing::Update,
+};
 
 pub(super) struct Listing {
     replica: Replica,
@@ -30,7 +39,31 @@ impl Listing {
         } else if let Some(listed) =
             self.listed.take_if(|_| matches!(update, Update::LiveListed {}))
         {
-            table.remove_where(|subject, _| !listed.contains(&subject));
+            table.remove_where(|subject, _, _| !listed.contains(&subject));
+        }
+    }
+}
+
+/// While `unserved` says when the last member was lost, ends each entry whose grace period since then is over.
+pub(super) async fn expire(
+    replica: &Replica,
+    unserved: &watch::Sender<Option<Instant>>,
+) -> Infallible {
+    let mut unserved = unserved.subscribe();
+    loop {
+        let (lost, now, mut next) =
+            (*unserved.borrow_and_update(), Instant::now(), None::<Instant>);
+        if let Some(lost) = lost {
+            replica.live_table().remove_where(|_, _, value| {
+                let end = lost + grace::of(value);
+                next = next.into_iter().chain((end > now).then_some(end)).min();
+                end <= now
+            });
+        }
+        tokio::select! {
+            biased;
+            _ = unserved.changed() => {}
+            () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
         }
     }
 }

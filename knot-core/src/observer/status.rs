@@ -4,7 +4,7 @@ use std::{error::Error as StdError, fmt, path::PathBuf};
 
 use crate::{
     id::ServerId,
-    net::{self, ParseObserverTicketError},
+    net::{self, ParseObserverTicketError, contact},
 };
 
 /// The state of an observer's connection. In each state, the observer shows the data that it holds.
@@ -13,12 +13,20 @@ use crate::{
 pub enum Status {
     /// The observer is looking for a member, or comparing its data with that member's.
     Connecting,
-    /// The observer has caught up with this member, and receives its changes.
+    /// The observer has caught up with this member, and receives its changes. The member is linked to another one, or
+    /// is the only one.
     Current(ServerId),
+    /// The observer has caught up with this member, but the member may miss the changes of others. Its
+    /// [status](crate::Node::status) says why: `Unreachable`, `UnknownMembers`, `OtherCluster` or `Duplicate`.
+    ///
+    /// The observer stays until it finds a member without these problems, even one that lacks some of its data. It
+    /// begins to look within a second, and repeats that at least every ten seconds. A member that does not respond
+    /// takes three more.
+    MemberCutOff(ServerId, contact::Status),
     /// This member lacks changes that the observer has seen. The observer receives changes to other
     /// documents, and tries another member unless this one catches up within seconds.
     MemberBehind(ServerId),
-    /// Every member that responds lacks changes that the observer has seen. The affected documents
+    /// Every member that responds lacks changes that the observer has seen, or is cut off. The affected documents
     /// stay as they are, until a member with these changes returns, the member that has sent them is removed, or you
     /// call [`start_over`](super::Observer::start_over).
     ClusterBehind,
@@ -36,7 +44,10 @@ pub enum Status {
 impl Status {
     /// Returns whether a member serves the observer.
     pub fn is_connected(&self) -> bool {
-        matches!(self, Self::Current(_) | Self::MemberBehind(_) | Self::ClusterBehind)
+        matches!(
+            self,
+            Self::Current(_) | Self::MemberCutOff(..) | Self::MemberBehind(_) | Self::ClusterBehind
+        )
     }
 }
 
@@ -45,11 +56,14 @@ impl fmt::Display for Status {
         match self {
             Self::Connecting => f.write_str("connecting"),
             Self::Current(member) => write!(f, "connected to member {member}"),
+            Self::MemberCutOff(member, why) => {
+                write!(f, "connected to member {member}, which is cut off: {why}")
+            }
             Self::MemberBehind(member) => write!(f, "waiting for member {member} to catch up"),
             Self::ClusterBehind => f.write_str(
-                "no reachable member has all changes that this observer has seen; if a member \
-                 is lost, remove it; if the cluster was restored from a backup, call `start_over` or \
-                 delete the observer's directory",
+                "the members lack changes that this observer has seen; if a member is cut off, \
+                 reconnect it; if it is lost, remove it; if the cluster was restored from a backup, \
+                 call `start_over` or delete the observer's directory",
             ),
             Self::Disconnected(reason) => write!(f, "not connected to {reason}"),
             Self::Refused(reason) => write!(f, "refused by {reason}"),

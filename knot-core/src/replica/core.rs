@@ -55,6 +55,7 @@ use views::Views;
 
 use super::{
     CommitError, EditError, Precondition,
+    grace::Lingering,
     index::{Entry, Index},
     memo,
     steady::Reading,
@@ -85,6 +86,7 @@ pub(crate) struct Core {
     anti_entropy: AntiEntropy,
     gossip: Plumtree,
     presence: Presence,
+    lingering: Lingering,
     pending: Pending,
     acks: Acks,
     searches: Searches,
@@ -164,6 +166,7 @@ impl Core {
             anti_entropy: AntiEntropy::new(me),
             gossip,
             presence: Presence::new(me, contents.run),
+            lingering: Lingering::default(),
             pending: Pending::default(),
             acks: Acks::default(),
             searches: Searches::default(),
@@ -398,6 +401,7 @@ impl Core {
             }
             Input::PeerUp(peer) => self.peer_up(now, peer, effects),
             Input::PeerDown(peer) => self.peer_down(now, peer, effects),
+            Input::PeerStopped(peer) => self.end_lingering(now, Some(peer)),
             Input::Message(peer, Message::Pull { number, wants }) => {
                 let replies = self.answer_pull(number, wants).into_iter();
                 effects.sends.extend(replies.map(|message| (vec![peer], message)));
@@ -438,6 +442,7 @@ impl Core {
                 self.gossip_outputs(now, outputs, effects);
                 self.sync_input(now, SyncInput::Tick, effects);
                 self.acks_tick(now, effects);
+                self.end_lingering(now, None);
             }
             Input::Edit { .. }
             | Input::Delete { .. }

@@ -28,11 +28,6 @@ impl Replica {
         Self { owner: Some(std::sync::Arc::new(owner)), ..self.clone() }
     }
 
-    /// Waits until there is a [store error](Replica::store_error).
-    pub(crate) async fn store_fails(&self) {
-        self.shown.failure.subscribe().wait_for(Option::is_some).await.ok();
-    }
-
     /// Waits until the store reports damage.
     pub(crate) async fn store_is_damaged(&self) {
         let mut failures = self.shown.failure.subscribe();

@@ -110,10 +110,11 @@ impl LiveTable {
         self.watches.notify(&changed);
     }
 
-    /// Removes the entries for whose subject and owner `has_ended` returns true.
-    pub(crate) fn remove_where(&self, has_ended: impl Fn(DocId, ServerId) -> bool) {
+    /// Removes the entries for whose subject, owner and value `has_ended` returns true.
+    pub(crate) fn remove_where(&self, mut has_ended: impl FnMut(DocId, ServerId, &[u8]) -> bool) {
         let mut entries = self.entries.write();
-        let ended = entries.extract_if(.., |(subject, owner), _| has_ended(*subject, *owner));
+        let ended =
+            entries.extract_if(.., |(subject, owner), value| has_ended(*subject, *owner, value));
         let changed: BTreeSet<_> =
             ended.map(|((subject, _), _)| Changed::Record(subject)).collect();
         drop(entries);

@@ -30,6 +30,12 @@ impl Replica {
         (!self.shown.stopped.is_cancelled()).then_some(&self.shown.live)
     }
 
+    /// Ends the grace periods of a peer's entries. Call it after the end of the link, if the peer has announced its stop.
+    #[cfg(feature = "net")]
+    pub(crate) async fn peer_stopped(&self, peer: ServerId) {
+        self.send(Input::PeerStopped(peer)).await.ok();
+    }
+
     pub(crate) fn live_writer(&self) -> LiveWriter {
         LiveWriter { me: self.me, shown: Arc::clone(&self.shown), inputs: self.inputs.downgrade() }
     }

@@ -1,14 +1,14 @@
 //! The oracle of live entries. A server shows only values that their owner has set, and never an earlier one
 //! after a later one. In the end, every server shows exactly the current entries.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
 use super::Failure;
 use crate::{
     id::{DocId, ServerId},
-    replica::Replica,
+    replica::{Replica, grace},
 };
 
 #[derive(Debug, Default)]
@@ -43,6 +43,12 @@ impl LiveOracle {
             })?;
         }
         Ok(())
+    }
+
+    /// Returns how long a server may show an entry of a server that has crashed.
+    pub(super) fn longest_grace(&self) -> Duration {
+        let values = self.0.values().flat_map(|history| history.values.iter().flatten());
+        values.map(|value| grace::of(value)).max().unwrap_or_default()
     }
 
     /// Returns the subject of an entry whose current state a server does not show.

@@ -2,11 +2,12 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
+use super::Failure;
 use crate::{
     id::Kind,
     replica::{Comparison, Core, Observed, Replica},
-    schema::Schema,
-    sync::observing::{Item, Key},
+    schema::{Schema, View},
+    sync::observing::{Item, Key, Patch},
 };
 
 pub(super) struct Observer {
@@ -57,6 +58,24 @@ impl Observer {
             }
         }
         Some(differences)
+    }
+
+    /// Checks that the patch from each document that the observer holds leads to the member's view.
+    pub(super) fn check_patches(&self, news: &[Item]) -> Result<(), Failure> {
+        for item in news {
+            if let Item::Document { doc, heads, view } = item
+                && let Some(Item::Document { heads: base, view: held, .. }) =
+                    self.replica().item(item.key())
+            {
+                let mut patched = View::clone(&held);
+                Patch::between(*doc, (&base, &held), (heads, view)).apply(&mut patched);
+                if patched != **view {
+                    let message = format!("a patch of {doc} gives {patched:#?}, not {view:#?}");
+                    return Err(Failure::new(message));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn show(&self, items: Vec<Item>, forgotten: &[Key]) {

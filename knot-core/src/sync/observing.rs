@@ -5,6 +5,9 @@
 //! remembers nothing about an observer, except the items of which the observer has a later version.
 //!
 //! If the observer asks for live entries, the member sends all of them before the first page.
+//!
+//! Observers close the connection at a variant that they do not know, but skip unknown fields. So a member sends a new
+//! variant only if the [`Hello`] asks for it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +16,14 @@ use std::{
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::{
     KeyFingerprint,
     id::{ChangeHash, DocId, Kind, ServerId},
     record::{Record, Tombstone},
-    schema::{MergeRule, View},
+    schema::{Conflict, Fields, MergeRule, Scalar, View},
+    wire,
 };
 
 /// Maximum length of a frame from an observer, in bytes.
@@ -46,6 +51,9 @@ pub(crate) struct Hello {
     /// The kinds of live entries that it asks for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) live: BTreeSet<Kind>,
+    /// Whether it accepts [`Update::Patch`].
+    #[serde(default)]
+    pub(crate) patches: bool,
 }
 
 /// The name of an item. All documents sort before all records.
@@ -136,6 +144,86 @@ impl Item {
     }
 }
 
+/// The new value of each key that differs between two maps; `None` if the key was removed.
+type Differences<T> = BTreeMap<String, Option<T>>;
+
+/// The keys of a document that one commit has changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Patch {
+    pub(crate) doc: DocId,
+    /// The heads before the commit. An observer with other heads was sent a later state, and skips the patch.
+    pub(crate) base: Vec<ChangeHash>,
+    pub(crate) heads: Vec<ChangeHash>,
+    fields: Differences<Scalar>,
+    conflicts: Differences<Conflict>,
+    unapplied: usize,
+    /// The [`checksum`] of the resulting fields.
+    pub(crate) sum: u64,
+}
+
+impl Patch {
+    /// Returns the patch from one state to another, each given as heads and view.
+    pub(crate) fn between(
+        doc: DocId,
+        (base, before): (&[ChangeHash], &View),
+        (heads, after): (&[ChangeHash], &View),
+    ) -> Self {
+        Self {
+            doc,
+            base: base.to_vec(),
+            heads: heads.to_vec(),
+            fields: differences(&before.fields, &after.fields),
+            conflicts: differences(&before.conflicts, &after.conflicts),
+            unapplied: after.unapplied,
+            sum: checksum(&after.fields),
+        }
+    }
+
+    /// Changes the view at `base` into that at `heads`.
+    pub(crate) fn apply(&self, view: &mut View) {
+        apply(&self.fields, &mut view.fields);
+        apply(&self.conflicts, &mut view.conflicts);
+        view.unapplied = self.unapplied;
+    }
+}
+
+fn differences<T: Clone + PartialEq>(
+    before: &BTreeMap<String, T>,
+    after: &BTreeMap<String, T>,
+) -> Differences<T> {
+    let removed = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key, None));
+    let written = after.iter().filter(|(key, value)| before.get(*key) != Some(*value));
+    let all = removed.chain(written.map(|(key, value)| (key, Some(value))));
+    all.map(|(key, value)| (key.clone(), value.cloned())).collect()
+}
+
+fn apply<T: Clone>(differences: &Differences<T>, map: &mut BTreeMap<String, T>) {
+    for (key, value) in differences {
+        match value {
+            Some(value) => map.insert(key.clone(), value.clone()),
+            None => map.remove(key),
+        };
+    }
+}
+
+/// Returns the first eight bytes of the SHA-256 of the encoded fields. Members with different declarations can merge
+/// the same changes differently, so equal heads do not prove that a patch fits.
+pub(crate) fn checksum(fields: &Fields) -> u64 {
+    let hash: [u8; 32] = Sha256::digest(wire::encode(fields).unwrap_or_default()).into();
+    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
+}
+
+/// Why a member may miss changes of other members. The variants are those of its status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CutOff {
+    UnknownMembers,
+    OtherCluster,
+    Duplicate,
+    /// Also stands for the reasons that later releases add.
+    #[serde(other)]
+    Unreachable,
+}
+
 /// The members that an observer may connect to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Members {
@@ -166,10 +254,17 @@ impl Members {
 /// A frame from a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Update {
-    /// The first frame. It is repeated after each change of a member.
-    Members { members: Members },
+    /// The first frame. It is repeated after each change of a member, or of `cut_off`.
+    Members {
+        members: Members,
+        /// `None` if the sender is in touch with its cluster, or is of release 0.3.0 or earlier.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cut_off: Option<CutOff>,
+    },
     /// An item of which the observer may lack this version.
     Item { item: Item },
+    /// A change of a document, after the comparison.
+    Patch { patch: Patch },
     /// All live entries with one key, by their owners.
     Live { subject: DocId, owners: BTreeMap<ServerId, Bytes> },
     /// The end of the first list of live entries. Those that it lacks have ended.
@@ -205,6 +300,12 @@ mod tests {
         assert!(!is_valid(&[key("flag", 3), key("flag", 2)], Version::Deleted, true));
         assert!(!is_valid(&[key("user", 2)], Version::Deleted, true));
         assert!(!is_valid(&[key("flag", 2)], Version::Record(1, 1), true));
+    }
+
+    #[test]
+    fn an_unknown_reason_counts_as_unreachable() {
+        let read = |name: &str| wire::decode::<CutOff>(&wire::encode(&name).unwrap()).unwrap();
+        assert_eq!([read("Duplicate"), read("Later")], [CutOff::Duplicate, CutOff::Unreachable]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The operations of `thing`, mixed with further ones. They are apart, so that `seeds.txt` keeps its meaning.
 
+use std::time::Duration;
+
 use knot_core::{
     live::LiveValue,
     replica::Replica,
@@ -15,10 +17,11 @@ use crate::{
 };
 
 #[derive(Serialize, Deserialize)]
-struct Load(u8, String);
+struct Load<const SECONDS: u64>(u8, String);
 
-impl LiveValue for Load {
+impl<const SECONDS: u64> LiveValue for Load<SECONDS> {
     const KIND: &'static str = "load";
+    const GRACE: Duration = Duration::from_secs(SECONDS);
 }
 
 #[derive(Clone, Debug)]
@@ -59,9 +62,12 @@ impl Operation for Mixed {
             Self::SetLive(key, n) => {
                 // Some values need a message of their own.
                 let padding = "x".repeat(if *n >= 224 { 33_000 } else { 0 });
-                Action::set_live(&key.to_string(), &Load(*n, padding))
+                match n % 2 {
+                    0 => Action::set_live(&key.to_string(), &Load::<0>(*n, padding)),
+                    _ => Action::set_live(&key.to_string(), &Load::<1>(*n, padding)),
+                }
             }
-            Self::EndLive(key) => Action::end_live::<Load>(&key.to_string()),
+            Self::EndLive(key) => Action::end_live::<Load<0>>(&key.to_string()),
         }
     }
 }

@@ -1,7 +1,12 @@
 //! Observers: read-only replicas of chosen kinds. Most tests use QUIC on a simulated network.
 
+mod cut_off;
 mod fixture;
+mod generated;
+mod grace;
 mod grants;
+mod old_frames;
 mod old_server;
+mod patches;
 mod schedules;
 mod starts;

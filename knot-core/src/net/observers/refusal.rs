@@ -2,7 +2,10 @@
 
 use quinn::{Connection, ConnectionError, VarInt};
 
-use crate::net::tls::{KeyStatus, rejection_reason};
+use crate::net::{
+    peer::CLOSE_STOPPING,
+    tls::{KeyStatus, rejection_reason},
+};
 
 const CLOSE_UNAVAILABLE: u32 = 16;
 const CLOSE_DENIED: u32 = 17;
@@ -28,6 +31,9 @@ pub(crate) enum Refusal {
     /// The member lacks more of what the observer has seen than it is willing to keep track of.
     #[error("the member is too far behind this observer")]
     Behind,
+    /// The member stops cleanly.
+    #[error("this server is stopping")]
+    Stopping,
 }
 
 impl Refusal {
@@ -38,12 +44,13 @@ impl Refusal {
 
     pub(in crate::net) fn close(&self, connection: &Connection) {
         let code = match self {
-            Self::Unavailable(_) => CLOSE_UNAVAILABLE,
-            Self::Denied(_) => CLOSE_DENIED,
-            Self::Revoked => CLOSE_REVOKED,
-            Self::Behind => CLOSE_BEHIND,
+            Self::Unavailable(_) => VarInt::from_u32(CLOSE_UNAVAILABLE),
+            Self::Denied(_) => VarInt::from_u32(CLOSE_DENIED),
+            Self::Revoked => VarInt::from_u32(CLOSE_REVOKED),
+            Self::Behind => VarInt::from_u32(CLOSE_BEHIND),
+            Self::Stopping => CLOSE_STOPPING,
         };
-        connection.close(VarInt::from_u32(code), self.to_string().as_bytes());
+        connection.close(code, self.to_string().as_bytes());
     }
 }
 
@@ -59,6 +66,7 @@ impl From<ConnectionError> for Refusal {
                     Ok(CLOSE_DENIED) => Self::Denied(reason),
                     Ok(CLOSE_REVOKED) => Self::Revoked,
                     Ok(CLOSE_BEHIND) => Self::Behind,
+                    _ if close.error_code == CLOSE_STOPPING => Self::Stopping,
                     _ => Self::Unavailable(reason),
                 }
             }

@@ -5,18 +5,24 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     iter,
+    sync::Arc,
     time::Duration,
 };
 
 use quinn::{Connection, RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use tokio::{
-    sync::broadcast::{self, error::TryRecvError},
+    sync::{
+        broadcast::{self, error::TryRecvError},
+        watch,
+    },
     task::coop::consume_budget,
     time::timeout,
 };
 
 use super::{
+    condition::Condition,
+    feed::{Change, Patches},
     grant::{Access, ObserverGrant},
     refusal::Refusal,
 };
@@ -27,7 +33,7 @@ use crate::{
     replica::{Changed, Replica, Watch},
     schema::Entity as _,
     sync::observing::{
-        Hello, Key, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Members, Page, Update, Version,
+        CutOff, Hello, Key, MAX_MEMBER_FRAME, MAX_OBSERVER_FRAME, Members, Page, Update, Version,
     },
     wire,
 };
@@ -47,7 +53,11 @@ const STEP: usize = 256;
 
 pub(super) struct Session<'a> {
     replica: &'a Replica,
+    condition: watch::Receiver<Condition>,
+    /// What the observer was last told of the condition.
+    cut_off: Option<CutOff>,
     access: Access,
+    pub(super) takes_patches: bool,
     send: SendStream,
     receive: RecvStream,
     /// Frames that are not written yet.
@@ -62,6 +72,7 @@ impl<'a> Session<'a> {
     /// Reads an observer's request, and checks it.
     pub(super) async fn accept(
         replica: &'a Replica,
+        condition: watch::Receiver<Condition>,
         connection: &Connection,
         grant: Id<ObserverGrant>,
         key: KeyFingerprint,
@@ -71,18 +82,27 @@ impl<'a> Session<'a> {
         let (send, mut receive) = stream.map_err(|_| Refusal::broken())?;
         let hello: Hello = read(&mut receive).await?;
         let access = Access::new(replica, grant, key, &hello)?;
-        let (buffer, awaited, rewinds) = (Vec::new(), BTreeMap::new(), replica.rewinds());
-        let session =
-            Self { replica, access: access.clone(), send, receive, buffer, awaited, rewinds };
+        let session = Self {
+            replica,
+            condition,
+            cut_off: None,
+            access: access.clone(),
+            takes_patches: hello.patches,
+            send,
+            receive,
+            buffer: Vec::new(),
+            awaited: BTreeMap::new(),
+            rewinds: replica.rewinds(),
+        };
         Ok((session, access))
     }
 
     /// Serves the observer. `changes` must have been subscribed to before anything was read for it.
     pub(super) async fn run(
         mut self,
-        mut changes: broadcast::Receiver<Changed>,
+        mut changes: broadcast::Receiver<Change>,
     ) -> Result<Infallible, Refusal> {
-        self.push(&Update::Members { members: members(self.replica) }).await?;
+        self.push_members().await?;
         let mut live = self.replica.live_table().watch(&self.access.live);
         if !self.access.live.is_empty() {
             let existing = live.backlog();
@@ -95,6 +115,9 @@ impl<'a> Session<'a> {
         }
         let mut reported = None;
         loop {
+            if self.read_condition()? != self.cut_off {
+                self.push_members().await?;
+            }
             let awaited = self.awaited.len() as u64;
             if reported.replace(awaited) != Some(awaited) {
                 self.push(&Update::Compared { awaited }).await?;
@@ -104,21 +127,23 @@ impl<'a> Session<'a> {
                 biased;
                 first = changes.recv() => (Some(first.map_err(|_| slow())?), None),
                 first = live.next() => (None, Some(first)),
+                Ok(()) = self.condition.changed() => (None, None),
             };
             if live.backlog() > MAX_LIVE_BACKLOG {
                 return Err(slow());
             }
             self.push_live(first_live, &mut live, STEP).await?;
-            let mut changed = BTreeSet::from_iter(first);
-            for next in iter::repeat_with(|| changes.try_recv()).take(STEP) {
+            let mut changed = BTreeMap::<_, Vec<_>>::new();
+            let others = iter::repeat_with(|| changes.try_recv()).take(STEP);
+            for next in first.into_iter().map(Ok).chain(others) {
                 match next {
-                    Ok(next) => changed.insert(next),
+                    Ok(next) => changed.entry(next.subject).or_default().push(next.patches),
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Closed | TryRecvError::Lagged(_)) => return Err(slow()),
-                };
+                }
             }
-            for changed in changed {
-                self.pass_on(changed).await?;
+            for (changed, patches) in changed {
+                self.pass_on(changed, Patches::of_all(patches)).await?;
             }
         }
     }
@@ -155,12 +180,26 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn pass_on(&mut self, changed: Changed) -> Result<(), Refusal> {
+    async fn pass_on(
+        &mut self,
+        changed: Changed,
+        patches: Option<Vec<Arc<Patches>>>,
+    ) -> Result<(), Refusal> {
         if matches!(changed, Changed::Document(doc) if doc.kind == Server::KIND) {
-            self.push(&Update::Members { members: members(self.replica) }).await?;
+            self.push_members().await?;
         }
         let (Changed::Document(subject) | Changed::Record(subject)) = changed;
         if !self.access.kinds.contains(&subject.kind) {
+            return Ok(());
+        }
+        // No patch of this member begins at a state that it has lacked.
+        if let Some(patches) = patches
+            && self.takes_patches
+            && !self.awaited.contains_key(&Key::Document(subject))
+        {
+            for one in patches {
+                self.push_frames(&one.frames).await?;
+            }
             return Ok(());
         }
         for key in self.replica.keys_changed(changed) {
@@ -173,6 +212,15 @@ impl<'a> Session<'a> {
             self.push_item(key).await?;
         }
         Ok(())
+    }
+
+    fn read_condition(&mut self) -> Condition {
+        self.condition.borrow_and_update().clone()
+    }
+
+    async fn push_members(&mut self) -> Result<(), Refusal> {
+        self.cut_off = self.read_condition()?;
+        self.push(&Update::Members { members: members(self.replica), cut_off: self.cut_off }).await
     }
 
     /// Sends the live entries of `first`, and of up to `limit` subjects that wait in the watch.
@@ -203,7 +251,11 @@ impl<'a> Session<'a> {
         let frame = wire::encode_frame(update, MAX_MEMBER_FRAME).map_err(|error| {
             Refusal::Denied(format!("a document is too large for observers ({error}); split it"))
         })?;
-        self.buffer.extend(frame);
+        self.push_frames(&frame).await
+    }
+
+    async fn push_frames(&mut self, frames: &[u8]) -> Result<(), Refusal> {
+        self.buffer.extend_from_slice(frames);
         if self.buffer.len() >= FLUSH_SIZE { self.flush().await } else { Ok(()) }
     }
 

@@ -62,6 +62,12 @@ pub(crate) enum Input {
     PeerUp(ServerId),
     /// The link to a peer ended.
     PeerDown(ServerId),
+    /// That link ended because the peer was stopping.
+    #[cfg_attr(
+        not(feature = "net"),
+        allow(dead_code, reason = "only QUIC links tell why they end")
+    )]
+    PeerStopped(ServerId),
     /// A message arrived from a peer.
     Message(ServerId, Message),
     /// The round-trip time to a peer was measured.

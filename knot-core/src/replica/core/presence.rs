@@ -1,6 +1,6 @@
 //! Links that come up and go down, and the presence that linked servers publish.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, mem, time::Duration};
 
 use super::{Changed, Core, Effects, SyncInput};
 use crate::{
@@ -19,18 +19,29 @@ impl Core {
         self.unsettled.peer_up();
     }
 
-    /// Handles the end of a link. The peer's presence is no longer valid.
+    /// Handles the end of a link. The peer's presence is no longer valid, except for live entries with a grace period.
     pub(super) fn peer_down(&mut self, now: Duration, peer: ServerId, effects: &mut Effects) {
         self.gossip.peer_down(now, peer);
         self.sync_input(now, SyncInput::PeerDown(peer), effects);
         self.ack_peer_down(peer);
         self.searches.peer_down(peer);
         self.presence.peer_down(peer);
-        self.drop_presence(peer);
+        self.drop_presence(now, peer);
     }
 
-    fn drop_presence(&self, peer: ServerId) {
-        self.shown.live.remove_where(|_, owner| owner == peer);
+    /// Ends the live entries whose grace period is over, or whose owner has `stopped` or was removed.
+    pub(super) fn end_lingering(&mut self, now: Duration, stopped: Option<ServerId>) {
+        let mut lingering = mem::take(&mut self.lingering);
+        let ended =
+            lingering.take_ended(now, |owner| Some(owner) == stopped || !self.is_member(owner));
+        self.lingering = lingering;
+        self.shown.live.show(ended.into_iter().map(|(subject, owner)| (subject, owner, None)));
+    }
+
+    fn drop_presence(&mut self, now: Duration, peer: ServerId) {
+        self.shown.live.remove_where(|subject, owner, value| {
+            owner == peer && !self.lingering.begin(now, owner, subject, value)
+        });
         let mut changed = BTreeSet::new();
         self.write(|index| {
             index.presence.retain(|(subject, server), _| {
@@ -61,10 +72,11 @@ impl Core {
     pub(super) fn receive_presence(&mut self, now: Duration, peer: ServerId, records: Vec<Record>) {
         let received = self.presence.receive(now, peer, records);
         if received.starts_over {
-            self.drop_presence(peer);
+            self.drop_presence(now, peer);
         }
         let (live, others): (Vec<_>, Vec<_>) =
             received.records.into_iter().partition(|record| LiveTable::is_live(record.subject));
+        live.iter().for_each(|record| self.lingering.confirm(peer, record.subject));
         self.shown.live.show(live.into_iter().map(|record| (record.subject, peer, record.value)));
         if !others.is_empty() {
             self.show_presence(others);

@@ -55,6 +55,8 @@ impl Core {
                 changed.insert(Changed::Document(tombstone.doc));
             }
             for (doc, entry) in &batch.entries {
+                #[cfg(feature = "net")]
+                self.shown.trails.note(*doc, index.documents.get(doc), entry);
                 index.put(*doc, entry.clone(), self.wall);
                 changed.insert(Changed::Document(*doc));
             }

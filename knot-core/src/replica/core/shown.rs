@@ -35,6 +35,8 @@ pub(crate) struct Shown {
     /// The documents that each index has yet to read again.
     pub(in crate::replica) marks: AllMarks,
     pub(in crate::replica) watches: Watches,
+    #[cfg(feature = "net")]
+    pub(in crate::replica) trails: crate::replica::trail::Trails,
     pub(in crate::replica) live: LiveTable,
     pub(in crate::replica) clock: Mutex<SteadyClock>,
     pub(super) root: RwLock<Fingerprint>,

@@ -48,12 +48,12 @@ impl Simulation {
             }
             self.start(at)?;
         }
-        let mut equal_since = None;
+        let (mut equal_since, bound) = (None, CONVERGENCE_TIMEOUT + self.live.longest_grace());
         while equal_since.is_none_or(|since| self.now < since + stable) {
             self.run(Duration::from_millis(100))?;
             if self.is_converged() && self.outdated_live_entry().is_none() {
                 equal_since.get_or_insert(self.now);
-            } else if equal_since.take().is_none() && self.now > began + CONVERGENCE_TIMEOUT {
+            } else if equal_since.take().is_none() && self.now > began + bound {
                 if let Some((at, subject)) = self.outdated_live_entry() {
                     let message =
                         format!("on server {at}, the live entry {subject} stays outdated");

@@ -1,9 +1,16 @@
 //! A simulated cluster with observers.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use knot_core::{
+    id::ServerId,
     net::{
         KeyPair, ObserverGrant, ObserverGrants, ObserverTicket, Socket,
         tls::{self, Accept},
@@ -27,6 +34,16 @@ entity! {
 
 entity! { pub(super) struct Salary("salary") { amount: Field<u64> } }
 
+/// A live entry with a grace period.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct Instance;
+
+impl LiveValue for Instance {
+    const KIND: &'static str = "instance";
+    const GRACE: Duration = Duration::from_secs(8);
+}
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Virtual time, so it costs nothing.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// The number of the observers' machine in partitions.
@@ -65,6 +82,45 @@ impl Site {
 
     pub(super) fn partition(&self, groups: &[&[usize]]) {
         self.0.network().partition(OBSERVER + 1, groups);
+    }
+
+    /// Cuts a member of three off from the other two. The observers reach all of them.
+    pub(super) fn cut_off(&self, at: usize) {
+        self.0.network().partition(OBSERVER, &[&[(at + 1) % 3, (at + 2) % 3]]);
+    }
+
+    pub(super) fn instances(&self, at: usize) -> Live<Instance> {
+        self.0.replica(at).unwrap().live()
+    }
+
+    /// Returns the index of a member.
+    pub(super) fn index(&self, member: ServerId) -> usize {
+        (0..self.0.len()).find(|at| self.0.id(*at) == Some(member)).unwrap()
+    }
+
+    /// Returns the members of which there is an instance, in ascending order.
+    pub(super) fn owners(&self, instances: &LiveEntries<Instance>) -> Vec<usize> {
+        let owners = instances.list().into_iter().map(|entry| self.index(entry.owner));
+        BTreeSet::from_iter(owners).into_iter().collect()
+    }
+
+    /// Waits until all members are linked, and returns a new observer of flags and instances, with its member.
+    pub(super) async fn follow(&self, port: u16) -> (Observer, usize) {
+        let invited = self.0.net(0).unwrap().invite_observer().of::<Flag>().of_live::<Instance>();
+        let ticket = invited.await.unwrap();
+        self.settle().await;
+        let links = |at| self.0.net(at).unwrap().links().linked().len();
+        assert!(eventually(|| (0..self.0.len()).all(|at| links(at) == self.0.len() - 1)).await);
+        let builder = Observer::in_memory().with::<Flag>().with_live::<Instance>();
+        let observer = self.place(builder, port).join(&ticket).await.unwrap();
+        let Status::Current(member) = observer.status() else { panic!("{}", observer.status()) };
+        (observer, self.index(member))
+    }
+
+    /// Returns the number of bytes that were sent to the observer with a port.
+    pub(super) fn received(&self, port: u16) -> usize {
+        let datagrams = self.0.network().trace().datagrams.into_iter();
+        datagrams.filter(|sent| sent.to == address(port)).map(|sent| sent.bytes).sum()
     }
 
     /// Returns a ticket for flags that all members know.

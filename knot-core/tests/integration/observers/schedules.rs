@@ -17,8 +17,8 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::fixture::{
-    Flag, OBSERVER, PATIENCE, Salary, Site, address, drain, eventually, expected, levels, reaches,
-    schema, shows,
+    Flag, OBSERVER, PATIENCE, Salary, Site, drain, eventually, expected, levels, reaches, schema,
+    shows,
 };
 
 #[test]
@@ -91,7 +91,7 @@ fn observer_revoked_during_a_partition() {
         // An observer that stays on the other side is cut off when that side learns of it.
         site.partition(&[&[0], &[1, OBSERVER]]);
         let observer = site.observe(directory.path(), &ticket).await;
-        observer.wait_until_current(PATIENCE).await.unwrap();
+        reaches(&observer, |status| matches!(status, Status::MemberCutOff(..))).await;
         site.0.network().heal();
         reaches(&observer, |status| *status == Status::Revoked).await;
         site.set(1, "unaware", 2).await;
@@ -185,9 +185,7 @@ fn stalled_observer_costs_bounded_memory() {
         assert_eq!(close.reason, "the observer did not keep up");
         assert_eq!(site.grants(0).connected(), 1);
         // Of 2 MB, the member has only produced what fits into one window.
-        let datagrams = site.0.network().trace().datagrams;
-        let sent = datagrams.iter().filter(|datagram| datagram.to == address(2));
-        let sent: usize = sent.map(|datagram| datagram.bytes).sum();
+        let sent = site.received(2);
         assert!(sent < 1_000_000, "{sent}");
     });
 }
@@ -323,7 +321,7 @@ fn a_member_that_is_far_behind_keeps_no_track_of_an_observer() {
         site.partition(&[&[0, 1]]);
         site.settle().await;
         site.partition(&[&[0], &[1, OBSERVER]]);
-        observer.wait_until_current(PATIENCE).await.unwrap();
+        reaches(&observer, |status| matches!(status, Status::MemberCutOff(..))).await;
         assert_eq!(levels(&observer).len(), 2_101);
     });
 }

@@ -7,7 +7,7 @@ use knot_core::{
 };
 use tempfile::tempdir;
 
-use super::fixture::{Flag, PATIENCE, Site, address, eventually, levels, shows};
+use super::fixture::{Flag, PATIENCE, Site, eventually, levels, shows};
 
 #[tokio::test]
 async fn observers_follow_a_node_and_start_without_it() {
@@ -68,10 +68,7 @@ fn a_first_start_needs_a_member_and_a_later_one_fetches_only_differences() {
             site.flags(0).edit(flag, |flag| flag.level = 1).await.unwrap();
             site.0.replica(0).unwrap().publish_record(flag.id(), &-1).await.unwrap();
         }
-        let received = || {
-            let datagrams = site.0.network().trace().datagrams.into_iter();
-            datagrams.filter(|sent| sent.to == address(1)).map(|sent| sent.bytes).sum::<usize>()
-        };
+        let received = || site.received(1);
         let before = received();
         let observer = site.observe(directory.path(), &ticket).await;
         observer.wait_until_current(PATIENCE).await.unwrap();
