@@ -4,14 +4,21 @@
 //! The observers store nothing, because they would share one disk.
 
 use std::{
+    convert::Infallible,
+    io,
+    net::SocketAddr,
     process::Stdio,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
 use knot_core::prelude::*;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
+    net::UdpSocket,
     process::Command,
     sync::{Barrier, mpsc},
     time::{sleep, timeout},
@@ -25,11 +32,15 @@ use crate::{
 };
 
 entity! { struct Flag("flag") { level: Field<u64>, description: Field<String> } }
+nested! { struct Usage { calls: Counter, plan: Field<String> } }
+entity! { struct Meter("meter") { usage: Map<String, Nested<Usage>> } }
 
 /// The default number of observers.
 pub(crate) const COUNT: usize = 500;
 const FLAGS: usize = 100;
 const CHANGES: u64 = 50;
+/// The number of entries in the map whose traffic is measured.
+const TENANTS: usize = 300;
 /// How long the observers are idle.
 const IDLE_TIME: Duration = Duration::from_secs(3);
 /// Timeout for every wait. Nothing slower is worth measuring.
@@ -87,7 +98,68 @@ pub(crate) async fn measure(count: usize) -> BenchResult<()> {
     println!("{label:58} {share:.1} % of a core");
     readers.kill().await?;
     node.stop().await;
+    measure_traffic().await
+}
+
+/// Prints the bytes that one addition to a counter in a large map sends to an observer, as UDP payload.
+async fn measure_traffic() -> BenchResult<()> {
+    let (directory, relay) = (tempfile::tempdir()?, UdpSocket::bind("127.0.0.1:0").await?);
+    let member = std::net::UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
+    let node = Node::at(&directory).with::<Meter>().listen(member.to_string());
+    let node = node.advertise(relay.local_addr()?.to_string()).create().await?;
+    let sent = AtomicUsize::new(0);
+    let bytes = tokio::select! {
+        ended = forward(&relay, member, &sent) => match ended? {},
+        bytes = timeout(TIMEOUT, bytes_of_an_addition(&node, &sent)) => bytes??,
+    };
+    let label = format!("  to an observer, for one addition in a map of {TENANTS}");
+    println!("{label:58} {bytes} bytes");
+    node.stop().await;
     Ok(())
+}
+
+/// Returns the median, which leaves out QUIC's probes for the size of packets.
+async fn bytes_of_an_addition(node: &Node, sent: &AtomicUsize) -> BenchResult<usize> {
+    let meters = node.all::<Meter>();
+    let tenant = |n: usize| (format!("tenant-{n}"), Usage { calls: 1, plan: "free".to_owned() });
+    meters.upsert("api", move |meter| meter.usage.extend((0..TENANTS).map(tenant))).await?;
+    let ticket = node.invite_observer().of::<Meter>().await?;
+    let observer = Observer::in_memory().with::<Meter>().join(ticket).await?;
+    let (mut updates, mut sizes) = (observer.all::<Meter>().watch(), Vec::new());
+    updates.next().await;
+    for _ in 0..CHANGES {
+        let before = sent.load(Relaxed);
+        let add =
+            |meter: &mut Meter| meter.usage.entry("tenant-0".to_owned()).or_default().calls += 1;
+        meters.edit("api", add).await?;
+        updates.next().await;
+        sizes.push(sent.load(Relaxed) - before);
+    }
+    observer.stop().await;
+    sizes.sort_unstable();
+    Ok(sizes.get(sizes.len() / 2).copied().unwrap_or_default())
+}
+
+/// Passes datagrams between a member and one observer, and counts the bytes that the member has `sent`.
+async fn forward(
+    relay: &UdpSocket,
+    member: SocketAddr,
+    sent: &AtomicUsize,
+) -> io::Result<Infallible> {
+    let (mut buffer, mut observer) = (vec![0; 1 << 16], None);
+    loop {
+        let (length, from) = relay.recv_from(&mut buffer).await?;
+        let to = if from == member {
+            sent.fetch_add(length, Relaxed);
+            observer
+        } else {
+            observer = Some(from);
+            Some(member)
+        };
+        if let Some(to) = to {
+            relay.send_to(buffer.get(..length).unwrap_or_default(), to).await?;
+        }
+    }
 }
 
 /// Runs the observers and watchers. Prints the memory of the observers once all are ready, and then
