@@ -17,7 +17,7 @@ use crate::{
     id::{Kind, ServerId},
     net::ObserverTicket,
     record::Record,
-    store::sqlite::Rewrite,
+    store::sqlite::{Rewrite, error_code, run_statements},
     sync::observing::{Item, Key, Members, Rules},
     wire,
 };
@@ -89,13 +89,12 @@ impl Database {
             }
             let connection = Connection::open(&path)?;
             connection.busy_timeout(Duration::ZERO)?;
-            connection.execute_batch(SETUP)?;
+            run_statements(&connection, SETUP)?;
             Ok(Self { path: path.clone(), rewrite: Rewrite::read(&connection)?, connection })
         };
         match connect() {
             Ok(database) => Ok(database),
-            Err(source) => match source.downcast_ref().and_then(rusqlite::Error::sqlite_error_code)
-            {
+            Err(source) => match source.downcast_ref().and_then(error_code) {
                 Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
                     Err(Error::InUse(directory.to_owned()))
                 }
@@ -165,7 +164,7 @@ impl Database {
             self.rewrite.run(&self.connection, false);
             if erases {
                 // The log still has the content.
-                self.connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")?;
+                run_statements(&self.connection, "PRAGMA wal_checkpoint(TRUNCATE)")?;
             }
             Ok(())
         };

@@ -10,7 +10,7 @@
 //! On ext4, appending a page and synchronising it takes twice as long as overwriting one. So the
 //! store extends the write-ahead log with zeros, 1 MiB at a time, and commits overwrite them.
 //! Writing the zeros doubles the p99 of a commit. With `LIBSQLITE3_FLAGS=-DHAVE_FDATASYNC`, which
-//! this workspace sets, such a commit waits for no metadata at all.
+//! this workspace sets, such a commit waits for no metadata at all. A library cannot set it for its users.
 //! The benchmarks compare this with plain SQLite, which appends only the first 1,000 pages of its log.
 //!
 //! The store does not map SQLite's file into memory, because a map turns a disk's errors into
@@ -21,6 +21,7 @@ mod contents;
 mod memos;
 mod migrate;
 mod pages;
+mod portable;
 mod read;
 mod rewrite;
 mod salvage;
@@ -35,6 +36,7 @@ use std::{
 
 use bytes::Bytes;
 use memos::Memos;
+pub(crate) use portable::{error_code, run_statements};
 pub(crate) use rewrite::Rewrite;
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, config::DbConfig};
 pub use salvage::{IncompleteDocument, Salvaged, salvage};
@@ -383,7 +385,7 @@ impl Store for SqliteStore {
 
 /// Opens a database, and locks it.
 fn connect(path: &Path) -> Result<Connection, Error> {
-    let in_use = |error: rusqlite::Error| match error.sqlite_error_code() {
+    let in_use = |error: rusqlite::Error| match error_code(&error) {
         Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
             Error::InUse(path.display().to_string())
         }
@@ -394,9 +396,7 @@ fn connect(path: &Path) -> Result<Connection, Error> {
     // A database that is refused or damaged must stay as it is.
     checkpoint_on_close(&connection, false)?;
     // Exclusive: the file is locked until the process ends, and WAL needs no shared memory.
-    connection
-        .execute_batch(
-            "PRAGMA locking_mode = EXCLUSIVE;
+    let setup = "PRAGMA locking_mode = EXCLUSIVE;
                  PRAGMA journal_mode = WAL;
                  PRAGMA synchronous = FULL;
                  PRAGMA fullfsync = ON;
@@ -406,9 +406,8 @@ fn connect(path: &Path) -> Result<Connection, Error> {
                  PRAGMA secure_delete = ON;
                  PRAGMA temp_store = MEMORY;
                  BEGIN EXCLUSIVE;
-                 COMMIT;",
-        )
-        .map_err(in_use)?;
+                 COMMIT;";
+    run_statements(&connection, setup).map_err(in_use)?;
     // Otherwise SQLite compiles a query with a range again whenever it gets other values.
     let stable_plans = connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true);
     stable_plans.map_err(failed("opening the file"))?;
@@ -441,9 +440,10 @@ fn failed(what: &'static str) -> impl Fn(rusqlite::Error) -> Error {
 /// Returns whether the file's content causes an error. A full or failing disk does not count.
 fn is_damage(error: &rusqlite::Error) -> bool {
     use rusqlite::Error::{
-        IntegralValueOutOfRange, InvalidColumnType, QueryReturnedNoRows, Utf8Error,
+        FromSqlConversionFailure, IntegralValueOutOfRange, InvalidColumnType, QueryReturnedNoRows,
+        Utf8Error,
     };
-    let code = error.sqlite_error_code();
+    let code = error_code(error);
     matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
         || matches!(
             error,
@@ -451,5 +451,7 @@ fn is_damage(error: &rusqlite::Error) -> bool {
                 | InvalidColumnType(..)
                 | QueryReturnedNoRows
                 | Utf8Error(..)
+                // Invalid UTF-8, before rusqlite 0.39.
+                | FromSqlConversionFailure(..)
         )
 }

@@ -27,6 +27,7 @@ pub(crate) mod relay;
 mod seeds;
 mod serde_items;
 pub(crate) mod slow_link;
+mod storage;
 mod structs;
 mod together;
 mod undoing;

@@ -4,6 +4,7 @@ use std::mem;
 
 use rusqlite::{Connection, params};
 
+use super::portable::has_table;
 use crate::store::MemoRow;
 
 /// The changes of the table that wait for the next write.
@@ -21,7 +22,7 @@ impl Memos {
         &mut self,
         connection: &Connection,
     ) -> Result<Vec<MemoRow>, rusqlite::Error> {
-        self.exists = connection.table_exists(None, "memos")?;
+        self.exists = has_table(connection, "memos")?;
         if !self.exists {
             return Ok(Vec::new());
         }

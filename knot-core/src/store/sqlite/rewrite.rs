@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
 
+use super::portable::{has_table, run_statements};
+
 /// How many times longer than a rewrite the pause after it is.
 const PAUSE_FACTOR: u32 = 20;
 /// The bytes that the slowest disk rewrites in a millisecond. A slower rewrite has met a stall.
@@ -26,7 +28,7 @@ pub(crate) struct Rewrite {
 
 impl Rewrite {
     pub(crate) fn read(connection: &Connection) -> rusqlite::Result<Self> {
-        Ok(Self { is_due: connection.table_exists(None, "erased")?, ..Self::default() })
+        Ok(Self { is_due: has_table(connection, "erased")?, ..Self::default() })
     }
 
     /// Marks the database, in the transaction that erases. The mark is an empty table.
@@ -45,8 +47,10 @@ impl Rewrite {
             return;
         }
         // The mark stays until the old pages are gone from both files.
-        let rewritten = connection
-            .execute_batch("VACUUM; PRAGMA wal_checkpoint(TRUNCATE); DROP TABLE IF EXISTS erased");
+        let rewritten = run_statements(
+            connection,
+            "VACUUM; PRAGMA wal_checkpoint(TRUNCATE); DROP TABLE IF EXISTS erased",
+        );
         let took = without_stall(began.elapsed(), size(connection).unwrap_or(u64::MAX));
         self.is_due = rewritten.is_err();
         self.was_long = self.is_due || took > BRIEF;
