@@ -4,6 +4,7 @@ mod conflicts;
 mod documents;
 mod edits;
 mod outcome;
+mod saving;
 mod updates;
 mod write;
 
@@ -12,6 +13,7 @@ use std::ops::Deref;
 pub use documents::{At, Documents};
 pub use edits::Edits;
 pub use outcome::{Outcome, Saved};
+pub use saving::Saving;
 pub use updates::{Update, UpdateStream, Updates};
 use write::{Purpose, Target};
 
@@ -59,11 +61,11 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The closure returns an error, or the change cannot be stored.
-    pub async fn insert<O: Outcome>(
+    pub fn insert<O: Outcome>(
         &self,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::New, Purpose::Edit, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::New, Purpose::Edit, change))
     }
 
     /// Edits the document with a natural key, and creates it first if there is none.
@@ -73,12 +75,12 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The closure returns an error, or the change cannot be stored.
-    pub async fn upsert<O: Outcome>(
+    pub fn upsert<O: Outcome>(
         &self,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Key(key.into()), Purpose::Edit, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::Key(key.into()), Purpose::Edit, change))
     }
 
     /// Like [`Collection::upsert`], for up to 8 MiB in any number of keys, as from an [import](crate::interchange::import).
@@ -87,24 +89,24 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The closure returns an error, or the change cannot be stored. Each value must still fit into an ordinary edit.
-    pub async fn upsert_large<O: Outcome>(
+    pub fn upsert_large<O: Outcome>(
         &self,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Key(key.into()), Purpose::Large, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::Key(key.into()), Purpose::Large, change))
     }
 
     /// Edits an existing document.
     ///
     /// # Errors
     /// There is no such document, the closure returns an error, or the change cannot be stored.
-    pub async fn edit<O: Outcome>(
+    pub fn edit<O: Outcome>(
         &self,
         at: impl Into<At<E>>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Existing(at.into()), Purpose::Edit, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::Existing(at.into()), Purpose::Edit, change))
     }
 
     /// Like [`Collection::edit`], but only if this node still has the state that you have read. Another node can
@@ -113,12 +115,12 @@ impl<E: Editable> Collection<E> {
     /// # Errors
     /// The document has changed since ([`EditError::Outdated`](crate::replica::EditError::Outdated)), or the
     /// edit fails.
-    pub async fn edit_if_unchanged<O: Outcome>(
+    pub fn edit_if_unchanged<O: Outcome>(
         &self,
         seen: &Doc<E>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        unchanged(seen).scope(self.edit(seen, change)).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(unchanged(seen).scope(self.edit(seen, change)))
     }
 
     /// Creates the document with a natural key, unless this node has it. Every node can do that at each start:

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-use super::{At, Collection, Outcome, Purpose, Saved, Target, write::hash};
+use super::{At, Collection, Outcome, Purpose, Saving, Target, write::hash};
 use crate::{
     error::Error,
     id::DocId,
@@ -44,15 +44,15 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The key has no conflict, another value has arrived since ([`Error::UnseenValue`]), or the edit fails.
-    pub async fn resolve_seen<O: Outcome>(
+    pub fn resolve_seen<O: Outcome>(
         &self,
         seen: &Doc<E>,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
+    ) -> Saving<'_, E, O::Value, O::Error> {
         let key = key.into();
         let purpose = Purpose::Resolve { seen: Some(values(seen, &key)), key };
-        self.write(Target::Existing(seen.into()), purpose, change).await
+        Saving::new(self.write(Target::Existing(seen.into()), purpose, change))
     }
 
     /// Like [`Collection::resolve_seen`], for the values that the last [proposal](Collection::propose) for the key
@@ -61,19 +61,21 @@ impl<E: Editable> Collection<E> {
     /// # Errors
     /// The key has no conflict, another value has arrived since the proposal, or the edit fails.
     #[deprecated(note = "use `resolve_seen`, which never discards a value that you have not read")]
-    pub async fn resolve<O: Outcome>(
+    pub fn resolve<O: Outcome>(
         &self,
         at: impl Into<At<E>>,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        let (at, key, proposals) =
-            (at.into(), key.into(), self.replica().shared(Proposals::default));
-        let doc = self.find(&at)?.into();
-        let purpose = Purpose::Resolve { key: key.clone(), seen: proposals.get(doc, &key) };
-        let saved = self.write(Target::Existing(at), purpose, change).await?;
-        proposals.set(doc, &key, Vec::new());
-        Ok(saved)
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        let (at, key) = (at.into(), key.into());
+        Saving::new(async move {
+            let proposals = self.replica().shared(Proposals::default);
+            let doc = self.find(&at)?.into();
+            let purpose = Purpose::Resolve { key: key.clone(), seen: proposals.get(doc, &key) };
+            let saved = self.write(Target::Existing(at), purpose, change).await?;
+            proposals.set(doc, &key, Vec::new());
+            Ok(saved)
+        })
     }
 
     /// Returns the concurrent values of a text, merged by line; see

@@ -29,6 +29,7 @@ mod serde_items;
 pub(crate) mod slow_link;
 mod storage;
 mod structs;
+mod tasks;
 mod together;
 mod undoing;
 mod versions;
