@@ -17,6 +17,7 @@ mod declare;
 mod edit;
 mod entity;
 mod enums;
+mod field_types;
 mod fraction;
 mod in_order;
 mod incarnation;
@@ -78,6 +79,9 @@ use crate::id::{DocId, Id, Kind};
 pub mod checks {
     pub use super::{
         entity::{allows, allows_default, count, is_valid_key, version_of},
+        field_types::{
+            AnyType, Check, Checked, Declaration, IsNoField, ItemOf, NeedsNoStruct, Passed, Verdict,
+        },
         knowledge::Knowledge,
         layout::{Layout, Part},
         nested::{JoinedKeys, Outer},
@@ -137,14 +141,14 @@ impl<E: Entity> From<Id<E>> for DocId {
 }
 
 /// A field that holds one value, stored under one key.
-pub struct Field<E, T> {
+pub struct Field<E, T = ()> {
     name: &'static str,
     default: Option<fn() -> T>,
     types: PhantomData<fn() -> (E, T)>,
 }
 
 /// A field that holds a set. Each element is a key of its own, `name/<element>`.
-pub struct Set<E, K> {
+pub struct Set<E, K = ()> {
     name: &'static str,
     types: PhantomData<fn() -> (E, K)>,
 }
@@ -152,7 +156,7 @@ pub struct Set<E, K> {
 /// A field that holds a map. Each entry is a key of its own, `name/<key>`.
 ///
 /// The entries of a `Map<K, Nested<S>>` are structs that merge by member; see [`Nested`].
-pub struct Map<E, K, T> {
+pub struct Map<E, K, T = ()> {
     name: &'static str,
     entity: PhantomData<fn() -> E>,
     entry: PhantomData<fn() -> (K, T)>,

@@ -42,7 +42,7 @@ use super::{
 /// - An addition whose commit fails counts once or not at all. If you repeat it, it may count twice.
 /// - [`revert`](crate::replica::Replica::revert) leaves counters as they are. Earlier releases do not
 ///   know that, so do not revert such a document with one of them.
-pub struct Counter<E> {
+pub struct Counter<E = ()> {
     pub(super) name: &'static str,
     entity: PhantomData<fn() -> E>,
 }

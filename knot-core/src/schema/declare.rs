@@ -39,7 +39,7 @@ macro_rules! __declare {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
         $vis struct $name {
-            $( $($attribute)* $vis $field: $crate::entity!(@type $shape $(<$($part),+>)?), )+
+            $( $($attribute)* $vis $field: $crate::__field!(@member $name, $shape $(<$($part),+>)?), )+
         }
 
         #[automatically_derived]
@@ -55,15 +55,15 @@ macro_rules! __declare {
             $(
                 $crate::__declare! {
                     @constant [$(#[cfg $cfg])*] [$($attribute)*]
-                    $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
-                        <$crate::schema::$shape<$name $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                    $vis const $field: $crate::__field!(@descriptor $name, $name, $shape $(<$($part),+>)?) =
+                        <$crate::__field!(@checked $name, $name, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                             $(.with_default(|| $default))?;
                 }
             )+
         }
 
         $crate::__declare! {
-            @check $caller { $name $extra [$( [$($cfg)*] $field )+] }
+            @check $caller $name { $name $extra [$( [$($cfg)*] $field )+] }
             $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)? })+
             $($retired)*
         }
@@ -71,13 +71,21 @@ macro_rules! __declare {
 
     // From here on, the fields include the retired ones.
     (
-        @check $caller:ident $head:tt
+        @check $caller:ident $name:ident $head:tt
         $({
             [$($cfg:tt)*]
             $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
             $(= $default:expr)?
         })+
     ) => {
+        #[doc(hidden)]
+        impl $crate::schema::checks::Declaration for $name {
+            type Verdict = $crate::schema::checks::Verdict<{
+                $( $(#[cfg $cfg])* { $crate::__field!(@check [$($default)?] $shape $(<$($part),+>)?); } )+
+                true
+            }>;
+        }
+
         const _: () = {
             use $crate::schema::checks;
             let keys = [$( $(#[cfg $cfg])* $crate::entity!(@key $field $($key)?) ),+];
@@ -91,7 +99,7 @@ macro_rules! __declare {
                     "field `", stringify!($field), "` has the same key as another field"
                 ));
                 #[allow(unused_variables)]
-                let field = $crate::schema::$shape::<checks::Outer $($(, $part)+)?>::new(key);
+                let field = <$crate::__field!(@checked $name, checks::Outer, $shape $(<$($part),+>)?)>::new(key);
                 $(
                     let rule = $crate::schema::MergeRule::$rule;
                     assert!(checks::allows::<checks::Outer, _>(&field, rule), "{}", concat!(
@@ -114,13 +122,8 @@ macro_rules! __declare {
         }
     };
 
-    (@default $shape:ident) => { ::std::default::Default::default() };
     (@default Field $default:expr) => { $default };
-    (@default $shape:ident $default:expr) => {
-        compile_error!(concat!(
-            "a `", stringify!($shape), "` cannot have a default: only a `Field` can; use `seed` instead"
-        ))
-    };
+    (@default $($other:tt)+) => { <$crate::schema::checks::Checked<Self, _> as ::std::default::Default>::default() };
 
     // A constant gets none of the attributes that belong to derives, such as `#[serde(…)]`.
     (@constant [$($kept:tt)*] [$(#[doc $($doc:tt)+])*] $($item:tt)+) => {

@@ -44,7 +44,8 @@ use super::{Field, FieldValue, MergeRule, Shape};
 /// The struct can have further derives. Fields can have attributes for these, and `#[cfg]`.
 ///
 /// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
-/// key, a type that cannot be stored, or a rule that does not fit its field.
+/// key, a type that cannot be stored, or a rule that does not fit its field. Field types do not contain each other: for
+/// a counter, a set, a map or a list in each entry of a map or a list, declare a struct with [`nested!`](crate::nested).
 ///
 /// # Values that this version cannot read
 ///
@@ -142,7 +143,10 @@ macro_rules! entity {
             }
 
             fn read(fields: &$crate::schema::Fields) -> Self {
-                Self { $( $(#[cfg $when])* $member: $crate::schema::Shape::<Self>::read(&Self::$member, fields), )+ }
+                Self { $(
+                    $(#[cfg $when])*
+                    $member: $crate::schema::Shape::<Self>::read(&$crate::__field!(@checked_value Self::$member), fields),
+                )+ }
             }
 
             fn declared() -> ::std::option::Option<::std::vec::Vec<$crate::schema::checks::Layout>> {
@@ -158,7 +162,12 @@ macro_rules! entity {
             ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
                 $(
                     $(#[cfg $when])*
-                    $crate::schema::Shape::write(&Self::$member, &self.$member, &after.$member, edit)?;
+                    $crate::schema::Shape::write(
+                        &$crate::__field!(@checked_value Self::$member),
+                        &self.$member,
+                        &after.$member,
+                        edit,
+                    )?;
                 )+
                 ::std::result::Result::Ok(())
             }
@@ -170,7 +179,7 @@ macro_rules! entity {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
                     $crate::schema::checks::Part::layout(
-                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                        &<$crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                             $(.with_default(|| $default))?
                     )
                 ),+]
@@ -178,25 +187,10 @@ macro_rules! entity {
         }
     };
 
-    (@type Field<$type:ty>) => { $type };
-    (@type Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
-    (@type Map<$key:ty, $type:ty>) => {
-        ::std::collections::BTreeMap<$key, <$type as $crate::schema::checks::Item>::Value>
-    };
-    (@type Nested<$type:ty>) => { $type };
-    (@type Counter) => { i64 };
-    (@type List<$type:ty>) => { $crate::schema::Items<<$type as $crate::schema::checks::Item>::Value> };
-    (@type $($other:tt)+) => {
-        compile_error!(concat!(
-            "`", stringify!($($other)+), "` is not a field type: wrap a value as in `Field<bool>`, ",
-            "or use `Set<K>`, `Map<K, T>`, `List<T>`, `Nested<T>` or `Counter`"
-        ))
-    };
-
     (@rules $rules:ident, $prefix:tt, $key:expr, [$keys:ty, $type:ty], Map $($rule:ident)?) => {{
         let key = $crate::entity!(@below $prefix, $key);
         $( $rules.push((key, $crate::schema::MergeRule::$rule)); )?
-        $rules.extend(<$type as $crate::schema::checks::Item>::map_rules(key));
+        $rules.extend(<$crate::schema::checks::Checked<Self, $type> as $crate::schema::checks::Item>::map_rules(key));
     }};
     (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident $rule:ident) => {
         $rules.push(($crate::entity!(@below $prefix, $key), $crate::schema::MergeRule::$rule))
@@ -205,10 +199,12 @@ macro_rules! entity {
         let key = $crate::entity!(@below $prefix, $key);
         let positions = $crate::entity!(@below $prefix, concat!($key, "@"));
         $rules.extend([key, positions].map(|key| (key, $crate::schema::MergeRule::RemovalWins)));
-        $rules.extend(<$type as $crate::schema::checks::Item>::list_rules(key));
+        $rules.extend(<$crate::schema::checks::Checked<Self, $type> as $crate::schema::checks::Item>::list_rules(key));
     }};
     (@rules $rules:ident, $prefix:tt, $key:expr, [$type:ty], Nested) => {
-        $rules.extend(<$type as $crate::schema::Members>::rules($crate::entity!(@below $prefix, $key)))
+        $rules.extend(<$crate::schema::checks::Checked<Self, $type> as $crate::schema::Members>::rules(
+            $crate::entity!(@below $prefix, $key),
+        ))
     };
     (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident) => {};
 

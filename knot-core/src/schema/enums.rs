@@ -108,4 +108,11 @@ macro_rules! field_enum {
             )?
         }
     };
+
+    ($($other:tt)*) => {
+        compile_error!(
+            "expected one enum whose variants have no data, as in `enum Stage { #[default] Draft, Live }`; \
+             store any other enum as `Serde<T>`"
+        );
+    };
 }

@@ -69,7 +69,7 @@ use super::{
 /// - Positions are never renumbered. After about 5,000 insertions that each halve the same gap, the
 ///   next one there fails. Insertions at either end, or next to one item, never reach that limit.
 /// - In a `List<Option<T>>`, `None` beats a concurrent value, as a removal does.
-pub struct List<E, T> {
+pub struct List<E, T = ()> {
     pub(super) name: &'static str,
     types: PhantomData<fn() -> (E, T)>,
 }

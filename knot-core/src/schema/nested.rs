@@ -76,7 +76,7 @@ macro_rules! nested {
                 $(
                     $(#[cfg $cfg])*
                     let () = <
-                        $crate::schema::$shape<$name $($(, $part)+)?> as $crate::schema::checks::Part
+                        $crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?) as $crate::schema::checks::Part
                     >::CANNOT_CONTAIN_ITSELF;
                 )+
             };
@@ -141,7 +141,7 @@ macro_rules! nested {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
                     $crate::schema::checks::Part::layout(
-                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                        &<$crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                             $(.with_default(|| $default))?
                     )
                 ),+]
@@ -150,10 +150,10 @@ macro_rules! nested {
     };
 
     (@member $entity:ty, $prefix:ident, $member:expr) => {
-        $crate::schema::Member::moved::<$entity>(
+        $crate::__field!(@checked_value $crate::schema::Member::moved::<$entity>(
             &$member,
             $crate::entity!(@below [$prefix], $crate::schema::Member::key(&$member)),
-        )
+        ))
     };
 
     ($($other:tt)*) => {

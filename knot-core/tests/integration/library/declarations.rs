@@ -10,6 +10,9 @@ use std::{
 const VALID: &str = r#"
     entity! { struct Flag("feature-flag") { on as "enabled": Field<bool>, r#type: Field<f64> } }
     pub fn open() { let _ = Node::at("data").with::<Flag>(); }
+    // A program's own types can have the names of field types.
+    field_enum! { pub enum Counter { #[default] Calls } }
+    entity! { pub struct Task("task") { all: Counter, kinds: Map<Counter, Counter>, next: List<Id<Task>> } }
 "#;
 
 /// Compiles a library that uses the prelude, and returns the errors.
@@ -43,13 +46,20 @@ fn library() -> PathBuf {
     found.unwrap_or_else(|| panic!("a valid declaration does not compile: {errors}"))
 }
 
-/// Checks that the compiler rejects each line, with its message.
-fn check_rejected(cases: &[(&str, &str)]) {
+fn errors_of(source: &str) -> String {
     static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
+    compile(LIBRARY.get_or_init(library), source).unwrap_err()
+}
+
+/// Checks that the compiler rejects each line with one error, which has its message.
+fn check_rejected(cases: &[(&str, &str)]) {
     let lines: Vec<_> = cases.iter().map(|(line, _)| *line).collect();
-    let errors = compile(LIBRARY.get_or_init(library), &lines.join("\n")).unwrap_err();
-    for (line, message) in cases {
-        assert!(errors.contains(message), "{line}: expected `{message}` in\n{errors}");
+    let errors = errors_of(&lines.join("\n"));
+    for (number, (line, message)) in (1..).zip(cases) {
+        let place = format!("embedder.rs:{number}:");
+        let own = errors.lines().filter(|one| one.contains(&place) && one.contains(": error"));
+        let is_expected = matches!(Vec::from_iter(own)[..], [only] if only.contains(message));
+        assert!(is_expected, "{line}: expected only `{message}` in\n{errors}");
     }
 }
 
@@ -101,25 +111,46 @@ fn invalid_keys_and_rules_do_not_compile() {
 }
 
 #[test]
-fn types_that_cannot_be_stored_do_not_compile() {
-    check_rejected(&[
-        (r#"entity! { pub struct A("a") { on: bool } }"#, "`bool` is not a field type"),
+fn a_wrong_type_gives_one_error_with_its_remedy() {
+    let in_struct = "make it a member of a struct from `nested!`";
+    let fields = [
+        ("Map<String, Counter>", in_struct),
+        ("Map<String, Set<u8>>", in_struct),
+        ("List<List<u8>>", in_struct),
+        ("List<Map<u8, u8>>", in_struct),
+        ("List<Field<u8>>", "remove the word `Field`"),
+        ("Field<Set<u8>>", "remove the word `Field`"),
+        ("List<Rule>", "write `Nested<Rule>`"),
+        ("Map<u8, Rule> [RemovalWins]", "write `Nested<Rule>`"),
+        ("Field<Rule>", "`Rule` cannot be stored in a field"),
+        ("Field<std::net::IpAddr>", "cannot be stored in a field"),
+        ("Set<Vec<i8>>", "cannot be an element of a set"),
+        ("Nested<String>", "String` cannot be nested"),
+        ("List<Nested<String>>", "String` cannot be nested"),
+        ("bool", "`bool` is not a field type"),
+        ("Map<String>", "`Map<String>` is not a field type"),
+        ("Counter = 1", "a `Counter` cannot have a default"),
+    ];
+    // Both macros expand to the same checks, so each gets half of the fields.
+    let declare = |(number, (field, message)): (usize, (&str, &'static str))| match number % 2 {
+        0 => (format!(r#"entity! {{ pub struct E{number}("e") {{ x: {field} }} }}"#), message),
+        _ => (format!("nested! {{ pub struct N{number} {{ x: {field} }} }}"), message),
+    };
+    let lines: Vec<_> = fields.into_iter().enumerate().map(declare).collect();
+    let mut cases = Vec::from_iter(lines.iter().map(|(line, message)| (&**line, *message)));
+    cases.extend([
+        (r#"entity! { pub struct A { on: Field<bool> } }"#, "expected one declaration, as in"),
+        ("field_enum! { pub enum B { #[default] No, Yes(u8) } }", "store any other enum as `Serde"),
         (
-            r#"entity! { pub struct C("c") { n: Counter = 1 } }"#,
-            "a `Counter` cannot have a default",
+            r#"nested! { pub struct Rule { x: Field<u8> } } entity! { pub struct C("c") { x: Counter } retired { y: List<Rule> } }"#,
+            "write `Nested<Rule>`",
         ),
-        (r#"entity! { pub struct B { on: Field<bool> } }"#, "expected one declaration, as in"),
     ]);
-    check_rejected(&[
-        (r#"entity! { pub struct A("a") { x: Field<Vec<i8>> } }"#, "cannot be stored in a field"),
-        (r#"entity! { pub struct B("b") { x: Set<Vec<i8>> } }"#, "cannot be an element of a set"),
-    ]);
+    check_rejected(&cases);
 }
 
 #[test]
-fn a_struct_in_a_map_needs_nested_and_cannot_contain_itself() {
-    let bare = r#"nested! { pub struct S { x: Field<u8> } } entity! { pub struct A("a") { all: Map<u8, S> } }"#;
-    check_rejected(&[(bare, "write `Nested<S>`")]);
+fn a_struct_cannot_contain_itself() {
     let tree = "nested! { pub struct Tree { below: List<Nested<Tree>> } }";
     check_rejected(&[(tree, "CANNOT_CONTAIN_ITSELF")]);
 }
@@ -130,5 +161,9 @@ fn a_node_with_a_reserved_kind_does_not_compile() {
         entity! { struct Host("server") { on: Field<bool> } }
         pub fn open() { let _ = Node::at("data").with::<Host>(); }
     "#;
-    check_rejected(&[(source, "the kind `server` and those that begin with `knot-` are reserved")]);
+    let errors = errors_of(source);
+    assert!(
+        errors.contains("the kind `server` and those that begin with `knot-` are reserved"),
+        "{errors}"
+    );
 }

@@ -1,0 +1,174 @@
+//! The types that a declared field expands to, and the check that reports each wrong one once.
+//!
+//! A declaration uses each type in many places, and the compiler would complain in all of them. So one constant checks the
+//! types, and the other places name them through [`Checked`]. If that constant does not compile, the compiler cannot know
+//! those types, and reports nothing about them.
+//!
+//! The check can judge `Map<String, Counter>` only if `Counter` names a type. So the prelude has all field types, and each
+//! has a default for its last parameter.
+
+use std::{fmt, marker::PhantomData};
+
+use super::{Counter, Field, FieldValue, List, Map, MapKey, Members, Nested, Set, structs::Item};
+
+/// Expands a field of the declaration `$name` to one of its types, or to its check.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __field {
+    (@member $name:ty, Field<$type:ty>) => { $type };
+    (@member $name:ty, Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
+    (@member $name:ty, Map<$key:ty, $type:ty>) => {
+        ::std::collections::BTreeMap<$key, $crate::schema::checks::ItemOf<$name, $type>>
+    };
+    (@member $name:ty, List<$type:ty>) => { $crate::schema::Items<$crate::schema::checks::ItemOf<$name, $type>> };
+    (@member $name:ty, Nested<$type:ty>) => { $type };
+    (@member $name:ty, Counter) => { i64 };
+    (@member $name:ty, $($other:tt)+) => { $crate::schema::checks::Checked<$name, ()> };
+
+    (@descriptor $name:ty, $of:ty, Field<$type:ty>) => { $crate::schema::Field<$of, $type> };
+    (@descriptor $name:ty, $of:ty, Set<$key:ty>) => { $crate::schema::Set<$of, $key> };
+    (@descriptor $name:ty, $of:ty, Map<$key:ty, $type:ty>) => { $crate::schema::Map<$of, $key, $type> };
+    (@descriptor $name:ty, $of:ty, List<$type:ty>) => { $crate::schema::List<$of, $type> };
+    (@descriptor $name:ty, $of:ty, Nested<$type:ty>) => { $crate::schema::Nested<$of, $type> };
+    (@descriptor $name:ty, $of:ty, Counter) => { $crate::schema::Counter<$of> };
+    (@descriptor $name:ty, $of:ty, $($other:tt)+) => { $crate::schema::checks::Checked<$name, ()> };
+
+    (@checked $name:ty, $($rest:tt)+) => {
+        $crate::schema::checks::Checked<$name, $crate::__field!(@descriptor $name, $($rest)+)>
+    };
+
+    // The same for a value, inside an `impl` of the declaration.
+    (@checked_value $value:expr) => {{
+        let field: $crate::schema::checks::Checked<Self, _> = $value;
+        field
+    }};
+
+    (@check [$($default:expr)?] Field<$type:ty>) => { $crate::__field!(@part value $type) };
+    (@check [] Set<$key:ty>) => { $crate::__field!(@part key $key) };
+    (@check [] Map<$key:ty, $type:ty>) => { $crate::__field!(@part key $key); $crate::__field!(@part item $type) };
+    (@check [] List<$type:ty>) => { $crate::__field!(@part item $type) };
+    (@check [] Nested<$type:ty>) => { $crate::__field!(@part members $type) };
+    (@check [] Counter) => {};
+    (@check [] $shape:ident $(<$($part:ty),+>)?) => {
+        compile_error!(concat!(
+            "`", stringify!($shape), $("<", stringify!($($part),+), ">",)?
+            "` is not a field type: wrap a value as in `Field<bool>`, ",
+            "or use `Set<K>`, `Map<K, T>`, `List<T>`, `Nested<T>` or `Counter`"
+        ))
+    };
+    (@check [$default:expr] $shape:ident $($parts:tt)*) => {
+        compile_error!(concat!(
+            "a `", stringify!($shape), "` cannot have a default: only a `Field<T>` can; ",
+            "wrap a value in one, or use `seed` instead"
+        ))
+    };
+
+    (@part $role:ident $type:ty) => {{
+        #[allow(unused_imports)]
+        use $crate::schema::checks::AnyType as _;
+        let _ = <$crate::schema::checks::Check<$type>>::$role::<$type>;
+    }};
+}
+
+/// A struct from `entity!` or `nested!`.
+pub trait Declaration {
+    /// A [`Verdict`] whose constant checks the types of all fields.
+    type Verdict: Passed;
+}
+
+/// Holds the constant that checks a declaration.
+pub struct Verdict<const CHECK: bool>;
+
+/// A [`Verdict`] whose constant compiles.
+pub trait Passed {
+    /// The type `T` itself.
+    type Same<T>;
+}
+
+impl<const CHECK: bool> Passed for Verdict<CHECK> {
+    type Same<T> = T;
+}
+
+/// The type `T`, if the declaration `D` has no wrong type.
+pub type Checked<D, T> = <<D as Declaration>::Verdict as Passed>::Same<T>;
+
+/// The type that a list or a map of the declaration `D` holds: `S` for a `Nested<S>`, and otherwise `T`.
+pub type ItemOf<D, T> = <Checked<D, T> as Item>::Value;
+
+/// Has a function for each place of a type in a field. Its bound names the remedy if `T` does not fit there.
+///
+/// The compiler prefers the functions for a certain `T` to those of [`AnyType`].
+pub struct Check<T>(PhantomData<T>);
+
+/// The checks for a type without more specific advice.
+pub trait AnyType {
+    /// Checks the value of a `Field`.
+    fn value<T: FieldValue>() {}
+    /// Checks the elements of a set, or the keys of a map.
+    fn key<T: MapKey>() {}
+    /// Checks the items of a list, or the values of a map.
+    fn item<T: Item>() {}
+    /// Checks a nested struct.
+    fn members<T: Members>() {}
+}
+
+impl<T> AnyType for Check<T> {}
+
+/// No type has this trait.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be an item of a list or a map: make it a member of a struct from `nested!`",
+    label = "write `Nested<Entry>` here",
+    note = "for example, declare `nested! {{ struct Entry {{ calls: Counter, tags: Set<String> }} }}`"
+)]
+pub trait NeedsNoStruct {}
+
+/// No type has this trait.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is a field type, and not a value: remove the word `Field`",
+    label = "write, for example, `Counter`, `Nested<S>` or `List<u8>`"
+)]
+pub trait IsNoField {}
+
+impl<S> Check<Nested<S>> {
+    /// Checks the struct itself.
+    pub fn item<T>()
+    where
+        S: Members,
+    {
+    }
+}
+
+macro_rules! field_types {
+    ($($shape:ident<$($part:ident),+> $(as item: $advice:ident)?),+) => {$(
+        impl<$($part),+> Check<$shape<$($part),+>> {
+            /// Refuses a field type as a value.
+            pub fn value<X: IsNoField>() {}
+            $(
+                /// Refuses a field type as an item.
+                pub fn item<X: $advice>() {}
+            )?
+        }
+
+        // The struct of a declaration derives these. Without them, `Field<Counter>` would cause further errors.
+        impl<$($part),+> fmt::Debug for $shape<$($part),+> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_tuple(stringify!($shape)).field(&self.name).finish()
+            }
+        }
+
+        impl<$($part),+> PartialEq for $shape<$($part),+> {
+            fn eq(&self, other: &Self) -> bool {
+                self.name == other.name
+            }
+        }
+    )+};
+}
+
+field_types!(
+    Field<E, T> as item: IsNoField,
+    Set<E, K> as item: NeedsNoStruct,
+    Map<E, K, T> as item: NeedsNoStruct,
+    List<E, T> as item: NeedsNoStruct,
+    Counter<E> as item: NeedsNoStruct,
+    Nested<E, T>
+);
