@@ -3,17 +3,32 @@
 //!
 //! # For your program
 //!
-//! Start with the [tutorial]. Most programs need only the [`prelude`].
+//! Start with the [tutorial]. Most programs need only the [`prelude`], and these functions:
 //!
 //! | To | Use |
 //! |---|---|
 //! | Declare types | [`entity!`], [`nested!`], [`field_enum!`]; the fields are in [`schema`] |
-//! | Open the database and the network | `Node`; for a program that only reads, `observer` |
-//! | Read, edit, watch and erase documents | [`Collection`](collection::Collection) |
-//! | Announce values that end with their node | [`live`] |
-//! | Exchange files with other automerge programs | [`interchange`] |
-//! | Test your invariants under faults | `sim` |
-//! | Bring your own store or transport; read history | [`replica`], [`store`] |
+//! | Open a member | [`Node::at`], then [`with`](node::NodeBuilder::with), [`listen`](node::NodeBuilder::listen), [`advertise`](node::NodeBuilder::advertise), [`name`](node::NodeBuilder::name), [`peer`](node::NodeBuilder::peer), [`create`](node::NodeBuilder::create), [`join`](node::NodeBuilder::join), [`open`](node::NodeBuilder::open); [`Node::stop`] |
+//! | Read | [`Node::all`], then [`get`](collection::Documents::get), [`list`](collection::Documents::list); a [`Doc`](replica::Doc) has [`id`](replica::Doc::id), [`natural_key`](replica::Doc::natural_key), [`is_unknown`](replica::Doc::is_unknown) |
+//! | Edit | [`insert`](collection::Collection::insert), [`upsert`](collection::Collection::upsert), [`edit`](collection::Collection::edit), [`edit_if_unchanged`](collection::Collection::edit_if_unchanged), [`revoke`](collection::Collection::revoke), [`by`](collection::Collection::by); [`Node::batch`] |
+//! | Write the same on every node | [`seed`](collection::Collection::seed), [`reset`](collection::Collection::reset) |
+//! | Edit a list | [`push`](schema::Items::push), [`insert`](schema::Items::insert), [`remove`](schema::Items::remove), [`move_item`](schema::Items::move_item), [`retain`](schema::Items::retain), [`sort_by_key`](schema::Items::sort_by_key), [`iter_mut`](schema::Items::iter_mut), [`id`](schema::Items::id), [`index_of`](schema::Items::index_of) |
+//! | Delete | [`delete`](collection::Collection::delete), [`delete_if_unchanged`](collection::Collection::delete_if_unchanged), [`erase`](collection::Collection::erase) |
+//! | Watch | [`watch`](collection::Documents::watch), then [`existing`](collection::Updates::existing), [`next`](collection::Updates::next), [`into_stream`](collection::Updates::into_stream) |
+//! | Sort and search | [`index`](collection::Documents::index), then [`all`](replica::Index::all), [`key`](replica::Index::key), [`range`](replica::Index::range), [`prefix`](replica::Index::prefix), then [`rev`](replica::Query::rev), [`after`](replica::Query::after), [`take`](replica::Query::take), [`first`](replica::Query::first), [`count`](replica::Query::count) |
+//! | Resolve conflicts | [`conflicts`](replica::Doc::conflicts), [`propose`](collection::Collection::propose), [`resolve_seen`](collection::Collection::resolve_seen) |
+//! | Read history, and undo | [`Node::replica`], then [`history`](replica::Replica::history), [`revert`](replica::Replica::revert), [`undelete`](replica::Replica::undelete), [`last_state`](replica::Replica::last_state) |
+//! | Wait for other members | [`wait_until_current`](Node::wait_until_current), [`durable_on`](Node::durable_on), [`wait_for`](replica::Replica::wait_for) |
+//! | Manage members | [`id`](Node::id), [`invite`](Node::invite), [`invite_reusable`](Node::invite_reusable), [`invitations`](Node::invitations), [`members`](Node::members), [`remove`](Node::remove) |
+//! | Handle failures | [`status`](Node::status), [`backup`](Node::backup), [`trust_data`](Node::trust_data) |
+//! | Admit programs that only read | [`invite_observer`](Node::invite_observer), [`observers`](Node::observers) |
+//! | Run such a program | [`Observer::at`](observer::Observer::at) or [`in_memory`](observer::Observer::in_memory), then [`with`](observer::ObserverBuilder::with), [`with_live`](observer::ObserverBuilder::with_live), [`join`](observer::ObserverBuilder::join), [`open`](observer::ObserverBuilder::open), then [`all`](observer::Observer::all), [`live`](observer::Observer::live), [`status`](observer::Observer::status), [`stop`](observer::Observer::stop) |
+//! | Announce values that end with their node | [`Node::live`], then [`set`](live::Live::set), [`update`](live::LiveGuard::update), [`get`](live::LiveEntries::get), [`list`](live::LiveEntries::list), [`watch`](live::LiveEntries::watch) |
+//! | Exchange files with other automerge programs | [`interchange::export()`], [`interchange::import()`] |
+//! | Test your invariants under faults | With the feature `sim`: `sim::Test` and `sim::Action` |
+//!
+//! You need the other modules only to bring your own [store] or [transport](replica), as the tutorial's section
+//! *Below `Node`* shows.
 //!
 //! An edit returns once it is durable on this server; it never waits for others. Documents merge field by field. If
 //! servers write a field concurrently, all of them read the same value and show the others as a conflict until a
@@ -23,7 +38,8 @@
 //!
 //! knot's servers run development environments on this crate. Their types are public too, and **your program needs
 //! none of them:** [`model`] (spaces, templates and users), [`agent`], [`generation`], [`secrets`], and the agents in
-//! `net`.
+//! `net`. So your documentation and its search leave them out. To see them, run `cargo doc` in knot's checkout, or
+//! with `RUSTDOCFLAGS="--cfg knot_model"`.
 //!
 //! # Design
 //!
@@ -44,12 +60,17 @@
 //! - `sim`: a virtual clock, network and disk for convergence tests.
 
 #![forbid(unsafe_code)]
+// Only rustdoc gets `knot_model`.
+#![cfg_attr(doc, allow(unexpected_cfgs))]
+#![cfg_attr(not(feature = "net"), allow(rustdoc::broken_intra_doc_links))]
 
 pub use causes::with_causes;
 pub use error::Error;
 /// The fingerprint of a public key, which documents contain also without feature `net`.
 pub use knot_protocol::net::KeyFingerprint;
-pub use knot_protocol::{agent, backoff, clock, generation, version, wire};
+#[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
+pub use knot_protocol::{agent, generation};
+pub use knot_protocol::{backoff, clock, version, wire};
 #[cfg(feature = "net")]
 pub use node::Node;
 
@@ -65,6 +86,7 @@ pub mod interchange;
 pub mod lines;
 pub mod live;
 pub mod membership;
+#[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub mod model;
 pub mod names;
 #[cfg(feature = "net")]
@@ -78,6 +100,7 @@ pub mod record;
 pub mod replica;
 pub mod schema;
 mod sealing;
+#[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub mod secrets;
 #[cfg(feature = "sim")]
 pub mod sim;

@@ -43,11 +43,13 @@ mod tables;
 #[doc(hidden)]
 pub use crate::compat::net::*;
 pub use addresses::server_addresses;
+#[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub use agents::{AgentPresence, AgentRoute, AgentSession, AgentStream, Agents, OpenError};
 pub use app_streams::{AppStream, OpenStreamError};
 pub use catch_up::CatchUpError;
 pub use dial::ConnectError;
 pub use error::Error;
+#[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub use helpers::ExpectedHelper;
 #[doc(hidden)]
 pub use knot_protocol::net::families;
