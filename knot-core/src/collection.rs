@@ -6,6 +6,7 @@ mod documents;
 mod edits;
 mod history;
 mod outcome;
+mod saving;
 mod seeds;
 mod updates;
 mod write;
@@ -17,6 +18,7 @@ pub use documents::{At, Documents};
 pub use edits::Edits;
 pub use history::HistoryEntry;
 pub use outcome::{Outcome, Saved};
+pub use saving::Saving;
 pub use updates::{Update, UpdateStream, Updates};
 use write::{Purpose, Target};
 
@@ -64,11 +66,11 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The closure returns an error, or the change cannot be stored.
-    pub async fn insert<O: Outcome>(
+    pub fn insert<O: Outcome>(
         &self,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::New, Purpose::Edit, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::New, Purpose::Edit, change))
     }
 
     /// Edits the document with a natural key, and creates it first if there is none.
@@ -78,12 +80,12 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The closure returns an error, or the change cannot be stored.
-    pub async fn upsert<O: Outcome>(
+    pub fn upsert<O: Outcome>(
         &self,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Key(key.into()), Purpose::Edit, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::Key(key.into()), Purpose::Edit, change))
     }
 
     /// Like [`Collection::upsert`], for up to 8 MiB in any number of keys, as from an [import](crate::interchange::import).
@@ -92,12 +94,12 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// The closure returns an error, or the change cannot be stored. Each value must still fit into an ordinary edit.
-    pub async fn upsert_large<O: Outcome>(
+    pub fn upsert_large<O: Outcome>(
         &self,
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Key(key.into()), Purpose::Large, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::Key(key.into()), Purpose::Large, change))
     }
 
     /// Gives the document with a natural key this value, such as the body of a `PUT`, but **changes no counter** that
@@ -116,12 +118,12 @@ impl<E: Editable> Collection<E> {
     ///
     /// # Errors
     /// There is no such document, the closure returns an error, or the change cannot be stored.
-    pub async fn edit<O: Outcome>(
+    pub fn edit<O: Outcome>(
         &self,
         at: impl Into<At<E>>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        self.write(Target::Existing(at.into()), Purpose::Edit, change).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(self.write(Target::Existing(at.into()), Purpose::Edit, change))
     }
 
     /// Like [`Collection::edit`], but only if this node still has the state that you have read. Another node can
@@ -130,12 +132,12 @@ impl<E: Editable> Collection<E> {
     /// # Errors
     /// The document has changed since ([`EditError::Outdated`](crate::replica::EditError::Outdated)), or the
     /// edit fails.
-    pub async fn edit_if_unchanged<O: Outcome>(
+    pub fn edit_if_unchanged<O: Outcome>(
         &self,
         seen: &Doc<E>,
         change: impl FnOnce(&mut E) -> O + Send + 'static,
-    ) -> Result<Saved<E, O::Value>, O::Error> {
-        unchanged(seen).scope(self.edit(seen, change)).await
+    ) -> Saving<'_, E, O::Value, O::Error> {
+        Saving::new(unchanged(seen).scope(self.edit(seen, change)))
     }
 
     /// Gives a field, or the place that a [path](crate::schema::Path) names, a value, even over an unreadable one; see

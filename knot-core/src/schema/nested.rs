@@ -77,7 +77,7 @@ macro_rules! nested {
                 $(
                     $(#[cfg $cfg])*
                     let () = <
-                        $crate::schema::$shape<$name $($(, $part)+)?> as $crate::schema::checks::Part
+                        $crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?) as $crate::schema::checks::Part
                     >::CANNOT_CONTAIN_ITSELF;
                 )+
             };
@@ -124,7 +124,9 @@ macro_rules! nested {
                 $(
                     $(#[cfg $when])*
                     if $crate::schema::Member::key(&Self::$member) == key {
-                        let field = $crate::schema::Member::moved::<$crate::schema::checks::Outer>(&Self::$member, "");
+                        let field = $crate::__field!(
+                            @checked_value $crate::schema::Member::moved::<$crate::schema::checks::Outer>(&Self::$member, "")
+                        );
                         return $crate::schema::Shape::scalar(&field, &self.$member);
                     }
                 )+
@@ -169,7 +171,7 @@ macro_rules! nested {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
                     $crate::schema::checks::Part::layout(&$crate::entity!(@keyed
-                        <$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
+                        <$crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                             $(.with_default(|| $default))?,
                         $shape [$($($part),+)?] $($($by)?)?
                     ))
@@ -179,10 +181,10 @@ macro_rules! nested {
     };
 
     (@member $entity:ty, $prefix:ident, $member:expr) => {
-        $crate::schema::Member::moved::<$entity>(
+        $crate::__field!(@checked_value $crate::schema::Member::moved::<$entity>(
             &$member,
             $crate::entity!(@below [$prefix], $crate::schema::Member::key(&$member)),
-        )
+        ))
     };
 
     ($($other:tt)*) => {
