@@ -6,7 +6,8 @@
 //! acknowledged edit was lost, and that counters and lists have the right sums and orders. Everything
 //! follows from a seed, so you can replay a failure.
 //!
-//! [`quic`] is the second tier: complete servers with real QUIC between them.
+//! [`quic`] is the second tier: complete servers with real QUIC between them, and tasks in any order. Neither
+//! tier runs [`Node`](crate::node::Node) with its directory, or commits on the caller's thread.
 //!
 //! To test your own document types and invariants, declare a [`Test`]. For operations that proptest
 //! generates and shrinks, implement [`Operation`].
@@ -28,6 +29,7 @@ mod search;
 mod short;
 mod simulation;
 mod story;
+mod tally;
 mod workload;
 
 use std::{fmt, time::Duration};
@@ -43,6 +45,7 @@ pub use operation::Operation;
 pub use schedule::{Report, Schedule, Step, run, schedule};
 pub use search::{Counterexample, Search, SearchStats, check};
 pub use simulation::{Backup, Outcome, RequestId, Simulation};
+pub use tally::{Attempts, Tally};
 
 /// A violation of something that must always hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

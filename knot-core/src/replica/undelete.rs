@@ -80,6 +80,21 @@ impl Replica {
     ) -> Result<(DocId, Vec<ChangeHash>), UndeleteError> {
         let complete = self.wait_for_last_state(doc, WAIT).await;
         complete.map_err(|why| UndeleteError::Incomplete(doc, why))?;
+        let (new, parts) = self.copy_of_deleted(doc, Uuid::now_v7)?;
+        let mut batch = Batch::new(author);
+        parts.into_iter().for_each(|puts| batch.put_fields(new, |_| puts));
+        let token = self.commit(batch).await?.token();
+        let copy = token.entries().map(|(new, heads)| (new, heads.to_vec())).next();
+        copy.ok_or(UndeleteError::NothingLeft(doc))
+    }
+
+    /// Returns the id of an undeleted copy, and the edits that create it. `spare` gives the id if the copy gets no
+    /// natural key.
+    pub(crate) fn copy_of_deleted(
+        &self,
+        doc: DocId,
+        spare: impl FnOnce() -> Uuid,
+    ) -> Result<(DocId, Vec<Fields>), UndeleteError> {
         let (is_deleted, content) = self.shown.read(|index| {
             let view = index.deleted.get(&doc).map(|(entry, _)| entry.view.to_arc());
             (index.tombstones.contains_key(&doc), view)
@@ -91,12 +106,7 @@ impl Replica {
         self.schema.check_rules(doc.kind, &view).map_err(EditError::from)?;
         let fields = with_totals(&view.fields);
         let by_key = fields.get(KEY).and_then(|_| self.free_in_family(doc));
-        let new = DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(Uuid::now_v7) };
-        let mut batch = Batch::new(author);
-        split(fields).into_iter().for_each(|puts| batch.put_fields(new, |_| puts));
-        let token = self.commit(batch).await?.token();
-        let copy = token.entries().map(|(new, heads)| (new, heads.to_vec())).next();
-        copy.ok_or(UndeleteError::NothingLeft(doc))
+        Ok((DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(spare) }, split(fields)))
     }
 
     /// Edits or creates a document of any kind, and returns its new heads. `puts` receives the current

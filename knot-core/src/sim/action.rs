@@ -1,5 +1,7 @@
 //! Actions that simulated clients perform on servers.
 
+mod undo;
+
 use std::{
     any::type_name,
     collections::BTreeSet,
@@ -11,12 +13,13 @@ use std::{
 use bytes::Bytes;
 use serde::Serialize;
 
+use super::tally::UNDECLARED;
 use crate::{
     collection::{At, Documents},
     id::{DocId, Id},
     live::{self, LiveValue},
     replica::{EditError, EditFn, MAX_DOCUMENTS, Replica, Write, creating, edit_fn, keys},
-    schema::{Edit, Editable, Entity, Resettable, Scalar},
+    schema::{Edit, Editable, Elements, Entity, Resettable, Scalar},
     wire,
 };
 
@@ -31,6 +34,11 @@ pub(super) enum ActionKind {
     },
     Delete(DocId),
     Erase(DocId),
+    /// Becomes an edit once the server has read the document's history.
+    Revert {
+        doc: DocId,
+        changes: usize,
+    },
     /// Restarts the server with the other version of the types.
     SwitchVersion,
     /// Fails for this reason.
@@ -49,6 +57,7 @@ impl fmt::Debug for Action {
             ActionKind::Edit { doc, must_exist: false, .. } => write!(f, "put {doc}"),
             ActionKind::Delete(doc) => write!(f, "delete {doc}"),
             ActionKind::Erase(doc) => write!(f, "erase {doc}"),
+            ActionKind::Revert { doc, changes } => write!(f, "revert {doc} by {changes} changes"),
             ActionKind::SwitchVersion => f.write_str("switch the version"),
             ActionKind::Refused(reason) => write!(f, "refused: {reason}"),
             ActionKind::PublishRecord(subject, _) => write!(f, "publish record {subject}"),
@@ -131,6 +140,22 @@ impl Action {
         Self::on(at.into(), |id| Self::edit(id, |edit| Ok(edit.reset(field, value)?)))
     }
 
+    /// Removes an element from a set or a map, even if it has not arrived:
+    /// [`revoke`](crate::collection::Collection::revoke).
+    pub fn revoke<E: Editable, S: Elements<E>>(
+        at: impl Into<At<E>>,
+        field: S,
+        element: impl Into<S::Key>,
+    ) -> Self {
+        let key = field.key_of(&element.into());
+        Self::on(at.into(), |id| {
+            Self::edit(id, |edit| {
+                edit.revoke_key(key);
+                Ok(())
+            })
+        })
+    }
+
     /// Erases a document, or all documents of a key: [`erase`](crate::collection::Collection::erase).
     pub fn erase<E: Entity>(at: impl Into<At<E>>) -> Self {
         let at = at.into();
@@ -152,7 +177,7 @@ impl Action {
     fn typed<E: Entity>(choose: impl FnOnce(&Replica) -> Self + Send + 'static) -> Self {
         Self::reading(|replica| match replica.declares::<E>() {
             true => choose(replica),
-            false => Self(ActionKind::Refused("this server does not declare the type")),
+            false => Self(ActionKind::Refused(UNDECLARED)),
         })
     }
 
@@ -239,6 +264,7 @@ fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'stat
             ActionKind::Delete(doc) => vec![Write::Delete(doc)],
             ActionKind::Erase(doc) => vec![Write::Erase(doc)],
             ActionKind::Refused(reason) => return Err(reason),
+            ActionKind::Revert { .. } => return Err("a batch cannot revert a document"),
             ActionKind::SwitchVersion => return Err("a batch cannot restart its server"),
             ActionKind::Batch(actions) => flatten(actions, replica)?,
             ActionKind::Reading(choose) => flatten(vec![choose(replica)], replica)?,

@@ -8,7 +8,7 @@ use proptest::{
 };
 
 use super::{
-    Action, Counterexample, Indexed, Search, SearchStats,
+    Action, Counterexample, Indexed, Search, SearchStats, Tally,
     action::ActionKind,
     workload::{Check, Workload},
 };
@@ -25,6 +25,9 @@ const LONG_EVERY: u64 = 10;
 /// It runs random schedules of the operations under partitions, crashes, failed commits and restores.
 /// Without any invariant of yours, it checks that all replicas become equal, that no acknowledged edit
 /// is lost, and that fields, counters and lists show what was written.
+///
+/// Invariants hold trivially if nothing is written. So the test also fails if an operation never succeeds; see
+/// [`Search`]. It prints the refusals of each operation to stderr, and [`Test::tally`] returns them.
 ///
 /// ```
 /// use knot_core::{prelude::*, sim::{Action, Test}};
@@ -49,6 +52,8 @@ pub struct Test {
     types: Vec<Type>,
     /// The variants of each operation.
     operations: Vec<Vec<Named>>,
+    /// The names of the operations that may never succeed.
+    optional: Vec<String>,
     always: Vec<Invariant>,
     finally: Vec<Invariant>,
 }
@@ -63,14 +68,25 @@ struct Type {
 
 /// An operation with its argument.
 #[derive(Clone)]
-struct Named(Arc<str>, Arc<dyn Fn() -> Action + Send + Sync>);
+struct Named {
+    operation: Arc<str>,
+    /// The name of the operation, followed by the argument.
+    story: Arc<str>,
+    action: Arc<dyn Fn() -> Action + Send + Sync>,
+}
 
 #[derive(Clone)]
 struct Invariant(String, Arc<dyn Fn(&Replica) -> bool + Send + Sync>);
 
+impl Named {
+    fn new(name: &str, action: impl Fn() -> Action + Send + Sync + 'static) -> Self {
+        Self { operation: name.into(), story: name.into(), action: Arc::new(action) }
+    }
+}
+
 impl fmt::Debug for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.story)
     }
 }
 
@@ -128,7 +144,7 @@ impl Test {
         name: &str,
         action: impl Fn() -> Action + Send + Sync + 'static,
     ) -> Self {
-        self.operations.push(vec![Named(name.into(), Arc::new(action))]);
+        self.operations.push(vec![Named::new(name, action)]);
         self
     }
 
@@ -142,10 +158,17 @@ impl Test {
     ) -> Self {
         let action = Arc::new(action);
         let variant = |argument: A| {
-            let (name, action) = (format!("{name} {argument:?}"), Arc::clone(&action));
-            Named(name.into(), Arc::new(move || action(argument.clone())))
+            let (story, action) = (format!("{name} {argument:?}"), Arc::clone(&action));
+            Named { story: story.into(), ..Named::new(name, move || action(argument.clone())) }
         };
         self.operations.push(arguments.into_iter().map(variant).collect());
+        self
+    }
+
+    /// Lets the test pass even if servers refuse the operation with this name every time, as for a check of yours.
+    #[must_use]
+    pub fn may_never_succeed(mut self, name: &str) -> Self {
+        self.optional.push(name.to_owned());
         self
     }
 
@@ -175,7 +198,7 @@ impl Test {
     /// [`Search::from_environment`].
     ///
     /// # Errors
-    /// Returns the first schedule that failed, after shrinking it.
+    /// Returns the first schedule that failed, after shrinking it, or the operations that never succeed.
     pub fn run(&self, schedules: u64) -> Result<SearchStats, Box<Counterexample>> {
         self.search(&Search::new(schedules).long_every(LONG_EVERY).from_environment())
     }
@@ -183,8 +206,18 @@ impl Test {
     /// Runs the schedules of a search, which can also [keep](Search::keep) failing seeds.
     ///
     /// # Errors
-    /// Returns the first schedule that failed, after shrinking it.
+    /// The same as for [`Test::run`].
     pub fn search(&self, search: &Search) -> Result<SearchStats, Box<Counterexample>> {
+        let tally = self.tally(search)?;
+        tally.print_refusals();
+        Ok(tally.stats)
+    }
+
+    /// Like [`Test::search`], but returns how often each operation has succeeded, and why it was refused.
+    ///
+    /// # Errors
+    /// The same as for [`Test::run`].
+    pub fn tally(&self, search: &Search) -> Result<Tally, Box<Counterexample>> {
         let mut operations = self.operations.clone();
         if self.types.is_empty() || operations.is_empty() || operations.iter().any(Vec::is_empty) {
             let reason = "the test cannot run: it needs a type, an operation, and an argument for \
@@ -192,8 +225,9 @@ impl Test {
             let (reason, schedule) = (reason.to_owned(), String::new());
             return Err(Box::new(Counterexample { seed: 0, reason, schedule }));
         }
-        let switch = Arc::new(|| Action(ActionKind::SwitchVersion));
-        let switch = vec![Named("restart with the other version".into(), switch)];
+        let names = operations.iter().flatten().map(|one| one.operation.to_string()).collect();
+        let switch = || Action(ActionKind::SwitchVersion);
+        let switch = vec![Named::new("restart with the other version", switch)];
         operations.extend(self.earlier.is_some().then_some(switch));
         let finally = self.check(&self.finally);
         let workload = Workload::<Named> {
@@ -201,13 +235,16 @@ impl Test {
             earlier: self.earlier.clone(),
             observers: self.observers,
             strategy: Box::new(move || Union::new(operations.iter().cloned().map(select)).boxed()),
-            action: |Named(_, action)| action(),
+            action: |named| (named.action)(),
+            name: |named| &named.operation,
+            names,
+            optional: self.optional.clone(),
             indexed: self.types.iter().map(|one| one.indexed).collect(),
             always: self.check(&self.always),
             converged: Box::new(move |replicas| replicas.iter().try_for_each(&*finally)),
         };
-        search.first_failure(&workload, |_| ()).map_err(|mut failed| {
-            if self.earlier.is_some() {
+        search.first_failure(workload, |_| ()).map_err(|mut failed| {
+            if self.earlier.is_some() && !failed.schedule.is_empty() {
                 failed.schedule.insert_str(0, "Even numbers begin with the earlier version. ");
             }
             failed

@@ -67,6 +67,12 @@ pub trait Operation: Clone + fmt::Debug + 'static {
     /// Returns the action that the operation performs on a server.
     fn action(&self) -> Action;
 
+    /// Returns the name under which a [`Tally`](super::Tally) counts the operation. A search fails if no operation of
+    /// one name ever succeeds. By default, all have the same name.
+    fn counted_as(&self) -> &'static str {
+        "any operation"
+    }
+
     /// Returns the types for which each server keeps an index, which must equal a scan at any time.
     fn indexed() -> Vec<Indexed> {
         Vec::new()

@@ -77,6 +77,7 @@ pub use crate::compat::quic::*;
 use crate::{
     agent::ServerAddress,
     clock::Timestamp,
+    doc::history::History,
     id::{Author, Id, ServerId},
     model::Server as ServerDocument,
     net::{self, Authority, KeyPair, Net, Socket, identity::Identity},
@@ -297,6 +298,12 @@ impl Cluster {
         let done = match action.0 {
             ActionKind::Reading(choose) => return Box::pin(self.ask(at, choose(replica))).await,
             ActionKind::Erase(_) => return Box::pin(self.ask(at, Action::batch([action]))).await,
+            ActionKind::Revert { doc, changes } => {
+                // `Replica::history` reads on another thread, which no seed could replay.
+                let history = replica.stored(doc).await.ok().map(|stored| History::read(&stored));
+                let edit = Action::reverting(replica, doc, changes, history);
+                return Box::pin(self.ask(at, edit)).await;
+            }
             ActionKind::Refused(reason) => Err(EditError::Refused(reason.to_owned())),
             ActionKind::SwitchVersion => {
                 Err(EditError::Refused("this cluster has one version".to_owned()))

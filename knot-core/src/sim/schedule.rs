@@ -5,7 +5,8 @@ use std::{fmt::Debug, sync::Arc, time::Duration};
 use proptest::prelude::*;
 
 use super::{
-    Delivery, Failure, Fault, Network, Operation, Simulation, Traffic, workload::Workload,
+    Delivery, Failure, Fault, Network, Operation, Simulation, Traffic, tally::Answer,
+    workload::Workload,
 };
 use crate::doc::LayerPolicy;
 
@@ -156,10 +157,17 @@ pub struct Report {
 /// # Errors
 /// Fails if something that must always hold was violated; see [`Failure`].
 pub fn run<O: Operation>(schedule: &Schedule<O>) -> Result<Report, Failure> {
-    play(schedule, &Workload::declared())
+    play(schedule, &Workload::declared()).map(|passed| passed.report)
 }
 
-pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<Report, Failure> {
+/// A schedule that has passed.
+pub(super) struct Passed {
+    pub(super) report: Report,
+    /// The name and the result of each operation.
+    pub(super) answers: Vec<(String, Answer)>,
+}
+
+pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<Passed, Failure> {
     let count = schedule.servers.max(1);
     let Schedule { seed, network, layering, .. } = schedule;
     let mut simulation = Simulation::with_layering(
@@ -177,22 +185,20 @@ pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<
         let earlier = workload.earlier.as_ref().filter(|_| number % 2 == 0);
         simulation.add_observer(earlier.unwrap_or(&workload.schema).clone());
     }
-    let mut backups = vec![None; count];
+    let (mut backups, mut requests) = (vec![None; count], Vec::new());
     for step in &schedule.steps {
         if seed.is_multiple_of(COLD_SHARE) {
             simulation.empty_caches();
         }
         match step {
             Step::Ask(at, operation) => {
-                simulation.ask(at % count, (workload.action)(operation));
+                requests
+                    .push((operation, simulation.ask(at % count, (workload.action)(operation))));
             }
             Step::AskDurable(at, operation, servers) => {
-                simulation.ask_durable(
-                    at % count,
-                    (workload.action)(operation),
-                    *servers,
-                    DURABLE_TIMEOUT,
-                );
+                let action = (workload.action)(operation);
+                let request = simulation.ask_durable(at % count, action, *servers, DURABLE_TIMEOUT);
+                requests.push((operation, request));
             }
             Step::Wait(millis) => simulation.run(Duration::from_millis(*millis))?,
             Step::Partition(bits) => {
@@ -231,5 +237,9 @@ pub(super) fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<
     let replicas: Vec<_> = (0..count).filter_map(|at| simulation.replica(at)).collect();
     let in_the_end = |why| Failure::new(format!("after all faults have ended, {why}"));
     (workload.converged)(&replicas).map_err(in_the_end)?;
-    Ok(Report { settled, traffic: simulation.traffic().clone() })
+    let answers = requests.into_iter().map(|(operation, request)| {
+        ((workload.name)(operation).to_owned(), simulation.answer(request))
+    });
+    let report = Report { settled, traffic: simulation.traffic().clone() };
+    Ok(Passed { report, answers: answers.collect() })
 }

@@ -1,6 +1,7 @@
 //! Searches for schedules that fail: runs many of them on all cores, and shrinks each failure.
 
 mod shrink;
+mod successes;
 
 use std::{
     cell::Cell,
@@ -23,7 +24,12 @@ use proptest::{
     test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner},
 };
 
-use super::{Operation, Schedule, schedule, short, workload::Workload};
+use super::{
+    Operation, Schedule, Tally,
+    schedule::{self, Passed},
+    short,
+    workload::Workload,
+};
 
 /// How often to report progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,14 +38,26 @@ const MAX_SHRINK_ITERATIONS: u32 = 300;
 
 /// A failing schedule, reduced as far as possible. It prints as a story, also with `{:?}`.
 #[derive(Clone, thiserror::Error)]
-#[error("this schedule fails:\n{schedule}\n{reason}\nTo replay this, set KNOT_SIM_SEED={seed}")]
 pub struct Counterexample {
     /// The value of `KNOT_SIM_SEED` that replays the schedule.
     pub seed: u64,
     /// The reason for the failure.
     pub reason: String,
-    /// The schedule in readable form.
+    /// The schedule in readable form. It is empty if the failure belongs to no single schedule.
     pub schedule: String,
+}
+
+impl fmt::Display for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { seed, reason, schedule } = self;
+        if schedule.is_empty() {
+            return f.write_str(reason);
+        }
+        write!(
+            f,
+            "this schedule fails:\n{schedule}\n{reason}\nTo replay this, set KNOT_SIM_SEED={seed}"
+        )
+    }
 }
 
 impl fmt::Debug for Counterexample {
@@ -63,6 +81,9 @@ pub struct SearchStats {
 ///
 /// A schedule follows from its seed only while the operations and their strategy stay the same. To
 /// keep a failure permanently, write a test that contains its steps.
+///
+/// A search also fails if an operation never succeeds. To rule out chance, it first runs further seeds without your
+/// invariants, until the operation has succeeded or has had 200 attempts.
 #[derive(Clone, Debug)]
 pub struct Search {
     known: Vec<u64>,
@@ -136,15 +157,26 @@ impl Search {
         self
     }
 
-    /// Runs the schedules, and calls `report` with the progress every few seconds.
+    /// Runs the schedules, and calls `report` with the progress every few seconds. Prints the refusals of each operation
+    /// to stderr.
     ///
     /// # Errors
-    /// Returns the first schedule that failed, after shrinking it.
+    /// Returns the first schedule that failed, after shrinking it, or the operations that never succeed.
     pub fn run<O: Operation>(
         &self,
         report: impl Fn(&SearchStats) + Sync,
     ) -> Result<SearchStats, Box<Counterexample>> {
-        self.first_failure(&Workload::<O>::declared(), report)
+        let tally = self.first_failure(Workload::<O>::declared(), report)?;
+        tally.print_refusals();
+        Ok(tally.stats)
+    }
+
+    /// Runs the schedules, and returns how often each operation has succeeded, and why it was refused.
+    ///
+    /// # Errors
+    /// The same as for [`Search::run`].
+    pub fn tally<O: Operation>(&self) -> Result<Tally, Box<Counterexample>> {
+        self.first_failure(Workload::<O>::declared(), |_| ())
     }
 
     /// Like [`Search::run`], but continues until `limit` schedules have failed, and returns them all.
@@ -153,51 +185,49 @@ impl Search {
         limit: usize,
         report: impl Fn(&SearchStats) + Sync,
     ) -> (SearchStats, Vec<Counterexample>) {
-        self.explore(&Workload::<O>::declared(), limit.max(1), report)
+        let (tally, failed) = self.explore(Workload::<O>::declared(), limit.max(1), report);
+        tally.print_refusals();
+        (tally.stats, failed)
     }
 
     pub(super) fn first_failure<O: Clone + fmt::Debug + 'static>(
         &self,
-        workload: &Workload<O>,
+        workload: Workload<O>,
         report: impl Fn(&SearchStats) + Sync,
-    ) -> Result<SearchStats, Box<Counterexample>> {
-        let (stats, mut failed) = self.explore(workload, 1, report);
-        failed.pop().map_or(Ok(stats), |failed| Err(Box::new(failed)))
+    ) -> Result<Tally, Box<Counterexample>> {
+        let (tally, mut failed) = self.explore(workload, 1, report);
+        failed.pop().map_or(Ok(tally), |failed| Err(Box::new(failed)))
     }
 
     fn explore<O: Clone + fmt::Debug + 'static>(
         &self,
-        workload: &Workload<O>,
+        workload: Workload<O>,
         limit: usize,
         report: impl Fn(&SearchStats) + Sync,
-    ) -> (SearchStats, Vec<Counterexample>) {
+    ) -> (Tally, Vec<Counterexample>) {
         let began = Instant::now();
         let (next, end) = (AtomicU64::new(0), AtomicU64::new(self.len()));
-        let state = Mutex::new((SearchStats::default(), began, BTreeMap::new()));
+        let state = Mutex::new((Tally::default(), began, BTreeMap::new()));
         let work = || {
-            let operation = (workload.strategy)();
-            let (long, short) = (schedule::long(operation.clone()), short::schedule(operation));
+            let play = self.player(&workload);
             loop {
                 let index = next.fetch_add(1, Ordering::Relaxed);
                 if index >= end.load(Ordering::Relaxed) {
                     return;
                 }
-                let outcome = match self.seed(index) {
-                    seed if seed.is_multiple_of(self.long_every) => {
-                        check_one(seed, &long, workload)
-                    }
-                    seed => check_one(seed, &short, workload),
-                };
+                let outcome = play(self.seed(index));
                 let mut state = state.lock();
-                let (passed, last_report, failed) = &mut *state;
+                let (tally, last_report, failed) = &mut *state;
                 match outcome {
-                    Ok(settled) => {
-                        passed.schedules += 1;
-                        passed.slowest = passed.slowest.max(settled);
-                        passed.took = began.elapsed();
+                    Ok(passed) => {
+                        tally.add(passed.answers);
+                        let stats = &mut tally.stats;
+                        stats.schedules += 1;
+                        stats.slowest = stats.slowest.max(passed.report.settled);
+                        stats.took = began.elapsed();
                         if last_report.elapsed() >= PROGRESS_INTERVAL {
                             *last_report = Instant::now();
-                            report(passed);
+                            report(stats);
                         }
                     }
                     // Schedules with lower indices are still running on other threads and may fail
@@ -221,9 +251,26 @@ impl Search {
                 scope.spawn(work);
             }
         });
-        let (passed, _, failed) = state.into_inner();
-        let failed = failed.into_values().take(limit).map(|failed| self.kept(failed)).collect();
-        (SearchStats { took: began.elapsed(), ..passed }, failed)
+        let (mut tally, _, failed) = state.into_inner();
+        let mut failed = Vec::from_iter(failed.into_values().take(limit).map(|one| self.kept(one)));
+        if failed.is_empty() {
+            failed.extend(self.check_successes(workload, &mut tally).err());
+        }
+        tally.stats.took = began.elapsed();
+        (tally, failed)
+    }
+
+    /// Returns a function that runs the schedule of a seed. Strategies cannot be shared between threads.
+    fn player<O: Clone + fmt::Debug + 'static>(
+        &self,
+        workload: &Workload<O>,
+    ) -> impl Fn(u64) -> Result<Passed, Counterexample> {
+        let operation = (workload.strategy)();
+        let (long, short) = (schedule::long(operation.clone()), short::schedule(operation));
+        move |seed: u64| match seed.is_multiple_of(self.long_every) {
+            true => check_one(seed, &long, workload),
+            false => check_one(seed, &short, workload),
+        }
     }
 
     /// Appends the seed of a failure to the file, unless it has the seed already.
@@ -260,17 +307,17 @@ impl Search {
 /// [`Search::from_environment`].
 ///
 /// # Errors
-/// Returns the first schedule that failed, after shrinking it.
+/// The same as for [`Search::run`].
 pub fn check<O: Operation>(cases: u64) -> Result<SearchStats, Box<Counterexample>> {
     Search::new(cases).from_environment().run::<O>(|_| ())
 }
 
-/// Runs the schedule of one seed, and returns how long its replicas took to become equal.
+/// Runs the schedule of one seed, and shrinks it if it fails.
 fn check_one<O: Clone + fmt::Debug>(
     seed: u64,
     strategy: &impl Strategy<Value = Schedule<O>>,
     workload: &Workload<O>,
-) -> Result<Duration, Counterexample> {
+) -> Result<Passed, Counterexample> {
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(seed.to_le_bytes()).for_each(|(to, from)| *to = from);
     let config = Config {
@@ -280,27 +327,28 @@ fn check_one<O: Clone + fmt::Debug>(
         ..Config::default()
     };
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
-    let settled = Cell::new(Duration::ZERO);
+    let passed = Cell::new(None);
     let played = TestRunner::new_with_rng(config, rng).run(strategy, |schedule| {
-        settled.set(play(&schedule, workload).map_err(TestCaseError::fail)?);
+        passed.set(Some(play(&schedule, workload).map_err(TestCaseError::fail)?));
         Ok(())
     });
-    let (schedule, reason) = match played {
-        Ok(()) => return Ok(settled.get()),
-        Err(TestError::Fail(reason, schedule)) => {
+    let (schedule, reason) = match (played, passed.into_inner()) {
+        (Ok(()), Some(passed)) => return Ok(passed),
+        (Ok(()), None) => (String::new(), format!("proptest has run no schedule for seed {seed}")),
+        (Err(TestError::Fail(reason, schedule)), _) => {
             let failure = |schedule: &Schedule<O>| play(schedule, workload).err();
             let (schedule, reason) = shrink::shrink((schedule, reason.to_string()), failure);
             (schedule.to_string(), reason)
         }
-        Err(TestError::Abort(reason)) => (String::new(), reason.to_string()),
+        (Err(TestError::Abort(reason)), _) => (String::new(), format!("seed {seed}: {reason}")),
     };
     Err(Counterexample { seed, reason, schedule })
 }
 
 /// Runs a schedule. A panic, such as that of an assertion in an invariant, is a failure.
-fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<Duration, String> {
+fn play<O>(schedule: &Schedule<O>, workload: &Workload<O>) -> Result<Passed, String> {
     match catch_unwind(AssertUnwindSafe(|| schedule::play(schedule, workload))) {
-        Ok(played) => played.map(|report| report.settled).map_err(|failure| failure.to_string()),
+        Ok(played) => played.map_err(|failure| failure.to_string()),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

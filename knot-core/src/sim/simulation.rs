@@ -27,12 +27,13 @@ use super::{
     network::{InFlight, Links, Network, Pair, Traffic},
     observer::Observer,
     oracle::{Holdings, Oracle, Part, RequestNumber, RequestedEdit},
+    tally::Answer,
     workload::Check,
 };
 use crate::{
     doc::LayerPolicy,
     id::{ChangeHash, DocId, ServerId},
-    replica::{Core, CoreInput as Input, Replica},
+    replica::{Core, CoreInput as Input, EditError, Replica},
     schema::Schema,
     store::memory::MemoryStore,
     sync::Message,
@@ -67,7 +68,7 @@ pub struct Backup {
     holdings: Holdings,
 }
 
-type Replies = Arc<Mutex<Vec<(RequestNumber, Result<Vec<ChangeHash>, String>)>>>;
+type Replies = Arc<Mutex<Vec<(RequestNumber, Result<Vec<ChangeHash>, EditError>)>>>;
 /// Replies to requests to wait until other servers hold an edit.
 type DurableReplies = Arc<Mutex<Vec<(RequestNumber, Result<(), String>)>>>;
 /// What edits write, once the servers process them.
@@ -132,6 +133,8 @@ pub struct Simulation {
     durable_replies: DurableReplies,
     edits: Edits,
     outcomes: BTreeMap<RequestNumber, Outcome>,
+    /// Unlike an outcome, an answer does not depend on a wait for other servers.
+    answers: BTreeMap<RequestNumber, Answer>,
     last_request: RequestNumber,
     violators: Vec<(usize, usize, String)>,
     /// Checks a server's replica after each of its steps.
@@ -192,6 +195,7 @@ impl Simulation {
             durable_replies: Arc::default(),
             edits: Arc::default(),
             outcomes: BTreeMap::new(),
+            answers: BTreeMap::new(),
             last_request: 0,
             violators: Vec::new(),
             always: Arc::new(|_| Ok(())),

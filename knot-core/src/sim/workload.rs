@@ -20,6 +20,12 @@ pub(super) struct Workload<O> {
     pub(super) observers: usize,
     pub(super) strategy: Box<dyn Fn() -> BoxedStrategy<O> + Sync>,
     pub(super) action: fn(&O) -> Action,
+    /// Returns the name under which the results of an operation count.
+    pub(super) name: fn(&O) -> &str,
+    /// The names that are known in advance.
+    pub(super) names: Vec<String>,
+    /// The names of the operations that may never succeed.
+    pub(super) optional: Vec<String>,
     pub(super) indexed: Vec<Indexed>,
     pub(super) always: Check,
     pub(super) converged: CheckAll,
@@ -33,6 +39,9 @@ impl<O: Operation> Workload<O> {
             observers: 0,
             strategy: Box::new(O::strategy),
             action: O::action,
+            name: |operation| operation.counted_as(),
+            names: Vec::new(),
+            optional: Vec::new(),
             indexed: O::indexed(),
             always: Arc::new(O::check_always),
             converged: Box::new(O::check_converged),

@@ -9,11 +9,12 @@ use crate::{
     clock::Timestamp,
     id::{ChangeHash, ServerId},
     membership::Root,
-    replica::{CoreInput as Input, Effects},
+    replica::{CoreInput as Input, EditError, Effects},
     sim::{
         Failure,
         network::Pair,
         oracle::{Part, RequestNumber},
+        tally::Answer,
     },
     sync::{DocHeads, Message},
 };
@@ -167,8 +168,10 @@ impl Simulation {
         at: usize,
         id: ServerId,
         number: RequestNumber,
-        outcome: Result<Vec<ChangeHash>, String>,
+        outcome: Result<Vec<ChangeHash>, EditError>,
     ) -> Result<(), Failure> {
+        let answer = outcome.as_ref().map_or_else(Answer::of_error, |_| Answer::Succeeded);
+        self.answers.entry(number).or_insert(answer);
         let Some(server) = self.servers.get_mut(at) else { return Ok(()) };
         let (publishing, deleting) =
             (server.publishing.remove(&number), server.deleting.remove(&number));
@@ -203,7 +206,7 @@ impl Simulation {
                 }
                 Outcome::Done
             }
-            Err(reason) => Outcome::Failed(reason),
+            Err(error) => Outcome::Failed(error.to_string()),
         };
         self.outcomes.insert(number, outcome);
         Ok(())

@@ -11,6 +11,7 @@ use crate::{
         Action,
         action::{self, ActionKind},
         oracle::{Part, RequestNumber, RequestedEdit},
+        tally::Answer,
     },
 };
 
@@ -40,11 +41,18 @@ impl Simulation {
         self.outcomes.get(&request.0).cloned().unwrap_or(Outcome::Waiting)
     }
 
+    /// Returns the result of a request on its own server.
+    pub(in crate::sim) fn answer(&self, request: RequestId) -> Answer {
+        self.answers.get(&request.0).cloned().unwrap_or(Answer::Skipped)
+    }
+
     fn request(&mut self, at: usize, action: Action, wait: Option<(usize, Duration)>) -> RequestId {
         self.last_request += 1;
         let number = self.last_request;
         if matches!(action.0, ActionKind::SwitchVersion) {
             let switched = self.switch_version(at).map_err(|failure| failure.to_string());
+            let answer = switched.clone().map_or_else(Answer::Refused, |()| Answer::Succeeded);
+            self.answers.insert(number, answer);
             self.outcomes.insert(number, switched.map_or_else(Outcome::Failed, |()| Outcome::Done));
         } else if let Some(replica) = self.replica(at) {
             let outcome = match self.input(at, number, &replica, action, wait) {
@@ -52,7 +60,10 @@ impl Simulation {
                     self.enqueue(at, input);
                     Outcome::Waiting
                 }
-                Err(reason) => Outcome::Failed(reason.to_owned()),
+                Err(reason) => {
+                    self.answers.insert(number, Answer::of_reason(reason));
+                    Outcome::Failed(reason.to_owned())
+                }
             };
             self.outcomes.insert(number, outcome);
         }
@@ -70,7 +81,7 @@ impl Simulation {
         let (now, author) = (self.wall(at), Author::Server(replica.me()));
         let replies = Arc::clone(&self.replies);
         let reply = Box::new(move |outcome: Result<Vec<ChangeHash>, EditError>| {
-            replies.lock().push((number, outcome.map_err(|error| error.to_string())));
+            replies.lock().push((number, outcome));
         });
         let server = self.servers.get_mut(at).ok_or("there is no such server")?;
         let durable = |doc| wait.map(|(servers, bound)| (number, (doc, servers, bound)));
@@ -80,6 +91,11 @@ impl Simulation {
             }
             ActionKind::Erase(_) => {
                 return self.input(at, number, replica, Action::batch([action]), wait);
+            }
+            ActionKind::Revert { doc, changes } => {
+                let history = self.history(at, doc).map_err(|_| "the history cannot be read")?;
+                let edit = Action::reverting(replica, doc, changes, history);
+                return self.input(at, number, replica, edit, wait);
             }
             ActionKind::Refused(reason) => return Err(reason),
             ActionKind::SwitchVersion => return Err("a restart cannot follow a read"),
@@ -129,6 +145,10 @@ impl Simulation {
                             write
                         }
                     });
+                }
+                // The server acknowledges this, but a node would refuse to delete a key without a document.
+                if writes.is_empty() {
+                    self.answers.insert(number, Answer::of_reason("there is nothing to write"));
                 }
                 let time = Timestamp(self.oracle.requested(&edits, now));
                 self.oracle.batched(parts.clone());

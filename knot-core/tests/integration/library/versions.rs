@@ -310,6 +310,7 @@ fn a_test_refuses_and_hides_what_a_node_does() {
         .with::<old::Job>()
         .operation("raise", raise)
         .operation("raise twice, or not at all", move || Action::batch([raise(), raise()]))
+        .may_never_succeed("raise twice, or not at all")
         .operation("delete", || Action::delete_key::<old::Job>("job"))
         .always("at most 100", |db| db.list::<old::Job>().iter().all(|job| job.limits.cpus <= 100))
         .always("one document for a key", |db| db.list::<old::Job>().len() <= 1)
