@@ -1,5 +1,6 @@
 //! knot-core as a program that embeds it sees it.
 
+mod audit;
 mod backups;
 mod batches;
 mod cold;
@@ -11,6 +12,7 @@ mod faults;
 mod fields;
 pub(crate) mod fixture;
 mod health;
+mod identity;
 mod imports;
 mod interchange;
 mod items;
@@ -20,6 +22,7 @@ mod live;
 mod machines;
 mod nodes;
 mod pairs;
+mod paths;
 mod programs;
 mod queue;
 mod registry;

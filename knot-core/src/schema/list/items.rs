@@ -1,6 +1,7 @@
 //! The items of a list, as the member of a struct.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, VecDeque},
     fmt, mem,
     ops::{Deref, Index, IndexMut},
@@ -36,15 +37,15 @@ impl fmt::Display for ItemId {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::schema) struct Slot {
     /// `None` until the item is stored.
-    pub(super) id: Option<ItemId>,
+    pub(in crate::schema) id: Option<ItemId>,
     pub(in crate::schema) moved: bool,
 }
 
 /// The items of a [`List`](crate::schema::List). It dereferences to a slice of their values.
 ///
 /// Unlike a `Vec`, it knows which item is which. So an edit writes only what you have inserted,
-/// changed, moved or removed. If you assign a new list, equal values remain the same items, and the others
-/// count as removed and inserted.
+/// changed, moved or removed. If you assign a new list, as from JSON, items with equal [keys](crate::schema::List#keys)
+/// remain the same items. Without keys, only equal values do, and the others count as removed and inserted.
 #[derive(Clone)]
 pub struct Items<T> {
     values: Vec<T>,
@@ -54,7 +55,7 @@ pub struct Items<T> {
 }
 
 /// For each item of a list, the id and the value that it had before an edit, unless it is new.
-type Origins<'a, T> = Vec<Option<(&'a ItemId, &'a T)>>;
+pub(super) type Origins<'a, T> = Vec<Option<(&'a ItemId, &'a T)>>;
 
 impl<T> Items<T> {
     pub(super) fn of(items: impl Iterator<Item = (Slot, T)>) -> Self {
@@ -68,12 +69,11 @@ impl<T> Items<T> {
         before: &'a Self,
         key: impl Fn(&T) -> Option<K>,
     ) -> Origins<'a, T> {
-        let all = || before.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)));
-        let mut unused = BTreeMap::from_iter(all());
+        let mut unused = BTreeMap::from_iter(before.stored());
         let by_id = |slot: &Slot| unused.remove_entry(slot.id.as_ref()?);
         let mut origins = Vec::from_iter(self.slots.iter().map(by_id));
         let mut by_value = BTreeMap::<K, VecDeque<_>>::new();
-        for (id, value) in all().filter(|(id, _)| unused.contains_key(id)) {
+        for (id, value) in before.stored().filter(|(id, _)| unused.contains_key(id)) {
             if let Some(key) = key(value) {
                 by_value.entry(key).or_default().push_back((id, value));
             }
@@ -94,6 +94,11 @@ impl<T> Items<T> {
 
     pub(in crate::schema) fn slots(&self) -> impl Iterator<Item = (&Slot, &T)> {
         self.slots.iter().zip(&self.values)
+    }
+
+    /// Iterates over the items that have an id.
+    pub(in crate::schema) fn stored(&self) -> impl Iterator<Item = (&ItemId, &T)> {
+        self.slots().filter_map(|(slot, value)| Some((slot.id.as_ref()?, value)))
     }
 
     fn take(&mut self) -> impl Iterator<Item = (Slot, T)> + use<T> {
@@ -138,10 +143,39 @@ impl<T> Items<T> {
         true
     }
 
+    /// Moves two items to each other's places. Returns whether the list has both.
+    pub fn swap(&mut self, one: usize, other: usize) -> bool {
+        let has_both = one.max(other) < self.len();
+        if has_both && one != other {
+            let (first, last) = (one.min(other), one.max(other));
+            self.move_item(first, last);
+            self.move_item(last - 1, first);
+        }
+        has_both
+    }
+
+    /// Reverses the order by moving the items.
+    pub fn reverse(&mut self) {
+        self.slots.reverse();
+        self.values.reverse();
+    }
+
     /// Removes the items for which `keep` returns `false`.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
-        let kept = self.take().filter(|(_, value)| keep(value));
+        self.retain_mut(|value| keep(value));
+    }
+
+    /// Like [`Items::retain`], and lets `keep` change the items.
+    pub fn retain_mut(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+        let kept =
+            self.take().filter_map(|(slot, mut value)| keep(&mut value).then_some((slot, value)));
         self.refill(kept);
+    }
+
+    /// Removes all items after the first `len`.
+    pub fn truncate(&mut self, len: usize) {
+        self.slots.truncate(len);
+        self.values.truncate(len);
     }
 
     /// Removes all items.
@@ -154,6 +188,23 @@ impl<T> Items<T> {
         let mut items: Vec<_> = self.take().collect();
         items.sort_by_cached_key(|(_, value)| key(value));
         self.refill(items.into_iter());
+    }
+
+    /// Like [`Items::sort_by_key`], with a comparison.
+    pub fn sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        let mut items: Vec<_> = self.take().collect();
+        items.sort_by(|(_, one), (_, other)| compare(one, other));
+        self.refill(items.into_iter());
+    }
+
+    /// Returns the value of the first item, to change it.
+    pub fn first_mut(&mut self) -> Option<&mut T> {
+        self.values.first_mut()
+    }
+
+    /// Returns the value of the last item, to change it.
+    pub fn last_mut(&mut self) -> Option<&mut T> {
+        self.values.last_mut()
     }
 
     /// Returns the value of an item, to change it.
@@ -239,6 +290,15 @@ impl<'a, T> IntoIterator for &'a Items<T> {
 
     fn into_iter(self) -> Self::IntoIter {
         self.values.iter()
+    }
+}
+
+impl<'a, T> IntoIterator for &'a mut Items<T> {
+    type Item = &'a mut T;
+    type IntoIter = slice::IterMut<'a, T>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter_mut()
     }
 }
 

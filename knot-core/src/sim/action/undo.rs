@@ -59,12 +59,12 @@ impl Action {
         changes: usize,
         history: Option<History>,
     ) -> Self {
-        let then = history.and_then(|history| {
+        let past = history.and_then(|history| {
             let change = history.page(None, changes.saturating_add(1)).ok()?.pop()?;
-            history.at(&[change.hash], doc.kind, replica.schema()).ok()
+            Replica::read_past(&history, &[change.hash], doc.kind, replica.schema()).ok()
         });
-        Self(then.map_or(ActionKind::Refused(MISSING), |then| {
-            let edit = replica.reverting(doc.kind, then);
+        Self(past.map_or(ActionKind::Refused(MISSING), |(then, last)| {
+            let edit = replica.reverting(doc.kind, then, last);
             ActionKind::Edit { doc, must_exist: true, edit }
         }))
     }
