@@ -115,6 +115,19 @@ impl Action {
         })
     }
 
+    /// Gives the document with a natural key a value, but keeps its counts:
+    /// [`assign`](crate::collection::Collection::assign).
+    pub fn assign<E: Editable>(key: impl Into<String>, value: E) -> Self {
+        let key = key.into();
+        Self::on(At::<E>::Key(key.clone()), |id| {
+            Self::put(id, |edit| {
+                edit.make_stale();
+                edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
+                apply(edit, |doc| *doc = value)
+            })
+        })
+    }
+
     /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed). After a deletion,
     /// it counts as refused.
     pub fn seed<E: Editable>(

@@ -82,8 +82,8 @@ pub struct SearchStats {
 /// A schedule follows from its seed only while the operations and their strategy stay the same. To
 /// keep a failure permanently, write a test that contains its steps.
 ///
-/// A search also fails if an operation never succeeds. To rule out chance, it first runs further seeds without your
-/// invariants, until the operation has succeeded or has had 200 attempts.
+/// A search also fails if an operation never succeeds. To rule out chance, it first runs further long schedules
+/// without your invariants, until the operation has succeeded or has had 200 attempts.
 #[derive(Clone, Debug)]
 pub struct Search {
     known: Vec<u64>,

@@ -29,6 +29,7 @@ mod registry;
 pub(crate) mod relay;
 mod seeds;
 mod serde_items;
+mod simulator;
 pub(crate) mod slow_link;
 mod structs;
 mod together;

@@ -8,7 +8,7 @@ use crate::sim::{Attempts, Tally, workload::Workload};
 /// How often to try an operation before it counts as one that never succeeds.
 const MIN_ATTEMPTS: u64 = 200;
 /// The maximum number of further schedules for that.
-const MAX_FURTHER_SCHEDULES: u64 = 5_000;
+const MAX_FURTHER_SCHEDULES: u64 = 2_000;
 
 impl Search {
     /// Checks that each operation can succeed. In a few schedules, one may have found no document by chance. So this
@@ -28,7 +28,10 @@ impl Search {
             attempts.succeeded == 0 && !workload.optional.contains(*name)
         };
         let play = self.player(&workload);
-        for seed in (0..MAX_FURTHER_SCHEDULES).map(|n| self.seeds.end.wrapping_add(n)) {
+        // The seeds of long schedules, in which an operation more often follows those that it needs.
+        let step = self.long_every.max(1);
+        let long = |n| (self.seeds.end / step).wrapping_add(n).wrapping_mul(step);
+        for seed in (1..=MAX_FURTHER_SCHEDULES).map(long) {
             let mut unproven = tally.operations.iter().filter(is_unproven);
             if unproven.all(|(_, attempts)| attempts.total() >= MIN_ATTEMPTS) {
                 break;
