@@ -1,11 +1,14 @@
 //! A property of two versions of a type that differ by one allowed change.
 //!
 //! The *wide* version reads all data, and the *narrow* one may not. An edit by either must have the result that the same
-//! code has on the wide version's plain struct, or fail and change nothing. The oracle compares JSON, and knows no stored key.
+//! code has on the wide version's plain struct, or fail and change nothing. It may fail only as `allowed` says. Through
+//! all steps, counts add up and no largest value falls. The oracle compares JSON, and knows no stored key.
 //!
 //! `PROPTEST_CASES` and `PROPTEST_RNG_SEED` choose more and other stories.
 
+mod allowed;
 mod changes;
+mod counts;
 mod declarations;
 mod program;
 mod reverts;
@@ -25,7 +28,9 @@ fn step() -> impl Strategy<Value = Step> {
     let change = || (select(Op::ALL), select(Place::ALL), 0..4_u8);
     prop_oneof![
         16 => (side(), select(Way::ALL), change()).prop_map(|(side, way, change)| Step::Edit(side, way, change)),
-        2 => change().prop_map(Step::EditConcurrently),
+        3 => change().prop_map(Step::EditConcurrently),
+        1 => (0..3_u8).prop_map(Step::CountConcurrently),
+        2 => (side(), select(Place::RETURNING)).prop_map(|(side, place)| Step::ClearAndRevert(side, place)),
         3 => Just(Step::Enrich),
         1 => side().prop_map(Step::InsertCopy),
         1 => Just(Step::ImportStale),
@@ -57,6 +62,31 @@ fn two_reverts_by_an_older_version_return_no_right() {
 fn a_swap_moves_no_unknown_variant() {
     let swap = |at| Step::Edit(Side::Narrow, Way::Edit, (Op::Swap, Place::List, at));
     play(Difference::AddVariant, &[0, 1, 2, 3].map(swap));
+}
+
+#[test]
+fn items_trade_values_despite_unknown_and_retired_members() {
+    let edit = |op, place| Step::Edit(Side::Narrow, Way::Edit, (op, place, 0));
+    let steps =
+        [edit(Op::Count, Place::Map), edit(Op::Switch, Place::Map), edit(Op::Switch, Place::Keyed)];
+    for difference in [Difference::AddMember, Difference::RetireMember] {
+        play(difference, &steps);
+    }
+}
+
+#[test]
+fn a_removed_item_returns_with_its_latest_counts() {
+    let clear = Step::Edit(Side::Narrow, Way::Edit, (Op::Clear, Place::List, 0));
+    let concurrently = Step::ClearAndRevert(Side::Narrow, Place::Map);
+    for difference in [Difference::AddMember, Difference::RetireMember] {
+        play(difference, &[concurrently, Step::Enrich, clear, Step::Revert(Side::Wide, 0)]);
+    }
+}
+
+#[test]
+fn an_outdated_body_merges_with_a_concurrent_edit() {
+    let store = |op| Step::EditConcurrently((op, Place::Keyed, 1));
+    play(Difference::AddMember, &[Step::CountConcurrently(1), store(Op::Put), store(Op::Assign)]);
 }
 
 proptest! {

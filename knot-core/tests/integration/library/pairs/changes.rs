@@ -21,12 +21,24 @@ pub(super) enum Place {
     Map,
     Rights,
     Set,
+    /// A list whose items have their names as keys.
+    Keyed,
 }
 
 impl Place {
     /// Lists and sets have no keys, so they are chosen twice as often.
-    pub(super) const ALL: &[Self] =
-        &[Self::One, Self::List, Self::List, Self::Map, Self::Rights, Self::Set, Self::Set];
+    pub(super) const ALL: &[Self] = &[
+        Self::One,
+        Self::List,
+        Self::List,
+        Self::Map,
+        Self::Rights,
+        Self::Set,
+        Self::Set,
+        Self::Keyed,
+    ];
+    /// The fields whose items a revert returns.
+    pub(super) const RETURNING: &[Self] = &[Self::List, Self::Map, Self::Keyed];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -53,6 +65,16 @@ pub(super) enum Op {
     Reset,
     Revoke,
     Title,
+    /// Adds to the counter of each item. At 0, the items trade their counts. Otherwise their marks rise too.
+    Count,
+    /// Makes other items the primary ones.
+    Switch,
+    /// Resizes an item in the JSON of the list with keys. That JSON has outdated counts and marks.
+    Put,
+    /// Like `Put`, with `assign` and a document in which all counts and marks of items are outdated.
+    Assign,
+    /// Resets counters in a map and a list by their paths.
+    ResetItems,
     /// Gives each field its first items.
     Fill,
     /// Changes the data that only the wide version may know.
@@ -78,12 +100,12 @@ impl Op {
         Self::Reset,
         Self::Revoke,
         Self::Title,
+        Self::Count,
+        Self::Switch,
+        Self::Put,
+        Self::Assign,
+        Self::ResetItems,
     ];
-
-    /// Returns whether the operation separates values from their items.
-    pub(super) fn copies(self) -> bool {
-        matches!(self, Self::Reverse | Self::Rebuild | Self::Reinsert | Self::Swap | Self::Promote)
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,9 +119,49 @@ pub(super) struct Change {
 }
 
 impl Change {
+    /// Returns the nearest change that a document has, depending on whether its items are `Serde` values.
+    pub(super) fn new((op, place, at): (Op, Place, u8), number: u32, is_in_serde: bool) -> Self {
+        let op = match op {
+            Op::Count | Op::Switch | Op::Put | Op::Assign | Op::ResetItems if is_in_serde => {
+                Op::Resize
+            }
+            op => op,
+        };
+        let place = match (op, place, is_in_serde) {
+            (Op::Put | Op::Assign, ..) => Place::Keyed,
+            (Op::Reset | Op::Revoke | Op::Promote, ..)
+            | (_, Place::Keyed, true)
+            | (_, Place::Set, false) => Place::List,
+            _ => place,
+        };
+        Self { op, place, at, number }
+    }
+
+    /// Returns whether the change separates values from their items.
+    pub(super) fn copies(self) -> bool {
+        matches!(self.op, Op::Reverse | Op::Rebuild | Op::Reinsert | Op::Swap | Op::Promote)
+            && !matches!(self.place, Place::One | Place::Keyed)
+    }
+
+    /// Returns whether the change puts an item under another key of a map.
+    pub(super) fn gives_new_key(self) -> bool {
+        matches!(
+            (self.op, self.place),
+            (Op::Promote, _) | (Op::Reinsert | Op::Swap, Place::Map | Place::Rights)
+        )
+    }
+
+    /// Returns the change without its outdated values, which must have no effect.
+    pub(super) fn meant(self) -> Self {
+        Self {
+            op: if matches!(self.op, Op::Put | Op::Assign) { Op::Resize } else { self.op },
+            ..self
+        }
+    }
+
     /// Returns the insertions of [`Op::Fill`]. Their numbers are below 100.
     pub(super) fn first_items() -> impl Iterator<Item = Self> {
-        let places = [Place::One, Place::List, Place::Map, Place::Rights, Place::Set];
+        let places = [Place::One, Place::List, Place::Map, Place::Rights, Place::Set, Place::Keyed];
         let slots = places.into_iter().flat_map(|place| (0..3).map(move |at| (place, at)));
         slots.zip(1..).map(|((place, at), number)| Self { op: Op::Insert, place, at, number })
     }

@@ -9,6 +9,7 @@ use knot_core::{
     schema::{Edit, Unstorable},
 };
 use serde::{Deserialize, Serialize};
+use serde_json::{from_value, to_value};
 
 use super::{
     changes::{Change, Item, Op, Place},
@@ -62,12 +63,12 @@ impl Difference {
     }
 }
 
-field_enum! { #[derive(Serialize)] enum Stage { #[default] Draft, Live, _ => Unknown } }
-field_enum! { #[derive(Serialize)] enum OldStage { #[default] Draft, _ => Unknown } }
+field_enum! { #[derive(Serialize, Deserialize)] enum Stage { #[default] Draft, Live, _ => Unknown } }
+field_enum! { #[derive(Serialize, Deserialize)] enum OldStage { #[default] Draft, _ => Unknown } }
 
 nested! {
     /// The field or member that a version adds or retires. It has each merge rule.
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     struct Extra {
         rights: Set<u32> [RemovalWins],
         mark: Field<u32> [LargestWins],
@@ -98,8 +99,17 @@ macro_rules! item {
 macro_rules! part {
     ($name:ident, $stage:ident, { $($member:tt)* } $($retired:tt)*) => {
         nested! {
-            #[derive(Serialize)]
-            struct $name { name: Field<u32>, size: Field<u32>, stage: Field<$stage>, stages: Set<$stage>, $($member)* }
+            #[derive(Serialize, Deserialize)]
+            struct $name {
+                name: Field<u32>,
+                size: Field<u32>,
+                primary: Field<bool>,
+                uses: Counter,
+                mark: Field<u32> [LargestWins],
+                stage: Field<$stage>,
+                stages: Set<$stage>,
+                $($member)*
+            }
             $($retired)*
         }
         item!($name);
@@ -120,6 +130,7 @@ macro_rules! structs {
                 $title as "title": Field<u32>,
                 one: Nested<$part>,
                 list: List<Nested<$part>>,
+                keyed: List<Nested<$part>> [Key(name)],
                 map: Map<u8, Nested<$part>>,
                 rights: Map<u8, Nested<$part>> [RemovalWins],
                 $($field)*
@@ -127,12 +138,52 @@ macro_rules! structs {
             $($retired)*
         }
 
+        impl $name {
+            /// Returns the items of one field, or of all.
+            fn parts(&mut self, of: Option<Place>) -> Vec<&mut $part> {
+                let mut all = vec![(Place::One, &mut self.one)];
+                all.extend(self.list.iter_mut().map(|part| (Place::List, part)));
+                all.extend(self.keyed.iter_mut().map(|part| (Place::Keyed, part)));
+                all.extend(self.map.values_mut().map(|part| (Place::Map, part)));
+                all.extend(self.rights.values_mut().map(|part| (Place::Rights, part)));
+                all.retain(|(place, _)| of.is_none_or(|of| of == *place));
+                all.into_iter().map(|(_, part)| part).collect()
+            }
+        }
+
         impl Version for $name {
             fn apply(&mut self, change: Change) {
                 match (change.op, change.place) {
-                    (Op::Fill, _) => Change::first_items().for_each(|one| self.apply(one)),
+                    (Op::Fill, _) => {
+                        Change::first_items().for_each(|one| self.apply(one));
+                        for part in self.parts(None).into_iter().filter(|part| part.name % 2 == 1) {
+                            (part.uses, part.primary) = (1, true);
+                        }
+                    }
                     (Op::Enrich, _) => $enrich(self, change.number),
                     (Op::Title, _) => self.$title = change.number,
+                    (Op::Count, _) if change.at == 0 => self.parts(None).into_iter().for_each(|part| part.uses ^= 1),
+                    (Op::Count, _) => {
+                        for part in self.parts(None) {
+                            part.uses += i64::from(change.at);
+                            part.mark = change.number;
+                        }
+                    }
+                    (Op::Switch, place) => self.parts(Some(place)).into_iter().for_each(|part| part.primary ^= true),
+                    (Op::Put | Op::Assign, place) => {
+                        self.apply(change.meant());
+                        for part in self.parts((change.op == Op::Put).then_some(place)) {
+                            (part.uses, part.mark) = (0, 0);
+                        }
+                        self.keyed = to_value(&self.keyed).and_then(from_value).unwrap();
+                    }
+                    (Op::ResetItems, _) => {
+                        let item = self.keyed.get_mut(change.at.into());
+                        for part in item.into_iter().chain(self.map.get_mut(&change.at)) {
+                            part.uses = change.number.into();
+                        }
+                    }
+                    (_, Place::Keyed) => change.apply_to_list(&mut self.keyed),
                     (_, Place::One) => change.apply_to_item(&mut self.one),
                     (_, Place::Map) => change.apply_to_map(&mut self.map),
                     _ => change.apply_to_both(&mut self.list, &mut self.rights),
@@ -145,6 +196,14 @@ macro_rules! structs {
                     (Op::Revoke, _) if change.at == 0 => edit.remove_entry(Self::rights, &0),
                     (Op::Revoke, _) if change.at == 1 => edit.retain_keys(Self::rights, |key| *key != 1),
                     (Op::Revoke, _) => edit.revoke(Self::rights, &change.at),
+                    (Op::ResetItems, _) => {
+                        if let Some(part) = self.keyed.get(usize::from(change.at)) {
+                            edit.reset(Self::keyed.at(part.name).member($part::uses), part.uses)?;
+                        }
+                        if let Some(part) = self.map.get(&change.at) {
+                            edit.reset(Self::map.at(change.at).member($part::uses), part.uses)?;
+                        }
+                    }
                     (_, Place::One) => edit.set(Self::one.member($part::size), self.one.size),
                     _ => edit.update(|doc| *doc = self)?,
                 }
@@ -174,8 +233,7 @@ fn enrich_structs(doc: &mut Structs, number: u32) {
         extra.notes.push(n);
     };
     enrich(&mut doc.extra, number);
-    let entries = doc.map.values_mut().chain(doc.rights.values_mut());
-    for part in doc.list.iter_mut().chain(entries).chain([&mut doc.one]) {
+    for part in doc.parts(None) {
         let n = number + part.name;
         if !n.is_multiple_of(3) {
             enrich(&mut part.extra, n);
@@ -256,7 +314,9 @@ macro_rules! values {
                             .for_each(|(key, host)| edit.put(Self::rights, &key, host));
                     }
                     (_, Place::One) => edit.set(Self::one, self.one),
-                    (_, Place::List) => edit.list(Self::list, |list| *list = self.list)?,
+                    (_, Place::List | Place::Keyed) => {
+                        edit.list(Self::list, |list| *list = self.list)?
+                    }
                     (_, Place::Map) => edit.set(Self::map, self.map),
                     (_, Place::Rights) => edit.replace(Self::rights, &before.rights, &self.rights),
                     (_, Place::Set) => edit.set(Self::hosts, self.hosts),

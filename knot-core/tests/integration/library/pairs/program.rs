@@ -137,12 +137,15 @@ impl<E: Version> Program for Running<E> {
     }
 
     fn preview(&self, change: Change) -> Value {
-        to_value(self.changed(change)).unwrap()
+        to_value(self.changed(change.meant())).unwrap()
     }
 
     fn edit(&self, way: Way, change: Change) -> Result<(), Error> {
         match change.op {
-            Op::Set | Op::Reset | Op::Revoke => wait(self.set(change)),
+            Op::Set | Op::Reset | Op::Revoke | Op::ResetItems => wait(self.set(change)),
+            Op::Assign => {
+                wait(async { self.0.all::<E>().assign(KEY, self.changed(change)).await.map(drop) })
+            }
             _ => wait(self.write(way, Box::new(move |doc: &mut E| doc.apply(change)))),
         }
     }

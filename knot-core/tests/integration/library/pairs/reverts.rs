@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::counts::is_counted;
+
 /// The values of a document by path. An item has its name in the path, in place of its index or key.
 type Facts<'a> = BTreeMap<String, &'a Value>;
 
-fn facts(path: String, value: &Value) -> Facts<'_> {
+pub(super) fn facts(path: String, value: &Value) -> Facts<'_> {
     let children: Vec<(String, &Value)> = match value {
         Value::Object(members) => members.iter().map(|(key, one)| (key.clone(), one)).collect(),
         Value::Array(items) if !path.ends_with("/notes") => {
@@ -24,28 +26,24 @@ fn facts(path: String, value: &Value) -> Facts<'_> {
 }
 
 fn names(doc: &Value) -> Vec<&Value> {
-    doc["list"].as_array().unwrap().iter().map(|item| &item["name"]).collect()
+    let lists = [&doc["list"], &doc["keyed"]].into_iter().filter_map(Value::as_array);
+    lists.flatten().map(|item| &item["name"]).collect()
 }
 
 /// Checks a revert to the state `then`.
 pub(super) fn check(then: &Value, before: &Value, after: &Value) {
-    assert_eq!(names(after), names(then), "the list lacks its earlier items");
+    assert_eq!(names(after), names(then), "a list lacks its earlier items");
     let [then, before, after] = [then, before, after].map(|doc| facts(String::new(), doc));
     for (path, value) in &after {
         let last = before.get(path);
-        // An item returns with its latest count and mark.
-        let has_grown = last.is_none()
-            && (path.ends_with("/uses") || path.ends_with("/mark"))
-            && then.get(path).is_some_and(|then| then.as_u64() < value.as_u64());
+        // An item returns with its latest count and mark, which `Counts` checks.
+        let has_grown = last.is_none() && is_counted(path);
         let is_earlier = last == Some(value) || then.get(path) == Some(value);
         assert!(is_earlier || has_grown, "{path} has become {value}");
         // Only the keys of the map `rights` are rights. The other members of its entries can return.
         let is_right = path.contains("/extra/rights/")
             || (path.starts_with("/rights/") && path.ends_with("/name"));
         assert!(!is_right || last.is_some(), "the removed right {path} has returned");
-        if path.ends_with("/mark") {
-            assert!(value.as_u64() >= last.and_then(|last| last.as_u64()), "{path} was lowered");
-        }
     }
     for path in before.keys().filter(|path| then.contains_key(*path)) {
         assert!(after.contains_key(path), "{path} was lost");

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::{
     changes::{Change, Op, Place},
+    counts::Counts,
     declarations::Difference,
     program::{AUTHOR, Program, Way, wait},
     reverts,
@@ -18,11 +19,21 @@ pub(super) enum Side {
     Wide,
 }
 
+impl Side {
+    fn other(self) -> Self {
+        if self == Self::Wide { Self::Narrow } else { Self::Wide }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     Edit(Side, Way, (Op, Place, u8)),
     /// The narrow version edits while the wide one enriches the items.
     EditConcurrently((Op, Place, u8)),
+    /// Both versions add to all counters at once.
+    CountConcurrently(u8),
+    /// One version clears a field and reverts that, while the other one counts.
+    ClearAndRevert(Side, Place),
     InsertCopy(Side),
     /// The narrow version imports a file from before the wide one has enriched the items.
     ImportStale,
@@ -43,6 +54,8 @@ pub(super) struct Story {
     wide: Box<dyn Program>,
     /// The states to revert to. Within them, a name always stands for the same item.
     history: Vec<(Vec<ChangeHash>, Value)>,
+    /// The last counts and marks of each item, including removed ones.
+    latest: Counts,
     last_number: u32,
     has_raced: bool,
 }
@@ -72,6 +85,7 @@ impl Story {
             narrow,
             wide,
             history: Vec::new(),
+            latest: Counts::default(),
             last_number: 100,
             has_raced: false,
         };
@@ -87,12 +101,17 @@ impl Story {
             Step::Edit(side, way, change) => self.edit(side, way, change),
             Step::EditConcurrently(change) => {
                 // A `Serde` value conflicts as a whole, and a copy is another item.
-                if !self.difference.is_in_serde() && !change.0.copies() {
+                if !self.difference.is_in_serde() && !Change::new(change, 0, false).copies() {
                     self.prepare(Side::Wide, Op::Enrich);
                     self.history.clear();
                 }
                 self.edit(Side::Narrow, Way::Edit, change);
             }
+            // A `Serde` value has no counters.
+            Step::CountConcurrently(_) | Step::ClearAndRevert(..)
+                if self.difference.is_in_serde() => {}
+            Step::CountConcurrently(at) => self.count_concurrently(at),
+            Step::ClearAndRevert(side, place) => self.clear_and_revert(side, place),
             Step::Enrich => self.edit(Side::Wide, Way::Edit, (Op::Enrich, Place::One, 0)),
             Step::InsertCopy(side) => self.insert_copy(side),
             Step::ImportStale => self.import_stale(),
@@ -114,14 +133,17 @@ impl Story {
     }
 
     fn remember(&mut self) {
-        self.history.push((self.wide.heads().1, self.wide.read()));
+        let doc = self.wide.read();
+        if !self.history.is_empty() {
+            self.latest.check_no_mark_fell(&doc);
+        }
+        self.latest.update(&doc);
+        self.history.push((self.wide.heads().1, doc));
     }
 
-    fn change(&mut self, (op, place, at): (Op, Place, u8)) -> Change {
+    fn change(&mut self, change: (Op, Place, u8)) -> Change {
         self.last_number += 1;
-        let place =
-            if matches!(op, Op::Reset | Op::Revoke | Op::Promote) { Place::List } else { place };
-        Change { op, place, at, number: self.last_number }
+        Change::new(change, self.last_number, self.difference.is_in_serde())
     }
 
     /// Makes an edit that the other side does not receive yet.
@@ -132,9 +154,8 @@ impl Story {
 
     /// Makes both replicas equal, after a step of one side.
     fn exchange(&self, first: Side) {
-        let second = if first == Side::Wide { Side::Narrow } else { Side::Wide };
-        send(self.on(first), self.on(second));
-        send(self.on(second), self.on(first));
+        send(self.on(first), self.on(first.other()));
+        send(self.on(first.other()), self.on(first));
     }
 
     fn edit(&mut self, side: Side, way: Way, change: (Op, Place, u8)) {
@@ -146,13 +167,16 @@ impl Story {
         let change = self.change(change);
         let (before, expected) = (self.wide.read(), self.wide.preview(change));
         let may_do_nothing = side == Side::Narrow && self.sees_no_change(change);
-        let known = (side == Side::Narrow && self.leaves_members(change))
+        let known = (side == Side::Narrow && self.difference.leaves_members(change))
             .then(|| self.narrow.preview(change));
         let outcome = self.on(side).edit(way, change);
         self.exchange(side);
         let after = self.wide.read();
         if let Err(error) = outcome {
-            assert!(side == Side::Narrow && self.may_refuse(change.op), "{change:?}: {error}");
+            assert!(
+                side == Side::Narrow && self.difference.may_refuse(change),
+                "{change:?}: {error}"
+            );
             assert_eq!(after, before, "{change:?} has failed, but changed the document");
             return;
         }
@@ -162,22 +186,8 @@ impl Story {
             after == expected || (may_do_nothing && after == before),
             "{change:?} has turned\n{before}\ninto\n{after}\ninstead of\n{expected}"
         );
-        if change.op.copies() {
+        if change.copies() {
             self.history.clear();
-        }
-    }
-
-    /// Returns whether the narrow version may copy an item without the members that it lacks: it has retired them, or the
-    /// copy gets a new key.
-    fn leaves_members(&self, change: Change) -> bool {
-        let is_in_map = matches!(change.place, Place::Map | Place::Rights);
-        match self.difference {
-            Difference::RetireMember => change.op.copies(),
-            Difference::AddMember | Difference::AddVariant | Difference::AddSerdeMember => {
-                change.op == Op::Promote
-                    || (is_in_map && matches!(change.op, Op::Reinsert | Op::Swap))
-            }
-            _ => false,
         }
     }
 
@@ -191,20 +201,6 @@ impl Story {
             && self.narrow.preview(change) == self.narrow.read()
     }
 
-    /// Limits the failures of the narrow version. Otherwise a library that refuses everything would pass.
-    fn may_refuse(&self, op: Op) -> bool {
-        match self.difference {
-            Difference::AddField
-            | Difference::RetireField
-            | Difference::RenameField
-            | Difference::RetireMember => false,
-            Difference::AddMember | Difference::AddVariant => op.copies(),
-            Difference::AddSerdeMember | Difference::AddSerdeVariant => {
-                !matches!(op, Op::Title | Op::Reset | Op::Revoke)
-            }
-        }
-    }
-
     fn lacks_rules(&self, side: Side) -> bool {
         side == Side::Narrow
             && matches!(self.difference, Difference::AddField | Difference::AddMember)
@@ -214,13 +210,46 @@ impl Story {
         let (other, change) =
             (self.difference.start_wide(), self.change((Op::Enrich, Place::One, 0)));
         send(&*self.wide, &*other);
+        let before = self.wide.read();
         // The second edit on a node reverses the grants and revocations of the first.
         for node in [&self.wide, &other, &other] {
             node.edit(Way::Edit, change).unwrap();
         }
+        let expected = Counts::merged(&before, [&self.wide.read(), &other.read()]);
         send(&*other, &*self.wide);
         self.exchange(Side::Wide);
+        expected.check_all(&self.wide.read());
         self.has_raced = true;
+    }
+
+    fn count_concurrently(&mut self, at: u8) {
+        let [narrow, wide] = [at, at + 1].map(|at| self.change((Op::Count, Place::One, at)));
+        let edited = [&self.wide.preview(narrow), &self.wide.preview(wide)];
+        let expected = Counts::merged(&self.wide.read(), edited);
+        self.narrow.edit(Way::Edit, narrow).unwrap();
+        self.wide.edit(Way::Edit, wide).unwrap();
+        self.exchange(Side::Narrow);
+        expected.check_all(&self.wide.read());
+    }
+
+    fn clear_and_revert(&mut self, side: Side, place: Place) {
+        let [count, clear] = [Op::Count, Op::Clear].map(|op| self.change((op, place, 3)));
+        let (expected, (doc, heads)) = (Counts::of(&self.wide.preview(count)), self.wide.heads());
+        self.on(side.other()).edit(Way::Edit, count).unwrap();
+        self.on(side).edit(Way::Edit, clear).unwrap();
+        let revert = |side| wait(self.on(side).replica().revert_document(doc, &heads, AUTHOR));
+        if let Err(error) = revert(side) {
+            assert!(self.may_refuse_revert(side), "{error}");
+            self.exchange(side);
+            revert(Side::Wide).unwrap();
+        }
+        self.exchange(side);
+        expected.check_all(&self.wide.read());
+    }
+
+    /// An item cannot return without the members that a version lacks.
+    fn may_refuse_revert(&self, side: Side) -> bool {
+        side == Side::Narrow && self.difference == Difference::AddMember
     }
 
     fn seed_late(&mut self, side: Side) {
@@ -241,12 +270,13 @@ impl Story {
         let outcome = wait(self.on(side).replica().revert_document(doc, heads, AUTHOR));
         self.exchange(side);
         match outcome {
-            Ok(_) => reverts::check(then, &before, &self.wide.read()),
+            Ok(_) => {
+                let after = self.wide.read();
+                reverts::check(then, &before, &after);
+                self.latest.check(&after);
+            }
             Err(error) => {
-                assert!(
-                    side == Side::Narrow && self.difference == Difference::AddMember,
-                    "{error}"
-                );
+                assert!(self.may_refuse_revert(side), "{error}");
                 assert_eq!(self.wide.read(), before, "a failed revert has changed the document");
             }
         }
@@ -283,13 +313,14 @@ impl Story {
         self.history.clear();
         let after = self.wide.read();
         if let Err(error) = outcome {
-            assert!(self.may_refuse(Op::Rebuild), "{error}");
+            let rebuild = Change::new((Op::Rebuild, Place::List, 0), 0, false);
+            assert!(self.difference.may_refuse(rebuild), "{error}");
             assert_eq!(after, before, "a failed import has changed the document");
         }
         let unknown: &[&str] = match self.difference {
             Difference::AddField | Difference::RetireField => &["/extra"],
             Difference::AddMember | Difference::RetireMember => {
-                &["/one/extra", "/list/0/extra", "/rights/0/extra"]
+                &["/one/extra", "/list/0/extra", "/keyed/0/extra", "/rights/0/extra"]
             }
             Difference::AddSerdeMember => &["/one/zone", "/list/0/zone", "/rights/0/zone"],
             _ => &[],
