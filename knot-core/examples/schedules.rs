@@ -5,7 +5,7 @@
 //! `COUNT` is the number of schedules, by default a million. `FROM` is the first seed, so that a
 //! search can continue where an earlier one ended. One schedule in `LONG_EVERY` is a long one, by
 //! default one in 100. The program stops after ten failures. It appends their seeds to
-//! `tests/mixed-seeds.txt`, which the tests run first. `KNOT_SIM_SEED=N` runs only that seed, here and in the
+//! `tests/undone-seeds.txt`, which the tests run first. `KNOT_SIM_SEED=N` runs only that seed, here and in the
 //! tests.
 
 #[path = "../tests/integration/fleet.rs"]
@@ -14,6 +14,8 @@ mod fleet;
 mod mixed;
 #[path = "../tests/integration/thing.rs"]
 mod thing;
+#[path = "../tests/integration/undone.rs"]
+mod undone;
 
 use std::{env, process::ExitCode};
 
@@ -32,9 +34,9 @@ fn main() -> ExitCode {
     let search = Search::new(0)
         .seeds(from..from.saturating_add(count))
         .long_every(long_every)
-        .keep(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mixed-seeds.txt"))
+        .keep(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/undone-seeds.txt"))
         .from_environment();
-    let (stats, failures) = search.failures::<mixed::Mixed>(MAX_FAILURES, print_progress);
+    let (stats, failures) = search.failures::<undone::Undone>(MAX_FAILURES, print_progress);
     failures.iter().for_each(|failed| eprintln!("{failed}\n"));
     print_progress(&stats);
     println!("failing seeds: {:?}", failures.iter().map(|failed| failed.seed).collect::<Vec<_>>());

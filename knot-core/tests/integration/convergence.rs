@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::{
     mixed::Mixed,
     thing::{LONG_EVERY, ListOp, Op, Thing},
+    undone::Undone,
 };
 use knot_core::{
     entity,
@@ -39,9 +40,10 @@ fn any_schedule_of_a_few_steps_converges() {
 #[test]
 fn any_schedule_of_mixed_operations_converges() {
     for long_every in [1, LONG_EVERY] {
-        let search =
-            Search::new(CASES / 2).long_every(long_every).known(include_str!("../mixed-seeds.txt"));
-        search.from_environment().run::<Mixed>(|_| ()).unwrap();
+        let search = |cases, seeds| Search::new(cases).long_every(long_every).known(seeds);
+        search(0, include_str!("../mixed-seeds.txt")).run::<Mixed>(|_| ()).unwrap();
+        let search = search(CASES / 3, include_str!("../undone-seeds.txt"));
+        search.from_environment().run::<Undone>(|_| ()).unwrap();
     }
 }
 

@@ -38,5 +38,6 @@ mod replica;
 mod schedules;
 mod thing;
 mod undelete;
+mod undone;
 mod watches;
 mod wires;
