@@ -6,11 +6,14 @@ use tokio::sync::oneshot;
 
 use super::{CommitError, Committed, EditError, EditFn, Replica, core::Input};
 use crate::{
-    doc::history::{History, UnknownHeads},
+    doc::{
+        Stored,
+        history::{History, UnknownHeads},
+    },
     id::{Author, ChangeHash, DocId, Id, Kind},
     replica::index::Entry,
     schema::{
-        Entity, Field, Fields, MergeRule, Puts, Scalar, View, counter::counter_of, is_seed,
+        Entity, Field, Fields, MergeRule, Puts, Scalar, Schema, View, counter::counter_of, is_seed,
         item_keys::depth, last_members, list::is_item_key, revert_items,
     },
     store::Error as StoreError,
@@ -44,14 +47,19 @@ impl Replica {
     /// Fails if there is no history, or if it cannot be read.
     pub async fn history(&self, doc: impl Into<DocId>) -> Result<History, HistoryError> {
         let doc = doc.into();
+        let stored = self.stored(doc).await?;
+        let read = tokio::task::spawn_blocking(move || History::read(&stored));
+        let history = read.await.map_err(|_| HistoryError::Stopped)?;
+        if history.is_empty() { Err(HistoryError::Unknown(doc)) } else { Ok(history) }
+    }
+
+    /// Reads everything that is stored of a document.
+    pub(crate) async fn stored(&self, doc: DocId) -> Result<Stored, HistoryError> {
         let (reply, response) = oneshot::channel();
         let reply = Box::new(move |stored| drop(reply.send(stored)));
         self.send(Input::Load { doc, reply }).await.map_err(|_| HistoryError::Stopped)?;
         let stored = response.await.map_err(|_| HistoryError::Stopped)?;
-        let stored = stored.map_err(|error| HistoryError::Store(Arc::new(error)))?;
-        let read = tokio::task::spawn_blocking(move || History::read(&stored));
-        let history = read.await.map_err(|_| HistoryError::Stopped)?;
-        if history.is_empty() { Err(HistoryError::Unknown(doc)) } else { Ok(history) }
+        stored.map_err(|error| HistoryError::Store(Arc::new(error)))
     }
 
     /// Returns a document as it was at the given heads.
@@ -133,18 +141,26 @@ impl Replica {
         self.ask_edit(doc, true, author, self.reverting(doc.kind, then, last)).await
     }
 
-    /// Returns the view at the given heads, and the [`last_members`] of all items that the document has had.
+    /// Calls [`Replica::read_past`] on another thread.
     async fn past(&self, doc: DocId, heads: &[ChangeHash]) -> Result<(View, Fields), HistoryError> {
         let history = self.history(doc).await?;
         let (heads, schema) = (heads.to_vec(), Arc::clone(&self.schema));
-        let read = tokio::task::spawn_blocking(move || {
-            let has_items = history.keys().iter().any(|key| depth(key) > 0);
-            let ranked = if has_items { history.ranked() } else { Vec::new() };
-            let changes = ranked.iter().rev().filter_map(|hash| history.change(hash));
-            let changes = changes.map(|one| (one.fields, is_seed((one.author, one.time))));
-            history.at(&heads, doc.kind, &schema).map(|then| (then, last_members(changes)))
-        });
-        Ok(read.await.map_err(|_| HistoryError::Stopped)??)
+        let read = move || Self::read_past(&history, &heads, doc.kind, &schema);
+        Ok(tokio::task::spawn_blocking(read).await.map_err(|_| HistoryError::Stopped)??)
+    }
+
+    /// Returns the view at the given heads, and the [`last_members`] of all items that the document has had.
+    pub(crate) fn read_past(
+        history: &History,
+        heads: &[ChangeHash],
+        kind: Kind,
+        schema: &Schema,
+    ) -> Result<(View, Fields), UnknownHeads> {
+        let has_items = history.keys().iter().any(|key| depth(key) > 0);
+        let ranked = if has_items { history.ranked() } else { Vec::new() };
+        let changes = ranked.iter().rev().filter_map(|hash| history.change(hash));
+        let changes = changes.map(|one| (one.fields, is_seed((one.author, one.time))));
+        history.at(heads, kind, schema).map(|then| (then, last_members(changes)))
     }
 
     /// Returns the edit that reverts a document to `then`. `last` has the [`last_members`] of its items.
