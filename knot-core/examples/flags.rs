@@ -1,75 +1,62 @@
-//! A feature-flag tool. It reads commands from stdin, and answers each with one line.
+//! A feature-flag service with an HTTP API, quotas for tenants and an audit view. Its handlers are in `flags/routes.rs`.
+//!
+//! `flags init` creates a cluster, and prints two tickets. With `JOIN=TICKET` the program is a further member, and with
+//! `OBSERVE=TICKET` an observer. `DATA` names its directory, `HTTP` the address of the API, and `LISTEN` and `ADVERTISE`
+//! those for other members.
 
-use std::{collections::BTreeMap, env::var, io::stdin};
+#[path = "flags/routes.rs"]
+mod routes;
+
+use std::env::{args, var};
 
 use knot_core::prelude::*;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 
-entity! { struct Flag("flag") { on: Field<bool>, uses: Counter, rules: List<String> } }
-
-type Answer = Result<String, Box<dyn std::error::Error>>;
-
-const USAGE: &str = "expected list, invite, invite observers, on|off|use|delete FLAG, \
-                     rule FLAG TEXT, or move FLAG FROM TO";
-
-fn list(flags: &Documents<Flag>) -> String {
-    let all = flags.list();
-    let by_key = all.iter().filter_map(|flag| Some((flag.natural_key()?, &**flag)));
-    format!("{:?}", by_key.collect::<BTreeMap<_, _>>())
+nested! {
+    #[derive(Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Rule { name: Field<String>, serve: Field<String>, #[serde(default)] note: Field<String> }
+}
+entity! {
+    #[derive(Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Flag("flag") { on: Field<bool>, rules: List<Nested<Rule>> [Key(name)] }
 }
 
-async fn execute(node: &Node, line: &str) -> Answer {
-    let flags = node.all::<Flag>();
-    match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["list"] => return Ok(list(&flags)),
-        ["invite"] => return Ok(node.invite_reusable().await?.to_string()),
-        ["invite", "observers"] => {
-            return Ok(node.invite_observer().of::<Flag>().await?.to_string());
-        }
-        ["on", key] => drop(flags.upsert(key, |flag| flag.on = true).await?),
-        ["off", key] => drop(flags.upsert(key, |flag| flag.on = false).await?),
-        ["use", key] => drop(flags.edit(key, |flag| flag.uses += 1).await?),
-        ["delete", key] => drop(flags.delete(key).await?),
-        ["rule", key, ref words @ ..] => {
-            let rule = words.join(" ");
-            flags.edit(key, |flag| flag.rules.push(rule)).await?;
-        }
-        ["move", key, from, to] => {
-            let (from, to) = (from.parse()?, to.parse()?);
-            let moved = flags.edit(key, move |flag| flag.rules.move_item(from, to)).await?;
-            moved.value.then_some(()).ok_or("no such rule")?;
-        }
-        _ => return Err(USAGE.into()),
+// Counts have a document of their own. In the flag, each call would change its `ETag` and fill its audit view.
+nested! { #[derive(Serialize)] struct Tenant { quota: Counter, calls: Counter } }
+entity! { #[derive(Serialize)] struct Usage("usage") { tenants: Map<String, Nested<Tenant>> } }
+
+async fn start_member(directory: String) -> Result<Node, Error> {
+    let listen = var("LISTEN").unwrap_or("127.0.0.1:0".to_owned());
+    let mut node = Node::at(directory).with::<Flag>().with::<Usage>().listen(listen);
+    if let Ok(address) = var("ADVERTISE") {
+        node = node.advertise(address);
     }
-    Ok("ok".to_owned())
+    match var("JOIN") {
+        Ok(ticket) => node.join(ticket).await,
+        Err(_) if args().any(|word| word == "init") => {
+            let node = node.create().await?;
+            println!("JOIN={}", node.invite_reusable().await?);
+            println!("OBSERVE={}", node.invite_observer().of::<Flag>().await?);
+            Ok(node)
+        }
+        Err(_) => node.open().await,
+    }
 }
 
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = var("DATA").unwrap_or("data".to_owned());
-    if let Ok(ticket) = var("OBSERVE") {
-        let observer = Observer::at(directory).with::<Flag>().join(&ticket).await?;
-        for line in stdin().lines() {
-            match line?.trim() {
-                "list" => println!("{}", list(&observer.all())),
-                _ => println!("error: an observer can only list ({})", observer.status()),
-            }
-        }
-        return Ok(());
-    }
-    let listen = var("LISTEN").unwrap_or("127.0.0.1:0".to_owned());
-    let mut node = Node::at(directory).with::<Flag>().listen(listen);
-    if let Ok(address) = var("ADVERTISE") {
-        node = node.advertise(address);
-    }
-    let node = match var("JOIN") {
-        Ok(ticket) => node.join(ticket).await?,
-        Err(_) if std::env::args().any(|word| word == "init") => node.create().await?,
-        Err(_) => node.open().await?,
+    let address = var("HTTP").unwrap_or("127.0.0.1:8080".to_owned());
+    let listener = TcpListener::bind(&address).await.map_err(|error| {
+        format!("cannot listen on {address}: {error}; set HTTP to a free HOST:PORT")
+    })?;
+    let api = match var("OBSERVE") {
+        Ok(ticket) => routes::observer(Observer::at(directory).with::<Flag>().join(ticket).await?),
+        Err(_) => routes::member(start_member(directory).await?),
     };
-    for line in stdin().lines() {
-        let answer = execute(&node, &line?).await;
-        println!("{}", answer.unwrap_or_else(|error| format!("error: {error}")));
-    }
-    node.stop().await;
-    Ok(())
+    println!("listening on http://{}", listener.local_addr()?);
+    Ok(axum::serve(listener, api).await?)
 }
