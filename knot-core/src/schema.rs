@@ -17,6 +17,7 @@ mod declare;
 mod edit;
 mod entity;
 mod enums;
+mod field_types;
 mod fraction;
 mod in_order;
 mod incarnation;
@@ -29,6 +30,8 @@ pub(crate) mod layout;
 pub(crate) mod list;
 mod nested;
 mod ordinary;
+mod path;
+mod place;
 mod plain;
 mod position;
 mod resolve;
@@ -59,12 +62,15 @@ pub use known::UnknownRule;
 pub use layout::Portable;
 pub use list::{ItemId, Items, List};
 pub use nested::{Member, Members, Nested};
+pub use path::{ItemPath, Path};
+pub(crate) use place::KeyMember;
+pub use place::{Place, Step};
 pub use plain::Plain;
 pub use serde_value::Serde;
 pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
-pub(crate) use structs::revert_items;
-pub(crate) use value::by_text;
+pub(crate) use structs::{last_members, revert_items, spare_lasting};
 pub use value::{FieldValue, Fields, MapKey, Scalar};
+pub(crate) use value::{by_text, entries};
 pub use view::{Conflict, ConflictingValue, View};
 pub(crate) use view::{SEED_AUTHOR, SEED_TIME, is_seed, is_seeded_order};
 pub(crate) use writer::Writer;
@@ -78,9 +84,14 @@ use crate::id::{DocId, Id, Kind};
 pub mod checks {
     pub use super::{
         entity::{allows, allows_default, count, is_valid_key, version_of},
+        field_types::{
+            AnyType, Check, Checked, Declaration, IsNoField, ItemOf, NeedsNoStruct, Passed, Verdict,
+        },
         knowledge::Knowledge,
         layout::{Layout, Part},
         nested::{JoinedKeys, Outer},
+        path::Route,
+        shape::reset_member,
         structs::Item,
     };
 }
@@ -137,14 +148,14 @@ impl<E: Entity> From<Id<E>> for DocId {
 }
 
 /// A field that holds one value, stored under one key.
-pub struct Field<E, T> {
+pub struct Field<E, T = ()> {
     name: &'static str,
     default: Option<fn() -> T>,
     types: PhantomData<fn() -> (E, T)>,
 }
 
 /// A field that holds a set. Each element is a key of its own, `name/<element>`.
-pub struct Set<E, K> {
+pub struct Set<E, K = ()> {
     name: &'static str,
     types: PhantomData<fn() -> (E, K)>,
 }
@@ -152,7 +163,7 @@ pub struct Set<E, K> {
 /// A field that holds a map. Each entry is a key of its own, `name/<key>`.
 ///
 /// The entries of a `Map<K, Nested<S>>` are structs that merge by member; see [`Nested`].
-pub struct Map<E, K, T> {
+pub struct Map<E, K, T = ()> {
     name: &'static str,
     entity: PhantomData<fn() -> E>,
     entry: PhantomData<fn() -> (K, T)>,

@@ -32,14 +32,14 @@ macro_rules! __declare {
         @struct { $caller:ident $extra:tt $(#[$doc:meta])* $vis:vis struct $name:ident [$($retired:tt)*] }
         $([$($cfg:tt)*] {
             [$($attribute:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
         $vis struct $name {
-            $( $($attribute)* $vis $field: $crate::entity!(@type $shape $(<$($part),+>)?), )+
+            $( $($attribute)* $vis $field: $crate::__field!(@member $name, $shape $(<$($part),+>)?), )+
         }
 
         #[automatically_derived]
@@ -55,29 +55,40 @@ macro_rules! __declare {
             $(
                 $crate::__declare! {
                     @constant [$(#[cfg $cfg])*] [$($attribute)*]
-                    $vis const $field: $crate::schema::$shape<$name $($(, $part)+)?> =
-                        <$crate::schema::$shape<$name $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
-                            $(.with_default(|| $default))?;
+                    $vis const $field: $crate::__field!(@descriptor $name, $name, $shape $(<$($part),+>)?) =
+                        $crate::entity!(@keyed
+                            <$crate::__field!(@checked $name, $name, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
+                                $(.with_default(|| $default))?,
+                            $shape [$($($part),+)?] $($($by)?)?
+                        );
                 }
             )+
         }
 
         $crate::__declare! {
-            @check $caller { $name $extra [$( [$($cfg)*] $field )+] }
-            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)? })+
+            @check $caller $name { $name $extra [$( [$($cfg)*] $field )+] }
+            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)? })+
             $($retired)*
         }
     };
 
     // From here on, the fields include the retired ones.
     (
-        @check $caller:ident $head:tt
+        @check $caller:ident $name:ident $head:tt
         $({
             [$($cfg:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
+        #[doc(hidden)]
+        impl $crate::schema::checks::Declaration for $name {
+            type Verdict = $crate::schema::checks::Verdict<{
+                $( $(#[cfg $cfg])* { $crate::__field!(@check [$($default)?] $shape $(<$($part),+>)?); } )+
+                true
+            }>;
+        }
+
         const _: () = {
             use $crate::schema::checks;
             let keys = [$( $(#[cfg $cfg])* $crate::entity!(@key $field $($key)?) ),+];
@@ -91,14 +102,8 @@ macro_rules! __declare {
                     "field `", stringify!($field), "` has the same key as another field"
                 ));
                 #[allow(unused_variables)]
-                let field = $crate::schema::$shape::<checks::Outer $($(, $part)+)?>::new(key);
-                $(
-                    let rule = $crate::schema::MergeRule::$rule;
-                    assert!(checks::allows::<checks::Outer, _>(&field, rule), "{}", concat!(
-                        "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
-                        "`: its type has no stored order, or merges by a rule of its own"
-                    ));
-                )?
+                let field = <$crate::__field!(@checked $name, checks::Outer, $shape $(<$($part),+>)?)>::new(key);
+                $( $crate::__declare!(@rule field $field $shape $rule $($by)?); )?
                 $(
                     assert!(checks::allows_default(&field), "{}", concat!(
                         "field `", stringify!($field), "` cannot have the default `", stringify!($default),
@@ -110,17 +115,30 @@ macro_rules! __declare {
 
         $crate::$caller! {
             @impls $head
-            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)? })+
+            $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)? })+
         }
     };
 
-    (@default $shape:ident) => { ::std::default::Default::default() };
-    (@default Field $default:expr) => { $default };
-    (@default $shape:ident $default:expr) => {
+    (@rule $value:ident $field:ident List Key $by:ident) => {};
+    (@rule $value:ident $field:ident $shape:ident Key $($by:ident)?) => {
         compile_error!(concat!(
-            "a `", stringify!($shape), "` cannot have a default: only a `Field` can; use `seed` instead"
+            "`Key` does not fit field `", stringify!($field),
+            "`: it names a member of the structs in a list, as in `List<Nested<Rule>> [Key(name)]`"
         ))
     };
+    (@rule $value:ident $field:ident $shape:ident $rule:ident $by:ident) => {
+        compile_error!(concat!("`", stringify!($rule), "` takes no member: write `[", stringify!($rule), "]`"))
+    };
+    (@rule $value:ident $field:ident $shape:ident $rule:ident) => {
+        let rule = $crate::schema::MergeRule::$rule;
+        assert!($crate::schema::checks::allows::<$crate::schema::checks::Outer, _>(&$value, rule), "{}", concat!(
+            "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
+            "`: its type has no stored order, or merges by a rule of its own"
+        ));
+    };
+
+    (@default Field $default:expr) => { $default };
+    (@default $($other:tt)+) => { <$crate::schema::checks::Checked<Self, _> as ::std::default::Default>::default() };
 
     // A constant gets none of the attributes that belong to derives, such as `#[serde(…)]`.
     (@constant [$($kept:tt)*] [$(#[doc $($doc:tt)+])*] $($item:tt)+) => {

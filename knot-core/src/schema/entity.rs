@@ -33,7 +33,7 @@ use super::{Field, FieldValue, MergeRule, Shape};
 /// `BTreeMap<K, T>`, `i64` for a [`Counter`](crate::schema::Counter), `Items<T>` for a
 /// [`List`](crate::schema::List), or `T` for a [`Nested<T>`](crate::schema::Nested)), and an associated
 /// constant of the same name, which the setters of [`Edit`](crate::schema::Edit) accept. A [`MergeRule`] in
-/// brackets can follow each field.
+/// brackets can follow each field. A list of structs can have a [key](crate::schema::List#keys) there: `[Key(name)]`.
 ///
 /// A `Field` can end with a default, unless it holds an option. Documents without a stored value read it, so it must be
 /// the same in every run and version.
@@ -44,7 +44,8 @@ use super::{Field, FieldValue, MergeRule, Shape};
 /// The struct can have further derives. Fields can have attributes for these, and `#[cfg]`.
 ///
 /// A declaration that cannot work does not compile: an invalid kind or key, two fields with one
-/// key, a type that cannot be stored, or a rule that does not fit its field.
+/// key, a type that cannot be stored, or a rule that does not fit its field. Field types do not contain each other: for
+/// a counter, a set, a map or a list in each entry of a map or a list, declare a struct with [`nested!`](crate::nested).
 ///
 /// # Values that this version cannot read
 ///
@@ -52,7 +53,7 @@ use super::{Field, FieldValue, MergeRule, Shape};
 /// fails, and names the key. Assigning the default changes nothing; use `reset`, or `Edit::put` for
 /// an entry of a map. These edits fail too:
 ///
-/// - Removing, copying or sorting an unreadable item of a list. Use the later version, or `reset`.
+/// - Removing an unreadable item of a list, and without keys also copying or sorting it. Use the later version, or `reset`.
 /// - Removing an unreadable entry of a map, which reads leave out and a closure sees as the
 ///   default. Use `revoke`.
 /// - Removing the last readable key of a `[RemovalWins]` set or map that has unreadable keys. Use
@@ -75,14 +76,14 @@ macro_rules! entity {
         $vis:vis struct $name:ident($kind:literal $(, $version:literal)?) {
             $(
                 $(#[$($attribute:tt)+])*
-                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+                $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
                 $(= $default:expr)?
             ),+ $(,)?
         }
         $(retired {
             $(
                 $(#[doc = $old_doc:expr])*
-                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident])?
+                $old:ident $(as $old_key:literal)? : $old_shape:ident $(<$($old_part:ty),+>)? $([$old_rule:ident $(($old_by:ident))?])?
                 $(= $old_default:expr)?
             ),* $(,)?
         })?
@@ -92,12 +93,12 @@ macro_rules! entity {
             @sort {
                 entity [$kind [$($version)?] $($retention)?] $(#[$doc])* $vis struct $name
                 [$($({
-                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule])? $(= $old_default)?
+                    [] $old $(as $old_key)? : $old_shape $(<$($old_part),+>)? $([$old_rule $(($old_by))?])? $(= $old_default)?
                 })*)?]
             }
             [] []
             $([$(#[$($attribute)+])*] {
-                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule])? $(= $default)?
+                [$(#[$($attribute)+])*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)?
             })+
         }
     };
@@ -109,7 +110,7 @@ macro_rules! entity {
         }
         $({
             [$($cfg:tt)*]
-            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident])?
+            $field:ident $(as $key:literal)? : $shape:ident $(<$($part:ty),+>)? $([$rule:ident $(($by:ident))?])?
             $(= $default:expr)?
         })+
     ) => {
@@ -124,7 +125,7 @@ macro_rules! entity {
             const VERSION: u32 = $crate::entity!(@version $name $($version)?);
             const FIELDS: &'static [&'static str] = &[$(
                 $(#[cfg $cfg])*
-                stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule])? $(= $default)?),
+                stringify!($field $(as $key)?: $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)?),
             )+];
             $( const RETENTION: ::std::time::Duration = $retention; )?
 
@@ -142,7 +143,10 @@ macro_rules! entity {
             }
 
             fn read(fields: &$crate::schema::Fields) -> Self {
-                Self { $( $(#[cfg $when])* $member: $crate::schema::Shape::<Self>::read(&Self::$member, fields), )+ }
+                Self { $(
+                    $(#[cfg $when])*
+                    $member: $crate::schema::Shape::<Self>::read(&$crate::__field!(@checked_value Self::$member), fields),
+                )+ }
             }
 
             fn declared() -> ::std::option::Option<::std::vec::Vec<$crate::schema::checks::Layout>> {
@@ -158,7 +162,12 @@ macro_rules! entity {
             ) -> ::std::result::Result<(), $crate::schema::Unstorable> {
                 $(
                     $(#[cfg $when])*
-                    $crate::schema::Shape::write(&Self::$member, &self.$member, &after.$member, edit)?;
+                    $crate::schema::Shape::write(
+                        &$crate::__field!(@checked_value Self::$member),
+                        &self.$member,
+                        &after.$member,
+                        edit,
+                    )?;
                 )+
                 ::std::result::Result::Ok(())
             }
@@ -169,34 +178,28 @@ macro_rules! entity {
             fn layout() -> ::std::vec::Vec<$crate::schema::checks::Layout> {
                 ::std::vec![$(
                     $(#[cfg $cfg])*
-                    $crate::schema::checks::Part::layout(
-                        &<$crate::schema::$shape<Self $($(, $part)+)?>>::new($crate::entity!(@key $field $($key)?))
-                            $(.with_default(|| $default))?
-                    )
+                    $crate::schema::checks::Part::layout(&$crate::entity!(@keyed
+                        <$crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
+                            $(.with_default(|| $default))?,
+                        $shape [$($($part),+)?] $($($by)?)?
+                    ))
                 ),+]
             }
         }
     };
 
-    (@type Field<$type:ty>) => { $type };
-    (@type Set<$key:ty>) => { ::std::collections::BTreeSet<$key> };
-    (@type Map<$key:ty, $type:ty>) => {
-        ::std::collections::BTreeMap<$key, <$type as $crate::schema::checks::Item>::Value>
+    (@keyed $field:expr, List [$type:ty] $by:ident) => {
+        $field.with_key(<$crate::schema::checks::ItemOf<Self, $type>>::$by)
     };
-    (@type Nested<$type:ty>) => { $type };
-    (@type Counter) => { i64 };
-    (@type List<$type:ty>) => { $crate::schema::Items<<$type as $crate::schema::checks::Item>::Value> };
-    (@type $($other:tt)+) => {
-        compile_error!(concat!(
-            "`", stringify!($($other)+), "` is not a field type: wrap a value as in `Field<bool>`, ",
-            "or use `Set<K>`, `Map<K, T>`, `List<T>`, `Nested<T>` or `Counter`"
-        ))
-    };
+    (@keyed $field:expr, $($other:tt)+) => { $field };
 
+    (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident Key) => {
+        $crate::entity!(@rules $rules, $prefix, $key, $parts, $shape)
+    };
     (@rules $rules:ident, $prefix:tt, $key:expr, [$keys:ty, $type:ty], Map $($rule:ident)?) => {{
         let key = $crate::entity!(@below $prefix, $key);
         $( $rules.push((key, $crate::schema::MergeRule::$rule)); )?
-        $rules.extend(<$type as $crate::schema::checks::Item>::map_rules(key));
+        $rules.extend(<$crate::schema::checks::Checked<Self, $type> as $crate::schema::checks::Item>::map_rules(key));
     }};
     (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident $rule:ident) => {
         $rules.push(($crate::entity!(@below $prefix, $key), $crate::schema::MergeRule::$rule))
@@ -205,10 +208,12 @@ macro_rules! entity {
         let key = $crate::entity!(@below $prefix, $key);
         let positions = $crate::entity!(@below $prefix, concat!($key, "@"));
         $rules.extend([key, positions].map(|key| (key, $crate::schema::MergeRule::RemovalWins)));
-        $rules.extend(<$type as $crate::schema::checks::Item>::list_rules(key));
+        $rules.extend(<$crate::schema::checks::Checked<Self, $type> as $crate::schema::checks::Item>::list_rules(key));
     }};
     (@rules $rules:ident, $prefix:tt, $key:expr, [$type:ty], Nested) => {
-        $rules.extend(<$type as $crate::schema::Members>::rules($crate::entity!(@below $prefix, $key)))
+        $rules.extend(<$crate::schema::checks::Checked<Self, $type> as $crate::schema::Members>::rules(
+            $crate::entity!(@below $prefix, $key),
+        ))
     };
     (@rules $rules:ident, $prefix:tt, $key:expr, $parts:tt, $shape:ident) => {};
 

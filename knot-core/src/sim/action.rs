@@ -1,5 +1,7 @@
 //! Actions that simulated clients perform on servers.
 
+mod undo;
+
 use std::{
     any::type_name,
     collections::BTreeSet,
@@ -11,12 +13,16 @@ use std::{
 use bytes::Bytes;
 use serde::Serialize;
 
+use super::tally::UNDECLARED;
 use crate::{
     collection::{At, Documents},
     id::{DocId, Id},
     live::{self, LiveValue},
     replica::{EditError, EditFn, MAX_DOCUMENTS, Replica, Write, creating, edit_fn, keys},
-    schema::{Edit, Editable, Entity, Resettable, Scalar},
+    schema::{
+        Edit, Editable, Elements, Entity, ItemPath, Map, MapKey, Members, Nested, Resettable,
+        Scalar,
+    },
     wire,
 };
 
@@ -31,6 +37,11 @@ pub(super) enum ActionKind {
     },
     Delete(DocId),
     Erase(DocId),
+    /// Becomes an edit once the server has read the document's history.
+    Revert {
+        doc: DocId,
+        changes: usize,
+    },
     /// Restarts the server with the other version of the types.
     SwitchVersion,
     /// Fails for this reason.
@@ -49,6 +60,7 @@ impl fmt::Debug for Action {
             ActionKind::Edit { doc, must_exist: false, .. } => write!(f, "put {doc}"),
             ActionKind::Delete(doc) => write!(f, "delete {doc}"),
             ActionKind::Erase(doc) => write!(f, "erase {doc}"),
+            ActionKind::Revert { doc, changes } => write!(f, "revert {doc} by {changes} changes"),
             ActionKind::SwitchVersion => f.write_str("switch the version"),
             ActionKind::Refused(reason) => write!(f, "refused: {reason}"),
             ActionKind::PublishRecord(subject, _) => write!(f, "publish record {subject}"),
@@ -103,13 +115,31 @@ impl Action {
         })
     }
 
-    /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed).
+    /// Gives the document with a natural key a value, but keeps its counts:
+    /// [`assign`](crate::collection::Collection::assign).
+    pub fn assign<E: Editable>(key: impl Into<String>, value: E) -> Self {
+        let key = key.into();
+        Self::on(At::<E>::Key(key.clone()), |id| {
+            Self::put(id, |edit| {
+                edit.make_stale();
+                edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
+                apply(edit, |doc| *doc = value)
+            })
+        })
+    }
+
+    /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed). After a deletion,
+    /// it counts as refused.
     pub fn seed<E: Editable>(
         at: impl Into<At<E>>,
         fill: impl FnOnce(&mut E) + Send + 'static,
     ) -> Self {
         let at = at.into();
-        Self::on(at.clone(), |id| {
+        Self::typed::<E>(|replica| {
+            let id = match &at {
+                At::Key(key) => replica.id_for_seed(key),
+                At::Id(id) => *id,
+            };
             Self::put(id, |edit| {
                 if !edit.make_seed() {
                     return Ok(());
@@ -122,13 +152,35 @@ impl Action {
         })
     }
 
-    /// Gives a field, a counter or a list a value: [`reset`](crate::collection::Collection::reset).
+    /// Creates an entry unless its map has had the key: [`seed_entry`](crate::collection::Collection::seed_entry).
+    pub fn seed_entry<E: Editable, K: MapKey + 'static, S: Members + 'static>(
+        at: impl Into<At<E>>,
+        entry: ItemPath<Map<E, K, Nested<S>>>,
+        fill: impl FnOnce(&mut S) + Send + 'static,
+    ) -> Self {
+        Self::on(at.into(), |id| {
+            Self::edit(id, move |edit| Ok(edit.seed_entry(&entry, fill).map(drop)?))
+        })
+    }
+
+    /// Gives any place in a document a value: [`reset`](crate::collection::Collection::reset).
     pub fn reset<E: Editable, S: Resettable<E, Value: Send + 'static> + Send + 'static>(
         at: impl Into<At<E>>,
         field: S,
         value: S::Value,
     ) -> Self {
         Self::on(at.into(), |id| Self::edit(id, |edit| Ok(edit.reset(field, value)?)))
+    }
+
+    /// Removes an element from a set or a map, even if it has not arrived:
+    /// [`revoke`](crate::collection::Collection::revoke).
+    pub fn revoke<E: Editable, S: Elements<E>>(
+        at: impl Into<At<E>>,
+        field: S,
+        element: impl Into<S::Key>,
+    ) -> Self {
+        let (route, key) = (field.route(), field.key_of(&element.into()));
+        Self::on(at.into(), |id| Self::edit(id, move |edit| Ok(edit.revoke_in(&route, &key)?)))
     }
 
     /// Erases a document, or all documents of a key: [`erase`](crate::collection::Collection::erase).
@@ -152,7 +204,7 @@ impl Action {
     fn typed<E: Entity>(choose: impl FnOnce(&Replica) -> Self + Send + 'static) -> Self {
         Self::reading(|replica| match replica.declares::<E>() {
             true => choose(replica),
-            false => Self(ActionKind::Refused("this server does not declare the type")),
+            false => Self(ActionKind::Refused(UNDECLARED)),
         })
     }
 
@@ -239,6 +291,7 @@ fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'stat
             ActionKind::Delete(doc) => vec![Write::Delete(doc)],
             ActionKind::Erase(doc) => vec![Write::Erase(doc)],
             ActionKind::Refused(reason) => return Err(reason),
+            ActionKind::Revert { .. } => return Err("a batch cannot revert a document"),
             ActionKind::SwitchVersion => return Err("a batch cannot restart its server"),
             ActionKind::Batch(actions) => flatten(actions, replica)?,
             ActionKind::Reading(choose) => flatten(vec![choose(replica)], replica)?,

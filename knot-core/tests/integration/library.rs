@@ -1,5 +1,6 @@
 //! knot-core as a program that embeds it sees it.
 
+mod audit;
 mod backups;
 mod batches;
 mod cold;
@@ -11,6 +12,7 @@ mod faults;
 mod fields;
 pub(crate) mod fixture;
 mod health;
+mod identity;
 mod imports;
 mod interchange;
 mod items;
@@ -20,14 +22,18 @@ mod live;
 mod machines;
 mod nodes;
 mod pairs;
+mod paths;
 mod programs;
 mod queue;
 mod registry;
 pub(crate) mod relay;
 mod seeds;
 mod serde_items;
+mod simulator;
 pub(crate) mod slow_link;
+mod storage;
 mod structs;
+mod tasks;
 mod together;
 mod undoing;
 mod versions;
