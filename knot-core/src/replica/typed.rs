@@ -60,8 +60,8 @@ impl<E: Entity> Doc<E> {
             !is_left_over(self.fields(), key) && !crate::schema::is_seeded_order(key, all)
         });
         let twins = self.twins.get_or_init(|| {
-            let lists = KeyedList::all::<E>().into_iter();
-            lists.flat_map(|list| list.twins(&self.entry.view.to_arc().fields)).collect()
+            let lists = KeyedList::all::<E>();
+            lists.iter().flat_map(|list| list.twins(&self.entry.view.to_arc().fields)).collect()
         });
         let twins = twins.iter().map(|twins| (&twins.key, &twins.conflict));
         conflicts.chain(twins).map(|(key, conflict)| (key.as_str(), conflict))

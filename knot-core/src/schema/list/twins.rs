@@ -3,7 +3,9 @@
 //! Their conflict follows from the values, and is never stored. So it also shows for the items of versions that
 //! declare no key, and it ends with any edit that removes or renames a twin.
 
-use std::collections::BTreeMap;
+use std::{any::TypeId, collections::BTreeMap, sync::Arc};
+
+use parking_lot::RwLock;
 
 use super::{position_key, positions, value_key};
 use crate::{
@@ -37,10 +39,15 @@ pub(crate) struct Twins {
 
 impl KeyedList {
     /// Returns the lists with keys that a type has, at any depth.
-    pub(crate) fn all<E: Entity>() -> Vec<Self> {
+    pub(crate) fn all<E: Entity>() -> Arc<[Self]> {
+        // Readers ask for the conflicts of each document, and most types have no such list.
+        static KNOWN: RwLock<BTreeMap<TypeId, Arc<[KeyedList]>>> = RwLock::new(BTreeMap::new());
+        if let Some(known) = KNOWN.read().get(&TypeId::of::<E>()) {
+            return Arc::clone(known);
+        }
         let mut all = Vec::new();
         Self::gather("", &E::declared().unwrap_or_default(), &mut all);
-        all
+        Arc::clone(KNOWN.write().entry(TypeId::of::<E>()).or_insert(all.into()))
     }
 
     fn gather(prefix: &str, declared: &[Layout], all: &mut Vec<Self>) {
