@@ -5,7 +5,7 @@
 use std::mem::swap;
 
 use knot_core::{
-    id::{DocId, Id, Kind, ServerId},
+    id::{DocId, Id, Kind},
     model::{BackupFailure, ObservedState, Placement, Shortage, Space, SpaceBackups},
 };
 use serde::{Deserialize, Serialize};
