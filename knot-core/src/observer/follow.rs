@@ -54,7 +54,7 @@ pub(super) struct Follower {
     pub(super) unserved: watch::Sender<Option<Instant>>,
 }
 
-/// What the observer has learned of one member.
+/// The observer's knowledge of one member.
 #[derive(Default)]
 struct Visit {
     member: Option<ServerId>,

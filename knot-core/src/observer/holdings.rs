@@ -38,7 +38,7 @@ pub(super) struct Holdings {
     unconfirmed: Option<BTreeSet<Key>>,
     /// Whether starting over also forgets the removed members and keys, as after a restore of the cluster.
     forgets_members: bool,
-    /// The kinds of which a patch has not fitted, until the next comparison has replaced their views.
+    /// A patch has not fitted these kinds. The next comparison replaces their views.
     diverged: BTreeSet<Kind>,
 }
 

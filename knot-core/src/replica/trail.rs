@@ -1,4 +1,4 @@
-//! The steps by which commits change documents, from which a member derives the patches for its observers.
+//! Records how each commit changes documents. A member derives its observers' patches from these steps.
 //!
 //! A trail skips no state that a reader can have seen. So whichever state an observer was sent, a step begins there.
 

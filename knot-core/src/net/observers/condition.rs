@@ -1,4 +1,4 @@
-//! What the status of a member means for its observers.
+//! Decides from a member's status whether it serves observers.
 
 use super::refusal::Refusal;
 use crate::{

@@ -22,7 +22,7 @@ use crate::{
     wire,
 };
 
-/// Number of changes by which an observer may fall behind.
+/// An observer may fall this many changes behind.
 const QUEUE_LEN: usize = 16_384;
 /// Maximum size of the patches in the queue, in bytes. Further changes have none.
 const MAX_PATCH_BYTES: usize = 16 << 20;
@@ -71,7 +71,7 @@ pub(super) struct Feed {
     pub(super) changes: broadcast::Sender<Change>,
     /// Signals each change of a grant, also to sessions that wait for their observer.
     pub(super) grants: watch::Sender<()>,
-    /// The kinds of which an observer has asked for patches.
+    /// An observer has asked for patches of these kinds.
     patched: Arc<Mutex<BTreeSet<Kind>>>,
 }
 

@@ -54,7 +54,7 @@ const STEP: usize = 256;
 pub(super) struct Session<'a> {
     replica: &'a Replica,
     condition: watch::Receiver<Condition>,
-    /// What the observer was last told of the condition.
+    /// The last condition that was sent to the observer.
     cut_off: Option<CutOff>,
     access: Access,
     pub(super) takes_patches: bool,

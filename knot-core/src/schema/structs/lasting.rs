@@ -1,4 +1,4 @@
-//! Lasting members: the totals of counters, the values of which the largest wins, and the numbers that keep ids unique.
+//! Lasting members: the totals of counters, the values of `[LargestWins]` fields, and the numbers that keep ids unique.
 //!
 //! They outlast the removal of their item, so a revert need not write them. It could not do that safely: its copy of a
 //! total would compete with the writer's next one, and no rule tells which of two totals is the later one. The price

@@ -98,7 +98,7 @@ impl Site {
         (0..self.0.len()).find(|at| self.0.id(*at) == Some(member)).unwrap()
     }
 
-    /// Returns the members of which there is an instance, in ascending order.
+    /// Returns the members that have an instance, in ascending order.
     pub(super) fn owners(&self, instances: &LiveEntries<Instance>) -> Vec<usize> {
         let owners = instances.list().into_iter().map(|entry| self.index(entry.owner));
         BTreeSet::from_iter(owners).into_iter().collect()

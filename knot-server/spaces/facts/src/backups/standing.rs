@@ -32,7 +32,7 @@ pub struct Standing {
     pub backlog: Option<Backlog>,
     /// Why the space does not count as kept.
     pub shortfall: Option<Shortfall>,
-    /// What the records say about work that the copy lacks, as a clause for users. It outlasts the home.
+    /// The reason why the copy lacks work, as a clause for users. It outlasts the home.
     pub unsaved_work: Option<&'static str>,
     /// Why files that a restore or a recovery has set aside have no backup.
     pub unsaved_archives: Option<String>,
