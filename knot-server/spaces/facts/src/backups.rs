@@ -9,6 +9,7 @@ pub mod due;
 pub mod incomplete;
 mod last;
 pub mod members;
+mod retries;
 #[cfg(test)]
 mod samples;
 mod second_copy;
@@ -18,11 +19,12 @@ mod troubles;
 pub mod untouched;
 
 pub use self::{
-    archives::ArchiveFailures,
+    archives::only_holders,
     audit_request::{AuditRequest, request_audit},
     coverage::{Coverage, NotCovered},
     last::last_backup,
     members::{has_other_keeper, may_keep, set_draining},
+    retries::Retries,
     second_copy::{SecondCopy, Unkept, kept_on, second_copy},
     shortage::shortage,
     standing::{Shortfall, Standing, standing},

@@ -14,11 +14,11 @@ use knot_api::{ActivityEntry, ActivityOutcome, Deleted, Undeleted, routes};
 use knot_core::{
     clock::Timestamp,
     id::{ChangeHash, DocId, Id, ServerId},
-    model::{Space, SpaceBackups, Template, User},
+    model::{Space, Template, User},
     replica::{Batch, CausalityToken, Doc, Incomplete},
     schema::Entity as _,
 };
-use knot_facts::backups::ArchiveFailures;
+use knot_facts::backups::{Coverage, due::Facts};
 use knot_server_monitoring::health::minute;
 use knot_server_state::{
     access::{
@@ -233,14 +233,8 @@ impl<'a> Bin<'a> {
         let replica = &self.app.replica;
         // While backups fail, that lasts for a day, and then the volumes are lost.
         let needs_volumes_now = || {
-            let backups = replica
-                .record::<SpaceBackups>(SpaceBackups::subject(space.id()), space.placement.server);
-            let archives = replica.record::<ArchiveFailures>(
-                ArchiveFailures::subject(space.id()),
-                space.placement.server,
-            );
-            (backups.is_some_and(|record| record.failure.is_some())
-                || archives.is_some_and(|record| record.failure.is_some()))
+            Facts::read(&Coverage::read(replica), space.id(), space.placement.server)
+                .is_some_and(|facts| facts.failure().is_some())
                 && matches!(Files::of(replica, space), Files::Volumes { home: Home::None, .. })
         };
         lifecycle::awaits_removal(self.app, space) && !needs_volumes_now()

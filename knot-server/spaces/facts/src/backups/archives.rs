@@ -1,50 +1,42 @@
-//! The failures of the backups of archives, which a restore or a recovery has set aside.
-//!
-//! They have a record of their own. So a backup of the current files neither ends them nor waits for their retry.
+//! Finds the archives that have no backup. A restore or a recovery has set their files aside.
 
-use std::mem::swap;
+use std::collections::BTreeSet;
 
+use knot_backups::volumes::lineage;
 use knot_core::{
-    id::{DocId, Id, Kind},
-    model::{BackupFailure, ObservedState, Placement, Shortage, Space, SpaceBackups},
+    id::{Id, ServerId},
+    model::{ObservedState, Placement, Space, SpaceBackups, VolumeStatus},
+    replica::Replica,
 };
-use serde::{Deserialize, Serialize};
 
-use super::{coverage::Coverage, due::Facts, members::document};
+use super::{coverage::Coverage, due::Facts, members::document, retries::Retries};
+use crate::indexes::volumes_of;
 
-/// One server's record about its failures to back up the queued archives of a space.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ArchiveFailures {
-    /// The last attempt, if it must be repeated.
-    pub failure: Option<BackupFailure>,
-    /// The number of attempts in a row that have failed.
-    pub failures: u32,
-    /// The room that the backup has lacked on a keeper, until it fits.
-    pub shortage: Option<Shortage>,
-}
-
-impl ArchiveFailures {
-    /// The kind of the subjects of these records. No document has this kind.
-    pub const KIND: Kind = Kind::new("archive-failure");
-
-    /// Returns the subject of the records about a space.
-    pub fn subject(space: Id<Space>) -> DocId {
-        DocId { kind: Self::KIND, uuid: space.uuid() }
+/// Returns the servers that have the only copy of an archive of a space. An undeleted space can have such archives
+/// although none is queued.
+pub fn only_holders(replica: &Replica, space: Id<Space>) -> BTreeSet<ServerId> {
+    let (mut holders, mut saved) = (BTreeSet::<ServerId>::new(), BTreeSet::<String>::new());
+    for id in lineage::ids(replica, space) {
+        for (server, record) in replica.all_records::<SpaceBackups>(SpaceBackups::subject(id)) {
+            let is_saved = |name: &String| record.queued.iter().all(|(_, set)| !set.contains(name));
+            saved.extend(record.archives.iter().filter(|name| is_saved(name)).cloned());
+            holders.extend((id == space && !record.queued.is_empty()).then_some(server));
+        }
     }
-
-    /// Exchanges the fields with those that a record has for the current files.
-    pub fn swap(&mut self, record: &mut SpaceBackups) {
-        swap(&mut self.failure, &mut record.failure);
-        swap(&mut self.failures, &mut record.failures);
-        swap(&mut self.shortage, &mut record.shortage);
+    for volume in volumes_of(replica, space).into_iter().filter(|volume| !volume.cache) {
+        for (server, status) in replica.all_records::<VolumeStatus>(volume.id()) {
+            if status.archived.difference(&volume.discard).any(|name| !saved.contains(name)) {
+                holders.insert(server);
+            }
+        }
     }
+    holders
 }
 
 /// Describes archives of a space whose backup keeps failing, on its home or on an earlier one.
 pub(super) fn unsaved_archives(coverage: &Coverage<'_>, space: Id<Space>) -> Option<String> {
-    let all = coverage.replica.all_records::<ArchiveFailures>(ArchiveFailures::subject(space));
-    all.into_iter().find_map(|(server, ArchiveFailures { failure, failures, .. })| {
+    let all = coverage.replica.all_records::<Retries>(Retries::subject(space));
+    all.into_iter().find_map(|(server, Retries { failure, failures, .. })| {
         let cause = failure?.cause;
         let (member, facts) =
             (coverage.replica.get(document(server))?, Facts::read(coverage, space, server)?);

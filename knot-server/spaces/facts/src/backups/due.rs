@@ -14,12 +14,12 @@ use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
     model::{
-        BackupFailure, BackupReason, DesiredState, ObservedState, Shortage, Snapshot, Space,
-        SpaceBackups, SpaceStatus, Template,
+        BackupFailure, BackupReason, DesiredState, ObservedState, Snapshot, Space, SpaceBackups,
+        SpaceStatus, Template,
     },
 };
 
-use super::{archives::ArchiveFailures, coverage::Coverage};
+use super::{coverage::Coverage, retries::Retries};
 
 /// The default time between scheduled backups of a running space.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -78,7 +78,7 @@ pub struct Facts {
     /// The server's record of the space's backups.
     pub record: SpaceBackups,
     /// The server's failures with the archives that the record has queued.
-    pub of_archives: ArchiveFailures,
+    pub of_archives: Retries,
     is_home: bool,
     /// Whether the space is deleted.
     pub is_deleted: bool,
@@ -97,7 +97,7 @@ impl Facts {
         let template = (*coverage.template(&space).ok()?).clone();
         let record: SpaceBackups =
             replica.record(SpaceBackups::subject(id), server).unwrap_or_default();
-        let of_archives = replica.record(ArchiveFailures::subject(id), server).unwrap_or_default();
+        let of_archives = replica.record(Retries::subject(id), server).unwrap_or_default();
         let request = space.backup_request;
         let is_requested = request > record.served && request > catalogue::served(replica, id);
         let (space, is_deleted) = ((*space).clone(), replica.tombstone(id).is_some());
@@ -130,7 +130,7 @@ impl Facts {
 
     /// Returns the next backup that needs no request, and its time.
     pub fn automatic(&self, now: Timestamp) -> Option<(Timestamp, BackupReason)> {
-        let Self { status, record, of_archives, .. } = self;
+        let Self { status, record, .. } = self;
         let after = |time, delay| after(time, delay, now);
         if self.uses_keepers && !self.can_use_keeper(now) {
             return None;
@@ -159,12 +159,8 @@ impl Facts {
         // A deletion does not wait because of a failure that came before it.
         let is_new_deletion = |last| self.is_deleted && last < status.since && status.since <= now;
         let retry = |reason: BackupReason| {
-            let (failure, failures) = match reason {
-                BackupReason::Archived => (&of_archives.failure, of_archives.failures),
-                _ => (&record.failure, record.failures),
-            };
-            let last =
-                failure.as_ref().map(|last| last.time).filter(|last| !is_new_deletion(*last));
+            let Retries { failure, failures, .. } = self.retries(reason);
+            let last = failure.map(|last| last.time).filter(|last| !is_new_deletion(*last));
             last.map(|last| after(last, self.retry_delay(failures).min(interval)))
         };
         let all = current.into_iter().chain(archived);
@@ -205,12 +201,17 @@ impl Facts {
         !self.uses_keepers || failures >= LASTING_FAILURES
     }
 
-    /// Returns the room that backups with this reason have lacked.
-    pub fn shortage(&self, reason: BackupReason) -> Option<&Shortage> {
+    /// Returns the failed attempts at backups with this reason.
+    pub fn retries(&self, reason: BackupReason) -> Retries {
         match reason {
-            BackupReason::Archived => self.of_archives.shortage.as_ref(),
-            _ => self.record.shortage.as_ref(),
+            BackupReason::Archived => self.of_archives.clone(),
+            _ => Retries::of_files(&self.record),
         }
+    }
+
+    /// Returns the failure of the last backup of the current files, or else that of the archives.
+    pub fn failure(&self) -> Option<&BackupFailure> {
+        self.record.failure.as_ref().or(self.of_archives.failure.as_ref())
     }
 
     /// Returns the server's last snapshot that is not one of archives.

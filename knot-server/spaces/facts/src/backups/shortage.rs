@@ -5,22 +5,16 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 
-use super::archives::ArchiveFailures;
+use super::retries::Retries;
 
 /// Returns the room that a backup of a space or of its archives lacks, unless its server has chosen another keeper since.
 pub fn shortage(replica: &Replica, space: &Doc<Space>) -> Option<Shortage> {
     let record = |server| replica.record::<SpaceBackups>(SpaceBackups::subject(space.id()), server);
-    let is_open = |one: &Shortage, keeper| one.missing > 0 && Some(one.keeper) == keeper;
-    let current =
-        record(space.placement.server).and_then(|SpaceBackups { shortage, keeper, .. }| {
-            shortage.filter(|one| is_open(one, keeper))
-        });
-    current.or_else(|| {
-        let all = replica.all_records::<ArchiveFailures>(ArchiveFailures::subject(space.id()));
-        all.into_iter().find_map(|(server, of_archives)| {
-            of_archives
-                .shortage
-                .filter(|one| is_open(one, record(server).and_then(|its| its.keeper)))
-        })
+    let home = space.placement.server;
+    let of_files = record(home).map(|record| (home, Retries::of_files(&record)));
+    let of_archives = replica.all_records::<Retries>(Retries::subject(space.id()));
+    of_files.into_iter().chain(of_archives).find_map(|(server, retries)| {
+        let shortage = retries.open_shortage()?;
+        (record(server)?.keeper == Some(shortage.keeper)).then_some(shortage)
     })
 }

@@ -16,10 +16,11 @@ use knot_core::{
 use parking_lot::Mutex;
 
 use super::{
-    archives::{ArchiveFailures, unsaved_archives},
+    archives::unsaved_archives,
     backlog::{self, Backlog},
     coverage::Coverage,
     due::Facts,
+    retries::Retries,
 };
 use crate::stale::{AT_ONCE, Stale, Tracker};
 
@@ -54,7 +55,7 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
         BackupSettings::KIND,
         KeeperSettings::KIND,
         backlog::KIND,
-        ArchiveFailures::KIND,
+        Retries::KIND,
     ];
     let suspects = replica.shared(|| Suspects(Tracker::new(replica.watch(&kinds)).into()));
     let mut tracker = suspects.0.lock();

@@ -16,7 +16,7 @@ use knot_core::{
 };
 use knot_facts::{
     backups::{
-        ArchiveFailures,
+        Retries,
         coverage::Coverage,
         due::Facts,
         members::{Member, document, share_engine},
@@ -74,7 +74,7 @@ pub(super) fn is_setting(changed: Changed) -> bool {
 async fn follow(context: &Context) {
     let replica = &context.replica;
     let changes = replica.watch_where(|changed| {
-        let kinds = [Space::KIND, SpaceBackups::KIND, ArchiveFailures::KIND];
+        let kinds = [Space::KIND, SpaceBackups::KIND, Retries::KIND];
         is_setting(changed) || kinds.contains(&changed.subject().kind)
     });
     let mut changes = changes.ignoring(&Space::REMARKS);

@@ -1,6 +1,6 @@
 //! This server's record about the backups of a space, and its only writer.
 //!
-//! Other modules report what has happened as an [`Event`]. The pure function [`apply_with`] decides what that means for
+//! Other modules report what has happened as an [`Event`]. The pure function [`apply`] decides what that means for
 //! the record. Several tasks report events, so a write takes a lock.
 
 mod apply;
@@ -13,10 +13,10 @@ use knot_core::{
     model::{Space, SpaceBackups},
     replica::UnreadableRecord,
 };
-use knot_facts::{backups::ArchiveFailures, failure::Failure};
+use knot_facts::{backups::Retries, failure::Failure};
 use tokio::sync::MutexGuard;
 
-use self::apply::apply_with;
+use self::apply::apply;
 pub(super) use self::event::{Attempt, Event};
 use crate::context::Context;
 
@@ -58,10 +58,10 @@ impl Locked<'_> {
 
     pub(super) async fn write(self, event: Event) -> Result<(), Failure> {
         let replica = &self.context.replica;
-        let subject = ArchiveFailures::subject(self.space);
-        let before: ArchiveFailures = replica.record(subject, self.context.me).unwrap_or_default();
+        let subject = Retries::subject(self.space);
+        let before: Retries = replica.record(subject, self.context.me).unwrap_or_default();
         let mut of_archives = before.clone();
-        let record = apply_with(self.record.clone(), &mut of_archives, event, replica.now());
+        let record = apply(self.record.clone(), &mut of_archives, event, replica.now());
         // First, because the scheduler watches only the other record.
         if of_archives != before {
             replica.publish_record(subject, &of_archives).await?;

@@ -2,8 +2,8 @@
 //!
 //! 1. A backup that exceeds its [allowance](keepers::Allowance) stops sending, and measures the rest. Its home prunes
 //!    what it has sent, and records a [`Shortage`]. Later backups only measure, until one would fit.
-//! 2. The home changes to another keeper, if that has room. Once a backup would fit there, the shortage misses nothing,
-//!    and holds the space on that keeper until the backup has ended.
+//! 2. The home changes to another keeper, if that has room. Once a backup would fit, the space stays on its keeper
+//!    until that backup has ended.
 //! 3. All homes prune their unused data on the keeper.
 //! 4. If the shortage lasts, the home measures the `usage` of the keeper, and names donors by their `shares`. Their
 //!    homes drop their history there. One server decides: room appears late, so several would drop too much.
@@ -28,7 +28,7 @@ use knot_core::{
     replica::Replica,
 };
 use knot_facts::{
-    backups::{due::Facts, members::document, shortage},
+    backups::{Retries, due::Facts, members::document, shortage},
     failure::Failure,
 };
 use tokio::time::timeout;
@@ -74,7 +74,7 @@ pub(super) async fn writer(
     let backups = context.backups.on_behalf_of(facts.space.owner());
     let writer = Box::pin(backups.writer_at(keeper)).await?;
     if let Some(allowance) = writer.allowance() {
-        if facts.shortage(reason).is_some_and(|one| one.missing > 0 || one.keeper != keeper) {
+        if facts.retries(reason).open_shortage().is_some() {
             allowance.only_measure();
         }
         Garbage::of(&context.replica).begin_upload(facts.id, keeper, allowance);
@@ -91,7 +91,7 @@ pub(super) async fn record_attempt(
     let upload = Garbage::of(&context.replica).end_upload(facts.id);
     let event = match upload.filter(|(_, spent)| spent.withheld > 0) {
         None => Event::Attempted(Box::new(attempt)),
-        Some((keeper, spent)) if spent.missing == 0 => Event::RoomFound(attempt.reason, keeper),
+        Some((_, spent)) if spent.missing == 0 => Event::RoomFound(attempt.reason),
         Some((keeper, spent)) => {
             // At once, because the next attempt would be in the way of pruning.
             if pruning::has_overflowed(spent)
@@ -119,8 +119,7 @@ async fn review(
     spent: Spent,
 ) -> Shortage {
     let replica = &context.replica;
-    let earlier =
-        facts.shortage(reason).filter(|one| one.keeper == keeper && one.missing > 0).cloned();
+    let earlier = facts.retries(reason).open_shortage().filter(|one| one.keeper == keeper);
     let first =
         Shortage { keeper, review: replica.now().plus(FIRST_REVIEW), ..Shortage::default() };
     let mut shortage = earlier.unwrap_or(first);
@@ -169,9 +168,12 @@ fn describe(replica: &Replica, shortage: &Shortage, reason: BackupReason) -> Str
 /// Returns whether the backup that has lacked room probably lacks it on this keeper. Current files precede archives.
 pub(super) fn is_lacking(replica: &Replica, facts: &Facts, keeper: ServerId) -> bool {
     let Facts { record, of_archives, .. } = facts;
-    record.shortage.as_ref().or(of_archives.shortage.as_ref()).is_some_and(|shortage| {
-        if shortage.missing == 0 {
-            return keeper != shortage.keeper;
+    let all = [&Retries::of_files(record), of_archives];
+    let first = all.into_iter().find_map(|one| Some((one.shortage.as_ref()?, &one.failure)));
+    first.is_some_and(|(shortage, failure)| {
+        // The backup would fit on the present keeper, whose room shrinks during the upload.
+        if failure.is_none() {
+            return Some(keeper) != record.keeper;
         }
         let room = keepers::status(replica, keeper).map_or(0, |status| status.room);
         let need = estimate(record, shortage, keeper);

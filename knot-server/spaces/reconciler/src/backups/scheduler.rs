@@ -100,7 +100,7 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
     let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY);
     facts.automatic(context.replica.now()).filter(|_| !is_over)?;
     // A keeper gets one attempt, and an earlier failure says nothing about it.
-    Some(match facts.record.failure.or(facts.of_archives.failure).filter(|_| !facts.uses_keepers) {
+    Some(match facts.failure().filter(|_| !facts.uses_keepers) {
         Some(failure) => {
             format!("the files wait up to a day for their last backup: {}", failure.cause)
         }

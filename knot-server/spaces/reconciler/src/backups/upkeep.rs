@@ -9,7 +9,7 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_facts::{
-    backups::{ArchiveFailures, AuditRequest},
+    backups::{AuditRequest, Retries},
     failure::Failure,
 };
 use tokio::time::Instant;
@@ -52,7 +52,7 @@ async fn audit_and_trim(context: &Context, garbage: &Garbage) {
         Changed::Document(doc) => doc.kind == Space::KIND || is_setting(changed),
         // A keeper's presence changes with each start of it, and with each new link.
         Changed::Record(doc) => {
-            [SpaceBackups::KIND, ArchiveFailures::KIND, KeeperStatus::KIND].contains(&doc.kind)
+            [SpaceBackups::KIND, Retries::KIND, KeeperStatus::KIND].contains(&doc.kind)
         }
     });
     let mut rounds = Rounds::new(replica, changes.ignoring(&Space::REMARKS).relaxed(), PAUSE);

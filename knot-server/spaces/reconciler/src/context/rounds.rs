@@ -14,7 +14,7 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_facts::{
-    backups::ArchiveFailures,
+    backups::Retries,
     image_stock::{Held, Needed},
 };
 use tokio::time::{Instant, sleep, timeout_at};
@@ -72,11 +72,7 @@ impl Rounds {
 
     fn add(&mut self, DocId { kind, uuid }: DocId) {
         match kind {
-            Space::KIND
-            | SpaceBackups::KIND
-            | ArchiveFailures::KIND
-            | Needed::KIND
-            | Held::KIND => {
+            Space::KIND | SpaceBackups::KIND | Retries::KIND | Needed::KIND | Held::KIND => {
                 self.include(Id::from_uuid(uuid));
             }
             Volume::KIND => {

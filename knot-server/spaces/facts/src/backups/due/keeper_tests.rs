@@ -135,8 +135,8 @@ fn archives_and_current_files_wait_only_for_their_own_retries() {
     let mut facts = kept(ObservedState::Running);
     facts.record.queued.push(Default::default());
     let failure = Some(BackupFailure { time: NOW, cause: String::new() });
-    facts.of_archives = ArchiveFailures { failure, failures: 1, shortage: None };
+    facts.of_archives = Retries { failure, failures: 1, shortage: None };
     assert_eq!(facts.automatic(NOW), Some((NOW.plus(FIRST_RETRY), BackupReason::Archived)));
-    facts.of_archives.swap(&mut facts.record);
+    facts.record = std::mem::take(&mut facts.of_archives).store_in(facts.record);
     assert_eq!(facts.automatic(NOW), Some((NOW, BackupReason::Archived)));
 }

@@ -7,10 +7,10 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{BackupFailure, BackupReason, Shortage, SnapshotRef, SpaceBackups, Tree},
+    model::{BackupFailure, BackupReason, SnapshotRef, SpaceBackups, Tree},
 };
 use knot_facts::backups::{
-    ArchiveFailures,
+    Retries,
     due::{LASTING_FAILURES, NEVER_CHECKED},
 };
 
@@ -19,48 +19,31 @@ use super::{Attempt, Event};
 /// The number of snapshots above which a record drops those that the store does not delete.
 pub(super) const MAX_RECORDED: usize = 200;
 
-/// Like [`apply`], but keeps the failures of archives in `of_archives`. The same rules hold for them.
-pub(super) fn apply_with(
-    record: SpaceBackups,
-    of_archives: &mut ArchiveFailures,
+/// Returns the record after an event, and updates the retries of the archives.
+pub(super) fn apply(
+    mut record: SpaceBackups,
+    of_archives: &mut Retries,
     event: Event,
     now: Timestamp,
 ) -> SpaceBackups {
-    let mut for_archives = |mut record: SpaceBackups, event: Event| {
-        of_archives.swap(&mut record);
-        record = apply(record, event, now);
-        of_archives.swap(&mut record);
-        record
-    };
-    if event.is_about_archives() {
-        return for_archives(record, event);
-    }
-    if let Event::KeeperChosen { keeper, away } = &event {
-        for_archives(record.clone(), Event::KeeperChosen { keeper: *keeper, away: away.clone() });
-    }
-    apply(record, event, now)
-}
-
-/// Returns the record after an event.
-pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> SpaceBackups {
+    let mut of_files = Retries::of_files(&record);
+    let retries = if event.is_about_archives() { &mut *of_archives } else { &mut of_files };
     match event {
         Event::CommandsBegan { has_second } => record.after_due = has_second,
         Event::CommandsEnded => record.after_due = false,
-        Event::Attempted(attempt) => conclude(&mut record, *attempt, now),
+        Event::Attempted(attempt) => conclude(&mut record, retries, *attempt, now),
         Event::DidNotFit(attempt, shortage) => {
             let served = record.served;
-            conclude(&mut record, *attempt, now);
+            conclude(&mut record, retries, *attempt, now);
             // A request stays open for one more attempt, because another keeper may have room.
-            if record.failures < LASTING_FAILURES {
+            if retries.failures < LASTING_FAILURES {
                 record.served = served;
             }
-            record.shortage = Some(shortage);
+            retries.shortage = Some(shortage);
         }
         // The number of failures stays, in case the measurement is wrong again and again.
-        Event::RoomFound(reason, keeper) => {
-            // Without a shortage, the space would return to the keeper that has its earlier copies, and no room.
-            (record.shortage, record.failure) =
-                (Some(Shortage { keeper, ..Shortage::default() }), None);
+        Event::RoomFound(reason) => {
+            retries.failure = None;
             if reason != BackupReason::Archived {
                 record.checked = NEVER_CHECKED;
             }
@@ -73,8 +56,12 @@ pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> S
             (record.ended, record.edits) = (Generation::default(), record.edits.wrapping_add(1));
         }
         Event::VolumesListed(all) => record.volumes = record.volumes.or(Some(all)),
-        Event::KeeperChosen { keeper, away } => choose(&mut record, keeper, away, now),
-        Event::ArchivesListed { all, last, left } => queue(&mut record, all, last, left),
+        Event::KeeperChosen { keeper, away } => {
+            choose(&mut record, [&mut of_files, of_archives], keeper, away, now);
+        }
+        Event::ArchivesListed { all, last, left } => {
+            queue(&mut record, &mut of_files, all, last, left)
+        }
         Event::Judged(marks) => {
             for one in &mut record.snapshots {
                 one.marked = marks.get(&one.reference).copied().unwrap_or(one.marked);
@@ -95,10 +82,10 @@ pub(super) fn apply(mut record: SpaceBackups, event: Event, now: Timestamp) -> S
             remove_from_keepers(&mut record, &lost, now);
         }
     }
-    record
+    of_files.store_in(record)
 }
 
-fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
+fn conclude(record: &mut SpaceBackups, retries: &mut Retries, attempt: Attempt, now: Timestamp) {
     let Attempt {
         reason,
         began,
@@ -118,21 +105,20 @@ fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
         }
         add(&mut record.snapshots, snapshot);
     }
-    record.failures = if failure.is_some() { record.failures.saturating_add(1) } else { 0 };
-    let blamed = failed_keeper.filter(|_| is_requested || record.failures >= LASTING_FAILURES);
+    retries.failures = retries.failures.saturating_add(failure.is_some().into());
+    let blamed = failed_keeper.filter(|_| is_requested || retries.failures >= LASTING_FAILURES);
     // A request stays open until each keeper has had its chance.
     if is_requested && blamed.is_none_or(|keeper| record.failed_keepers.contains(&keeper)) {
         record.served = request;
     }
     record.failed_keepers.retain(|other| Some(*other) != blamed);
     record.failed_keepers.extend(blamed);
-    record.shortage.take_if(|found| found.missing == 0 && blamed.is_some());
-    record.failure = failure.map(|cause| BackupFailure { time: now, cause });
-    if record.failure.is_some() {
+    if let Some(cause) = failure {
+        retries.failure = Some(BackupFailure { time: now, cause });
         return;
     }
     record.failed_keepers.clear();
-    record.shortage = None;
+    *retries = Retries::default();
     if reason == BackupReason::Archived {
         record.queued.retain(|set| Some(set) != archives.as_ref());
     } else {
@@ -147,6 +133,7 @@ fn conclude(record: &mut SpaceBackups, attempt: Attempt, now: Timestamp) {
 /// A keeper that is new or has returned does not wait for earlier failures, unless the space itself may be too large.
 fn choose(
     record: &mut SpaceBackups,
+    all: [&mut Retries; 2],
     keeper: Option<ServerId>,
     away: BTreeSet<ServerId>,
     now: Timestamp,
@@ -155,8 +142,10 @@ fn choose(
     (record.keeper, record.away_keepers) = (keeper, away);
     if let Some(new) = record.present_keeper().filter(|new| Some(*new) != before) {
         record.keeper_since = now;
-        if !record.failed_keepers.contains(&new) && record.shortage.is_none() {
-            (record.failure, record.failures) = (None, 0);
+        for retries in all {
+            if !record.failed_keepers.contains(&new) && retries.shortage.is_none() {
+                *retries = Retries::default();
+            }
         }
     }
 }
@@ -164,6 +153,7 @@ fn choose(
 /// Queues the archives that are new since the last listing. The files that take their place have no backup yet.
 fn queue(
     record: &mut SpaceBackups,
+    of_files: &mut Retries,
     mut all: Vec<(Tree, String)>,
     last: Generation,
     left: Vec<String>,
@@ -176,20 +166,19 @@ fn queue(
     for n in 0..by_tree.iter().map(|all| all.len()).max().unwrap_or_default() {
         let set = by_tree.iter().filter_map(|all| all.get(n)).map(|(_, name)| name.clone());
         record.queued.push((last, set.collect()));
-        begin_with_other_files(record);
+        begin_with_other_files(record, of_files);
     }
     // The archives of a recovery need one snapshot, even if they are created in several steps.
     if left.iter().any(|name| !known.contains(name)) {
         record.queued.retain(|(_, set)| !set.iter().all(|name| left.contains(name)));
         record.queued.push((last, left));
-        begin_with_other_files(record);
+        begin_with_other_files(record, of_files);
     }
 }
 
 /// The failures so far concern files that are archives now.
-fn begin_with_other_files(record: &mut SpaceBackups) {
-    (record.checked, record.failure, record.failures, record.shortage) =
-        (NEVER_CHECKED, None, 0, None);
+fn begin_with_other_files(record: &mut SpaceBackups, of_files: &mut Retries) {
+    (record.checked, *of_files) = (NEVER_CHECKED, Retries::default());
 }
 
 /// Without their newest snapshot, the files need another backup, even if they have not been used since.

@@ -20,8 +20,8 @@ pub(crate) enum Event {
     Attempted(Box<Attempt>),
     /// A backup has failed, because it does not fit on its keeper.
     DidNotFit(Box<Attempt>, Shortage),
-    /// A backup with this reason has only measured its size, and would fit on this keeper.
-    RoomFound(BackupReason, ServerId),
+    /// A backup with this reason has only measured its size, and would fit on the keeper.
+    RoomFound(BackupReason),
     /// A user changes the files without a start. Generation `last` has used them last.
     Edited { last: Generation },
     /// The space has these volumes, and an older version has not recorded those of its last backup.
@@ -45,7 +45,7 @@ impl Event {
     pub(super) fn is_about_archives(&self) -> bool {
         match self {
             Self::Attempted(one) | Self::DidNotFit(one, _) => one.reason == BackupReason::Archived,
-            Self::RoomFound(reason, _) => *reason == BackupReason::Archived,
+            Self::RoomFound(reason) => *reason == BackupReason::Archived,
             _ => false,
         }
     }

@@ -6,12 +6,12 @@ use knot_core::{
     id::ServerId,
     model::{BackupReason, Shortage, Snapshot, SpaceBackups, Tree},
 };
-use knot_facts::backups::{ArchiveFailures, due::NEVER_CHECKED};
+use knot_facts::backups::{Retries, due::NEVER_CHECKED};
 use uuid::Uuid;
 
 use super::{
     Attempt, Event,
-    apply::{MAX_RECORDED, apply, apply_with},
+    apply::{MAX_RECORDED, apply},
 };
 use crate::backups::samples::{A, B, in_store, on};
 
@@ -20,7 +20,9 @@ const NOW: Timestamp = Timestamp(2_000);
 const LAST: Generation = Generation { term: 1, n: 1 };
 
 fn after(record: SpaceBackups, events: impl IntoIterator<Item = Event>) -> SpaceBackups {
-    events.into_iter().fold(record, |record, event| apply(record, event, NOW))
+    events
+        .into_iter()
+        .fold(record, |record, event| apply(record, &mut Retries::default(), event, NOW))
 }
 
 fn ended(attempt: Attempt) -> Event {
@@ -67,7 +69,7 @@ fn only_a_backup_that_began_after_an_edit_has_its_changes() {
         ended(Attempt { ended: Some(LAST), edits, snapshot: Some(on(A, 3)), ..Attempt::default() })
     };
     let state = |record: &SpaceBackups| (record.ended == LAST, record.outdated);
-    let record = apply(kept(), edit(), BEGAN);
+    let record = apply(kept(), &mut Retries::default(), edit(), BEGAN);
     assert_eq!(state(&record), (false, Some(BEGAN)));
     let record = after(record, [edit(), backup(1)]);
     assert_eq!(state(&record), (false, Some(BEGAN)));
@@ -101,7 +103,7 @@ fn only_a_keeper_that_has_not_failed_ends_the_wait_for_a_retry() {
         SpaceBackups { failures: 4, failed_keepers: vec![A, B], ..SpaceBackups::default() };
     let mut failures_with = |keeper, away: Option<ServerId>| {
         let chosen = Event::KeeperChosen { keeper: Some(keeper), away: away.into_iter().collect() };
-        record = apply(record.clone(), chosen, NOW);
+        record = after(record.clone(), [chosen]);
         record.failures
     };
     assert_eq!(failures_with(A, None), 4);
@@ -122,23 +124,24 @@ fn a_backup_that_does_not_fit_blames_no_keeper_and_is_repeated_once_it_fits() {
     let record = after(record, [chosen, too_large()]);
     assert_eq!((record.served, record.failures, record.failed_keepers.len()), (7, 2, 0));
     assert_eq!(after(record.clone(), [ended(Attempt::default())]).shortage, None);
-    let record = after(record, [Event::RoomFound(BackupReason::Changed, B)]);
+    assert!(Retries::of_files(&record).open_shortage().is_some());
+    let record = after(record, [Event::RoomFound(BackupReason::Changed)]);
     assert_eq!((&record.failure, record.checked), (&None, NEVER_CHECKED));
-    assert_eq!(record.shortage, Some(Shortage { keeper: B, ..Shortage::default() }));
-    assert_eq!(after(record, [failed(BackupReason::Changed, Some(B))]).shortage, None);
+    assert_eq!(Retries::of_files(&record).open_shortage(), None);
+    assert_eq!(record.shortage.map(|one| one.keeper), Some(A));
 }
 
 #[test]
 fn only_a_backup_of_archives_or_a_new_keeper_ends_their_failures() {
-    let (reason, mut of_archives) = (BackupReason::Archived, ArchiveFailures::default());
+    let (reason, mut of_archives) = (BackupReason::Archived, Retries::default());
     let chosen = Event::KeeperChosen { keeper: Some(B), away: [].into() };
     for end in [ended(Attempt { reason, ..Attempt::default() }), chosen] {
-        let record = apply_with(kept(), &mut of_archives, failed(reason, None), NOW);
+        let record = apply(kept(), &mut of_archives, failed(reason, None), NOW);
         assert_eq!(record, kept());
-        let record = apply_with(record, &mut of_archives, ended(Attempt::default()), NOW);
+        let record = apply(record, &mut of_archives, ended(Attempt::default()), NOW);
         assert_eq!(of_archives.failures, 1);
-        apply_with(record, &mut of_archives, end, NOW);
-        assert_eq!(of_archives, ArchiveFailures::default());
+        apply(record, &mut of_archives, end, NOW);
+        assert_eq!(of_archives, Retries::default());
     }
 }
 
