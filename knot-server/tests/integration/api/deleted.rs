@@ -3,7 +3,7 @@
 use knot_core::{
     generation::Generation,
     id::Id,
-    model::{ObservedState, Space, SpaceStatus},
+    model::{BackupReason, ObservedState, Snapshot, Space, SpaceBackups, SpaceStatus},
 };
 use knot_facts::retained_home::RetainedHome;
 use serde_json::json;
@@ -113,5 +113,29 @@ async fn an_undelete_takes_an_outdated_backup_only_after_the_retention_and_says_
         assert!(done.to_string().contains(expected), "{done}");
         let new = server.space(done["id"].as_str().unwrap());
         assert_eq!(new.pending_fill().is_none(), is_offered);
+    }
+}
+
+#[tokio::test]
+async fn an_undelete_passes_over_the_backup_of_a_stop_if_the_files_have_changed_since() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    let (stored, replica) = (Stored::create(&server).await, &server.replica);
+    for (name, outdated, expected) in
+        [("saved", None, "Files: backup of"), ("edited", Some(replica.now()), "Files: volumes")]
+    {
+        let key = root.create_space(name, "rust").await;
+        let (space, reason) = (key.parse().unwrap(), BackupReason::Stopped);
+        let snapshot = Snapshot { space, reason, problems: Vec::new(), ..stored.snapshot.clone() };
+        let record =
+            SpaceBackups { snapshots: vec![snapshot], outdated, ..SpaceBackups::default() };
+        replica.publish_record(SpaceBackups::subject(space), &record).await.unwrap();
+        root.delete(&format!("/spaces/{key}")).await.ok();
+        RetainedHome { is_offered: true }.publish(replica, space).await.unwrap();
+        let status = SpaceStatus { state: ObservedState::Gone, ..SpaceStatus::default() };
+        server.publish_status(&key, status).await;
+        let done = root.post(&format!("/spaces/{key}/undelete"), json!({})).await.ok();
+        assert!(done.to_string().contains(expected), "{done}");
     }
 }

@@ -21,7 +21,7 @@ const TEMPLATE: &str = "name: box\nplatform: docker\nimage: x\nvolumes: {data: /
 
 /// A backup store with one incomplete snapshot, which has the file `home/page.html`.
 pub(crate) struct Stored {
-    snapshot: Snapshot,
+    pub(crate) snapshot: Snapshot,
     _directory: TempDir,
 }
 

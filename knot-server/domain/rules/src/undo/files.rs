@@ -62,8 +62,7 @@ impl Home {
 
 impl Files {
     pub(crate) fn of(replica: &Replica, space: &Doc<Space>) -> Self {
-        let status: SpaceStatus =
-            replica.record(space.id(), space.placement.server).unwrap_or_default();
+        let (status, record) = records(replica, space);
         // The space must not wait for a keeper while its home has the files.
         let is_at_hand = |snapshot: &Snapshot| {
             keeper_of(&snapshot.reference)
@@ -77,6 +76,7 @@ impl Files {
                 && is_at_hand(snapshot)
                 && !former_owners::is_private(replica, space, snapshot)
                 && snapshot.generation >= status.generation
+                && record.outdated.is_none()
                 && matches!(snapshot.reason, BackupReason::Stopped | BackupReason::Deleted)
         };
         let volumes = volumes(replica, space);
@@ -153,11 +153,16 @@ impl fmt::Display for Files {
     }
 }
 
+/// Returns the records of a space's home.
+fn records(replica: &Replica, space: &Doc<Space>) -> (SpaceStatus, SpaceBackups) {
+    let (id, home) = (space.id(), space.placement.server);
+    let backups = replica.record(SpaceBackups::subject(id), home);
+    (replica.record(id, home).unwrap_or_default(), backups.unwrap_or_default())
+}
+
 /// Returns whether a space has run on its home, and no backup has followed that.
 fn lacks_last_backup(replica: &Replica, space: &Doc<Space>) -> bool {
-    let (id, home) = (space.id(), space.placement.server);
-    let status: SpaceStatus = replica.record(id, home).unwrap_or_default();
-    let record: SpaceBackups = replica.record(SpaceBackups::subject(id), home).unwrap_or_default();
+    let (status, record) = records(replica, space);
     status.generation.n > 0 && record.ended < status.generation && space.pending_fill().is_none()
 }
 

@@ -395,7 +395,7 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
                 .await?;
             continue;
         }
-        if is_reattached(context, &volume, engine) {
+        if is_reattached(context, &volume, engine) || archives::is_left_behind(context, &volume) {
             continue;
         }
         let platform = volume.platform.parse().ok();

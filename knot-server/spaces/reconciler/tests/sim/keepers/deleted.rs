@@ -1,10 +1,15 @@
 //! Users learn where the files of an undeleted space are.
 
+use std::{collections::BTreeSet, time::Duration};
+
 use knot_core::model::BackupReason;
-use knot_facts::backups::{SecondCopy, Unkept};
+use knot_facts::backups::{SecondCopy, Unkept, only_holders};
 
 use super::save_on_the_only_keeper;
-use crate::world::{World, play};
+use crate::{
+    user::files,
+    world::{World, play},
+};
 
 #[test]
 fn no_copy_is_under_way_before_the_files_are_restored() {
@@ -38,5 +43,34 @@ fn the_volumes_return_if_the_last_backup_does_not_fit_and_the_earlier_one_counts
             _ => None,
         };
         assert_eq!(world.until("the earlier backup to count", kept).await, earlier);
+    });
+}
+
+#[test]
+fn a_volume_that_the_undelete_and_the_last_backup_have_missed_becomes_an_archive() {
+    play(62, async |world| {
+        world.restart(0, |settings| settings.options.volume_retention = Duration::ZERO).await;
+        let earlier = save_on_the_only_keeper(world).await;
+        world.restart(1, |settings| settings.set_full(true)).await;
+        world.spread().await;
+        world.write("new", "new");
+        let volume = world.engines[0].enter(world.space.uuid()).unwrap();
+        world.via = Some(1);
+        world.kill(0).await;
+        world.delete().await;
+        // This is the choice for a `local` space.
+        world.undelete_with(Some(earlier)).await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+        world.run(0);
+        world.spread().await;
+        world.settle().await;
+        world.assert_files(&[("old", "old")]);
+
+        let name = volume.file_name().unwrap().to_str().unwrap();
+        let is_archived = |world: &World| world.volume_status("data", 0).archived.contains(name);
+        world.until("the archive", |world| is_archived(world).then_some(())).await;
+        world.pass(Duration::from_secs(25)).await;
+        assert!(is_archived(world) && volume.join("new").exists());
+        assert_eq!(only_holders(world.replica(), world.space), BTreeSet::from([world.id(0)]));
     });
 }

@@ -142,10 +142,17 @@ impl World {
     /// Undeletes the space, and acts on the new one from now on. It gets a backup of its last files, or else its
     /// volumes, or else any backup.
     pub(crate) async fn undelete(&mut self) {
+        let backup = last_backup(self.replica(), &self.doc());
+        let is_best =
+            |one: &Snapshot| self.has_last_files(one) || self.remaining_volumes().is_empty();
+        let backup = backup.filter(is_best);
+        self.undelete_with(backup).await;
+    }
+
+    /// Like [`Self::undelete`], with the files of this backup, or else with the volumes.
+    pub(crate) async fn undelete_with(&mut self, backup: Option<Snapshot>) {
         let (old, id) = (self.doc(), Doc::<Space>::successor_id(self.space));
         let mut volumes = self.remaining_volumes();
-        let backup = last_backup(self.replica(), &old);
-        let backup = backup.filter(|one| self.has_last_files(one) || volumes.is_empty());
         volumes.retain(|_| backup.is_none());
         self.story.add(format_args!("the user undeletes the space with {} volumes", volumes.len()));
         let mut batch = Batch::new(self.author());
