@@ -189,6 +189,7 @@ impl LostCopies {
             Loss::Last => format!("It has the last copy of {}.", some_of(spaces)),
             Loss::Home => format!("Keepers have the files of {}.", some_of(spaces)),
             Loss::Second => format!("It keeps the second copy of {}.", some_of(spaces)),
+            Loss::Archives => format!("Only it has archived files of {}.", some_of(spaces)),
             Loss::History => format!("Only it has older backups of {}.", some_of(spaces)),
         });
         Vec::from_iter(sentences).join(" ")

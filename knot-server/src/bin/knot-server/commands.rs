@@ -130,6 +130,7 @@ fn print_losses(server: &str, losses: &Losses) {
             Loss::Second => {
                 ("keeps the second copy of", "`knot keepers` shows when other servers keep them")
             }
+            Loss::Archives => ("has archived files of", "Keep its disk: no backup has them"),
             Loss::History => {
                 ("has older backups of", "No other server has them, so they end with the removal")
             }

@@ -16,7 +16,7 @@ use knot_core::{
     },
 };
 use knot_facts::{
-    backups::{members, standing},
+    backups::{Coverage, due::Facts, members, standing},
     image_stock::{Held, Item, Needed, Role},
 };
 use knot_server_monitoring::health::{
@@ -24,6 +24,7 @@ use knot_server_monitoring::health::{
     keepers::{
         drill::Home,
         leaving::{Loss, Losses, Outstanding, losses},
+        show,
     },
 };
 use knot_test_support::files::files_below;
@@ -200,6 +201,7 @@ async fn one_copy_is_a_problem_unless_it_is_chosen_or_the_first() {
     members::set_closed(beta, true).await.unwrap();
     wait_until(alpha, || members::is_closed(alpha, beta.me())).await;
     assert_eq!(scene.finding("server/beta/keeper-full"), None);
+    assert!(show(beta).servers.last().unwrap().state().starts_with("accepts no copies"));
 
     scene.turn(false).await;
     assert_eq!(scene.finding("keepers/"), None);
@@ -261,6 +263,30 @@ async fn a_leaving_server_names_the_spaces_that_depend_on_it() {
     let older = BTreeSet::from(["root/dev (1 backup)".to_owned()]);
     assert_eq!(Outstanding::of(replica, beta).history, older);
     assert_eq!(losses(replica)[&beta][&Loss::History], older);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leaving_server_names_the_archives_that_it_has_yet_to_back_up() {
+    let scene = Scene::start().await;
+    scene.keep().await;
+    let (replica, old_home) = (&scene.cluster.a.replica, &scene.cluster.b);
+    let (alpha, beta) = (replica.me(), old_home.replica.me());
+    let subject = SpaceBackups::subject(scene.space.parse().unwrap());
+    let queued = vec![(Generation::default(), vec!["archive".to_owned()])];
+    let record = SpaceBackups { queued, ..SpaceBackups::default() };
+    old_home.publish_status(&scene.space, SpaceStatus::default()).await;
+    old_home.replica.publish_record(subject, &record).await.unwrap();
+    let coverage = Coverage::read(replica);
+    let facts = || Facts::read(&coverage, scene.space.parse().unwrap(), beta);
+    wait_until(replica, || facts().is_some_and(|facts| facts.record == record)).await;
+
+    // The present home can keep them.
+    let archives = BTreeSet::from(["root/dev (archived files)".to_owned()]);
+    assert_eq!(Outstanding::of(replica, beta).waiting, archives);
+    assert_eq!(losses(replica)[&beta][&Loss::Archives], BTreeSet::from(["root/dev".to_owned()]));
+    assert!(Outstanding::of(replica, alpha).is_empty());
+    members::set_draining(replica, true).await.unwrap();
+    assert!(Outstanding::of(replica, beta).waiting.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,7 +14,7 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_facts::{
-    backups::{SecondCopy, Standing, standing},
+    backups::{SecondCopy, Standing, members::is_closed, standing},
     stored,
 };
 
@@ -22,6 +22,8 @@ use self::names::{full_name, members};
 
 /// Maximum number of spaces with one copy that [`show`] lists.
 const MAX_LISTED: usize = 100;
+/// The state of a keeper that an admin has given no room.
+const CLOSED: &str = "accepts no copies: KNOT_KEEPER_MAX_SIZE is 0";
 
 /// Returns the state of the keepers. It visits every space while they are on.
 pub fn show(replica: &Replica) -> Keepers {
@@ -35,7 +37,9 @@ pub fn show(replica: &Replica) -> Keepers {
         let status = keepers::status(replica, server)?;
         let (bytes, room, is_full) = (status.bytes, status.room, status.is_full);
         let absence = (!leaving::is_online(replica, server)).then(|| "does not answer".to_owned());
-        Some(KeeperServer { name, bytes, room, is_full, failure: absence.or(status.failure) })
+        let limit = (is_full && is_closed(replica, server)).then(|| CLOSED.to_owned());
+        let failure = absence.or(status.failure).or(limit);
+        Some(KeeperServer { name, bytes, room, is_full, failure })
     });
     let mut state = Keepers { mode, servers: servers.collect(), ..Keepers::default() };
     match mode {

@@ -57,6 +57,11 @@ impl Member {
         self.id != home && template.allows_zone(&self.zone)
     }
 
+    /// Returns whether the member would accept a new copy of files from `home`.
+    pub fn accepts(&self, template: &Template, home: ServerId) -> bool {
+        self.is_allowed(template, home) && !self.is_full && !self.is_draining
+    }
+
     /// Returns whether the member has the platform and the features that a template needs.
     pub fn can_run(&self, template: &Template) -> bool {
         self.platforms.contains(&template.platform) && template.needs.is_subset(&self.features)
@@ -72,11 +77,8 @@ pub fn has_keepers(replica: &Replica, server: ServerId) -> bool {
 /// Returns whether a server would accept a new copy of a space, provided that the home can reach it.
 pub fn may_keep(replica: &Replica, space: &Doc<Space>, server: ServerId) -> bool {
     let member = replica.get(document(server)).and_then(|server| Member::read(replica, &server));
-    member.zip(template_of(replica, space)).is_some_and(|(member, template)| {
-        member.is_allowed(&template, space.placement.server)
-            && !member.is_full
-            && !member.is_draining
-    })
+    let found = member.zip(template_of(replica, space));
+    found.is_some_and(|(member, template)| member.accepts(&template, space.placement.server))
 }
 
 /// Returns whether any server but `except` [may keep](may_keep) a space.

@@ -13,7 +13,10 @@ use knot_core::{
     replica::{Doc, Replica},
 };
 use knot_facts::{
-    backups::{SecondCopy, Standing, has_other_keeper, kept_on, second_copy, standing},
+    backups::{
+        Coverage, SecondCopy, Standing, due::Facts, has_other_keeper, kept_on, members::Member,
+        only_holders, second_copy, standing,
+    },
     image_stock::Held,
 };
 use serde::{Deserialize, Serialize};
@@ -21,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::names::{full_name, members};
 use crate::health::Vitals;
 
-/// The spaces that would have one copy if a server stopped now, by their full names.
+/// The spaces whose files or archives would lack a copy if a server stopped now, by their full names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outstanding {
@@ -34,7 +37,8 @@ pub struct Outstanding {
 }
 
 impl Outstanding {
-    /// Finds the copies on a server, and the spaces that are not kept and still need it.
+    /// Finds the copies on a server, the spaces that are not kept and still need it, and the archives that it has yet to
+    /// back up.
     pub fn of(replica: &Replica, server: ServerId) -> Self {
         let (mut found, mode) = (Self::default(), keepers::mode(replica));
         if !matches!(mode, Mode::On | Mode::Store) {
@@ -52,7 +56,26 @@ impl Outstanding {
             let names = if can_copy { &mut found.waiting } else { &mut found.stuck };
             names.insert(full_name(replica, &space));
         }
+        found.add_archives(replica, server, mode);
         found
+    }
+
+    fn add_archives(&mut self, replica: &Replica, server: ServerId, mode: Mode) {
+        let (coverage, members) = (Coverage::read(replica), Member::all(replica));
+        for space in replica.list::<Space>() {
+            let facts = Facts::read(&coverage, space.id(), server);
+            let Some(facts) = facts.filter(|facts| !facts.record.queued.is_empty()) else {
+                continue;
+            };
+            // The present home of the space can keep the archives of an earlier one.
+            let can_copy = mode == Mode::Store
+                || members.iter().any(|member| member.accepts(&facts.template, server));
+            let names = if can_copy { &mut self.waiting } else { &mut self.stuck };
+            let name = full_name(replica, &space);
+            if !names.contains(&name) {
+                names.insert(format!("{name} (archived files)"));
+            }
+        }
     }
 
     /// Returns whether the server can stop.
@@ -88,6 +111,8 @@ pub enum Loss {
     Home,
     /// The keeper is removed, and the home has the files.
     Second,
+    /// The server has archived files that no backup has.
+    Archives,
     /// The server has older backups, or those of a deleted space. Their number follows the name of each space.
     History,
 }
@@ -101,7 +126,7 @@ pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
     let online: BTreeSet<_> = members.filter(|server| is_online(replica, *server)).collect();
     let if_online =
         |other: ServerId, loss: Loss| if online.contains(&other) { loss } else { Loss::Last };
-    let mut all = BTreeMap::<ServerId, Losses>::new();
+    let (mut all, coverage) = (BTreeMap::<ServerId, Losses>::new(), Coverage::read(replica));
     for space in replica.list::<Space>() {
         let home = space.placement.server;
         let mut add = |server: ServerId, loss: Loss| {
@@ -111,6 +136,11 @@ pub fn losses(replica: &Replica) -> BTreeMap<ServerId, Losses> {
                 .or_default()
                 .insert(full_name(replica, &space));
         };
+        if coverage.template(&space).is_ok() {
+            for server in only_holders(replica, space.id()) {
+                add(server, Loss::Archives);
+            }
+        }
         let keeper = match second_copy(replica, &space) {
             SecondCopy::Kept { keeper, .. } => {
                 add(home, if_online(keeper, Loss::Home));
