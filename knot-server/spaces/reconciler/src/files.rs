@@ -71,8 +71,8 @@ pub(crate) struct Files {
     trees: BTreeMap<Tree, Location>,
     /// The helpers, each with the ids of its trees. The space's own agent serves all others.
     helpers: Vec<(Helper, Vec<Uuid>)>,
-    /// The running instance of the space.
-    instance: Option<Generation>,
+    /// The instance that was running when the files were opened. Without one, no stream has a later change.
+    pub(crate) instance: Option<Generation>,
     /// The ids of the trees that only services can write.
     of_services: Vec<Uuid>,
 }
@@ -108,7 +108,9 @@ async fn open_through(
     let storage = Storage::holding(context, id).await?;
     let (trees, lost) = storage.current().await?;
     // A start records its state before it interrupts helpers, so one of the two sees the other.
-    let mut reservation = context.helpers.reserve(Some(id));
+    let mut reservation = context.helpers.reserve_reader(id).ok_or_else(|| {
+        Failure("a command such as `knot cp` is changing the files; wait for its end".to_owned())
+    })?;
     let status: SpaceStatus = context.replica.record(id, context.me).unwrap_or_default();
     let instances = context.engines.instances_of(id.uuid(), Some(storage.driver.platform()));
     let is_idle = instances.is_some_and(|instances| instances.is_empty());

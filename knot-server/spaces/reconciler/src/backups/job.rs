@@ -250,6 +250,9 @@ impl Backup<'_> {
                 Some((_, names)) => (archives::open(context, facts.id, names).await?, Vec::new()),
                 None => files::open_remaining(context, facts.id).await?,
             };
+        if files.instance.is_some() && !self.is_live() {
+            return Err(Failure("the space was started before its backup".to_owned()));
+        }
         if files.trees().is_empty() {
             // A deletion must not wait for files that are gone.
             let problem = lost.into_iter().next().filter(|_| self.reason != BackupReason::Deleted);

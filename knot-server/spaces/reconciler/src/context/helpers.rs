@@ -78,6 +78,8 @@ struct Active {
     is_rescue: bool,
     /// Whether the owner has begun to change files through it.
     is_writer: bool,
+    /// Whether the helper relies on the owner changing no file.
+    is_reader: bool,
     /// The space whose users wait for the helper.
     serves: Option<Id<Space>>,
     /// The instance of the blocked space with which the helper dies.
@@ -153,6 +155,7 @@ impl Helpers {
             blocks,
             is_rescue: false,
             is_writer: false,
+            is_reader: false,
             serves: blocks,
             tied_to: None,
             stop,
@@ -160,6 +163,16 @@ impl Helpers {
         };
         self.active.lock().insert(id, state.clone());
         Reservation { id, state, active: Arc::clone(&self.active) }
+    }
+
+    /// Announces a helper that reads the files of a space, until their owner [changes one](Self::mark_as_writer).
+    /// Returns `None` if the owner has begun to.
+    pub(crate) fn reserve_reader(&self, space: Id<Space>) -> Option<Reservation> {
+        let mut reservation = self.reserve(Some(space));
+        reservation.state.is_reader = true;
+        self.active.lock().insert(reservation.id, reservation.state.clone());
+        // A writer marks itself before it interrupts readers, so one of the two sees the other.
+        (!self.has_writer(space)).then_some(reservation)
     }
 
     /// Announces the helper through which an owner reaches the files of a space. It waits for an earlier one, because
@@ -186,8 +199,10 @@ impl Helpers {
     }
 
     /// Notes that the owner of a space changes files through a helper. That lasts until the helper is removed.
-    pub(crate) fn mark_as_writer(&self, helper: Uuid) {
+    /// Waits until all readers are gone, so that none gets a part of the changes.
+    pub(crate) async fn mark_as_writer(&self, space: Id<Space>, helper: Uuid) {
         self.active.lock().entry(helper).and_modify(|one| one.is_writer = true);
+        self.interrupt_if(space, |one| one.is_reader).await;
     }
 
     /// Returns whether the owner of a space may be changing its files through a helper.
@@ -248,7 +263,11 @@ impl Helpers {
 
     /// Removes the helpers that use the files of a space, and waits until they are gone.
     pub(crate) async fn interrupt(&self, space: Id<Space>) {
-        let blocks = |helper: &&Active| helper.blocks == Some(space);
+        self.interrupt_if(space, |_| true).await;
+    }
+
+    async fn interrupt_if(&self, space: Id<Space>, is_meant: fn(&Active) -> bool) {
+        let blocks = |helper: &&Active| helper.blocks == Some(space) && is_meant(helper);
         let helpers: Vec<_> = self.active.lock().values().filter(blocks).cloned().collect();
         helpers.iter().for_each(|helper| helper.stop.cancel());
         for helper in helpers {

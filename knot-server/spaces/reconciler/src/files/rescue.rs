@@ -78,7 +78,7 @@ pub(crate) async fn serve<F: Future<Output = bool>>(
     };
     let mut is_noted = true;
     let before_change = async {
-        context.helpers.mark_as_writer(helper.id);
+        context.helpers.mark_as_writer(id, helper.id).await;
         is_noted = note_edit().await;
     };
     let session = async {

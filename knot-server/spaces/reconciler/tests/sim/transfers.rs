@@ -6,6 +6,7 @@ use knot_core::model::{ObservedState, Space, Stage};
 
 use crate::{
     faults::{Call, Fault},
+    user::files,
     world::{World, play},
 };
 
@@ -165,4 +166,35 @@ fn a_transfer_that_is_always_interrupted_ends_with_the_cause() {
         world.settle().await;
         world.assert_files(&[("note", "work")]);
     });
+}
+
+#[test]
+fn the_copy_of_a_stopped_space_has_all_changes_of_a_command() {
+    for is_copy_first in [false, true] {
+        play(5, async |world| {
+            world.start().await;
+            for name in ["first", "note", "second"] {
+                world.write(name, "work");
+            }
+            world.stop().await;
+            let mut session = world.open_files().await;
+            if !is_copy_first {
+                session.remove("first").await;
+            }
+            world.space = world.request_copy("copy").await;
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("note", "work")]));
+            if is_copy_first {
+                new_volume(world, 0).await;
+                session.remove("first").await;
+            }
+            world.pass(Duration::from_secs(5)).await;
+            assert!(world.doc().pending_fill().is_some(), "the copy has not waited");
+
+            session.remove("second").await;
+            session.close().await;
+            assert_eq!(outcome(world, 0).await, Ok(()));
+            world.settle().await;
+            world.assert_files(&[("note", "work")]);
+        });
+    }
 }

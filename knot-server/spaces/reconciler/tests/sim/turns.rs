@@ -158,6 +158,26 @@ fn a_stopped_space_is_not_kept_before_its_last_copy() {
 }
 
 #[test]
+fn the_backup_after_a_stop_has_no_file_of_the_next_run() {
+    play(3, async |world| {
+        world.back_up_only_on_request().await;
+        start_and_save(world).await;
+        world.limit_link(0, Some(SLOW / 10));
+        world.stop().await;
+        let has_begun = |world: &World| count_delayed(world, &[world.space], Delay::Copying) == 1;
+        world.until("the backup", |world| has_begun(world).then_some(())).await;
+        world.start().await;
+        world.write("note", "new");
+        world.limit_link(0, None);
+        let requested = world.try_back_up().await.unwrap();
+        for snapshot in world.backups() {
+            let text = if snapshot.generation == requested.generation { "new" } else { "old" };
+            assert_eq!(world.read(&snapshot).await.unwrap(), files(&[("note", text)]));
+        }
+    });
+}
+
+#[test]
 fn a_dead_keeper_is_no_longer_the_reason_once_the_next_one_gets_its_copy() {
     play(4, async |world| {
         world.back_up_only_on_request().await;

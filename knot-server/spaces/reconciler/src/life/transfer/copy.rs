@@ -1,6 +1,7 @@
 //! Gives a new space the files that its original has at one moment. Both have the same home.
 //!
-//! The files of a running original are [captured](moment) first. A pause for that lasts at most 60 seconds.
+//! The files of a running original are [captured](moment) first. A pause for that lasts at most 60 seconds. The
+//! copy of a stopped one begins again after a command such as `knot cp` has changed its files.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -88,7 +89,6 @@ fn lost_right(space: &Space) -> AttemptError {
 
 async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), AttemptError> {
     let context = transfer.context;
-    let before = record::read(context, original);
     let mut from = match Storage::of(context, original).await?.driver.can_pause() {
         true => files::open_beside(context, original).await?,
         false => files::open(context, original).await?,
@@ -97,7 +97,7 @@ async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), Attemp
     from.retain(|tree| !matches!(tree, Tree::Attached(_)));
     let to = transfer.open(&from.trees()).await?;
     let mut volumes = Volumes { transfer, to, known: BTreeMap::new() };
-    if before.is_usable() {
+    if from.instance.is_some() {
         let mut live = Live::new(context, from, MAX_PAUSE);
         volumes.capture(&mut live).await?;
         from = live.files;
@@ -105,7 +105,7 @@ async fn copy(transfer: &Transfer<'_>, original: Id<Space>) -> Result<(), Attemp
         volumes.read(&from, true).await?;
     }
     let now = record::read(context, original);
-    if now.generation != before.generation && before.is_usable() {
+    if from.instance.is_some_and(|instance| instance != now.generation) {
         return Err(AttemptError::Interrupted("the original was restarted".to_owned()));
     }
     tokio::join!(from.close(), volumes.to.close());
