@@ -14,6 +14,7 @@ mod tests;
 
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
+use bytes::Bytes;
 use knot_core::{
     agent::files::{Scope, Stamp},
     clock::Timestamp,
@@ -68,8 +69,8 @@ pub(crate) trait Receiver<O> {
 pub(crate) enum Error {
     /// The receiver has not admitted the files.
     NotAdmitted,
-    /// More than the limit has changed.
-    TooMuch,
+    /// More than the limit has changed, up to the entry with this path.
+    TooMuch(Bytes),
     Spool(io::Error),
     Origin(AttemptError),
     Receiver(AttemptError),
@@ -90,7 +91,7 @@ impl From<Failure> for Error {
 impl From<Error> for AttemptError {
     fn from(error: Error) -> Self {
         match error {
-            Error::NotAdmitted | Error::TooMuch => {
+            Error::NotAdmitted | Error::TooMuch(_) => {
                 Self::Interrupted("too many files have changed".to_owned())
             }
             Error::Spool(error) => Self::Refused(format!(
@@ -148,14 +149,20 @@ pub(crate) async fn capture<O: Origin>(
     directory: &Path,
 ) -> Result<Capture, Error> {
     let (mut limit, mut previous, mut rounds) = (BULK, Duration::MAX, 0);
+    let (mut last, mut busy_file) = (None, None);
     loop {
         match first_reading(origin, receiver, directory, limit).await {
             Ok(capture) if !receiver.admits(capture.content.len()) => {
                 return Err(Error::NotAdmitted);
             }
-            Ok(capture) => return Proof::new(origin, capture).run().await,
-            Err(Error::TooMuch) if !receiver.admits(BULK) => return Err(Error::NotAdmitted),
-            Err(Error::TooMuch) => rounds += 1,
+            Ok(capture) => return Proof::new(origin, capture, busy_file).run().await,
+            Err(Error::TooMuch(_)) if !receiver.admits(BULK) => return Err(Error::NotAdmitted),
+            // The file has travelled and changed again, so it would after a further round too.
+            Err(Error::TooMuch(path)) if last.as_ref() == Some(&path) => {
+                (limit, busy_file) = (u64::MAX, Some(path));
+                continue;
+            }
+            Err(Error::TooMuch(path)) => (last, rounds) = (Some(path), rounds + 1),
             Err(error) => return Err(error),
         }
         let began = Instant::now();

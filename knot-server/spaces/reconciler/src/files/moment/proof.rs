@@ -10,8 +10,12 @@
 //! So a pause depends on the busy directories, and not on the size of the tree. Only if ever other directories change,
 //! as during a build, does the last round read all trees in its pause.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use knot_core::{
     agent::files::{Entry, Kind, Problem, Purpose},
     clock::Timestamp,
@@ -19,15 +23,20 @@ use knot_core::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Capture, Doubt, Error, Obstacle, Origin, area::Area, sheet::Sheet};
+use super::{
+    Capture, Doubt, Error, Obstacle, Origin,
+    area::Area,
+    sheet::{ENTRY_COST, Sheet},
+};
 
 /// The number of rounds that read only areas.
 const PARTIAL_ROUNDS: usize = 2;
 /// A tree with fewer entries is read whole. That is hardly slower, and needs no further round.
 const SMALL_TREE: usize = 2_000;
-/// How often an area is read before its programs are paused, and for how long at most.
+/// How often an area is read before its programs are paused, and after how many bytes no attempt follows.
+/// A limit of time would pause more spaces on a busy home.
 const MAX_ATTEMPTS: usize = 4;
-const ATTEMPTS_TIME: Duration = Duration::from_secs(1);
+const ATTEMPTS_BYTES: u64 = 8 << 20;
 /// The delay between two attempts. An entry has no stamp for the first 100 ms after a change.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(120);
 /// How long programs that cannot be paused get to come to rest. Older agents need that long for a stamp.
@@ -42,11 +51,16 @@ pub(super) struct Proof<'a, O> {
     busy: Areas,
     /// The problem of such an entry, and whether that is a file, which is a better example than a directory.
     example: Option<(bool, String)>,
+    /// The path of a file that has changed during the bulk.
+    busy_file: Option<Bytes>,
+    /// The trees in which that file has changed yet again. They are only read in a pause.
+    restless: BTreeSet<Tree>,
 }
 
 impl<'a, O: Origin> Proof<'a, O> {
-    pub(super) fn new(origin: &'a mut O, capture: Capture) -> Self {
-        Self { origin, capture, busy: Areas::new(), example: None }
+    pub(super) fn new(origin: &'a mut O, capture: Capture, busy_file: Option<Bytes>) -> Self {
+        let (busy, restless) = (Areas::new(), BTreeSet::new());
+        Self { origin, capture, busy, example: None, busy_file, restless }
     }
 
     pub(super) async fn run(mut self) -> Result<Capture, Error> {
@@ -73,6 +87,7 @@ impl<'a, O: Origin> Proof<'a, O> {
             }
             sleep(SETTLING_TIME).await;
             (exact, has_waited) = (Areas::new(), true);
+            (self.busy_file, self.restless) = (None, BTreeSet::new());
         }
         Ok(self.capture)
     }
@@ -88,12 +103,14 @@ impl<'a, O: Origin> Proof<'a, O> {
             let (scope, known) = sheet.request(&mut Area::Whole, Purpose::Compare).await?;
             let items = self.origin.read(tree, &known, scope).await?;
             let (busy, example) = (&mut self.busy, &mut self.example);
+            let (busy_file, restless) = (self.busy_file.as_ref(), &mut self.restless);
             let differs = |entry: &Entry| {
                 if !exact.covers(entry) {
                     let first =
                         if sheet.entries < SMALL_TREE { Area::Whole } else { Area::default() };
                     busy.entry(tree.clone()).or_insert(first).cover(entry);
                     note_example(example, tree, entry);
+                    restless.extend((busy_file == Some(&entry.path)).then(|| tree.clone()));
                     has_changed = true;
                 }
             };
@@ -104,19 +121,25 @@ impl<'a, O: Origin> Proof<'a, O> {
 
     /// Reads the busy areas until a second reading agrees. Returns the trees in which it does not.
     async fn read_running(&mut self) -> Result<Vec<Tree>, Error> {
-        let (began, mut attempts) = (Instant::now(), 0);
+        let (mut attempts, mut bytes) = (0, 0);
         loop {
             sleep(ATTEMPT_DELAY).await;
             let Capture { sheets, content, time, .. } = &mut self.capture;
-            *time = Timestamp::now();
-            for (tree, sheet) in sheets.iter_mut() {
+            if self.restless.is_empty() {
+                *time = Timestamp::now();
+            }
+            for (tree, sheet) in
+                sheets.iter_mut().filter(|(tree, _)| !self.restless.contains(*tree))
+            {
                 let Some(area) = self.busy.get_mut(tree) else { continue };
                 let (scope, known) = sheet.request(area, Purpose::Copy).await?;
-                let items = self.origin.read(tree, &known, scope).await?;
-                sheet.update(area, &Sheet::read(items, content, u64::MAX).await?).await?;
+                let (items, before) = (self.origin.read(tree, &known, scope).await?, content.len());
+                let later = Sheet::read(items, content, u64::MAX).await?;
+                bytes += content.len() - before + later.entries as u64 * ENTRY_COST;
+                sheet.update(area, &later).await?;
             }
             let mut restless = Vec::new();
-            for (tree, sheet) in sheets.iter() {
+            for (tree, sheet) in sheets.iter().filter(|(tree, _)| !self.restless.contains(*tree)) {
                 let Some(area) = self.busy.get(tree) else { continue };
                 let (scope, known) = sheet.request(&mut area.clone(), Purpose::Compare).await?;
                 let (items, mut has_changed) =
@@ -125,7 +148,8 @@ impl<'a, O: Origin> Proof<'a, O> {
                 restless.extend(has_changed.then(|| tree.clone()));
             }
             attempts += 1;
-            if restless.is_empty() || attempts == MAX_ATTEMPTS || began.elapsed() >= ATTEMPTS_TIME {
+            if restless.is_empty() || attempts == MAX_ATTEMPTS || bytes >= ATTEMPTS_BYTES {
+                restless.extend(self.restless.iter().cloned());
                 return Ok(restless);
             }
         }

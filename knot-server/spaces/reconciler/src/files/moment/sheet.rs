@@ -15,7 +15,7 @@ use super::{
 use crate::files::Items;
 
 /// An entry counts as this many bytes of content, because it costs as much to store and to send.
-const ENTRY_COST: u64 = 1 << 10;
+pub(super) const ENTRY_COST: u64 = 1 << 10;
 
 #[derive(Serialize, Deserialize)]
 enum Line {
@@ -115,7 +115,7 @@ impl Sheet {
                 }
             };
             if bytes > limit {
-                return Err(Error::TooMuch);
+                return Err(Error::TooMuch(line.path().clone()));
             }
             sheet.entries += 1;
             if let Some(line) = last.replace(line) {

@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
@@ -34,6 +37,8 @@ enum Work {
     Edits,
     /// They keep writing one file in each tree.
     Logs,
+    /// They keep writing one large file. It begins with a hole.
+    Database,
     /// They keep creating, writing, removing and renaming.
     Anything,
 }
@@ -49,6 +54,8 @@ struct Disk {
     states: Vec<State>,
     /// The number of entries that each pause has read.
     pauses: Vec<usize>,
+    /// How often the large file has been read.
+    readings: Arc<AtomicUsize>,
 }
 
 fn tree(number: usize) -> Tree {
@@ -71,7 +78,9 @@ impl Disk {
     fn new(seed: u64, work: Work, budget: usize) -> Self {
         let (random, trees, paused, states, pauses) =
             (StdRng::seed_from_u64(seed), Default::default(), Vec::new(), Vec::new(), Vec::new());
-        let mut disk = Self { trees, clock: 0, random, work, budget, paused, states, pauses };
+        let readings = Arc::default();
+        let mut disk =
+            Self { trees, clock: 0, random, work, budget, paused, states, pauses, readings };
         for (at, path) in
             [0, 1].into_iter().flat_map(|at| ["", "a", "a/b", "c"].map(|one| (at, one)))
         {
@@ -122,7 +131,7 @@ impl Disk {
     }
 
     fn act(&mut self) {
-        let at = self.random.random_range(0..2);
+        let at = if self.work == Work::Database { 0 } else { self.random.random_range(0..2) };
         if self.budget == 0 || self.paused.contains(&at) || self.random.random_bool(0.3) {
             return;
         }
@@ -135,7 +144,7 @@ impl Disk {
                 .concat()
         });
         match (self.work, self.random.random_range(0..8)) {
-            (Work::Edits | Work::Logs, _) => self.put(at, names("a/f"), true),
+            (Work::Edits | Work::Logs | Work::Database, _) => self.put(at, names("a/f"), true),
             (_, 0..3) => self.put(at, from, true),
             (_, 3..5) => self.put(at, from, false),
             (_, 5) => drop(self.take(at, &from)),
@@ -189,11 +198,13 @@ impl Items for Walk {
             }
             let Some(node) = disk.trees[self.at].get(&path) else { continue };
             let data = node.written.map(content);
+            let is_large = disk.work == Work::Database && self.at == 0 && path == names("a/f");
+            let hole = if is_large { BULK } else { 0 };
             let mut entry = Entry {
                 path: path.join("/").into(),
                 kind: data
                     .as_ref()
-                    .map_or(Kind::Directory, |data| Kind::File { size: data.len() as u64 }),
+                    .map_or(Kind::Directory, |data| Kind::File { size: hole + data.len() as u64 }),
                 inode: node.inode as u64,
                 changed: Some(FileTime(node.changed, 0)),
                 ..Entry::default()
@@ -206,7 +217,9 @@ impl Items for Walk {
                 }
                 Some(data) => {
                     entry.changed.take_if(|_| self.scope.purpose == Purpose::Capture);
-                    self.items.extend([Item::Entry(entry), Item::Data(data)]);
+                    self.items.push_back(Item::Entry(entry));
+                    self.items.extend(is_large.then_some(Item::Hole(hole)));
+                    self.items.push_back(Item::Data(data));
                 }
                 None if self.scope.enters(&entry.path) => {
                     let below = disk.trees[self.at].range(path.clone()..).map(|(other, _)| other);
@@ -218,6 +231,9 @@ impl Items for Walk {
                 }
                 None => self.items.push_back(Item::Entry(entry)),
             }
+        }
+        if matches!(self.items.front(), Some(Item::Hole(_))) {
+            self.disk.lock().readings.fetch_add(1, Relaxed);
         }
         Ok(self.items.pop_front())
     }
@@ -263,8 +279,10 @@ impl Receiver<Space> for Empty {
         true
     }
 
-    async fn take_bulk(&mut self, _: &Space) -> Result<(), AttemptError> {
-        panic!("the files are small")
+    async fn take_bulk(&mut self, space: &Space) -> Result<(), AttemptError> {
+        space.disk.lock().readings.fetch_add(1, Relaxed);
+        tokio::time::sleep(2 * SHORT_ROUND).await;
+        Ok(())
     }
 }
 
@@ -287,6 +305,7 @@ async fn outcome(
                     state.push((at, String::from_utf8(entry.path.into()).unwrap(), None))
                 }
                 Item::Data(data) => state.last_mut().unwrap().2 = Some(data),
+                Item::Hole(_) => {}
                 other => panic!("{other:?}"),
             }
         }
@@ -316,6 +335,14 @@ async fn a_pause_reads_only_the_busy_directories() {
     assert_eq!((doubt, has_existed), (None, true));
     // Seven entries of the large tree, and all eight of the small one.
     assert_eq!(pauses, [15]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_busy_file_is_read_in_the_bulk_once_more_and_in_the_pause() {
+    let disk = Disk::new(1, Work::Database, usize::MAX);
+    let readings = Arc::clone(&disk.readings);
+    assert_eq!(outcome(disk, true, false).await, (None, true, vec![7]));
+    assert_eq!(readings.load(Relaxed), 3);
 }
 
 #[tokio::test(start_paused = true)]
