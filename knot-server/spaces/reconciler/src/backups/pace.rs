@@ -16,7 +16,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(20);
 const BUSY_INTERVAL: Duration = Duration::from_secs(10);
 /// The same while the changes wait for a place. Such a check finds out whether they have shrunk.
 const WAITING_INTERVAL: Duration = Duration::from_secs(60);
-const MAX_INTERVAL: Duration = Duration::from_secs(60 * 60);
+pub(super) const MAX_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The longest interval to which the budget of idle spaces stretches the checks of an unattended one.
 const MAX_UNATTENDED_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// How long a space stays active after a use or a change.

@@ -20,7 +20,7 @@ use knot_facts::backups::{
 use crate::backups::{
     check::Ended,
     listing::Listings,
-    pace::{Class, Found, Load, Pace},
+    pace::{Class, Found, Load, MAX_INTERVAL, Pace},
     turn::{Lane, Places},
 };
 
@@ -28,7 +28,7 @@ use crate::backups::{
 const CHECK: Job = Job::BackUp(BackupReason::Changed);
 /// The delay after a job that could not record its result.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Pauses take at most one part in this number of a space's time.
+/// Pauses take at most one part in this number of a space's time, but delay no backup beyond [`MAX_INTERVAL`].
 const PAUSE_SHARES: u32 = 100;
 /// How long a job must have been due before other servers learn of it. Most end sooner.
 const MIN_BACKLOG: Duration = Duration::from_secs(2);
@@ -107,6 +107,8 @@ pub(super) struct Entry {
     failed: Option<Timestamp>,
     /// When the last job that has paused the space began, and how long no further one may follow.
     rest: (Timestamp, Duration),
+    /// From when the records call for a job, even if it must not begin yet.
+    planned: Option<Timestamp>,
     /// From when unsaved files wait for a job.
     urgent: Option<Timestamp>,
     /// Since when any job has been due, and since when an urgent one.
@@ -123,6 +125,7 @@ impl Entry {
     /// Decides which jobs can run next. A job that waits for a place does not hold up the checks.
     pub(super) fn plan(&mut self, demand: Option<Demand>, load: Load, now: Timestamp) {
         self.next.clear();
+        self.planned = demand.map(|demand| demand.planned.time);
         let Some(Demand { mut planned, urgent, since, owner, platform }) = demand else {
             (self.deferred, self.urgent, self.urgently_due) = (None, None, None);
             return;
@@ -179,7 +182,7 @@ impl Entry {
         self.failed = ended.is_none().then_some(now);
         let Ended { found, listings, work, paused } = ended.unwrap_or_default();
         if spares_programs(job) && !paused.is_zero() {
-            self.rest = (began, paused.saturating_mul(PAUSE_SHARES));
+            self.rest = (began, paused.saturating_mul(PAUSE_SHARES).min(MAX_INTERVAL));
         }
         if found == Found::TooMuch {
             let (time, first) = self.deferred.map_or((now, job), |one| (one.time, one.job));
@@ -215,7 +218,9 @@ impl Entry {
             self.urgently_due = None;
         }
         let is_due = self.next.iter().any(|next| next.time <= now);
-        let is_pending = is_due || self.running.is_some() || self.urgently_due.is_some();
+        let is_planned = self.planned.is_some_and(|time| time <= now);
+        let is_pending =
+            is_due || is_planned || self.running.is_some() || self.urgently_due.is_some();
         self.due = is_pending.then_some(self.due.unwrap_or(now));
         let due = self.due.filter(|due| due.plus(MIN_BACKLOG) <= now)?;
         let delay = if self.running.is_some() {

@@ -91,6 +91,20 @@ fn pauses_take_a_hundredth_of_the_time_unless_a_user_asks() {
 }
 
 #[test]
+fn pauses_delay_a_planned_backup_for_an_hour_at_most_and_are_named() {
+    let mut scene = Scene::new((20, DAILY.1));
+    scene.entry.watched = None;
+    scene.run(20, Found::Unknown(0), Duration::from_secs(60));
+    scene.planned.0 = 320;
+    assert_eq!([319, 320].map(|second| scene.backlog(second)), [None, None]);
+    assert_eq!(
+        scene.backlog(330),
+        Some(Backlog { due: at(320), is_urgent: false, delay: Delay::Pauses })
+    );
+    assert_eq!([3_619, 3_620].map(|second| scene.ready(second).is_some()), [false, true]);
+}
+
+#[test]
 fn a_backup_that_runs_for_long_is_late_unless_the_template_has_planned_it() {
     for is_watched in [true, false] {
         let mut scene = Scene::new((20, DAILY.1));
