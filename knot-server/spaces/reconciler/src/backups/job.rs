@@ -272,7 +272,7 @@ impl Backup<'_> {
             if self.is_live() {
                 return reading.running(context, files, facts.record.failure.is_some()).await;
             }
-            let stored = reading.resting(&files).await;
+            let stored = reading.directly(&files, Vec::new()).await;
             files.close().await;
             stored
         });

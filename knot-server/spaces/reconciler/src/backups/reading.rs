@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use knot_backups::volumes::{Base, Draft, Error};
 use knot_core::{
-    agent::files::{Purpose, Scope, Stamp},
+    agent::files::Stamp,
     clock::Timestamp,
     model::{BackupProgress, Tree},
 };
@@ -21,7 +21,7 @@ use crate::{
     context::{Context, attempt::AttemptError},
     files::{
         Files,
-        moment::{self, BULK, Doubt, Live, Obstacle, Receiver},
+        moment::{self, Doubt, Live, Obstacle, Receiver},
     },
 };
 
@@ -84,21 +84,6 @@ impl Tally {
 }
 
 impl Reading<'_> {
-    /// Stores files that no program uses.
-    pub(super) async fn resting(self, files: &Files) -> Result<Stored, Unstored> {
-        let (mut scope, mut bytes) = (Scope::default(), 0);
-        scope.purpose = Purpose::Compare;
-        for tree in files.trees() {
-            // The reading that follows reports a failure.
-            if let Ok(items) = files.read_part(&tree, &[], scope.clone()).await {
-                bytes += moment::changed_bytes(items, self.base.stamps(&tree).await, BULK)
-                    .await
-                    .min(BULK);
-            }
-        }
-        self.directly(files, bytes, Vec::new()).await
-    }
-
     /// Stores the files of a running space. If they cannot be captured, and the failure `has_lasted` or will last,
     /// it stores them as they come: that is better than no backup.
     pub(super) async fn running(
@@ -121,7 +106,7 @@ impl Reading<'_> {
             Err(error) => {
                 let Failure(why) = AttemptError::from(error).into();
                 let doubt = format!("the files are not from one moment, because {why}");
-                return self.directly(&live.files, BULK, vec![doubt]).await;
+                return self.directly(&live.files, vec![doubt]).await;
             }
         };
         let source = tally.source(Place::Captured(&capture));
@@ -131,16 +116,13 @@ impl Reading<'_> {
         Ok(Stored { draft: draft?, time: Some(capture.time), doubts })
     }
 
-    async fn directly(
+    /// Stores files as they come. They are from one moment if no program uses them.
+    pub(super) async fn directly(
         self,
         files: &Files,
-        bytes: u64,
         doubts: Vec<String>,
     ) -> Result<Stored, Unstored> {
-        if !self.turn.admit(bytes) {
-            return Err(Unstored::Deferred);
-        }
-        let source = self.tally.source(Place::Open(files));
+        let source = self.tally.source(Place::Open(files, self.turn));
         Ok(Stored {
             draft: self.tally.ship(self.base.write_once(&source)).await?,
             time: None,
@@ -170,7 +152,7 @@ impl Receiver<Live<'_>> for Reading<'_> {
     }
 
     async fn take_bulk(&mut self, live: &Live<'_>) -> Result<(), AttemptError> {
-        let source = self.tally.source(Place::Open(&live.files));
+        let source = self.tally.source(Place::Open(&live.files, self.turn));
         Ok(self.tally.ship(self.base.preload(&source)).await.map_err(Failure::from)?)
     }
 }

@@ -13,14 +13,20 @@ use knot_core::{
 use knot_facts::failure::Failure;
 use parking_lot::Mutex;
 
-use super::listing::{Listing, Listings};
-use crate::files::{Files, Items, moment::Capture};
+use super::{
+    listing::{Listing, Listings},
+    turn::Turn,
+};
+use crate::files::{
+    Files, Items,
+    moment::{Capture, cost},
+};
 
 /// The place from which files are read.
 #[derive(Clone, Copy)]
 pub(super) enum Place<'a> {
-    /// The trees themselves.
-    Open(&'a Files),
+    /// The trees themselves. Their streams end early if the job's turn does not admit that many changed files.
+    Open(&'a Files, &'a Turn),
     Captured(&'a Capture),
 }
 
@@ -39,13 +45,13 @@ fn streamed<'a, I: Items + 'a>(items: I) -> BoxStream<'a, Result<Item, Failure>>
 impl Source for Counted<'_> {
     fn trees(&self) -> Vec<Tree> {
         match self.place {
-            Place::Open(files) => files.trees(),
+            Place::Open(files, _) => files.trees(),
             Place::Captured(capture) => capture.trees(),
         }
     }
 
     fn needs_stamps(&self) -> bool {
-        matches!(self.place, Place::Open(_))
+        matches!(self.place, Place::Open(..))
     }
 
     fn read(&self, tree: Tree, known: Vec<Stamp>) -> BoxStream<'_, Result<Item, String>> {
@@ -64,9 +70,17 @@ impl Source for Counted<'_> {
             _ => {}
         };
         let items = match self.place {
-            Place::Open(files) => {
+            Place::Open(files, turn) => {
+                let admit = move |item: Item| {
+                    ready(match &item {
+                        Item::Entry(entry) if !turn.admit_further(cost(entry)) => {
+                            Err(Failure("too many files have changed".to_owned()))
+                        }
+                        _ => Ok(item),
+                    })
+                };
                 let opened = async move { Ok(streamed(files.read(&tree, &known).await?)) };
-                opened.try_flatten_stream().boxed()
+                opened.try_flatten_stream().and_then(admit).boxed()
             }
             Place::Captured(capture) => {
                 ready(capture.items(&tree).map(streamed)).try_flatten_stream().boxed()

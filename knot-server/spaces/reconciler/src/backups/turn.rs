@@ -62,6 +62,8 @@ pub(super) struct Turn {
     owner: Id<User>,
     lane: Mutex<Lane>,
     refused: Mutex<Option<Lane>>,
+    /// The sum of the bytes that [`Turn::admit_further`] has got.
+    read: Mutex<u64>,
 }
 
 impl Default for Places {
@@ -85,6 +87,7 @@ impl Places {
                 owner,
                 lane: Mutex::new(lane),
                 refused: Mutex::new(None),
+                read: Mutex::new(0),
             })
         })
     }
@@ -120,6 +123,13 @@ impl Turn {
     /// that size is free. The job must then end at once, without a snapshot and without a failure.
     pub(super) fn admit(&self, bytes: u64) -> bool {
         bytes < BULK || self.advance(Lane::Reading)
+    }
+
+    /// Like [`Self::admit`], for a job that learns its size file by file. A refusal is final.
+    pub(super) fn admit_further(&self, bytes: u64) -> bool {
+        let mut read = self.read.lock();
+        *read = read.saturating_add(bytes);
+        self.refused().is_none() && self.admit(*read)
     }
 
     /// Returns a function like [`Self::admit`] for the bytes that the job sends. It does not hold the place.
@@ -180,6 +190,16 @@ mod tests {
         assert_eq!([first.len(), second.len(), third.len(), fourth.len()], [2, 1, 1, 0]);
         first.pop();
         assert_eq!([1, 4].map(|n| places.has_room(Lane::Huge, user(n))), [false, true]);
+    }
+
+    #[test]
+    fn a_job_ends_at_the_file_that_makes_it_too_large_for_its_lane() {
+        let places = Places::default();
+        let others = [(); 2].map(|()| places.take(Lane::Reading, user(1)).unwrap());
+        let turn = places.take(Lane::Planned, user(1)).unwrap();
+        assert_eq!([BULK - 2, 1, 1].map(|bytes| turn.admit_further(bytes)), [true, true, false]);
+        drop(others);
+        assert_eq!((turn.admit_further(0), turn.refused()), (false, Some(Lane::Reading)));
     }
 
     #[test]

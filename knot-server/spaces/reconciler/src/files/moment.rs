@@ -23,7 +23,7 @@ use knot_core::{
 use knot_facts::failure::Failure;
 use tokio::time::Instant;
 
-pub(crate) use self::{live::Live, sheet::changed_bytes};
+pub(crate) use self::{live::Live, sheet::cost};
 use self::{proof::Proof, sheet::Sheet, spool::Spool};
 use super::Items;
 use crate::context::attempt::AttemptError;

@@ -57,7 +57,8 @@ fn size(entry: &Entry) -> u64 {
     if let Kind::File { size } = entry.kind { size } else { 0 }
 }
 
-fn cost(entry: &Entry) -> u64 {
+/// Returns the number of bytes for which a changed entry counts.
+pub(crate) fn cost(entry: &Entry) -> u64 {
     if entry.kind == Kind::Directory { 0 } else { size(entry).saturating_add(ENTRY_COST) }
 }
 
@@ -68,24 +69,6 @@ async fn next_entry(items: &mut impl Items) -> Result<Option<Entry>, Failure> {
         }
     }
     Ok(None)
-}
-
-/// Returns the size of the files in a stream whose stamps are not `known`. It stops counting at `enough`.
-pub(crate) async fn changed_bytes(
-    mut items: impl Items,
-    mut known: Vec<Stamp>,
-    enough: u64,
-) -> u64 {
-    known.sort_unstable();
-    let mut bytes = 0_u64;
-    while bytes < enough
-        && let Ok(Some(entry)) = next_entry(&mut items).await
-    {
-        if entry.stamp().is_none_or(|stamp| known.binary_search(&stamp).is_err()) {
-            bytes = bytes.saturating_add(cost(&entry));
-        }
-    }
-    bytes
 }
 
 impl Sheet {
