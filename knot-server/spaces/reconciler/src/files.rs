@@ -71,7 +71,7 @@ pub(crate) struct Files {
     trees: BTreeMap<Tree, Location>,
     /// The helpers, each with the ids of its trees. The space's own agent serves all others.
     helpers: Vec<(Helper, Vec<Uuid>)>,
-    /// The instance that was running when the files were opened. Without one, no stream has a later change.
+    /// The instance that was running when the files were opened. Without one, a start or a change ends all streams.
     pub(crate) instance: Option<Generation>,
     /// The ids of the trees that only services can write.
     of_services: Vec<Uuid>,

@@ -169,9 +169,12 @@ fn the_backup_after_a_stop_has_no_file_of_the_next_run() {
         world.start().await;
         world.write("note", "new");
         world.limit_link(0, None);
-        let requested = world.try_back_up().await.unwrap();
-        for snapshot in world.backups() {
-            let text = if snapshot.generation == requested.generation { "new" } else { "old" };
+        let requested = world.back_up().await;
+        let mut stopped = world.backups();
+        stopped.retain(|one| one.reason == BackupReason::Stopped);
+        for (snapshot, text) in
+            stopped.into_iter().map(|one| (one, "old")).chain([(requested, "new")])
+        {
             assert_eq!(world.read(&snapshot).await.unwrap(), files(&[("note", text)]));
         }
     });

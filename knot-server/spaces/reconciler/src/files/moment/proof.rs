@@ -128,9 +128,10 @@ impl<'a, O: Origin> Proof<'a, O> {
             if self.restless.is_empty() {
                 *time = Timestamp::now();
             }
-            for (tree, sheet) in
-                sheets.iter_mut().filter(|(tree, _)| !self.restless.contains(*tree))
-            {
+            for (tree, sheet) in sheets.iter_mut() {
+                if self.restless.contains(tree) {
+                    continue;
+                }
                 let Some(area) = self.busy.get_mut(tree) else { continue };
                 let (scope, known) = sheet.request(area, Purpose::Copy).await?;
                 let (items, before) = (self.origin.read(tree, &known, scope).await?, content.len());
@@ -139,7 +140,10 @@ impl<'a, O: Origin> Proof<'a, O> {
                 sheet.update(area, &later).await?;
             }
             let mut restless = Vec::new();
-            for (tree, sheet) in sheets.iter().filter(|(tree, _)| !self.restless.contains(*tree)) {
+            for (tree, sheet) in sheets.iter() {
+                if self.restless.contains(tree) {
+                    continue;
+                }
                 let Some(area) = self.busy.get(tree) else { continue };
                 let (scope, known) = sheet.request(&mut area.clone(), Purpose::Compare).await?;
                 let (items, mut has_changed) =
