@@ -28,8 +28,7 @@ use crate::keepers::Urgency;
 /// How long unused packs stay on a keeper, in minutes. This protects a restore whose hold a restart of the keeper has
 /// ended.
 const GRACE_MINUTES: i64 = 50;
-/// The most bytes that one step rewrites. A full keeper needs that much room. Rewriting also occupies the threads that
-/// rustic shares among all repositories, and a backup needs them to read its index.
+/// The most bytes that one step rewrites. A full keeper needs that much room.
 const REPACK_STEP: u64 = 64 << 20;
 /// Maximum number of such steps in one pruning.
 const MAX_REPACK_STEPS: usize = 16;
@@ -129,7 +128,7 @@ impl<'a> Step<'a> {
         let plan = plan.await?;
         let (sizes, staged) = (plan.stats.size_sum(), Arc::new(Mutex::new(Change::default())));
         let staging = self.repository.with_view(View::Staging(Arc::clone(&staged)))?;
-        staging.with(move |open| open.prune(&pruning, plan)).await?;
+        staging.apart(move |open| open.prune(&pruning, plan)).await?;
         let change = Arc::new(take(&mut *staged.lock()));
         self.gate.show(View::Changed(Arc::clone(&change)));
         Ok((change, sizes.repack.saturating_sub(sizes.repackrm)))
@@ -169,7 +168,7 @@ impl<'a> Step<'a> {
         let changed = self.repository.with_view(View::Changed(change))?;
         let target = changed.with(|open| open.to_indexed_ids()).await?;
         // The copies of the snapshots remain drafts.
-        self.repository.with(move |open| open.to_indexed()?.copy(&target, &snapshots)).await
+        self.repository.apart(move |open| open.to_indexed()?.copy(&target, &snapshots)).await
     }
 }
 

@@ -28,6 +28,8 @@ use crate::{bucket::Bucket, keepers::Allowance, settings::Destination};
 
 /// The size of the objects with file contents. Each backup has a few of them in memory.
 const PACK_SIZE: &str = "16 MiB";
+/// The threads of [`Repository::apart`]. rustic blocks one while the others read an index for it, so one is too few.
+const OWN_THREADS: usize = 3;
 
 /// A repository with its index in memory.
 pub(super) type Indexed = Arc<rustic_core::Repository<IndexedFullStatus>>;
@@ -125,6 +127,17 @@ impl Repository {
     ) -> Result<T, Error> {
         let (closed, credentials) = (self.closed.clone(), self.credentials());
         blocking(move || Ok(work(closed.open(&credentials)?)?)).await
+    }
+
+    /// Like [`Self::with`], for work that rewrites packs. That would occupy all threads of rayon's global pool, which
+    /// each backup needs to read its index.
+    pub(super) async fn apart<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(rustic_core::Repository<OpenStatus>) -> RusticResult<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(OWN_THREADS).build();
+        let pool = pool.map_err(|error| Error::Repository(error.to_string()))?;
+        self.with(move |open| pool.install(|| work(open))).await
     }
 
     /// Fetches a part of a pack, and serves its chunks from memory until the result is dropped.
