@@ -1,14 +1,17 @@
 //! The committed state in memory, for readers: documents, tombstones, records and presence.
 
+mod values;
+
 use std::{
-    any::Any,
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
 use uuid::Uuid;
 
+pub(super) use self::values::Handle;
+use self::values::{CACHE, Slot};
 use super::{
     erasure,
     recent::Recent,
@@ -28,8 +31,8 @@ use crate::{
 pub(crate) struct Entry {
     pub(crate) heads: Arc<[ChangeHash]>,
     pub(crate) view: SharedView,
-    /// The typed value, cached on first read; `None` if the schema does not know the kind.
-    value: Option<Arc<OnceLock<Arc<dyn Any + Send + Sync>>>>,
+    /// The place for the typed value; `None` if the schema does not know the kind.
+    value: Option<Arc<Slot>>,
 }
 
 impl Entry {
@@ -48,18 +51,26 @@ impl Entry {
         Self { view: self.view.packed(), ..self }
     }
 
-    /// Returns the document as a value of its type.
-    pub(super) fn read<E: Entity>(&self) -> Option<Arc<E>> {
-        let read = || Arc::new(E::read(&self.view.to_arc().fields)) as Arc<dyn Any + Send + Sync>;
-        let value = self.value.as_ref()?.get_or_init(read);
-        // The cache holds the type of the first reader, and two types can share a kind.
-        let cached = Arc::downcast(Arc::clone(value));
-        Some(cached.unwrap_or_else(|_| Arc::new(E::read(&self.view.to_arc().fields))))
+    /// Returns whether readers can get the document. It has no heads if its first change is damaged.
+    pub(super) fn is_readable(&self) -> bool {
+        self.value.is_some() && !self.heads.is_empty()
     }
 
-    /// Returns the typed value if a reader has needed it already.
+    /// Returns the document as a value of its type.
+    pub(super) fn read<E: Entity>(&self) -> Arc<Handle<E>> {
+        self.in_memory().unwrap_or_else(|| {
+            CACHE.read(&self.value.clone().unwrap_or_default(), &self.view.to_arc().fields)
+        })
+    }
+
+    /// Returns the typed value if the cache or a reader holds it.
+    pub(super) fn in_memory<E: Entity>(&self) -> Option<Arc<Handle<E>>> {
+        self.value.as_ref()?.get()
+    }
+
+    /// Like [`Entry::in_memory`], for a use that is too short to share the value with later readers.
     pub(super) fn cached<E: Entity>(&self) -> Option<Arc<E>> {
-        Arc::downcast(Arc::clone(self.value.as_ref()?.get()?)).ok()
+        self.in_memory().map(|handle| Arc::clone(&handle.0))
     }
 
     pub(super) fn to_stored(&self, doc: DocId, schema: &Schema) -> StoredDocument {

@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Serialize, Serializer};
 
-use super::index::Entry;
+use super::index::{Entry, Handle};
 use crate::{
     id::{ChangeHash, Id},
     schema::{
@@ -22,19 +22,39 @@ use crate::{
 pub(crate) const KEY: &str = "#key";
 
 /// A document as it was read, with its id and heads at that time.
+///
+/// Its value is decoded on first use, and stays in memory while you hold the document. So consume a long
+/// list with `into_iter`.
 pub struct Doc<E> {
     id: Id<E>,
-    value: Arc<E>,
+    value: Value<E>,
     pub(super) entry: Entry,
     /// Finding them reads each list with keys, so that waits for [`Doc::conflicts`].
     twins: OnceLock<Box<[Twins]>>,
 }
 
+enum Value<E> {
+    Ready(Arc<Handle<E>>),
+    /// With [`Entry::read`], because `Deref` does not require an [`Entity`].
+    Deferred(OnceLock<Arc<Handle<E>>>, fn(&Entry) -> Arc<Handle<E>>),
+}
+
+impl<E> Clone for Value<E> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Ready(handle) => Self::Ready(Arc::clone(handle)),
+            Self::Deferred(handle, read) => {
+                handle.get().cloned().map_or(Self::Deferred(OnceLock::new(), *read), Self::Ready)
+            }
+        }
+    }
+}
+
 impl<E: Entity> Doc<E> {
     pub(super) fn new(id: Id<E>, entry: Entry) -> Option<Self> {
-        // A document has no heads if its first change is damaged.
-        let value = entry.read().filter(|_| !entry.heads.is_empty())?;
-        Some(Self { id, value, entry, twins: OnceLock::new() })
+        let deferred = Value::Deferred(OnceLock::new(), Entry::read::<E>);
+        let value = entry.in_memory().map_or(deferred, Value::Ready);
+        entry.is_readable().then(|| Self { id, value, entry, twins: OnceLock::new() })
     }
 
     /// Returns the document's id.
@@ -97,7 +117,7 @@ impl<E: fmt::Debug> fmt::Debug for Doc<E> {
             Some(Scalar::Text(key)) => doc.field("key", key),
             _ => doc.field("id", &self.id),
         };
-        doc.field("value", &self.value);
+        doc.field("value", &**self);
         if !view.conflicts.is_empty() {
             doc.field("conflicts", &view.conflicts);
         }
@@ -108,13 +128,13 @@ impl<E: fmt::Debug> fmt::Debug for Doc<E> {
 /// Serialises the value alone, without the id and the conflicts.
 impl<E: Serialize> Serialize for Doc<E> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        E::serialize(&self.value, serializer)
+        E::serialize(self, serializer)
     }
 }
 
 impl<E> Clone for Doc<E> {
     fn clone(&self) -> Self {
-        let (value, entry) = (Arc::clone(&self.value), self.entry.clone());
+        let (value, entry) = (self.value.clone(), self.entry.clone());
         Self { id: self.id, value, entry, twins: OnceLock::new() }
     }
 }
@@ -123,6 +143,9 @@ impl<E> Deref for Doc<E> {
     type Target = E;
 
     fn deref(&self) -> &E {
-        &self.value
+        match &self.value {
+            Value::Ready(handle) => &handle.0,
+            Value::Deferred(handle, read) => &handle.get_or_init(|| read(&self.entry)).0,
+        }
     }
 }
