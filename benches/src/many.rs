@@ -1,6 +1,6 @@
 //! Many documents: their memory, and how long a start takes.
 
-use std::time::Instant;
+use std::{hint::black_box, time::Instant};
 
 use knot_core::{
     model::{self, Space},
@@ -58,19 +58,28 @@ pub(crate) async fn start(path: &std::path::Path) -> BenchResult<()> {
     let memory = usage::own_memory()? - before;
     let began = Instant::now();
     let all = replica.list::<Space>();
-    let listed = began.elapsed();
     let count = all.len();
+    for space in all {
+        black_box(&space.name);
+    }
+    let listed = began.elapsed();
+    let after_reading = usage::own_memory()? - before;
+    let all = replica.list::<Space>();
+    for space in &all {
+        black_box(&space.name);
+    }
     drop(all);
     println!(
         "{:58} {:.0} ms",
         format!("  start with {count} documents, until readable"),
         ready.as_secs_f64() * 1e3
     );
-    println!("{:58} {:.0} ms", "    listing all of them", listed.as_secs_f64() * 1e3);
+    println!("{:58} {:.0} ms", "    reading all of them", listed.as_secs_f64() * 1e3);
     println!("{:58} {}", "    memory after the start", usage::megabytes(memory));
+    println!("{:58} {}", "    memory after reading each", usage::megabytes(after_reading));
     println!(
         "{:58} {}",
-        "    memory after listing",
+        "    memory after holding all values at once",
         usage::megabytes(usage::own_memory()? - before)
     );
     service.stop().await;
