@@ -1,8 +1,14 @@
-//! Whether a server is in touch with its cluster, and why not.
+//! Whether a server is in touch with its cluster, and why not. That also decides whether it serves observers.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
-use super::{Net, shared::Shared, strangers::Caller, tls::KeyStatus};
+use tokio::time::sleep;
+
+use super::{observers::Refusal, shared::Shared, strangers::Caller, tls::KeyStatus};
+use crate::sync::observing::CutOff;
+
+/// How often to check the status for observers. Some of its parts change with time alone.
+const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state of a node, and its contact with its cluster. It accepts edits unless it was removed, has stopped, or its
 /// store fails.
@@ -68,21 +74,29 @@ impl fmt::Display for Status {
     }
 }
 
-impl Net {
-    /// Returns the number of servers that keep calling with a certificate of this cluster, and whose keys this
-    /// server does not know. They have joined while it was away or after its backup, or were removed long ago.
-    pub fn unknown_callers(&self) -> usize {
-        self.shared.unknown_callers()
+impl From<CutOff> for Status {
+    fn from(reason: CutOff) -> Self {
+        match reason {
+            CutOff::Unreachable => Self::Unreachable,
+            CutOff::UnknownMembers => Self::UnknownMembers,
+            CutOff::OtherCluster => Self::OtherCluster,
+            CutOff::Duplicate => Self::Duplicate,
+        }
     }
+}
 
-    /// Returns the worst problem of this server, if it has one.
-    pub(crate) fn status(&self) -> Status {
-        self.shared.status()
+/// Tells the observers of each change of the status.
+pub(super) async fn follow_status(shared: Shared) {
+    loop {
+        sleep(STATUS_INTERVAL).await;
+        if shared.observers.connected() > 0 {
+            shared.inform_observers();
+        }
     }
 }
 
 impl Shared {
-    /// See [`Net::status`].
+    /// Returns the worst problem of this server, if it has one.
     pub(super) fn status(&self) -> Status {
         let replica = &self.replica;
         match () {
@@ -100,7 +114,33 @@ impl Shared {
         }
     }
 
-    fn unknown_callers(&self) -> usize {
+    /// Decides whether this server serves observers, and whether it tells them that it is cut off.
+    pub(super) fn inform_observers(&self) {
+        let status = match self.status() {
+            _ if *self.removed.borrow() => Status::Removed,
+            // The status names only the worst problem for an operator, which may hide these.
+            _ if self.replica.is_rebuilding() => Status::CatchingUp,
+            _ if self.replica.is_restored() => Status::Restored,
+            status => status,
+        };
+        let refused = |reason: &str| Err(Refusal::Unavailable(reason.to_owned()));
+        self.observers.set_condition(match status {
+            Status::Linked | Status::OnlyMember => Ok(None),
+            Status::Unreachable => Ok(Some(CutOff::Unreachable)),
+            Status::UnknownMembers => Ok(Some(CutOff::UnknownMembers)),
+            Status::OtherCluster => Ok(Some(CutOff::OtherCluster)),
+            Status::Duplicate => Ok(Some(CutOff::Duplicate)),
+            Status::Removed => refused("the server is no longer a member"),
+            Status::CatchingUp => refused("the member is still catching up"),
+            Status::Restored => {
+                refused("the member was restored from a backup, and has not caught up yet")
+            }
+            Status::StoreFailing => refused("the member's database fails"),
+            Status::Stopped => refused("the member's replica has ended"),
+        });
+    }
+
+    pub(super) fn unknown_callers(&self) -> usize {
         let is_unknown = |caller: &Caller| match caller {
             Caller::Unknown(key) => self.key_registry.status(key) == KeyStatus::Unknown,
             Caller::Rejecting => false,

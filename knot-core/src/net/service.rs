@@ -23,6 +23,7 @@ use super::{
     agents::{AgentStream, Agents},
     app_streams::{self, AppStream, AppStreams, OpenStreamError},
     catch_up::{CatchUpError, catch_up},
+    contact::{self, Status},
     dial::{self, ConnectError, Dialler, dial_peers, keep_linked},
     enrol::{self, Enrolling},
     error::Error,
@@ -163,6 +164,7 @@ impl Service {
         let (swim, events) = Swim::new();
         let keyring = Keyring::new(replica.clone(), Arc::clone(&identity.sealing));
         let (removed, stop) = (watch::Sender::new(false), CancellationToken::new());
+        let observers = Observers::new(replica.clone(), scheduler.clone(), stop.clone());
         let shared = Shared {
             run: replica.run(),
             identity,
@@ -177,7 +179,7 @@ impl Service {
             strangers,
             links,
             agents,
-            observers: Observers::new(),
+            observers,
             enrolling,
             app_streams: AppStreams::new(),
             swim,
@@ -208,7 +210,7 @@ impl Service {
                 scheduler.task(removed_servers::poll_removed_servers(shared.clone())),
             ]);
             if shared.replica.schema().knows(ObserverGrant::KIND) {
-                tasks.spawn(scheduler.task(observers::follow_status(shared.clone())));
+                tasks.spawn(scheduler.task(contact::follow_status(shared.clone())));
             }
             tasks.spawn(accept(shared));
             tasks
@@ -234,6 +236,17 @@ impl Service {
 }
 
 impl Net {
+    /// Returns the number of servers that keep calling with a certificate of this cluster, and whose keys this
+    /// server does not know. They have joined while it was away or after its backup, or were removed long ago.
+    pub fn unknown_callers(&self) -> usize {
+        self.shared.unknown_callers()
+    }
+
+    /// Returns the worst problem of this server, if it has one.
+    pub(crate) fn status(&self) -> Status {
+        self.shared.status()
+    }
+
     /// Returns the links to peers, and the reachability of all members.
     pub fn links(&self) -> &PeerLinks {
         &self.shared.links
@@ -455,7 +468,8 @@ async fn serve(shared: &Shared, connection: Accepted, protocol: &[u8]) {
             shared.enrolling.serve(&connection, space, connection.key()).await;
         }
         Role::Observer(grant) if protocol == observers::ALPN => {
-            observers::serve(shared, &connection, grant, connection.key()).await;
+            shared.inform_observers();
+            shared.observers.serve(&connection, grant, connection.key()).await;
         }
         Role::Helper if protocol == agent::HELPER_ALPN => {
             // The key is valid only once. A connection closes when it is dropped.

@@ -21,7 +21,6 @@ use tokio::{
 };
 
 use super::{
-    condition::Condition,
     feed::{Change, Patches},
     grant::{Access, ObserverGrant},
     refusal::Refusal,
@@ -50,6 +49,9 @@ const MAX_AWAITED: usize = 4_096;
 const MAX_LIVE_BACKLOG: usize = 1 << 18;
 /// Number of keys or changes that are handled at a time.
 const STEP: usize = 256;
+
+/// A member refuses its observers, serves them although it is cut off, or is in touch with its cluster.
+pub(in crate::net) type Condition = Result<Option<CutOff>, Refusal>;
 
 pub(super) struct Session<'a> {
     replica: &'a Replica,
