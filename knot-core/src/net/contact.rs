@@ -121,6 +121,9 @@ impl Shared {
             // The status names only the worst problem for an operator, which may hide these.
             _ if self.replica.is_rebuilding() => Status::CatchingUp,
             _ if self.replica.is_restored() => Status::Restored,
+            Status::UnknownMembers | Status::Duplicate if !self.links.linked().is_empty() => {
+                Status::Linked
+            }
             status => status,
         };
         let refused = |reason: &str| Err(Refusal::Unavailable(reason.to_owned()));

@@ -16,10 +16,10 @@ pub enum Status {
     /// The observer has caught up with this member, and receives its changes. The member is linked to another one, or
     /// is the only one.
     Current(ServerId),
-    /// The observer has caught up with this member, but the member may miss the changes of others. Its
+    /// The observer has caught up with this member, but the member has no link to any other one. Its
     /// [status](crate::Node::status) says why: `Unreachable`, `UnknownMembers`, `OtherCluster` or `Duplicate`.
     ///
-    /// The observer stays until it finds a member without these problems, even one that lacks some of its data. It
+    /// The observer stays until it finds a member with a link, even one that lacks some of its data. It
     /// begins to look within a second, and repeats that at least every ten seconds. A member that does not respond
     /// takes three more.
     MemberCutOff(ServerId, contact::Status),

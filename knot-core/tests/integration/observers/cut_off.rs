@@ -1,10 +1,22 @@
 //! Observers whose member loses its cluster.
 
-use knot_core::{node, observer::Status, prelude::*, sim::quic};
+use std::sync::Arc;
+
+use knot_core::{
+    net::{
+        KeyPair,
+        tls::{self, Accept, KeyStatus},
+    },
+    node,
+    observer::Status,
+    prelude::*,
+    sim::quic,
+};
+use quinn::{Endpoint, TokioRuntime};
 use tokio::time::sleep;
 
 use super::fixture::{
-    Flag, OBSERVER, PATIENCE, SECOND, Site, drain, expected, levels, reaches, shows,
+    Flag, OBSERVER, PATIENCE, SECOND, Site, address, drain, expected, levels, reaches, shows,
 };
 
 fn cut_off(site: &Site, at: usize) -> Status {
@@ -86,6 +98,32 @@ fn a_member_that_is_cut_off_does_not_hide_a_revocation() {
         let grants = site.grants((member + 1) % 3);
         grants.revoke(grants.list()[0].id()).await.unwrap();
         reaches(&observer, |status| *status == Status::Revoked).await;
+    });
+}
+
+#[test]
+fn unknown_callers_do_not_cut_off_a_member_with_a_link() {
+    quic::run(async {
+        let site = Site::new(2).await;
+        let (observer, member) = site.follow(1).await;
+        let mut statuses = observer.watch_status();
+        statuses.mark_unchanged();
+        // A server that was removed long ago still runs.
+        let key = KeyPair::from_seed(&[7; 32]).unwrap();
+        let chain = site.0.identity(0).unwrap().chain(&key).unwrap();
+        let any = Accept::Known(Arc::new(|_| KeyStatus::Accepted));
+        let config = tls::client_config(&key, chain, any, b"knot-observer/1").unwrap();
+        let (socket, runtime) =
+            (site.0.network().socket(OBSERVER, address(2)), Arc::new(TokioRuntime));
+        let caller =
+            Endpoint::new_with_abstract_socket(tls::endpoint(), None, socket, runtime).unwrap();
+        for _ in 0..3 {
+            let call = caller.connect_with(config.clone(), site.0.address(member).unwrap(), "knot");
+            let _refused = call.unwrap().await;
+            sleep(SECOND).await;
+        }
+        assert_eq!(site.0.net(member).unwrap().unknown_callers(), 1);
+        assert!(!statuses.has_changed().unwrap(), "{}", observer.status());
     });
 }
 
