@@ -9,7 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::{Replica, core::Shown, index::Entry};
+use super::{Replica, index::Entry};
 use crate::{id::DocId, schema::Scalar, sync::observing::Patch};
 
 /// The maximum number of steps that wait for their reader. Each keeps a view in memory.
@@ -67,40 +67,38 @@ impl Steps {
     }
 }
 
-/// All trails of a replica.
+/// The replica's end of its trail. It notes nothing while the trail has no reader.
 #[derive(Debug, Default)]
-pub(super) struct Trails(Mutex<Vec<Weak<Mutex<Steps>>>>);
+pub(super) struct Recorder(Mutex<Weak<Mutex<Steps>>>);
 
-impl Trails {
+impl Recorder {
     /// Notes a new state of a document. Call it before watches learn of the change.
     pub(super) fn note(&self, doc: DocId, before: Option<&Entry>, after: &Entry) {
-        self.0.lock().retain(|trail| {
-            trail.upgrade().map(|steps| steps.lock().note(doc, before, after)).is_some()
-        });
+        if let Some(steps) = self.0.lock().upgrade() {
+            steps.lock().note(doc, before, after);
+        }
     }
 }
 
 /// The steps since the trail was created. It does not keep its replica running.
-pub(crate) struct Trail {
-    shown: Arc<Shown>,
-    steps: Arc<Mutex<Steps>>,
-}
+pub(crate) struct Trail(Arc<Mutex<Steps>>);
 
 impl Trail {
-    /// Returns the steps of a document since the last call. Returns `None` if they do not lead to its current state:
-    /// it is new or deleted, or too many steps have waited.
+    /// Returns the steps of a document since the last call. A deletion is not a step. Returns `None` if there is a
+    /// gap: the document is new, or too many steps have waited.
     pub(crate) fn take(&self, doc: DocId) -> Option<Vec<Step>> {
-        let steps = self.steps.lock().take(doc);
-        steps.filter(|_| self.shown.read(|index| index.documents.contains_key(&doc)))
+        self.0.lock().take(doc)
     }
 }
 
 impl Replica {
-    /// Begins a trail. Take the steps of each document that a later watch reports.
-    pub(crate) fn trail(&self) -> Trail {
-        let steps = Arc::<Mutex<Steps>>::default();
-        self.shown.trails.0.lock().push(Arc::downgrade(&steps));
-        Trail { shown: Arc::clone(&self.shown), steps }
+    /// Begins the trail, unless it has a reader. Take the steps of each document that a later watch reports.
+    pub(crate) fn trail(&self) -> Option<Trail> {
+        let (steps, mut reader) = (Arc::default(), self.shown.trail.0.lock());
+        (reader.strong_count() == 0).then(|| {
+            *reader = Arc::downgrade(&steps);
+            Trail(steps)
+        })
     }
 }
 

@@ -95,7 +95,8 @@ impl Feed {
                     }
                     let is_wanted =
                         changes.receiver_count() > 0 && patched.lock().contains(&doc.kind);
-                    let steps = trail.take(doc).filter(|_| is_wanted);
+                    let steps =
+                        trail.as_ref().and_then(|trail| trail.take(doc)).filter(|_| is_wanted);
                     patches = steps.and_then(|steps| Patches::encode(&steps, &room)).map(Arc::new);
                 }
                 // Fails only while there is no observer.

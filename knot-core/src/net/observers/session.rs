@@ -194,10 +194,11 @@ impl<'a> Session<'a> {
         if !self.access.kinds.contains(&subject.kind) {
             return Ok(());
         }
-        // No patch of this member begins at a state that it has lacked.
+        // No patch begins at a state that this member has lacked, and none deletes a document.
         if let Some(patches) = patches
             && self.takes_patches
             && !self.awaited.contains_key(&Key::Document(subject))
+            && self.replica.heads(subject).is_some()
         {
             for one in patches {
                 self.push_frames(&one.frames).await?;

@@ -36,7 +36,7 @@ pub(crate) struct Shown {
     pub(in crate::replica) marks: AllMarks,
     pub(in crate::replica) watches: Watches,
     #[cfg(feature = "net")]
-    pub(in crate::replica) trails: crate::replica::trail::Trails,
+    pub(in crate::replica) trail: crate::replica::trail::Recorder,
     pub(in crate::replica) live: LiveTable,
     pub(in crate::replica) clock: Mutex<SteadyClock>,
     pub(super) root: RwLock<Fingerprint>,
