@@ -43,9 +43,9 @@ pub use indexes::Indexed;
 pub use network::{Delivery, Network, Traffic};
 pub use operation::Operation;
 pub use schedule::{Report, Schedule, Step, run, schedule};
-pub use search::{Counterexample, Search, SearchStats, check};
+pub use search::{Counterexample, Search, check};
 pub use simulation::{Backup, Outcome, RequestId, Simulation};
-pub use tally::{Attempts, Tally};
+pub use tally::{Attempts, SearchStats, Tally};
 
 /// A violation of something that must always hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -25,7 +25,7 @@ use proptest::{
 };
 
 use super::{
-    Operation, Schedule, Tally,
+    Operation, Schedule, SearchStats, Tally,
     schedule::{self, Passed},
     short,
     workload::Workload,
@@ -64,17 +64,6 @@ impl fmt::Debug for Counterexample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-/// The progress of a [`Search`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SearchStats {
-    /// The number of schedules that passed.
-    pub schedules: u64,
-    /// The longest time that replicas took to become equal after all faults had ended.
-    pub slowest: Duration,
-    /// The duration of the search.
-    pub took: Duration,
 }
 
 /// A search over schedules, and the number of threads to use.

@@ -1,8 +1,7 @@
 //! Counts how servers have answered each operation of a search.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
-use super::SearchStats;
 use crate::replica::EditError;
 
 /// The reason for a refusal because the server has no such document.
@@ -13,6 +12,17 @@ pub(super) const UNDECLARED: &str = "this server does not declare the type";
 const MAX_REASONS: usize = 8;
 /// Stands for all further reasons.
 const OTHER: &str = "other reasons";
+
+/// The progress of a [`Search`](super::Search).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SearchStats {
+    /// The number of schedules that passed.
+    pub schedules: u64,
+    /// The longest time that replicas took to become equal after all faults had ended.
+    pub slowest: Duration,
+    /// The duration of the search.
+    pub took: Duration,
+}
 
 /// The results of all operations in a search that has passed. It prints as a line for each operation.
 #[derive(Clone, Debug, Default)]
