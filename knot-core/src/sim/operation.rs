@@ -68,9 +68,19 @@ pub trait Operation: Clone + fmt::Debug + 'static {
     fn action(&self) -> Action;
 
     /// Returns the name under which a [`Tally`](super::Tally) counts the operation. A search fails if no operation of
-    /// one name ever succeeds. By default, all have the same name.
+    /// one name ever succeeds. By default, all have the name `any operation`.
     fn counted_as(&self) -> &'static str {
         "any operation"
+    }
+
+    /// Returns the [names](Operation::counted_as) of the operations that servers may refuse every time.
+    fn may_never_succeed() -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    /// Returns the number of observers, which move between the servers. [`Operation::check_always`] checks them too.
+    fn observers() -> usize {
+        0
     }
 
     /// Returns the types for which each server keeps an index, which must equal a scan at any time.

@@ -1,5 +1,5 @@
-//! The operations of `mixed`, with reverts, undeleted copies, paths and lists with keys. They are apart, so that
-//! `mixed-seeds.txt` keeps its meaning.
+//! The operations of `mixed`, with reverts, undeleted copies, paths, lists with keys and an observer. They are apart,
+//! so that `mixed-seeds.txt` keeps its meaning.
 
 use std::collections::BTreeSet;
 
@@ -60,6 +60,10 @@ impl Operation for Undone {
 
     fn indexed() -> Vec<Indexed> {
         [Mixed::indexed(), vec![Indexed::of::<Flag>()]].concat()
+    }
+
+    fn observers() -> usize {
+        1
     }
 
     fn strategy() -> BoxedStrategy<Self> {

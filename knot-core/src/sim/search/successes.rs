@@ -36,7 +36,7 @@ impl Search {
             if unproven.all(|(_, attempts)| attempts.total() >= MIN_ATTEMPTS) {
                 break;
             }
-            tally.add(play(seed)?.answers);
+            tally.add(play(seed).map_err(|failed| self.kept(failed))?.answers);
         }
         let unproven = tally.operations.iter().filter(is_unproven);
         let lines: String =
@@ -44,7 +44,8 @@ impl Search {
         if lines.is_empty() {
             return Ok(());
         }
-        let reason = lines + "Correct the operation, or allow that with `Test::may_never_succeed`.";
+        let reason =
+            lines + "Correct it, or name it in `may_never_succeed` of your `Test` or `Operation`.";
         Err(Counterexample { seed: self.seeds.start, reason, schedule: String::new() })
     }
 }

@@ -28,12 +28,12 @@ impl Simulation {
     pub(super) fn observe(&mut self, number: usize) -> Result<(), Failure> {
         let pause = self.up_to(MAX_PAUSE);
         self.plan(pause, Event::Observe(number));
-        let (differences, is_cut_off) = (self.differences(number), self.is_cut_off(number));
+        let differences = self.differences(number);
         let (rng, Some(observer)) = (&mut self.rng, self.observers.get_mut(number)) else {
             return Ok(());
         };
         let is_current = differences.as_ref().is_some_and(|one| one.awaited.is_empty());
-        observer.member += usize::from(!is_current || rng.random_ratio(1, 8) || is_cut_off);
+        observer.member += usize::from(!is_current || rng.random_ratio(1, 8));
         let mut news = differences.unwrap_or_default().news;
         news.retain(|_| rng.random_ratio(2, 3));
         if news.is_empty() {
@@ -59,15 +59,6 @@ impl Simulation {
             self.check_observer(number)?;
         }
         Ok(())
-    }
-
-    /// Returns whether an observer's member has no link, while others have one.
-    fn is_cut_off(&self, number: usize) -> bool {
-        let member = self.observers.get(number).map(|observer| observer.member);
-        let at = member.and_then(|member| member.checked_rem(self.servers.len()));
-        let mut links = self.pairs();
-        links.retain(|pair| self.links.is_alive(*pair));
-        !links.is_empty() && links.iter().all(|&(a, b)| at != Some(a) && at != Some(b))
     }
 
     fn differences(&mut self, number: usize) -> Option<Differences> {

@@ -6,10 +6,11 @@ use knot_core::{
     prelude::*,
     schema::Schema,
     sim::{
-        Action, Network, Outcome, Search, Simulation, Test,
+        Action, Network, Operation, Outcome, Search, Simulation, Test,
         quic::{self, Cluster, NetworkConditions, Storage},
     },
 };
+use proptest::strategy::{BoxedStrategy, Just, Strategy as _};
 
 entity! { struct Log("log") { lines: List<u8>, uses: Counter, editors: Set<u8> [RemovalWins] } }
 entity! { struct Other("other") { on: Field<bool> } }
@@ -35,6 +36,29 @@ fn a_test_fails_if_an_operation_never_succeeds() {
     let failed = test.search(&short(1)).unwrap_err().to_string();
     assert!(failed.starts_with("\"write\" never succeeds: 0 of 2"), "{failed}");
     assert!(failed.contains("refused: the closure has returned an error"), "{failed}");
+}
+
+#[test]
+fn a_declared_operation_may_never_succeed() {
+    #[derive(Clone, Debug)]
+    struct Refused;
+
+    impl Operation for Refused {
+        fn schema() -> Schema {
+            Schema::new().with::<Log>()
+        }
+        fn strategy() -> BoxedStrategy<Self> {
+            Just(Self).boxed()
+        }
+        fn action(&self) -> Action {
+            refuse()
+        }
+        fn may_never_succeed() -> Vec<&'static str> {
+            vec!["any operation"]
+        }
+    }
+    let tally = short(1).tally::<Refused>().unwrap();
+    assert_eq!(tally.operations["any operation"].succeeded, 0);
 }
 
 #[test]
