@@ -1,12 +1,11 @@
 //! Undelete: copies the readable content of a deleted document to a new one.
 
-use std::{collections::BTreeMap, mem, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use uuid::Uuid;
 
-use super::{Batch, Committed, Doc, EditError, Incomplete, Replica, batch::fields_fn, keys::KEY};
+use super::{Committed, Doc, EditError, EditFn, Incomplete, Replica, batch::fields_fn, keys::KEY};
 use crate::{
-    doc::{MAX_EDIT, MAX_PUTS},
     id::{Author, ChangeHash, DocId, Id},
     schema::{Entity, Field, Fields, PREDECESSOR, Scalar, counter::with_totals},
 };
@@ -53,7 +52,8 @@ impl Replica {
     ///
     /// The old id stays deleted, and its history is not copied: the new document begins with a
     /// change by `author`. Counters keep their counts, and lists their items. The copy gets the natural
-    /// key, unless another document has it by now. Each call creates another copy.
+    /// key, unless another document has it by now. Each call creates another copy. If two servers give the key a
+    /// document concurrently, by `undelete` or `upsert`, their documents merge.
     ///
     /// # Errors
     /// Fails if the document was not deleted, if its content has been purged or is
@@ -80,21 +80,25 @@ impl Replica {
     ) -> Result<(DocId, Vec<ChangeHash>), UndeleteError> {
         let complete = self.wait_for_last_state(doc, WAIT).await;
         complete.map_err(|why| UndeleteError::Incomplete(doc, why))?;
-        let (new, parts) = self.copy_of_deleted(doc, Uuid::now_v7)?;
-        let mut batch = Batch::new(author);
-        parts.into_iter().for_each(|puts| batch.put_fields(new, |_| puts));
-        let token = self.commit(batch).await?.token();
-        let copy = token.entries().map(|(new, heads)| (new, heads.to_vec())).next();
-        copy.ok_or(UndeleteError::NothingLeft(doc))
+        let (new, edit) = self.copy_of_deleted(doc, Uuid::now_v7)?;
+        match self.ask_edit(new, false, author, edit).await {
+            // A write that was still queued has taken the key.
+            Err(EditError::Refused(_) | EditError::Deleted(_)) => {
+                let (_, edit) = self.copy_of_deleted(doc, Uuid::now_v7)?;
+                let new = DocId { uuid: Uuid::now_v7(), ..doc };
+                Ok((new, self.ask_edit(new, false, author, edit).await?))
+            }
+            written => Ok((new, written?)),
+        }
     }
 
-    /// Returns the id of an undeleted copy, and the edits that create it. `spare` gives the id if the copy gets no
-    /// natural key.
+    /// Returns the id of an undeleted copy, and the edit that creates it unless the id is taken by then. `spare` gives
+    /// the id if the copy gets no natural key.
     pub(crate) fn copy_of_deleted(
         &self,
         doc: DocId,
         spare: impl FnOnce() -> Uuid,
-    ) -> Result<(DocId, Vec<Fields>), UndeleteError> {
+    ) -> Result<(DocId, EditFn), UndeleteError> {
         let (is_deleted, content) = self.shown.read(|index| {
             let view = index.deleted.get(&doc).map(|(entry, _)| entry.view.to_arc());
             (index.tombstones.contains_key(&doc), view)
@@ -104,9 +108,17 @@ impl Replica {
         }
         let view = content.ok_or(UndeleteError::NothingLeft(doc))?;
         self.schema.check_rules(doc.kind, &view).map_err(EditError::from)?;
-        let fields = with_totals(&view.fields);
+        let mut fields = with_totals(&view.fields);
+        fields.retain(|_, value| *value != Scalar::Null);
+        if fields.is_empty() {
+            return Err(UndeleteError::NothingLeft(doc));
+        }
         let by_key = fields.get(KEY).and_then(|_| self.free_in_family(doc));
-        Ok((DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(spare) }, split(fields)))
+        let edit: EditFn = Box::new(move |existing| match existing {
+            Some(_) => Err(EditError::Refused("another document has taken the key".to_owned())),
+            None => fields_fn(move |_| fields)(None),
+        });
+        Ok((DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(spare) }, edit))
     }
 
     /// Edits or creates a document of any kind, and returns its new heads. `puts` receives the current
@@ -123,24 +135,4 @@ impl Replica {
     ) -> Result<Vec<ChangeHash>, EditError> {
         self.ask_edit(doc, false, author, fields_fn(puts)).await
     }
-}
-
-/// Splits fields into edits that respect the limits for one edit.
-fn split(fields: impl IntoIterator<Item = (String, Scalar)>) -> Vec<BTreeMap<String, Scalar>> {
-    let (mut edits, mut edit, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-    for (key, value) in fields.into_iter().filter(|(_, value)| *value != Scalar::Null) {
-        let size = key.len()
-            + match &value {
-                Scalar::Text(text) => text.len(),
-                Scalar::Null | Scalar::Bool(_) | Scalar::Int(_) => 8,
-            };
-        if !edit.is_empty() && (bytes + size > MAX_EDIT || edit.len() >= MAX_PUTS) {
-            edits.push(mem::take(&mut edit));
-            bytes = 0;
-        }
-        bytes += size;
-        edit.insert(key, value);
-    }
-    edits.extend(Some(edit).filter(|edit| !edit.is_empty()));
-    edits
 }

@@ -8,7 +8,7 @@ use crate::{
     digest,
     doc::history::History,
     id::{DocId, Id},
-    replica::{EditFn, Replica, UndeleteError},
+    replica::{Replica, UndeleteError},
     schema::Entity,
     sim::tally::MISSING,
 };
@@ -23,7 +23,7 @@ impl Action {
     }
 
     /// Copies a deleted document, or the last one of a key if that is deleted: [`undelete`](Replica::undelete). It
-    /// does not wait for missing changes.
+    /// does not wait for missing changes, and is refused if a simultaneous write takes the key.
     ///
     /// The simulation checks the counters and lists of the copy only key by key.
     pub fn undelete<E: Entity>(at: impl Into<At<E>>) -> Self {
@@ -41,15 +41,12 @@ impl Action {
     fn copy_deleted<E: Entity>(replica: &Replica, id: Id<E>) -> Result<Self, &'static str> {
         replica.last_state(id).map_err(|_| "the server lacks changes of the deleted document")?;
         let copy = replica.copy_of_deleted(id.into(), || spare_id(replica, id.uuid()));
-        let (doc, parts) = copy.map_err(|error| match error {
+        let (doc, edit) = copy.map_err(|error| match error {
             UndeleteError::NotDeleted(_) => "the document was not deleted",
             UndeleteError::Edit(_) => "this version does not know the merge rule of a conflict",
             _ => "the server no longer has the content of the deleted document",
         })?;
-        Ok(Self::batch(parts.into_iter().map(|part| {
-            let edit: EditFn = Box::new(move |_| Ok(part.into()));
-            Self(ActionKind::Edit { doc, must_exist: false, edit })
-        })))
+        Ok(Self(ActionKind::Edit { doc, must_exist: false, edit }))
     }
 
     /// Returns the edit of [`Action::revert`] on a server that has this history of the document.

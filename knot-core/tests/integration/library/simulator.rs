@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use knot_core::{
+    id::Author,
     prelude::*,
     schema::Schema,
     sim::{
@@ -124,7 +125,7 @@ fn a_simulation_reverts_revokes_and_undeletes() {
 }
 
 #[test]
-fn a_simulated_cluster_reverts() {
+fn a_simulated_cluster_reverts_and_undeletes_next_to_an_upsert() {
     quic::run(async {
         let (schema, storages) = (Schema::new().with::<Log>(), vec![Storage::Memory; 2]);
         let cluster = Cluster::start(1, NetworkConditions::default(), schema, storages);
@@ -132,6 +133,19 @@ fn a_simulated_cluster_reverts() {
         for action in [write(1), write(2), Action::revert::<Log>("main", 1)] {
             cluster.ask(0, action).await.unwrap();
         }
-        assert_eq!(cluster.replica(0).unwrap().all::<Log>().get("main").unwrap().lines, [1]);
+        let replica = cluster.replica(0).unwrap();
+        let logs = replica.all::<Log>();
+        let first = logs.get("main").unwrap();
+        assert_eq!(first.lines, [1]);
+
+        // The key is still free when `undelete` chooses the id of its copy.
+        logs.delete("main").await.unwrap();
+        cluster.settle(Duration::from_secs(60)).await.unwrap();
+        let upsert = logs.upsert("main", |log| log.lines.push(9));
+        let undelete = replica.undelete(first.id(), Author::Server(replica.me()));
+        let (upserted, copy) = tokio::join!(biased; upsert, undelete);
+        upserted.unwrap();
+        assert_eq!(logs.get("main").unwrap().lines, [9]);
+        assert_eq!(*replica.get(copy.unwrap().id).unwrap(), *first);
     });
 }
