@@ -21,7 +21,6 @@ use tokio::{
 };
 
 use super::{
-    condition::Condition,
     feed::{Change, Patches},
     grant::{Access, ObserverGrant},
     refusal::Refusal,
@@ -50,6 +49,9 @@ const MAX_AWAITED: usize = 4_096;
 const MAX_LIVE_BACKLOG: usize = 1 << 18;
 /// Number of keys or changes that are handled at a time.
 const STEP: usize = 256;
+
+/// A member refuses its observers, serves them although it is cut off, or is in touch with its cluster.
+pub(in crate::net) type Condition = Result<Option<CutOff>, Refusal>;
 
 pub(super) struct Session<'a> {
     replica: &'a Replica,
@@ -192,10 +194,11 @@ impl<'a> Session<'a> {
         if !self.access.kinds.contains(&subject.kind) {
             return Ok(());
         }
-        // No patch of this member begins at a state that it has lacked.
+        // No patch begins at a state that this member has lacked, and none deletes a document.
         if let Some(patches) = patches
             && self.takes_patches
             && !self.awaited.contains_key(&Key::Document(subject))
+            && self.replica.heads(subject).is_some()
         {
             for one in patches {
                 self.push_frames(&one.frames).await?;

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use knot_core::{
+    id::Author,
     prelude::*,
     schema::Schema,
     sim::{
-        Action, Network, Outcome, Search, Simulation, Test,
+        Action, Network, Operation, Outcome, Search, Simulation, Test,
         quic::{self, Cluster, NetworkConditions, Storage},
     },
 };
+use proptest::strategy::{BoxedStrategy, Just, Strategy as _};
 
 entity! { struct Log("log") { lines: List<u8>, uses: Counter, editors: Set<u8> [RemovalWins] } }
 entity! { struct Other("other") { on: Field<bool> } }
@@ -35,6 +37,29 @@ fn a_test_fails_if_an_operation_never_succeeds() {
     let failed = test.search(&short(1)).unwrap_err().to_string();
     assert!(failed.starts_with("\"write\" never succeeds: 0 of 2"), "{failed}");
     assert!(failed.contains("refused: the closure has returned an error"), "{failed}");
+}
+
+#[test]
+fn a_declared_operation_may_never_succeed() {
+    #[derive(Clone, Debug)]
+    struct Refused;
+
+    impl Operation for Refused {
+        fn schema() -> Schema {
+            Schema::new().with::<Log>()
+        }
+        fn strategy() -> BoxedStrategy<Self> {
+            Just(Self).boxed()
+        }
+        fn action(&self) -> Action {
+            refuse()
+        }
+        fn may_never_succeed() -> Vec<&'static str> {
+            vec!["any operation"]
+        }
+    }
+    let tally = short(1).tally::<Refused>().unwrap();
+    assert_eq!(tally.operations["any operation"].succeeded, 0);
 }
 
 #[test]
@@ -100,7 +125,7 @@ fn a_simulation_reverts_revokes_and_undeletes() {
 }
 
 #[test]
-fn a_simulated_cluster_reverts() {
+fn a_simulated_cluster_reverts_and_undeletes_next_to_an_upsert() {
     quic::run(async {
         let (schema, storages) = (Schema::new().with::<Log>(), vec![Storage::Memory; 2]);
         let cluster = Cluster::start(1, NetworkConditions::default(), schema, storages);
@@ -108,6 +133,19 @@ fn a_simulated_cluster_reverts() {
         for action in [write(1), write(2), Action::revert::<Log>("main", 1)] {
             cluster.ask(0, action).await.unwrap();
         }
-        assert_eq!(cluster.replica(0).unwrap().all::<Log>().get("main").unwrap().lines, [1]);
+        let replica = cluster.replica(0).unwrap();
+        let logs = replica.all::<Log>();
+        let first = logs.get("main").unwrap();
+        assert_eq!(first.lines, [1]);
+
+        // The key is still free when `undelete` chooses the id of its copy.
+        logs.delete("main").await.unwrap();
+        cluster.settle(Duration::from_secs(60)).await.unwrap();
+        let upsert = logs.upsert("main", |log| log.lines.push(9));
+        let undelete = replica.undelete(first.id(), Author::Server(replica.me()));
+        let (upserted, copy) = tokio::join!(biased; upsert, undelete);
+        upserted.unwrap();
+        assert_eq!(logs.get("main").unwrap().lines, [9]);
+        assert_eq!(*replica.get(copy.unwrap().id).unwrap(), *first);
     });
 }
