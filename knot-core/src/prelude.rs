@@ -9,7 +9,7 @@ pub use crate::{
     live::{Live, LiveEntries, LiveEntry, LiveGuard, LiveUpdate, LiveValue},
     nested,
     replica::{Doc, Index},
-    schema::{Counter, Field, Items, List, Map, Nested, Serde, Set},
+    schema::{Items, Nested, Serde},
 };
 #[cfg(feature = "net")]
 pub use crate::{

@@ -4,8 +4,9 @@
 //! types, and the other places name them through [`Checked`]. If that constant does not compile, the compiler cannot know
 //! those types, and reports nothing about them.
 //!
-//! The check can judge `Map<String, Counter>` only if `Counter` names a type. So the prelude has all field types, and each
-//! has a default for its last parameter.
+//! The check can judge `Map<String, Counter>` only if `Counter` names a type. So each field type has a default for its last
+//! parameter. The prelude lacks these common names, because they would collide with a program's other globs. Without an
+//! import, the only error is that the compiler cannot find the type.
 
 use std::{fmt, marker::PhantomData};
 

@@ -10,8 +10,13 @@ use std::{
 const VALID: &str = r#"
     entity! { struct Flag("feature-flag") { on as "enabled": Field<bool>, r#type: Field<f64> } }
     pub fn open() { let _ = Node::at("data").with::<Flag>(); }
-    // A program's own types can have the names of field types.
-    field_enum! { pub enum Counter { #[default] Calls } }
+    // Another glob can have the names of field types.
+    pub mod own {
+        knot_core::field_enum! { pub enum Counter { #[default] Calls } }
+        pub struct Field; pub struct List; pub struct Map; pub struct Set;
+    }
+    use own::*;
+    pub type All = (Field, List, Map, Set);
     entity! { pub struct Task("task") { all: Counter, kinds: Map<Counter, Counter>, next: List<Id<Task>> } }
 "#;
 
@@ -139,6 +144,11 @@ fn a_wrong_type_gives_one_error_with_its_remedy() {
     let lines: Vec<_> = fields.into_iter().enumerate().map(declare).collect();
     let mut cases = Vec::from_iter(lines.iter().map(|(line, message)| (&**line, *message)));
     cases.extend([
+        // Without these imports, the compiler only says that it cannot find a type.
+        (
+            r#"use knot_core::schema::{Counter, Field, List, Map, Set}; entity! { pub struct D("d") { x: List<Counter> } }"#,
+            in_struct,
+        ),
         (r#"entity! { pub struct A { on: Field<bool> } }"#, "expected one declaration, as in"),
         ("field_enum! { pub enum B { #[default] No, Yes(u8) } }", "store any other enum as `Serde"),
         (
