@@ -50,6 +50,7 @@ use bytes::Bytes;
 pub use commit_message::MAX_BELOW;
 use layer::{HoldOptions, Layer};
 pub(crate) use snapshot::snapshot;
+use split::MAX_LARGE_EDIT;
 pub(crate) use split::{split_any, split_large, split_removals};
 pub use stored::{Chunk, Compaction, Stored, StoredChange};
 use validate::ValidChange;
@@ -102,7 +103,8 @@ impl Default for LayerPolicy {
 pub enum EditError {
     /// The edit exceeds the limits of a change.
     #[error(
-        "edit too large: {bytes} bytes in {puts} fields; the limits are {MAX_EDIT} bytes and {MAX_PUTS} fields"
+        "edit too large: {bytes} bytes in {puts} fields; the limits are {MAX_EDIT} bytes and {MAX_PUTS} fields in one change, \
+        and {MAX_LARGE_EDIT} bytes in an edit of several changes; write less at once"
     )]
     TooLarge {
         /// Size of the keys and values, in bytes.

@@ -8,12 +8,14 @@ use crate::schema::{
     item_keys::{counts_resets, depth},
 };
 
-/// The maximum size of all keys and values of an edit that [`split_large`] splits, in bytes: 8 MiB.
-const MAX_LARGE_EDIT: usize = 32 * MAX_EDIT;
+/// The maximum size of the keys and values that an edit of several changes writes, in bytes: 8 MiB. The document bounds
+/// its removals.
+pub(super) const MAX_LARGE_EDIT: usize = 32 * MAX_EDIT;
 
 /// Like [`split_any`], but returns the edit alone if it exceeds [`MAX_LARGE_EDIT`].
 pub(crate) fn split_large(puts: Puts) -> Vec<Puts> {
-    let bytes: usize = puts.values.iter().map(|(key, value)| key.len() + size(value)).sum();
+    let written = puts.values.iter().filter(|(_, value)| **value != Scalar::Null);
+    let bytes: usize = written.map(|(key, value)| key.len() + size(value)).sum();
     if bytes > MAX_LARGE_EDIT { vec![puts] } else { split_any(puts) }
 }
 
@@ -83,9 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_edit_has_a_limit() {
+    fn only_the_values_of_a_large_edit_have_a_limit() {
         let value = |n: usize| (n.to_string(), Scalar::Text("x".repeat(MAX_EDIT - 2)));
         let puts = Puts::from(BTreeMap::from_iter((0..33).map(value)));
         assert_eq!((split_large(puts.clone()).len(), split_any(puts).len()), (1, 33));
+        let removal = |n: usize| (n.to_string() + &"x".repeat(MAX_EDIT - 10), Scalar::Null);
+        assert_eq!(split_large(BTreeMap::from_iter((0..33).map(removal)).into()).len(), 33);
     }
 }

@@ -199,7 +199,7 @@ pub(super) fn fields_fn(
 ) -> EditFn {
     Box::new(move |now| {
         let mut puts = Puts::from(puts(now.map_or(&Fields::new(), |now| &now.view.fields)));
-        puts.intents.has_any_size = true;
+        puts.intents.is_large = true;
         Ok(puts)
     })
 }

@@ -110,8 +110,8 @@ impl Replica {
     }
 
     /// Edits or creates a document of any kind, and returns its new heads. `puts` receives the current
-    /// fields, and returns any number of values to write. Above the limits of an edit, other servers may see a part
-    /// of them for a while.
+    /// fields, and returns the values to write: up to 8 MiB, and any number of removals. Above the limits of an edit,
+    /// other servers may see a part of them for a while.
     ///
     /// # Errors
     /// The same as for [`Replica::put`].

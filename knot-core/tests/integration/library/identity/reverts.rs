@@ -1,7 +1,7 @@
 //! Reverts that return removed items.
 
 use knot_core::{
-    doc::MAX_PUTS,
+    doc::{MAX_EDIT, MAX_PUTS},
     id::Author,
     prelude::*,
     replica::{EditError, Replica, difference},
@@ -168,4 +168,9 @@ async fn a_removal_above_the_limits_of_an_edit_can_be_undone() {
     };
     one.put_fields(copy.into(), AUTHOR, write).await.unwrap();
     assert_eq!(*one.get(copy).unwrap(), *full);
+
+    // New values have a limit.
+    let value = |n: usize| (n.to_string(), Scalar::Text("x".repeat(MAX_EDIT - 2)));
+    let refused = one.put_fields(copy.into(), AUTHOR, move |_| (0..33).map(value).collect()).await;
+    assert!(refused.unwrap_err().to_string().ends_with("write less at once"));
 }
