@@ -24,6 +24,7 @@ mod incarnation;
 mod inspect;
 mod intents;
 pub(crate) mod item_keys;
+mod joined_keys;
 mod knowledge;
 mod known;
 pub(crate) mod layout;
@@ -34,10 +35,12 @@ mod path;
 mod place;
 mod plain;
 mod position;
+mod reset;
 mod resolve;
 mod serde_value;
 mod shape;
 mod structs;
+mod twins;
 mod update;
 mod value;
 mod view;
@@ -62,13 +65,17 @@ pub use known::UnknownRule;
 pub use layout::Portable;
 pub use list::{ItemId, Items, List};
 pub use nested::{Member, Members, Nested};
-pub use path::{ItemPath, Path};
+pub use path::{Elements, ItemPath, Path};
 pub(crate) use place::KeyMember;
 pub use place::{Place, Step};
 pub use plain::Plain;
+pub use reset::Resettable;
 pub use serde_value::Serde;
-pub use shape::{Editable, Elements, Resettable, Shape, Unstorable};
+pub use shape::{Editable, Shape, Unstorable};
+#[cfg(feature = "sim")]
+pub(crate) use structs::is_lasting;
 pub(crate) use structs::{last_members, revert_items, spare_lasting};
+pub(crate) use twins::{KeyedList, Twins};
 pub use value::{FieldValue, Fields, MapKey, Scalar};
 pub(crate) use value::{by_text, entries};
 pub use view::{Conflict, ConflictingValue, View};
@@ -87,11 +94,12 @@ pub mod checks {
         field_types::{
             AnyType, Check, Checked, Declaration, IsNoField, ItemOf, NeedsNoStruct, Passed, Verdict,
         },
+        joined_keys::JoinedKeys,
         knowledge::Knowledge,
         layout::{Layout, Part},
-        nested::{JoinedKeys, Outer},
+        nested::Outer,
         path::Route,
-        shape::reset_member,
+        reset::reset_member,
         structs::Item,
     };
 }

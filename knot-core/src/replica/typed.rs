@@ -12,9 +12,8 @@ use super::index::Entry;
 use crate::{
     id::{ChangeHash, Id},
     schema::{
-        Conflict, Entity, Fields, Inspect, Scalar, Schema, UnknownRule,
+        Conflict, Entity, Fields, Inspect, KeyedList, Scalar, Schema, Twins, UnknownRule,
         item_keys::is_left_over,
-        list::{KeyedList, Twins},
     },
 };
 

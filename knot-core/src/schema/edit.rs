@@ -10,7 +10,7 @@ use super::{
     Conflict, Entity, Field, FieldValue, Fields, Map, MapKey, MergeRule, Scalar, Set, View, Writer,
     intents::Intents,
     item_keys::members_of_entry,
-    value::{UNPLACED, entries},
+    value::{UNPLACED, element_key, entries},
 };
 
 static NO_FIELDS: Fields = Fields::new();
@@ -145,17 +145,14 @@ impl<'a, E: Entity> Edit<'a, E> {
     /// Sets a field, also if this version cannot read its stored value. The edit fails if it would lose unknown
     /// members of a readable [`Serde`](super::Serde) value.
     pub fn set<T: FieldValue>(&mut self, field: Field<E, T>, value: T) {
-        if T::HAS_MEMBERS && field.read(self.fields()).to_scalar() != value.to_scalar() {
-            self.record_insertion(field.name);
+        // The struct may be one that this edit has removed with unknown members.
+        if T::HAS_MEMBERS
+            && field.read(self.fields()).to_scalar() != value.to_scalar()
+            && let Err(why) = self.intents.transfers.insert()
+        {
+            self.intents.refusal = Some((field.name.to_owned(), why));
         }
         self.set_value(field.name.to_owned(), &value);
-    }
-
-    /// Fails the edit if the struct under `key` may be one that it has removed with unknown members.
-    fn record_insertion(&mut self, key: &str) {
-        if let Err(why) = self.intents.transfers.insert() {
-            self.intents.refusal = Some((key.to_owned(), why));
-        }
     }
 
     fn set_value<T: FieldValue>(&mut self, key: String, value: &T) {
@@ -194,22 +191,22 @@ impl<'a, E: Entity> Edit<'a, E> {
 
     /// Adds an element to a set.
     pub fn insert<K: MapKey>(&mut self, set: Set<E, K>, element: &K) {
-        self.puts.insert(format!("{}/{}", set.name, element.to_key()), Scalar::Bool(true));
+        self.puts.insert(element_key(set.name, element), Scalar::Bool(true));
     }
 
     /// Removes an element from a set. Does nothing if the set does not have it; see [`Edit::revoke`].
     pub fn remove<K: MapKey>(&mut self, set: Set<E, K>, element: &K) {
-        self.puts.insert(format!("{}/{}", set.name, element.to_key()), Scalar::Null);
+        self.puts.insert(element_key(set.name, element), Scalar::Null);
     }
 
     /// Sets an entry of a map. `None` removes it.
     pub fn put<K: MapKey, T: FieldValue>(&mut self, map: Map<E, K, T>, key: &K, value: T) {
-        self.set_value(format!("{}/{}", map.name, key.to_key()), &value);
+        self.set_value(element_key(map.name, key), &value);
     }
 
     /// Removes an entry from a map. Does nothing if the map does not have it; see [`Edit::revoke`].
     pub fn remove_entry<K: MapKey, T>(&mut self, map: Map<E, K, T>, key: &K) {
-        self.remove_key(format!("{}/{}", map.name, key.to_key()));
+        self.remove_key(element_key(map.name, key));
     }
 
     /// Removes each stored entry of a map unless `keep` accepts its key. That includes entries with an unreadable value,
@@ -233,10 +230,10 @@ impl<'a, E: Entity> Edit<'a, E> {
         T: FieldValue + PartialEq + Clone,
     {
         for key in current.keys().filter(|key| !desired.contains_key(key)) {
-            self.set_key(format!("{}/{}", map.name, key.to_key()), Scalar::Null);
+            self.set_key(element_key(map.name, key), Scalar::Null);
         }
         for (key, value) in desired {
-            self.set_value(format!("{}/{}", map.name, key.to_key()), value);
+            self.set_value(element_key(map.name, key), value);
         }
     }
 }

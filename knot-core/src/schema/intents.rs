@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fields, Scalar, knowledge::Transfers, list::Twins};
+use super::{Fields, Scalar, knowledge::Transfers};
 
 /// The changes to counters and lists, by the key of each field.
 #[derive(Clone, Debug, Default)]
@@ -27,16 +27,26 @@ pub(crate) struct Intents {
     pub(crate) is_seed: bool,
     /// Whether the edit may become several changes.
     pub(crate) is_large: bool,
-    /// Whether the edit may become any number of changes. It restores stored values, and a removal can have any size.
+    /// Whether the edit is a revert. The history bounds its size, and no limit does: a removal can have any size too.
     pub(crate) has_any_size: bool,
     /// The totals of other writers that a revert takes from the history; see `structs/lasting.rs`.
     pub(crate) copied_totals: Fields,
     /// Whether the new value may be an outdated copy. It then changes no counter, and lowers no largest value.
     pub(super) may_be_stale: bool,
     /// The items with one key whose conflict the edit resolves.
-    pub(super) twins: Option<Box<Twins>>,
+    pub(super) twins: Option<Box<TwinItems>>,
     /// A key that a setter could not write, and the reason. It fails the edit.
     pub(crate) refusal: Option<(String, &'static str)>,
+}
+
+/// The items of a list that have one key; see `twins.rs`.
+#[derive(Clone, Debug)]
+pub(super) struct TwinItems {
+    pub(super) list: String,
+    /// The stored key of the member that identifies the items, up to its first `/`.
+    pub(super) member: String,
+    /// Their ids in the order of the list, each after those of the items around the list.
+    pub(super) ids: Vec<String>,
 }
 
 /// An item of a list after an edit.
@@ -71,6 +81,14 @@ impl ItemEdit {
 }
 
 impl Intents {
+    /// Returns the changes so far to the members of an entry or an item.
+    pub(super) fn of_item(&mut self, name: &str, id: &str) -> Option<&mut ItemEdit> {
+        let mut entries = self.entries.get_mut(name).into_iter().flatten();
+        let entry = entries.find(|(other, _)| other == id).map(|(_, members)| members);
+        let mut items = self.lists.get_mut(name).into_iter().flatten();
+        entry.or(items.find(|item| item.id.as_deref() == Some(id)).map(|item| &mut item.members))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.refusal.is_none()
             && self.twins.is_none()

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fields, MergeRule, counter::counter_of, incarnation};
+use super::{Fields, incarnation};
 
 /// Separates the name of a list or a map from that of a member. No declared key contains it.
 const MEMBER: &str = "@.";
@@ -101,12 +101,6 @@ pub(crate) fn counts_resets(key: &str) -> bool {
 /// Returns whether a key only keeps ids from being used again.
 pub(crate) fn is_bookkeeping(key: &str) -> bool {
     counts_resets(key) || key.split_once('/').is_some_and(|(head, _)| head.ends_with("@#"))
-}
-
-/// Returns whether a key with this rule outlasts the removal of its item; see `structs/lasting.rs`.
-pub(crate) fn is_lasting(key: &str, rule: MergeRule) -> bool {
-    depth(key) > 0
-        && (counter_of(key).is_some() || is_bookkeeping(key) || rule == MergeRule::LargestWins)
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ mod derived;
 pub(super) mod guard;
 mod items;
 pub(super) mod keyed;
-mod twins;
 
 use std::marker::PhantomData;
 
@@ -18,11 +17,9 @@ pub(crate) use derived::reset;
 pub(super) use derived::{reset_items, seed};
 use items::Slot;
 pub use items::{ItemId, Items};
-pub(crate) use twins::{KeyedList, Twins};
 
 use super::{
-    Edit, Entity, Field, FieldValue, Fields, MergeRule, Nested, Resettable, Scalar, Shape,
-    Unstorable,
+    Edit, Entity, FieldValue, Fields, MergeRule, Resettable, Scalar, Shape, Unstorable,
     assignment::{self, Touched},
     intents::Wanted,
     knowledge::{Knowledge, Transfers},
@@ -61,7 +58,7 @@ use super::{
 /// # }
 /// ```
 ///
-/// The items of a `List<Nested<S>>` are structs that merge by member; see [`Nested`].
+/// The items of a `List<Nested<S>>` are structs that merge by member; see [`Nested`](super::Nested).
 ///
 /// # Keys
 ///
@@ -71,9 +68,9 @@ use super::{
 ///
 /// - **An item with the key of an earlier one is that item,** however you put it there. An edit writes only the members
 ///   that differ. So concurrent assignments merge by member, and a concurrent removal wins.
-/// - **Counters count only in the list that the closure receives.** An item of an assigned list, or one that you remove
-///   and insert again, may be outdated. So it changes no count, and lowers no `[LargestWins]` value. A new item
-///   starts with its own counts.
+/// - **Counters count only in the list that the closure receives.** An item of a list from JSON or from `collect`, or one
+///   that you remove and insert again, may be outdated. So it changes no count, and lowers no `[LargestWins]` value. A new
+///   item starts with its own counts. A clone of a stored list does count, so use `assign` for one from an earlier read.
 /// - An item whose key you change in place stays the same item. In an assigned list, a new key is a new item, even if
 ///   an earlier edit has removed that key. To refuse an outdated list, use
 ///   [`edit_if_unchanged`](crate::collection::Collection::edit_if_unchanged).
@@ -108,15 +105,6 @@ impl<E, T> List<E, T> {
     /// Describes the same list under another name, in another struct.
     pub(super) fn renamed<Other>(&self, name: &'static str) -> List<Other, T> {
         List { name, key: self.key, types: PhantomData }
-    }
-}
-
-impl<E, S> List<E, Nested<S>> {
-    /// Gives the list the key of its declaration.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_key<T>(self, member: Field<S, T>) -> Self {
-        Self { key: Some(member.key()), ..self }
     }
 }
 

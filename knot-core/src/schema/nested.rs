@@ -1,10 +1,11 @@
 //! Nested structs: each member is a field of the document, under the key `name.member`.
 
-use std::{marker::PhantomData, sync::OnceLock};
+use std::marker::PhantomData;
 
 use super::{
-    Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Scalar, Set, Shape, Unstorable,
-    entity,
+    Counter, Edit, Entity, Field, Fields, List, Map, MergeRule, Resettable, Scalar, Set, Shape,
+    Unstorable, entity,
+    joined_keys::JoinedKeys,
     knowledge::Knowledge,
     layout::{Form, Layout, Part},
 };
@@ -322,6 +323,14 @@ impl<E: Entity, T: Members> Shape<E> for Nested<E, T> {
     }
 }
 
+impl<E: Entity, S: Members> Resettable<E> for Nested<E, S> {
+    type Value = S;
+
+    fn reset(&self, value: S, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        value.reset_members(self.name, edit)
+    }
+}
+
 /// The descriptor of a member of the struct `S`.
 pub trait Member<S> {
     /// The same descriptor for a field of the document `E`.
@@ -392,41 +401,6 @@ crate::entity! {
     pub struct Outer("knot-outer") {
         /// A declaration needs a field.
         unused: Field<bool>,
-    }
-}
-
-/// Keys of members, each joined once with the key of its struct. The declarations bound their number.
-#[derive(Debug, Default)]
-pub struct JoinedKeys(OnceLock<Box<Joined>>);
-
-#[derive(Debug)]
-struct Joined {
-    parts: [&'static str; 3],
-    key: String,
-    next: JoinedKeys,
-}
-
-impl JoinedKeys {
-    /// Creates an empty list.
-    pub const fn new() -> Self {
-        Self(OnceLock::new())
-    }
-
-    /// Returns `prefix.member`.
-    pub fn join(&'static self, prefix: &'static str, member: &'static str) -> &'static str {
-        self.concat([prefix, ".", member])
-    }
-
-    pub(super) fn concat(&'static self, parts: [&'static str; 3]) -> &'static str {
-        let mut keys = self;
-        let new = || Box::new(Joined { parts, key: parts.concat(), next: Self::new() });
-        loop {
-            let joined = keys.0.get_or_init(new);
-            if joined.parts == parts {
-                return &joined.key;
-            }
-            keys = &joined.next;
-        }
     }
 }
 

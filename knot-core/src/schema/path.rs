@@ -3,9 +3,12 @@
 //! An item is a small document with one nested struct. So a path has the items to enter, and the descriptor of a field
 //! in the last one. The ids of entries change with each creation, so only the edit finds them.
 
+mod revoke;
 mod write;
 
 use std::{fmt, marker::PhantomData};
+
+pub use revoke::Elements;
 
 use super::{
     Counter, Field, ItemId, KeyMember, List, Map, MapKey, Member, Members, Nested, Place, Set,

@@ -15,6 +15,8 @@ mod revert;
 
 use std::sync::OnceLock;
 
+#[cfg(feature = "sim")]
+pub(crate) use lasting::is_lasting;
 pub(crate) use lasting::{last_members, spare_lasting};
 pub(crate) use revert::revert_items;
 
@@ -22,9 +24,11 @@ use super::{
     Edit, Entity, FieldValue, Fields, Inspect, Members, MergeRule, Nested, Puts, Unstorable, View,
     Writer,
     assignment::{self, Touched},
+    incarnation,
     intents::ItemEdit,
+    item_keys::entry_id,
+    joined_keys::JoinedKeys,
     knowledge::{Knowledge, Transfers},
-    nested::JoinedKeys,
 };
 
 /// A type of the items of a list, or of the values of a map.
@@ -73,6 +77,17 @@ impl<S: Members> Item for Nested<S> {
 pub(super) fn prefix(name: &'static str) -> &'static str {
     static KEYS: JoinedKeys = JoinedKeys::new();
     KEYS.concat([name, "@", ""])
+}
+
+/// Adds the writes that create an entry of the map `name` to `puts`, and returns its id.
+pub(super) fn create_entry<E: Entity>(
+    fields: &Fields,
+    name: &'static str,
+    key: &str,
+    puts: &mut Fields,
+) -> String {
+    let removal_wins = E::rules().contains(&(name, MergeRule::RemovalWins));
+    entry_id(key, incarnation::create(fields, name, key, removal_wins, puts))
 }
 
 /// Reads an item from its members. An item that has only defaults has none.

@@ -341,6 +341,11 @@ pub(super) fn inserted<T, C: Default + Extend<T>>(items: impl Iterator<Item = T>
     collection
 }
 
+/// Returns the key under which an element of the set or map `name` is stored.
+pub(super) fn element_key(name: &str, element: &impl MapKey) -> String {
+    format!("{name}/{}", element.to_key())
+}
+
 /// Iterates over the keys `name/…`, without that prefix.
 pub(crate) fn entries<'a>(
     fields: &'a Fields,

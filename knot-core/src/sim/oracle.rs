@@ -24,7 +24,7 @@ use crate::{
     id::{ChangeHash, DocId, ServerId},
     record::{Record, Tombstone},
     replica::erasure::erased_by,
-    schema::{Scalar, Schema, View, item_keys::is_lasting},
+    schema::{Scalar, Schema, View, is_lasting},
     store::Transaction,
 };
 

@@ -302,6 +302,12 @@ impl<'a, T> IntoIterator for &'a mut Items<T> {
     }
 }
 
+impl<T> From<Items<T>> for Vec<T> {
+    fn from(items: Items<T>) -> Self {
+        items.into_iter().collect()
+    }
+}
+
 /// Compares the values only.
 impl<T: PartialEq> PartialEq for Items<T> {
     fn eq(&self, other: &Self) -> bool {

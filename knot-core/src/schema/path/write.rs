@@ -1,16 +1,17 @@
-//! Resets, revokes and seeds at the end of a path.
+//! Resets and seeds at the end of a path.
 
 use std::{collections::BTreeMap, sync::OnceLock};
 
 use super::{Hop, ItemPath, Path, Route, Selector};
 use crate::schema::{
-    Edit, Elements, Entity, FieldValue, Fields, List, Map, MapKey, Members, MergeRule, Nested,
-    Puts, Resettable, Unstorable, View, incarnation,
+    Edit, Entity, FieldValue, Fields, List, Map, MapKey, Members, Nested, Puts, Resettable,
+    Unstorable, View, incarnation,
     intents::ItemEdit,
-    item_keys::{current_id, entry_id, split, with_id},
+    item_keys::{current_id, split, with_id},
     list::{positions, value_key},
-    shape::{UNREADABLE_KEY, check_key, reset_entry},
-    structs::prefix,
+    reset::reset_entry,
+    shape::{UNREADABLE_KEY, check_key},
+    structs::{create_entry, prefix},
     value::{edited, entries},
 };
 
@@ -67,14 +68,6 @@ impl<E, K: MapKey, T> ItemPath<Map<E, K, T>> {
 }
 
 impl<E: Entity> Edit<'_, E> {
-    /// Removes an element or an entry at the end of a route, even if it has not arrived.
-    pub(crate) fn revoke_in(&mut self, route: &Route, key: &str) -> Result<(), Unstorable> {
-        self.follow(route, &mut |edit| {
-            edit.revoke_key(key.to_owned());
-            Ok(())
-        })
-    }
-
     /// Makes this edit the seed of an entry, unless the map has ever had or lost that key, or is missing itself.
     /// Returns whether it did.
     ///
@@ -94,7 +87,7 @@ impl<E: Entity> Edit<'_, E> {
                 return Ok(());
             }
             is_new = true;
-            let id = edit.create_entry(name, key);
+            let id = create_entry::<E>(edit.fields(), name, key, &mut edit.puts);
             edit.in_item(name, &id, None, |item| empty.write(prefix(name), &filled, item))
         })?;
         self.intents.is_seed = is_new;
@@ -102,7 +95,7 @@ impl<E: Entity> Edit<'_, E> {
     }
 
     /// Lets `write` edit each item at the end of a route. Fails if there is none.
-    fn follow(&mut self, route: &Route, write: Write<'_, E>) -> Result<(), Unstorable> {
+    pub(super) fn follow(&mut self, route: &Route, write: Write<'_, E>) -> Result<(), Unstorable> {
         let is_found = self.enter(&route.hops, write)?;
         is_found.then_some(()).ok_or_else(|| Unstorable::new(route.place.to_string(), NO_ITEM))
     }
@@ -131,9 +124,9 @@ impl<E: Entity> Edit<'_, E> {
         let view = View { fields: members.cloned().unwrap_or_default(), ..View::default() };
         let document = OnceLock::new();
         let mut item = Edit::new(&document, Some(&view));
-        let mut changed = self.intents.entries.get_mut(name).into_iter().flatten();
-        if let Some((_, earlier)) = changed.find(|(other, _)| other == id) {
+        if let Some(earlier) = self.intents.of_item(name, id) {
             ItemEdit { values: item.puts, intents: item.intents } = earlier.clone();
+            item.intents.may_be_stale = false;
         }
         write(&mut item)?;
         let Puts { values, forced, intents } = item.into_puts();
@@ -141,17 +134,14 @@ impl<E: Entity> Edit<'_, E> {
         if !edit.is_empty() {
             self.forced.extend(forced.iter().map(|key| with_id(key, id)));
             self.intents.changed.insert(name);
+            if let Some(earlier) = self.intents.of_item(name, id) {
+                *earlier = ItemEdit::default();
+            }
             let changed = self.intents.entries.entry(name).or_default();
             changed.retain(|(other, _)| other != id);
             changed.push((id.to_owned(), edit));
         }
         Ok(())
-    }
-
-    /// Creates an entry of a map of structs, and returns its id.
-    fn create_entry(&mut self, name: &'static str, key: &str) -> String {
-        let removal_wins = E::rules().contains(&(name, MergeRule::RemovalWins));
-        entry_id(key, incarnation::create(self.fields(), name, key, removal_wins, &mut self.puts))
     }
 
     /// Resets an entry of a map of structs, and creates it if it is missing. `items` has the members of all entries.
@@ -162,23 +152,13 @@ impl<E: Entity> Edit<'_, E> {
         items: &BTreeMap<&str, Fields>,
         value: &S,
     ) -> Result<(), Unstorable> {
-        let id = current_id(self.fields(), name, key);
-        let id = id.unwrap_or_else(|| self.create_entry(name, key));
+        // An edit that removes an entry and creates it again fails when it is resolved.
+        let is_removed = self.intents.removals.contains(&format!("{name}/{key}"));
+        let id = current_id(self.fields(), name, key).filter(|_| !is_removed);
+        let id = id.unwrap_or_else(|| create_entry::<E>(self.fields(), name, key, &mut self.puts));
         self.in_item(name, &id, items.get(id.as_str()), |item| {
             value.reset_members(prefix(name), item)
         })
-    }
-}
-
-impl<E, F: Elements<E>> Elements<E> for Path<F> {
-    type Key = F::Key;
-
-    fn key_of(&self, element: &F::Key) -> String {
-        self.field.key_of(element)
-    }
-
-    fn route(&self) -> Route {
-        self.route.clone()
     }
 }
 
@@ -214,7 +194,7 @@ impl<E: Entity, K: MapKey, S: Members> Resettable<E> for Map<E, K, Nested<S>> {
     type Value = BTreeMap<K, S>;
 
     fn reset(&self, all: BTreeMap<K, S>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        all.keys().try_for_each(|key| check_key(self, key).map(drop))?;
+        all.keys().try_for_each(|key| check_key(self.name, key).map(drop))?;
         let all = BTreeMap::from_iter(all.iter().map(|(key, value)| (key.to_key(), value)));
         let (name, fields) = (self.name, edit.fields());
         for (key, _) in entries(fields, name).filter(|(key, _)| !all.contains_key(*key)) {

@@ -12,8 +12,14 @@ use std::collections::BTreeSet;
 use crate::schema::{
     Fields, MergeRule, Scalar,
     counter::counter_of,
-    item_keys::{depth, is_lasting, is_left_over, owners, owners_exist},
+    item_keys::{depth, is_bookkeeping, is_left_over, owners, owners_exist},
 };
+
+/// Returns whether a key with this rule outlasts the removal of its item.
+pub(crate) fn is_lasting(key: &str, rule: MergeRule) -> bool {
+    depth(key) > 0
+        && (counter_of(key).is_some() || is_bookkeeping(key) || rule == MergeRule::LargestWins)
+}
 
 /// Keeps an edit from clearing the lasting members of the items that it removes, unless no revert can return them.
 pub(crate) fn spare_lasting(now: &Fields, puts: &mut Fields, rule: impl Fn(&str) -> MergeRule) {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{change_once, check_assignments, content, edit_item, inspect_item, is_same, read_item};
 use crate::schema::{
-    Edit, Entity, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested, Resettable,
-    Scalar, Shape, Unstorable, Writer,
+    Edit, Entity, Field, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested,
+    Resettable, Scalar, Shape, Unstorable, Writer,
     counter::counter_of,
     inspect::take_all,
     intents::{ItemEdit, Wanted},
@@ -15,6 +15,16 @@ use crate::schema::{
     list::{guard, is_unchanged, keyed, positions, read_with, reset_items},
     value::UNREADABLE,
 };
+
+impl<E, S> List<E, Nested<S>> {
+    /// Gives the list the key of its declaration.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_key<T>(mut self, member: Field<S, T>) -> Self {
+        self.key = Some(member.key());
+        self
+    }
+}
 
 impl<E: Entity, S: Members> Shape<E> for List<E, Nested<S>> {
     type Value = Items<S>;

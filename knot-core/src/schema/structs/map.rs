@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{change_once, edit_item, inspect_item, read_item};
+use super::{change_once, create_entry, edit_item, inspect_item, read_item};
 use crate::schema::{
-    Edit, Elements, Entity, Fields, Inspect, Map, MapKey, Members, MergeRule, Nested, Scalar,
-    Shape, Unstorable, incarnation,
+    Edit, Entity, Fields, Inspect, Map, MapKey, Members, MergeRule, Nested, Scalar, Shape,
+    Unstorable,
     inspect::{of_key, take_all},
-    item_keys::{current_id, entry_id, keys_of, split},
+    item_keys::{current_id, keys_of, split},
     knowledge::{Knowledge, UNREADABLE_ENTRY},
     layout::{self, Form, Layout, Part},
     shape::{UNORDERED_RULES, check_emptied, check_key},
-    value::{entries, inserted},
+    value::{element_key, entries, inserted},
 };
 
 impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
@@ -42,7 +42,7 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
         let (items, may_be_stale) = (split(fields, name), edit.intents.may_be_stale);
         let (mut puts, mut changed) = (Fields::new(), Vec::new());
         for key in before.keys().filter(|key| !after.contains_key(key)) {
-            let entry = self.key_of(key);
+            let entry = element_key(name, key);
             let Some(id) = current_id(fields, name, &key.to_key()) else { continue };
             if inspect_item::<S>(name, items.get(id.as_str())) == Knowledge::Unreadable {
                 return Err(Unstorable::new(entry, UNREADABLE_ENTRY));
@@ -52,16 +52,10 @@ impl<E: Entity, K: MapKey, S: Members> Shape<E> for Map<E, K, Nested<S>> {
             puts.extend(gone.map(|key| (key, Scalar::Null)));
         }
         for (key, item) in after {
-            let (entry, text) = (check_key(self, key)?, key.to_key());
+            let (entry, text) = (check_key(self.name, key)?, key.to_key());
             let refused = |why| Unstorable::new(&entry, why);
             let id = match fields.get(&entry) {
-                None => {
-                    let removal_wins = E::rules().contains(&(name, MergeRule::RemovalWins));
-                    entry_id(
-                        &text,
-                        incarnation::create(fields, name, &text, removal_wins, &mut puts),
-                    )
-                }
+                None => create_entry::<E>(fields, name, &text, &mut puts),
                 Some(_) => {
                     current_id(fields, name, &text).ok_or_else(|| refused(UNREADABLE_ENTRY))?
                 }

@@ -1,10 +1,10 @@
 //! Makes a revert treat each item as a whole.
 
-use super::lasting::applied;
+use super::lasting::{applied, is_lasting};
 use crate::schema::{
     Fields, MergeRule, Scalar, UnknownRule,
     counter::counter_of,
-    item_keys::{is_bookkeeping, is_lasting, is_left_over, owners_exist},
+    item_keys::{is_bookkeeping, is_left_over, owners_exist},
 };
 
 /// Corrects the writes of a revert from `now` to `then`, which the rules have allowed key by key. `last` has the

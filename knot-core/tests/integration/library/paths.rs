@@ -351,6 +351,38 @@ async fn the_setters_of_one_edit_build_on_each_other() {
     assert!(puts.values().any(|value| *value == Scalar::Text("eu".into())), "{puts:?}");
 }
 
+#[tokio::test]
+async fn a_path_overrides_an_earlier_update_of_its_list() {
+    let [one] = &replicas().await;
+    let rules = vec![rule("beta")].into();
+    let step = Step { number: 1, rules, ..Step::default() };
+    one.all::<Flag>().edit("dark", |flag| flag.steps.push(step)).await.unwrap();
+    let change = |edit: &mut Edit<'_, Flag>| {
+        edit.update(|flag| {
+            flag.steps[0].admins.extend([7, 8]);
+            flag.steps[0].rules[0].hits += 5;
+        })?;
+        let step = Flag::steps.at(1);
+        edit.revoke(step.member(Step::admins), &7);
+        Ok(edit.reset(step.member(Step::rules).at("beta").member(Rule::hits), 2)?)
+    };
+    one.edit(read(one).id(), Author::Server(one.me()), change).await.unwrap();
+    let step = read(one).steps[0].clone();
+    assert_eq!((step.admins, step.rules[0].hits), ([8].into(), 2));
+}
+
+#[tokio::test]
+async fn one_edit_cannot_remove_an_entry_and_reset_it() {
+    let [one] = &with_acme().await;
+    let change = |edit: &mut Edit<'_, Flag>| {
+        edit.revoke(Flag::tenants, &"acme".to_owned());
+        Ok(edit.reset(Flag::tenants.at("acme"), Tenant::default())?)
+    };
+    let refused = one.edit(read(one).id(), Author::Server(one.me()), change).await;
+    assert!(refused.unwrap_err().to_string().contains("use two edits"));
+    assert_eq!(acme(one), standard());
+}
+
 #[test]
 fn a_simulation_accepts_paths() {
     let tenant = || Flag::tenants.at("acme");

@@ -7,15 +7,14 @@ use std::{any::TypeId, collections::BTreeMap, sync::Arc};
 
 use parking_lot::RwLock;
 
-use super::{position_key, positions, value_key};
-use crate::{
-    clock::Timestamp,
-    schema::{
-        Conflict, ConflictingValue, Edit, Entity, Fields, Scalar,
-        item_keys::is_left_over,
-        layout::{Form, Layout},
-    },
+use super::{
+    Conflict, ConflictingValue, Edit, Entity, Fields, Scalar,
+    intents::TwinItems,
+    item_keys::is_left_over,
+    layout::{Form, Layout},
+    list::{position_key, positions, value_key},
 };
+use crate::clock::Timestamp;
 
 /// A list that declares a key. If it is a member of an item, this stands for that list in all items.
 #[derive(Clone, Debug)]
@@ -32,9 +31,7 @@ pub(crate) struct Twins {
     /// The key of their conflict. A struct has no value under it, so no other conflict has that key.
     pub(crate) key: String,
     pub(crate) conflict: Conflict,
-    list: KeyedList,
-    /// Their ids in the order of the list, each after those of the items around the list.
-    ids: Vec<String>,
+    items: TwinItems,
 }
 
 impl KeyedList {
@@ -84,24 +81,27 @@ impl KeyedList {
             (!is_left_over(fields, &key)).then(|| Twins {
                 key,
                 conflict: ids.iter().map(value).collect(),
-                list: self.clone(),
-                ids: ids.iter().map(|id| (*id).to_owned()).collect(),
+                items: TwinItems {
+                    list: self.name.clone(),
+                    member: self.member.clone(),
+                    ids: ids.iter().map(|id| (*id).to_owned()).collect(),
+                },
             })
         };
         by_key.into_values().filter_map(twins).collect()
     }
 }
 
-impl Twins {
+impl TwinItems {
     /// Lets an edit remove all but the first of the twins that it does not remove or rename itself.
-    pub(in crate::schema) fn keep_first(&self, fields: &Fields, puts: &mut Fields) {
-        let KeyedList { name, member, .. } = &self.list;
+    pub(super) fn keep_first(&self, fields: &Fields, puts: &mut Fields) {
+        let Self { list: name, member, ids } = self;
         let stays = |id: &&String| {
             puts.get(&position_key(name, id)) != Some(&Scalar::Null)
                 && !puts.contains_key(&value_key(member, id))
         };
         let (members, mut gone) = (format!("{name}@."), Vec::new());
-        for id in self.ids.iter().filter(stays).skip(1) {
+        for id in ids.iter().filter(stays).skip(1) {
             let is_member = |key: &&String| {
                 let path = key.strip_prefix(&members).and_then(|key| key.split_once('/'));
                 let rest = path.and_then(|(_, path)| path.strip_prefix(id.as_str()));
@@ -119,6 +119,7 @@ impl<E: Entity> Edit<'_, E> {
     pub(crate) fn resolve_twins(&mut self, key: &str) -> Option<Conflict> {
         let (lists, fields) = (KeyedList::all::<E>(), self.fields());
         let twins = lists.iter().flat_map(|list| list.twins(fields)).find(|one| one.key == key)?;
-        Some(self.intents.twins.insert(Box::new(twins)).conflict.clone())
+        self.intents.twins = Some(Box::new(twins.items));
+        Some(twins.conflict)
     }
 }
