@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Committed, Doc, EditError, EditFn, Incomplete, Replica, batch::fields_fn, keys::KEY};
 use crate::{
     id::{Author, ChangeHash, DocId, Id},
-    schema::{Entity, Field, Fields, PREDECESSOR, Scalar, counter::with_totals},
+    schema::{Entity, Field, Fields, PREDECESSOR, Puts, Scalar, counter::with_totals},
 };
 
 /// How long to wait for the last changes of a deleted document.
@@ -116,7 +116,11 @@ impl Replica {
         let by_key = fields.get(KEY).and_then(|_| self.free_in_family(doc));
         let edit: EditFn = Box::new(move |existing| match existing {
             Some(_) => Err(EditError::Refused("another document has taken the key".to_owned())),
-            None => fields_fn(move |_| fields)(None),
+            None => {
+                let mut puts = Puts::from(fields);
+                puts.intents.has_any_size = true;
+                Ok(puts)
+            }
         });
         Ok((DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(spare) }, edit))
     }

@@ -113,6 +113,16 @@ macro_rules! __declare {
             } )+
         };
 
+        // A name that the program lacks leads to a warning with the remedy, next to the compiler's error.
+        #[allow(unused_imports)]
+        const _: () = {
+            use $crate::schema::checks::misplaced::*;
+            {
+                use self::*;
+                $( $(#[cfg $cfg])* { $($( let _ = ::std::marker::PhantomData::<$part>; )+)? } )+
+            }
+        };
+
         $crate::$caller! {
             @impls $head
             $({ [$($cfg)*] $field $(as $key)? : $shape $(<$($part),+>)? $([$rule $(($by))?])? $(= $default)? })+

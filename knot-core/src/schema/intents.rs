@@ -27,7 +27,7 @@ pub(crate) struct Intents {
     pub(crate) is_seed: bool,
     /// Whether the edit may become several changes.
     pub(crate) is_large: bool,
-    /// Whether the edit is a revert. The history bounds its size, and no limit does: a removal can have any size too.
+    /// Whether the edit is a revert or an undelete. The history bounds its size, and no limit does.
     pub(crate) has_any_size: bool,
     /// The totals of other writers that a revert takes from the history; see `structs/lasting.rs`.
     pub(crate) copied_totals: Fields,

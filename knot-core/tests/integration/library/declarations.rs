@@ -116,6 +116,18 @@ fn invalid_keys_and_rules_do_not_compile() {
 }
 
 #[test]
+fn a_field_type_as_a_value_names_its_remedy_without_an_import() {
+    let source = r#"#[warn(warnings)] pub mod a {
+        knot_core::entity! { pub struct A("a") { calls: Map<String, Counter>, tags: List<Set<u8>> } }
+    }"#;
+    let messages = errors_of(source);
+    for kind in ["counter", "set"] {
+        let remedy = format!("a {kind} is not a value: make it a member of a struct");
+        assert_eq!(messages.matches(&remedy).count(), 1, "{messages}");
+    }
+}
+
+#[test]
 fn a_wrong_type_gives_one_error_with_its_remedy() {
     let in_struct = "make it a member of a struct from `nested!`";
     let fields = [
@@ -144,7 +156,6 @@ fn a_wrong_type_gives_one_error_with_its_remedy() {
     let lines: Vec<_> = fields.into_iter().enumerate().map(declare).collect();
     let mut cases = Vec::from_iter(lines.iter().map(|(line, message)| (&**line, *message)));
     cases.extend([
-        // Without these imports, the compiler only says that it cannot find a type.
         (
             r#"use knot_core::schema::{Counter, Field, List, Map, Set}; entity! { pub struct D("d") { x: List<Counter> } }"#,
             in_struct,
