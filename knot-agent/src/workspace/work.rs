@@ -233,7 +233,8 @@ mod tests {
         assert_eq!(last_received(later), None);
     }
 
-    #[tokio::test]
+    // Nothing collects git's exit status here, so the count waits for its time limit.
+    #[tokio::test(start_paused = true)]
     async fn only_a_fresh_count_ignores_the_pause() {
         let context = CommandContext::new(String::new(), [].into());
         let shell = Shell { context, children: Children::default() };

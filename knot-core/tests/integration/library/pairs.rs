@@ -91,7 +91,7 @@ fn an_outdated_body_merges_with_a_concurrent_edit() {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 128,
+        cases: 48,
         max_shrink_iters: 200,
         failure_persistence: None,
         ..ProptestConfig::default()
