@@ -37,6 +37,18 @@ pub enum HistoryError {
     Stopped,
 }
 
+impl HistoryError {
+    /// Returns the error of an edit that needs the history.
+    pub(super) fn of_edit(self) -> EditError {
+        match self {
+            Self::Unknown(doc) => EditError::Unknown(doc),
+            Self::Stopped => EditError::Commit(CommitError::Stopped),
+            Self::Store(error) => EditError::Commit(CommitError::Store(error)),
+            Self::UnknownHeads(error) => EditError::Refused(error.to_string()),
+        }
+    }
+}
+
 impl Replica {
     /// Loads a document's complete history into memory, to page through it or read any earlier
     /// state.
@@ -129,12 +141,7 @@ impl Replica {
         heads: &[ChangeHash],
         author: Author,
     ) -> Result<Vec<ChangeHash>, EditError> {
-        let (then, last) = self.past(doc, heads).await.map_err(|error| match error {
-            HistoryError::Unknown(doc) => EditError::Unknown(doc),
-            HistoryError::Stopped => EditError::Commit(CommitError::Stopped),
-            HistoryError::Store(error) => EditError::Commit(CommitError::Store(error)),
-            error => EditError::Refused(error.to_string()),
-        })?;
+        let (then, last) = self.past(doc, heads).await.map_err(HistoryError::of_edit)?;
         if !self.schema.knows(doc.kind) {
             return Err(EditError::Undeclared(doc.kind));
         }

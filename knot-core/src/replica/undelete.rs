@@ -1,13 +1,23 @@
 //! Undelete: copies the readable content of a deleted document to a new one.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use uuid::Uuid;
 
-use super::{Committed, Doc, EditError, EditFn, Incomplete, Replica, batch::fields_fn, keys::KEY};
+use super::{
+    Committed, Doc, EditError, EditFn, HistoryError, Incomplete, Replica, batch::fields_fn,
+    keys::KEY,
+};
 use crate::{
+    doc::history::History,
     id::{Author, ChangeHash, DocId, Id},
-    schema::{Entity, Field, Fields, PREDECESSOR, Puts, Scalar, counter::with_totals},
+    schema::{
+        Entity, Field, Fields, PREDECESSOR, Puts, Scalar,
+        counter::{counter_of, with_totals},
+    },
 };
 
 /// How long to wait for the last changes of a deleted document.
@@ -52,8 +62,11 @@ impl Replica {
     ///
     /// The old id stays deleted, and its history is not copied: the new document begins with a
     /// change by `author`. Counters keep their counts, and lists their items. The copy gets the natural
-    /// key, unless another document has it by now. Each call creates another copy. If two servers give the key a
-    /// document concurrently, by `undelete` or `upsert`, their documents merge.
+    /// key, unless another document has it by now. Each call creates another copy.
+    ///
+    /// If two servers give the key a document concurrently, their documents merge. Two copies merge like concurrent
+    /// writes of all their values and removals: a revocation in either one holds, and one total of each counter
+    /// counts. The counts and items of an `upsert` add to those of the copy.
     ///
     /// # Errors
     /// Fails if the document was not deleted, if its content has been purged or is
@@ -80,25 +93,25 @@ impl Replica {
     ) -> Result<(DocId, Vec<ChangeHash>), UndeleteError> {
         let complete = self.wait_for_last_state(doc, WAIT).await;
         complete.map_err(|why| UndeleteError::Incomplete(doc, why))?;
-        let (new, edit) = self.copy_of_deleted(doc, Uuid::now_v7)?;
-        match self.ask_edit(new, false, author, edit).await {
-            // A write that was still queued has taken the key.
-            Err(EditError::Refused(_) | EditError::Deleted(_)) => {
-                let (_, edit) = self.copy_of_deleted(doc, Uuid::now_v7)?;
-                let new = DocId { uuid: Uuid::now_v7(), ..doc };
-                Ok((new, self.ask_edit(new, false, author, edit).await?))
+        let (by_key, fields) = self.copy_of_deleted(doc)?;
+        if let Some(new) = by_key {
+            let history = self.history(doc).await.map_err(HistoryError::of_edit)?;
+            let edit = Self::writing_copy(fields.clone(), Some(&history));
+            match self.ask_edit(new, false, author, edit).await {
+                // Another write has taken the key.
+                Err(EditError::Refused(_) | EditError::Deleted(_)) => {}
+                written => return Ok((new, written?)),
             }
-            written => Ok((new, written?)),
         }
+        let new = DocId { uuid: Uuid::now_v7(), ..doc };
+        Ok((new, self.ask_edit(new, false, author, Self::writing_copy(fields, None)).await?))
     }
 
-    /// Returns the id of an undeleted copy, and the edit that creates it unless the id is taken by then. `spare` gives
-    /// the id if the copy gets no natural key.
+    /// Returns the id that gives an undeleted copy its natural key, if that is free, and the values of the copy.
     pub(crate) fn copy_of_deleted(
         &self,
         doc: DocId,
-        spare: impl FnOnce() -> Uuid,
-    ) -> Result<(DocId, EditFn), UndeleteError> {
+    ) -> Result<(Option<DocId>, Fields), UndeleteError> {
         let (is_deleted, content) = self.shown.read(|index| {
             let view = index.deleted.get(&doc).map(|(entry, _)| entry.view.to_arc());
             (index.tombstones.contains_key(&doc), view)
@@ -114,15 +127,23 @@ impl Replica {
             return Err(UndeleteError::NothingLeft(doc));
         }
         let by_key = fields.get(KEY).and_then(|_| self.free_in_family(doc));
-        let edit: EditFn = Box::new(move |existing| match existing {
+        Ok((by_key.map(|uuid| DocId { uuid, ..doc }), fields))
+    }
+
+    /// Returns the edit that creates a copy, unless its id is taken by then.
+    ///
+    /// A copy with a natural key needs the original's `history`, to repeat its removals. It may merge with the copy of a
+    /// server that has not seen them.
+    pub(crate) fn writing_copy(mut fields: Fields, history: Option<&History>) -> EditFn {
+        let mut forced = history.map_or_else(BTreeSet::new, History::keys);
+        forced.retain(|key| !fields.contains_key(key) && counter_of(key).is_none());
+        fields.extend(forced.iter().map(|key| (key.clone(), Scalar::Null)));
+        let mut puts = Puts { forced, ..Puts::from(fields) };
+        puts.intents.has_any_size = true;
+        Box::new(move |existing| match existing {
             Some(_) => Err(EditError::Refused("another document has taken the key".to_owned())),
-            None => {
-                let mut puts = Puts::from(fields);
-                puts.intents.has_any_size = true;
-                Ok(puts)
-            }
-        });
-        Ok((DocId { kind: doc.kind, uuid: by_key.unwrap_or_else(spare) }, edit))
+            None => Ok(puts),
+        })
     }
 
     /// Edits or creates a document of any kind, and returns its new heads. `puts` receives the current

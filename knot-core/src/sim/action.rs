@@ -13,9 +13,10 @@ use std::{
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::tally::UNDECLARED;
+use super::tally::{MISSING, UNDECLARED};
 use crate::{
     collection::{At, Documents},
+    doc::history::History,
     id::{DocId, Id},
     live::{self, LiveValue},
     replica::{EditError, EditFn, MAX_DOCUMENTS, Replica, Write, creating, edit_fn, keys},
@@ -25,6 +26,9 @@ use crate::{
     },
     wire,
 };
+
+/// How often [`Action::assign`] starts over because the document was deleted at the same moment.
+const MAX_RETRIES: usize = 64;
 
 /// An action on one server.
 pub struct Action(pub(super) ActionKind);
@@ -37,11 +41,11 @@ pub(super) enum ActionKind {
     },
     Delete(DocId),
     Erase(DocId),
-    /// Becomes an edit once the server has read the document's history.
-    Revert {
-        doc: DocId,
-        changes: usize,
-    },
+    /// Chooses the action once the server has read the document's history.
+    WithHistory(DocId, Box<dyn FnOnce(&Replica, Option<History>) -> Action + Send>),
+    /// Performs the first action. If another write [overtakes](is_overtaken) it, performs the second one, or succeeds
+    /// without one.
+    OrElse(Box<Action>, Option<Box<Action>>),
     /// Restarts the server with the other version of the types.
     SwitchVersion,
     /// Fails for this reason.
@@ -60,7 +64,8 @@ impl fmt::Debug for Action {
             ActionKind::Edit { doc, must_exist: false, .. } => write!(f, "put {doc}"),
             ActionKind::Delete(doc) => write!(f, "delete {doc}"),
             ActionKind::Erase(doc) => write!(f, "erase {doc}"),
-            ActionKind::Revert { doc, changes } => write!(f, "revert {doc} by {changes} changes"),
+            ActionKind::WithHistory(doc, _) => write!(f, "read the history of {doc}, then act"),
+            ActionKind::OrElse(first, _) => first.fmt(f),
             ActionKind::SwitchVersion => f.write_str("switch the version"),
             ActionKind::Refused(reason) => write!(f, "refused: {reason}"),
             ActionKind::PublishRecord(subject, _) => write!(f, "publish record {subject}"),
@@ -102,6 +107,7 @@ impl Action {
 
     /// Edits or creates the document with a natural key:
     /// [`upsert`](crate::collection::Collection::upsert). If `change` returns an `Err`, nothing is written.
+    /// Unlike on a node, it is refused if a simultaneous deletion overtakes it.
     pub fn upsert<E: Editable, R>(
         key: impl Into<String>,
         change: impl FnOnce(&mut E) -> R + Send + 'static,
@@ -118,14 +124,26 @@ impl Action {
     /// Gives the document with a natural key a value, but keeps its counts:
     /// [`assign`](crate::collection::Collection::assign).
     pub fn assign<E: Editable>(key: impl Into<String>, value: E) -> Self {
-        let key = key.into();
-        Self::on(At::<E>::Key(key.clone()), |id| {
-            Self::put(id, |edit| {
+        Self::assigning(key.into(), value, MAX_RETRIES)
+    }
+
+    fn assigning<E: Editable>(key: String, value: E, retries: usize) -> Self {
+        Self::on(At::<E>::Key(key.clone()), move |id| {
+            let again = match retries.checked_sub(1) {
+                Some(left) => Self::assigning(key.clone(), value.clone(), left),
+                None => Self(ActionKind::Refused(MISSING)),
+            };
+            let put = Self::put(id, |edit| {
                 edit.make_stale();
                 edit.set_key(keys::KEY.to_owned(), Scalar::Text(key));
                 apply(edit, |doc| *doc = value)
-            })
+            });
+            put.or_else(Some(again))
         })
+    }
+
+    fn or_else(self, second: Option<Self>) -> Self {
+        Self(ActionKind::OrElse(Box::new(self), second.map(Box::new)))
     }
 
     /// Creates a document unless the server has it: [`seed`](crate::collection::Collection::seed). After a deletion,
@@ -158,8 +176,8 @@ impl Action {
         entry: ItemPath<Map<E, K, Nested<S>>>,
         fill: impl FnOnce(&mut S) + Send + 'static,
     ) -> Self {
-        Self::on(at.into(), |id| {
-            Self::edit(id, move |edit| Ok(edit.seed_entry(&entry, fill).map(drop)?))
+        Self::on_last(at.into(), |id| {
+            Self::edit(id, move |edit| Ok(edit.seed_entry(&entry, fill).map(drop)?)).or_else(None)
         })
     }
 
@@ -196,6 +214,16 @@ impl Action {
     fn on<E: Entity>(at: At<E>, act: impl FnOnce(Id<E>) -> Self + Send + 'static) -> Self {
         Self::typed::<E>(|replica| match at {
             At::Key(key) => act(replica.id_for_key(&key)),
+            At::Id(id) => act(id),
+        })
+    }
+
+    /// Acts on a document that may have been deleted. A key names its latest document.
+    fn on_last<E: Entity>(at: At<E>, act: impl FnOnce(Id<E>) -> Self + Send + 'static) -> Self {
+        Self::typed::<E>(|replica| match at {
+            At::Key(key) => {
+                replica.last_with_key(&key).map_or(Self(ActionKind::Refused(MISSING)), act)
+            }
             At::Id(id) => act(id),
         })
     }
@@ -254,6 +282,11 @@ impl Action {
     }
 }
 
+/// Returns whether an edit has failed because another write has deleted its document, or taken its id.
+pub(super) fn is_overtaken<T>(outcome: &Result<T, EditError>) -> bool {
+    matches!(outcome, Err(EditError::Deleted(_) | EditError::Refused(_)))
+}
+
 /// Runs the closure of an edit on a plain struct.
 fn apply<E: Editable, R>(
     edit: &mut Edit<'_, E>,
@@ -291,7 +324,10 @@ fn flatten(actions: Vec<Action>, replica: &Replica) -> Result<Vec<Write>, &'stat
             ActionKind::Delete(doc) => vec![Write::Delete(doc)],
             ActionKind::Erase(doc) => vec![Write::Erase(doc)],
             ActionKind::Refused(reason) => return Err(reason),
-            ActionKind::Revert { .. } => return Err("a batch cannot revert a document"),
+            ActionKind::WithHistory(..) => {
+                return Err("a batch cannot revert or undelete a document");
+            }
+            ActionKind::OrElse(first, _) => flatten(vec![*first], replica)?,
             ActionKind::SwitchVersion => return Err("a batch cannot restart its server"),
             ActionKind::Batch(actions) => flatten(actions, replica)?,
             ActionKind::Reading(choose) => flatten(vec![choose(replica)], replica)?,

@@ -298,11 +298,18 @@ impl Cluster {
         let done = match action.0 {
             ActionKind::Reading(choose) => return Box::pin(self.ask(at, choose(replica))).await,
             ActionKind::Erase(_) => return Box::pin(self.ask(at, Action::batch([action]))).await,
-            ActionKind::Revert { doc, changes } => {
+            ActionKind::WithHistory(doc, choose) => {
                 // `Replica::history` reads on another thread, which no seed could replay.
                 let history = replica.stored(doc).await.ok().map(|stored| History::read(&stored));
-                let edit = Action::reverting(replica, doc, changes, history);
-                return Box::pin(self.ask(at, edit)).await;
+                return Box::pin(self.ask(at, choose(replica, history))).await;
+            }
+            ActionKind::OrElse(first, second) => {
+                let done = Box::pin(self.ask(at, *first)).await;
+                return match second {
+                    _ if !action::is_overtaken(&done) => done,
+                    Some(second) => Box::pin(self.ask(at, *second)).await,
+                    None => Ok(()),
+                };
             }
             ActionKind::Refused(reason) => Err(EditError::Refused(reason.to_owned())),
             ActionKind::SwitchVersion => {

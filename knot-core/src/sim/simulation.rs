@@ -73,6 +73,8 @@ type Replies = Arc<Mutex<Vec<(RequestNumber, Result<Vec<ChangeHash>, EditError>)
 type DurableReplies = Arc<Mutex<Vec<(RequestNumber, Result<(), String>)>>>;
 /// What edits write, once the servers process them.
 type Edits = Arc<Mutex<Vec<(RequestNumber, RequestedEdit)>>>;
+/// The second action of a request, and the number of servers and the time for which the request waits.
+type Fallback = (Option<Box<super::Action>>, Option<(usize, Duration)>);
 
 enum Event {
     Tick { at: usize, incarnation: u64 },
@@ -106,6 +108,7 @@ struct Server {
     /// Published records that the server has not acknowledged yet.
     publishing: BTreeMap<RequestNumber, (DocId, Option<bytes::Bytes>)>,
     deleting: BTreeMap<RequestNumber, DocId>,
+    fallbacks: BTreeMap<RequestNumber, Fallback>,
     batches: BTreeMap<RequestNumber, Vec<Part>>,
     /// Edits to be held by a number of servers, each within a time limit.
     durable: BTreeMap<RequestNumber, (DocId, usize, Duration)>,
@@ -220,6 +223,7 @@ impl Simulation {
                 wake: None,
                 publishing: BTreeMap::new(),
                 deleting: BTreeMap::new(),
+                fallbacks: BTreeMap::new(),
                 batches: BTreeMap::new(),
                 durable: BTreeMap::new(),
             });

@@ -12,6 +12,7 @@ use crate::{
     replica::{CoreInput as Input, EditError, Effects},
     sim::{
         Failure,
+        action::is_overtaken,
         network::Pair,
         oracle::{Part, RequestNumber},
         tally::Answer,
@@ -170,13 +171,18 @@ impl Simulation {
         number: RequestNumber,
         outcome: Result<Vec<ChangeHash>, EditError>,
     ) -> Result<(), Failure> {
-        let answer = outcome.as_ref().map_or_else(Answer::of_error, |_| Answer::Succeeded);
-        self.answers.entry(number).or_insert(answer);
         let Some(server) = self.servers.get_mut(at) else { return Ok(()) };
         let (publishing, deleting) =
             (server.publishing.remove(&number), server.deleting.remove(&number));
         let durable = server.durable.remove(&number);
         let parts = server.batches.remove(&number).unwrap_or_default();
+        if let Some(fallback) = server.fallbacks.remove(&number).filter(|_| is_overtaken(&outcome))
+        {
+            self.fall_back(at, number, fallback);
+            return Ok(());
+        }
+        let answer = outcome.as_ref().map_or_else(Answer::of_error, |_| Answer::Succeeded);
+        self.answers.entry(number).or_insert(answer);
         let outcome = match outcome {
             Ok(heads) => {
                 self.oracle.acknowledged(number)?;

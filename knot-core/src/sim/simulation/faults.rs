@@ -49,6 +49,7 @@ impl Simulation {
         server.wake = None;
         server.publishing.clear();
         server.deleting.clear();
+        server.fallbacks.clear();
         server.batches.clear();
         server.durable.clear();
         server.disk.mend();

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Edits, Outcome, RequestId, Simulation};
+use super::{Edits, Fallback, Outcome, RequestId, Simulation};
 use crate::{
     clock::Timestamp,
     id::{Author, ChangeHash, DocId},
@@ -49,6 +49,27 @@ impl Simulation {
     fn request(&mut self, at: usize, action: Action, wait: Option<(usize, Duration)>) -> RequestId {
         self.last_request += 1;
         let number = self.last_request;
+        self.submit(at, number, action, wait);
+        RequestId(number)
+    }
+
+    /// Continues a request whose first action another write has overtaken.
+    pub(super) fn fall_back(&mut self, at: usize, number: RequestNumber, (second, wait): Fallback) {
+        if let Some(second) = second {
+            self.submit(at, number, *second, wait);
+        } else {
+            self.answers.insert(number, Answer::Succeeded);
+            self.outcomes.insert(number, Outcome::Done);
+        }
+    }
+
+    fn submit(
+        &mut self,
+        at: usize,
+        number: RequestNumber,
+        action: Action,
+        wait: Option<(usize, Duration)>,
+    ) {
         if matches!(action.0, ActionKind::SwitchVersion) {
             let switched = self.switch_version(at).map_err(|failure| failure.to_string());
             let answer = switched.clone().map_or_else(Answer::Refused, |()| Answer::Succeeded);
@@ -67,7 +88,6 @@ impl Simulation {
             };
             self.outcomes.insert(number, outcome);
         }
-        RequestId(number)
     }
 
     fn input(
@@ -92,10 +112,13 @@ impl Simulation {
             ActionKind::Erase(_) => {
                 return self.input(at, number, replica, Action::batch([action]), wait);
             }
-            ActionKind::Revert { doc, changes } => {
+            ActionKind::WithHistory(doc, choose) => {
                 let history = self.history(at, doc).map_err(|_| "the history cannot be read")?;
-                let edit = Action::reverting(replica, doc, changes, history);
-                return self.input(at, number, replica, edit, wait);
+                return self.input(at, number, replica, choose(replica, history), wait);
+            }
+            ActionKind::OrElse(first, second) => {
+                server.fallbacks.insert(number, (second, wait));
+                return self.input(at, number, replica, *first, wait);
             }
             ActionKind::Refused(reason) => return Err(reason),
             ActionKind::SwitchVersion => return Err("a restart cannot follow a read"),

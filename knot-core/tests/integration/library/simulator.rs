@@ -125,6 +125,25 @@ fn a_simulation_reverts_revokes_and_undeletes() {
 }
 
 #[test]
+fn actions_survive_a_simultaneous_write_as_on_a_node() {
+    nested! { struct Seat { on: Field<bool> } }
+    entity! { struct Hall("hall") { name: Field<u8>, seats: Map<u8, Nested<Seat>> } }
+    let sim = &mut Simulation::new(1, 2, Schema::new().with::<Hall>(), Network::default()).unwrap();
+    let assign = |name| Action::assign("main", Hall { name, ..Hall::default() });
+    let delete = || Action::delete_key::<Hall>("main");
+    let seed = || Action::seed_entry("main", Hall::seats.at(1_u8), |seat| seat.on = true);
+    assert!(matches!(perform(sim, 0, seed()), Outcome::Failed(_)));
+    assert_eq!(perform(sim, 0, assign(1)), Outcome::Done);
+    let undelete = Action::undelete::<Hall>("main");
+    for (first, second) in [(delete(), assign(2)), (delete(), seed()), (assign(3), undelete)] {
+        sim.ask(0, first);
+        assert_eq!(perform(sim, 0, second), Outcome::Done);
+    }
+    let halls = sim.replica(1).unwrap().all::<Hall>();
+    assert_eq!((halls.get("main").unwrap().name, halls.list().len()), (3, 2));
+}
+
+#[test]
 fn a_simulated_cluster_reverts_and_undeletes_next_to_an_upsert() {
     quic::run(async {
         let (schema, storages) = (Schema::new().with::<Log>(), vec![Storage::Memory; 2]);

@@ -77,6 +77,38 @@ async fn no_version_restores_a_right_by_a_revert_or_an_undelete() {
 }
 
 #[tokio::test]
+async fn concurrent_undeletes_keep_the_removals_of_both() {
+    let all @ [one, other] = &[start::<Safe>(), start::<Safe>()];
+    let first = edit(one, |safe| {
+        let coded = Lock { codes: [1].into(), ..lock(1, 5) };
+        (safe.guests, safe.lock) = ([1, 2].into(), coded.clone());
+        safe.spares.extend([coded.clone(), coded.clone()]);
+        safe.drawers.insert(1, coded);
+    })
+    .await;
+    exchange(one, other).await;
+    edit(one, |safe| {
+        (safe.guests, safe.lock, safe.term) = ([2].into(), lock(1, 5), 3);
+        safe.spares.remove(0);
+        safe.spares[0].codes.clear();
+        safe.drawers.values_mut().for_each(|drawer| drawer.codes.clear());
+    })
+    .await;
+    one.all::<Safe>().revoke("main", Safe::guests, 3_u8).await.unwrap();
+    edit(other, |safe| safe.guests.extend([3])).await;
+    let expected = read::<Safe>(one);
+    // The copy of a copy still has the removals.
+    for replica in [all, all].into_iter().flatten() {
+        let deleted = replica.all::<Safe>().delete("main").await.unwrap().id;
+        replica.undelete(deleted, AUTHOR).await.unwrap();
+    }
+    exchange(one, other).await;
+    let merged = read::<Safe>(other);
+    assert_ne!(merged.id(), first.id());
+    assert_eq!((&*merged, merged.conflicts().count()), (&*expected, 0));
+}
+
+#[tokio::test]
 async fn a_value_that_may_have_lost_is_never_copied() {
     let all @ [revoking, adding, old, later, unaware] = &[
         start::<Safe>(),
