@@ -103,6 +103,21 @@ impl<'a> Scope<'a> {
         all
     }
 
+    /// Returns a difference without values for each of these absent keys that names an element or an entry.
+    pub(super) fn revocations(
+        &self,
+        keys: impl Iterator<Item = String>,
+        fields: &Fields,
+    ) -> Vec<Difference> {
+        let mut present = Fields::from_iter(keys.map(|key| (key, Scalar::Int(1))));
+        if present.is_empty() {
+            return Vec::new();
+        }
+        present.extend(fields.clone());
+        let removals = self.compare(&present, fields).into_iter().filter(|one| one.new.is_none());
+        removals.map(|one| Difference { old: None, ..one }).collect()
+    }
+
     /// Returns the name of the field that a key belongs to, without the prefix.
     fn name_in<'k>(&self, key: &'k str) -> &'k str {
         let own = key.strip_prefix(&self.prefix).unwrap_or(key);

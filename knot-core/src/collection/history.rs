@@ -8,7 +8,7 @@ use crate::{
     id::{Author, ChangeHash},
     record::Tombstone,
     replica::HistoryError,
-    schema::{Entity, Place, Schema, is_seed},
+    schema::{Entity, Place, Scalar, Schema, is_seed},
 };
 
 /// A change of a document, or its deletion.
@@ -19,10 +19,10 @@ pub struct HistoryEntry {
     pub hash: ChangeHash,
     /// The author. A seed has none.
     pub author: Option<Author>,
-    /// The time, by the clock of the node that accepted the change; 0 for a seed.
-    pub time: Timestamp,
+    /// The time, by the clock of the node that accepted the change. A seed has none.
+    pub time: Option<Timestamp>,
     /// The differences from the state that the author had, so concurrent changes can have the same old value. There are
-    /// none if the change only confirms values, or revokes an element that had not arrived.
+    /// none if the change only confirms values. The revocation of an absent element has neither an old nor a new value.
     pub differences: Vec<Difference>,
 }
 
@@ -63,16 +63,23 @@ fn page<E: Entity>(
     let mut entries = Vec::new();
     // A replay is fastest from the oldest change on.
     for change in changes.into_iter().rev() {
-        let differences = document.compare(&state(&change.parents)?, &state(&[change.hash])?);
-        let author = change.author.filter(|_| !is_seed((change.author, change.time)));
-        entries.push(HistoryEntry { hash: change.hash, author, time: change.time, differences });
+        let (before, after) = (state(&change.parents)?, state(&[change.hash])?);
+        let mut differences = document.compare(&before, &after);
+        let revoked = change
+            .fields
+            .into_iter()
+            .filter(|(key, value)| *value == Scalar::Null && !before.contains_key(key));
+        differences.extend(document.revocations(revoked.map(|(key, _)| key), &after));
+        let time = (!is_seed((change.author, change.time))).then_some(change.time);
+        let author = time.and(change.author);
+        entries.push(HistoryEntry { hash: change.hash, author, time, differences });
     }
     if let Some(Tombstone { deleted_by, deleted_at, .. }) = deletion {
         let old = Some(document.whole(&state(&history.heads())?));
         entries.push(HistoryEntry {
             hash: ChangeHash::TOMBSTONE,
             author: Some(deleted_by),
-            time: deleted_at,
+            time: Some(deleted_at),
             differences: vec![Difference { path: Place::default(), old, new: None }],
         });
     }

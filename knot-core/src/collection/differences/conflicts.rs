@@ -29,8 +29,8 @@ pub struct ConcurrentValue {
     pub value: Option<Plain>,
     /// The author. Seeds, and items with the same key, have none.
     pub author: Option<Author>,
-    /// The time of the write, by the clock of the node that accepted it; 0 without an author.
-    pub time: Timestamp,
+    /// The time of the write, by the clock of the node that accepted it; `None` without an author.
+    pub time: Option<Timestamp>,
 }
 
 impl<E: Entity> Doc<E> {
@@ -97,7 +97,7 @@ impl Scope<'_> {
                 }
                 _ => read(&with(value)),
             };
-            ConcurrentValue { value, author, time }
+            ConcurrentValue { value, author, time: author.map(|_| time) }
         };
         let (mut values, shown) = (Vec::from_iter(writes.iter().map(concurrent)), read(fields));
         values.sort_by_key(|one| one.value != shown);

@@ -75,6 +75,18 @@ async fn an_audit_view_has_authors_paths_and_both_values() {
 }
 
 #[tokio::test]
+async fn a_revocation_of_nothing_has_a_path_and_a_seed_has_no_time() {
+    let [one] = &replicas().await;
+    let flags = one.all::<Flag>();
+    seed(one, "acme").await;
+    assert_eq!(flags.history("dark", None, 1).await.unwrap()[0].time, None);
+    flags.revoke("dark", Flag::tenants.at("acme").member(Tenant::editors), "ben").await.unwrap();
+    assert_eq!(last::<Flag>(one).await, [r#"tenants["acme"].editors["ben"]: none -> none"#]);
+    flags.revoke("dark", Flag::tenants, "ghost").await.unwrap();
+    assert_eq!(last::<Flag>(one).await, [r#"tenants["ghost"]: none -> none"#]);
+}
+
+#[tokio::test]
 async fn pages_begin_with_the_deletion() {
     let [one] = &replicas().await;
     let flags = one.all::<Flag>();
