@@ -114,6 +114,15 @@ impl<E: Editable> Collection<E> {
         self.write(Target::Key(key.into()), Purpose::Assign, |doc: &mut E| *doc = value).await
     }
 
+    /// Creates the document with a natural key. Of simultaneous calls on one node, one succeeds. Another node can still
+    /// create it at the same time, and then both documents merge.
+    ///
+    /// # Errors
+    /// This node has such a document ([`Error::Exists`]), or the change cannot be stored.
+    pub async fn create(&self, key: impl Into<String>, value: E) -> Result<Saved<E>, Error> {
+        self.write(Target::Key(key.into()), Purpose::Create, |doc: &mut E| *doc = value).await
+    }
+
     /// Edits an existing document.
     ///
     /// # Errors

@@ -22,6 +22,9 @@ pub enum Error {
         /// Its natural key or its id.
         name: String,
     },
+    /// A document has this natural key already. Nothing was written.
+    #[error("`{0}` exists already: read it and edit it, or choose another key")]
+    Exists(String),
     /// The key has no conflict that could be resolved. Nothing was written.
     #[error("`{0}` has no conflict: read the document again")]
     NoConflict(String),

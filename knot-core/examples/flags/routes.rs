@@ -71,7 +71,7 @@ async fn put_flag(
 ) -> Reply<()> {
     let flags = node.all::<Flag>().by(user(&headers)?);
     match (flags.get(&key), headers.get(header::IF_MATCH)) {
-        (None, None) => flags.assign(key, body).await?,
+        (_, None) => flags.create(key, body).await?,
         (Some(seen), Some(expected)) if *expected == etag(&seen) => {
             // This also refuses the body if another edit arrives first.
             let unchanged = Precondition::new(seen.id().into(), seen.heads());
@@ -80,10 +80,6 @@ async fn put_flag(
         (_, Some(_)) => {
             let message = "the flag differs from the one in `If-Match`: read it again";
             return Err(Problem(StatusCode::PRECONDITION_FAILED, message.into()));
-        }
-        (Some(_), None) => {
-            let message = "the flag exists: read it, and send its `ETag` in `If-Match`";
-            return Err(Problem(StatusCode::PRECONDITION_REQUIRED, message.into()));
         }
     };
     Ok(())
@@ -151,7 +147,8 @@ async fn audit<E: Entity>(State(node): State<Node>, Path(key): Path<String>) -> 
             Some(Author::User(user)) => user.to_string(),
             _ => "service".to_owned(),
         };
-        lines.extend(change.differences.iter().map(|one| format!("{} {who} {one}\n", change.time)));
+        let when = change.time.map_or("seed".to_owned(), |time| time.to_string());
+        lines.extend(change.differences.iter().map(|one| format!("{when} {who} {one}\n")));
     }
     Ok(lines)
 }
@@ -212,6 +209,10 @@ struct Problem(StatusCode, String);
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let status = match &error {
+            Error::Exists(_) => {
+                let message = "the flag exists: read it, and send its `ETag` in `If-Match`";
+                return Self(StatusCode::PRECONDITION_REQUIRED, message.into());
+            }
             Error::NotFound { .. } => StatusCode::NOT_FOUND,
             Error::Edit(EditError::Outdated(_)) => StatusCode::PRECONDITION_FAILED,
             // For example, two rules have the same name, or there are too many rules.

@@ -32,6 +32,8 @@ pub(super) enum Purpose {
     Large,
     /// The closure assigns a value whose counts may be outdated.
     Assign,
+    /// The document must be new.
+    Create,
     /// Resolves the conflict of a key. With `seen`, all its values must have one of these hashes.
     Resolve {
         key: String,
@@ -105,7 +107,11 @@ impl<F, O: Outcome> Call<F, O> {
     {
         let change = self.change.take().ok_or_else(refused)?;
         match purpose {
-            Purpose::Edit => {}
+            Purpose::Create if edit.stored(keys::KEY).is_some() => {
+                self.refusal = key.map(Error::Exists);
+                return Err(refused());
+            }
+            Purpose::Edit | Purpose::Create => {}
             Purpose::Large => edit.make_large(),
             Purpose::Assign => edit.make_stale(),
             Purpose::Resolve { key, seen } => {

@@ -180,6 +180,19 @@ async fn a_conditional_write_fails_after_any_other_change() {
 }
 
 #[tokio::test]
+async fn only_one_of_two_simultaneous_creations_succeeds() {
+    let [one] = &replicas();
+    let boards = one.all::<Board>();
+    let create = |uses| boards.create("board", Board { uses, ..Board::default() });
+    for uses in [0, 1] {
+        let (first, second) = tokio::join!(biased; create(uses), create(9));
+        assert!(matches!(second, Err(Error::Exists(_))));
+        assert_eq!(read(one).uses, uses);
+        boards.delete(first.unwrap().id).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_key_outlasts_an_undelete_and_a_deletion_in_a_batch() {
     let [one] = &replicas();
     edit(one, |board| board.uses += 5).await;
