@@ -7,6 +7,7 @@ pub mod coverage;
 pub mod currency;
 pub mod due;
 pub mod incomplete;
+pub mod inheritance;
 mod last;
 pub mod members;
 mod retries;

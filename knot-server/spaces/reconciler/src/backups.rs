@@ -37,6 +37,7 @@ mod upkeep;
 pub(crate) use self::{
     archives::queue_archives,
     edits::note_edit,
+    record::inherit_failures,
     scheduler::{delays_removal, schedule},
     upkeep::maintain,
 };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use knot_backups::volumes::Repositories;
+use knot_backups::volumes::{Repositories, lineage};
 use knot_core::{
     id::Id,
     model::{
@@ -21,8 +21,13 @@ use knot_core::{
 };
 use knot_engine::{Kept, Platform};
 use knot_facts::{
-    Options, backups::untouched, editor, failure::Failure, freshness::DataFreshness,
-    journal::Journals, setbacks,
+    Options,
+    backups::{inheritance::Inheritance, untouched},
+    editor,
+    failure::Failure,
+    freshness::DataFreshness,
+    journal::Journals,
+    setbacks,
 };
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
@@ -179,7 +184,13 @@ async fn manage(context: Arc<Context>) {
             changed = changes.next() => {
                 let subject = changed.subject();
                 match subject.kind {
-                    Space::KIND | SpaceBackups::KIND => wake(&context, &mut workers, &mut tasks, subject.uuid),
+                    Space::KIND | SpaceBackups::KIND => {
+                        // The inheritance of an undeleted space depends on its earlier ids.
+                        let last = lineage::last_id(&context.replica, Id::from_uuid(subject.uuid));
+                        for space in BTreeSet::from([subject.uuid, last.uuid()]) {
+                            wake(&context, &mut workers, &mut tasks, space);
+                        }
+                    }
                     // The template has the schedule and the maximum uptime, the owner has the time
                     // zone.
                     Template::KIND => wake_all(&workers, &affected::by_template(&context.replica, Id::from_uuid(subject.uuid))),
@@ -290,7 +301,8 @@ fn concerns_this_server(context: &Context, space: Uuid) -> bool {
     if let Some(space) = context.replica.get(id) {
         return space.placement.server == context.me
             || has_instances
-            || has_files(context.me, &space, &status.unwrap_or_default());
+            || has_files(context.me, &space, &status.unwrap_or_default())
+            || Inheritance::of(&context.replica, &space, context.me).is_some();
     }
     if context.replica.tombstone(id).is_none() {
         return false;

@@ -21,6 +21,7 @@ use super::{
     coverage::{Coverage, has_files, template_of},
     currency,
     due::Facts,
+    inheritance::{Inheritance, home_facts},
     members::{document, has_keepers, has_other_keeper, share_engine},
 };
 use crate::image_stock::{Held, Needed};
@@ -174,12 +175,13 @@ pub fn second_copy(replica: &Replica, space: &Doc<Space>) -> SecondCopy {
     let used = statuses.iter().filter_map(|(_, status)| status.files_term()).max();
     let is_new = used.is_none_or(|term| term < space.volumes_reset_at.term)
         && space.pending_fill().is_none()
-        && newest(replica, space).is_none();
+        && newest(replica, space).is_none()
+        && Inheritance::of(replica, space, home).is_none();
     if is_new || template_of(replica, space).is_some_and(|one| !has_files(replica, space, &one)) {
         return SecondCopy::NoFiles;
     }
     let coverage = Coverage::read(replica);
-    let Some(facts) = Facts::read(&coverage, space.id(), home) else {
+    let Some(facts) = home_facts(&coverage, space) else {
         return SecondCopy::Only(match keepers::mode(replica) {
             Mode::Undecided => Unkept::Undecided,
             Mode::Off => Unkept::Off,
@@ -227,8 +229,11 @@ fn newest(replica: &Replica, space: &Doc<Space>) -> Option<Snapshot> {
         }
         // An undeleted space has taken over the files of its earlier id.
         _ if space.predecessor().is_some() && space.volumes_reset_at == Placement::default() => {
-            let status: SpaceStatus = replica.record(space.id(), space.placement.server)?;
-            status.files_term().and_then(|_| catalogue::latest(replica, space.id()))
+            let home = space.placement.server;
+            let status: SpaceStatus = replica.record(space.id(), home).unwrap_or_default();
+            let term =
+                status.files_term().or_else(|| Some(Inheritance::of(replica, space, home)?.term));
+            term.and_then(|_| catalogue::latest(replica, space.id()))
         }
         _ => None,
     })

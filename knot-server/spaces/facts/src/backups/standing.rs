@@ -14,6 +14,7 @@ use super::{
     backlog::{Backlog, Delay},
     coverage::Coverage,
     due::Facts,
+    inheritance::home_facts,
     second_copy::{SecondCopy, files_time, second_copy},
     troubles::{incomplete, overdue, stays_incomplete},
 };
@@ -61,7 +62,7 @@ pub struct Shortfall {
 pub fn standing(replica: &Replica, space: &Doc<Space>) -> Standing {
     let (copy, now) = (second_copy(replica, space), replica.now());
     let coverage = Coverage::read(replica);
-    let facts = Facts::read(&coverage, space.id(), space.placement.server);
+    let facts = home_facts(&coverage, space);
     let unsaved_archives = unsaved_archives(&coverage, space.id());
     let facts = facts.as_ref().filter(|_| copy != SecondCopy::NoFiles);
     let backlog = facts.and_then(|facts| Backlog::read(replica, facts, now));

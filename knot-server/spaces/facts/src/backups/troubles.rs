@@ -20,6 +20,7 @@ use super::{
     backlog::{self, Backlog},
     coverage::Coverage,
     due::Facts,
+    inheritance::home_facts,
     retries::Retries,
 };
 use crate::stale::{AT_ONCE, Stale, Tracker};
@@ -65,7 +66,7 @@ pub fn troubles(replica: &Replica, now: Timestamp) -> Vec<Trouble> {
     };
     let trouble = |id: Id<Space>| {
         let space = replica.get(id).or_else(|| replica.deleted(id))?;
-        let facts = Facts::read(&coverage, id, space.placement.server)?;
+        let facts = home_facts(&coverage, &space)?;
         let backlog = Backlog::read(replica, &facts, now);
         let archives = unsaved_archives(&coverage, id);
         let earliest = archives.is_some().then_some(AT_ONCE);

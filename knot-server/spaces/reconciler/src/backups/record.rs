@@ -33,6 +33,15 @@ pub(super) async fn write(
     lock(context, space).await?.write(event).await
 }
 
+/// Gives an undeleted space the keeper and the failures that it had under an `earlier` id.
+pub(crate) async fn inherit_failures(
+    context: &Context,
+    space: Id<Space>,
+    earlier: SpaceBackups,
+) -> Result<(), Failure> {
+    write(context, space, Event::Inherited(Box::new(earlier))).await
+}
+
 /// Reads the record for an event that depends on it. No other task writes in between.
 pub(super) async fn lock(context: &Context, space: Id<Space>) -> Result<Locked<'_>, Failure> {
     let guard = context.volumes.lock().await;

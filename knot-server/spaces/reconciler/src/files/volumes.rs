@@ -35,6 +35,7 @@ use uuid::Uuid;
 
 pub(crate) use self::{
     mount::{mark_dropped, mount},
+    remains::is_gone,
     trees::{
         attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
         note_image_path, replace, spec_of,
@@ -302,10 +303,16 @@ async fn remove_dropped(
     }
 }
 
+/// The turn to pass volumes on. Workers do that too.
+#[derive(Default)]
+struct Passing(tokio::sync::Mutex<()>);
+
 /// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents
 /// are deleted, without removing anything from the engine.
-async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
+pub(crate) async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
     let replica = &context.replica;
+    let passing = replica.shared(Passing::default);
+    let _turn = passing.0.lock().await;
     for new in replica.list::<Volume>() {
         let Some(reattach) = new.reattach else { continue };
         // While this server was away, the space may have been deleted and undeleted several times.

@@ -6,6 +6,7 @@ mod decide;
 mod end;
 mod files;
 mod gate;
+mod inheritance;
 mod journal;
 mod observe;
 mod revive;
@@ -36,6 +37,7 @@ use tokio::{
 pub(crate) use self::decide::has_files;
 use self::{
     decide::{Action, Chore, Decision, Memory, Observation, decide},
+    inheritance::Progress,
     revive::Turn,
 };
 use crate::{
@@ -139,6 +141,11 @@ impl Worker {
     /// Takes one step. Returns when the next one is due.
     async fn step(&mut self) -> Next {
         let seen = self.observe().await;
+        let inheritance = self.claim_inheritance(&seen).await;
+        if inheritance == Progress::Done {
+            return Next::Continue;
+        }
+        let is_pending = inheritance == Progress::Pending;
         let Decision { chores, action, mut recheck, memory, stale } = decide(&seen);
         self.memory = memory;
         self.context.engines.set_stale(self.space.uuid(), stale);
@@ -146,7 +153,9 @@ impl Worker {
         for chore in chores {
             recheck = self.do_chore(chore, &seen).await.into_iter().chain(recheck).min();
         }
+        recheck = recheck.into_iter().chain(is_pending.then_some(RETRY_DELAY)).min();
         match (self.perform(action, seen).await, recheck) {
+            (Next::End, _) if is_pending => Next::WaitAtMost(RETRY_DELAY),
             (Next::Wait, Some(check)) => Next::WaitAtMost(check),
             (Next::WaitAtMost(limit), Some(check)) => Next::WaitAtMost(limit.min(check)),
             (next, _) => next,

@@ -201,6 +201,10 @@ fn change_files(status: &mut SpaceStatus, event: FilesEvent, now: Timestamp) {
                 note(status, notices::files_inexact(&first));
             }
         }
+        FilesEvent::Inherited { term, driver, basis } => {
+            files.installed = term;
+            (status.driver, status.basis) = (driver, basis);
+        }
         FilesEvent::HomeInstalled(placement) => files.home_of = Some(placement),
         FilesEvent::Discarded(placement) => files.incoming.retain(|one| one.placement != placement),
         FilesEvent::StoppedForMove(placement) => files.stopped_for = Some((placement, now)),

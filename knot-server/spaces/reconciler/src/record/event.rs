@@ -119,6 +119,8 @@ pub(crate) enum FilesEvent {
     Progressed(Incoming),
     /// This set becomes the space's volumes.
     Installed(Incoming),
+    /// An undeleted space has the files that it last used in this term, under an earlier id. The basis names their owner.
+    Inherited { term: u64, driver: String, basis: Option<Box<StartBasis>> },
     /// The home directory of this set is in place.
     HomeInstalled(Placement),
     /// This set is no longer incoming.

@@ -12,6 +12,7 @@ use knot_core::{
 use knot_facts::backups::{
     Retries,
     due::{LASTING_FAILURES, NEVER_CHECKED},
+    inheritance,
 };
 
 use super::{Attempt, Event};
@@ -62,6 +63,7 @@ pub(super) fn apply(
         Event::ArchivesListed { all, last, left } => {
             queue(&mut record, &mut of_files, all, last, left)
         }
+        Event::Inherited(earlier) => return inheritance::inherit(record, &earlier),
         Event::Judged(marks) => {
             for one in &mut record.snapshots {
                 one.marked = marks.get(&one.reference).copied().unwrap_or(one.marked);

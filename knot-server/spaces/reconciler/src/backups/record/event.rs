@@ -6,7 +6,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::ServerId,
-    model::{BackupReason, Shortage, Snapshot, SnapshotRef, Tree},
+    model::{BackupReason, Shortage, Snapshot, SnapshotRef, SpaceBackups, Tree},
 };
 use uuid::Uuid;
 
@@ -30,6 +30,8 @@ pub(crate) enum Event {
     KeeperChosen { keeper: Option<ServerId>, away: BTreeSet<ServerId> },
     /// The server has listed `all` its archives. Generation `last` has used those that a recovery has `left` behind.
     ArchivesListed { all: Vec<(Tree, String)>, last: Generation, left: Vec<String> },
+    /// The space was undeleted, and its files had this record.
+    Inherited(Box<SpaceBackups>),
     /// Retention has judged these snapshots. Each has the time of its mark for removal, if it has a mark.
     Judged(BTreeMap<SnapshotRef, Option<Timestamp>>),
     /// These snapshots were `due` for removal from the store, which has deleted the `removed` ones.

@@ -43,8 +43,17 @@ pub(crate) async fn retain(context: &Context, space: Id<Space>) -> Result<bool, 
 
 /// Gives an undeleted space the home directory that this server has retained for it, if there is one.
 pub(crate) async fn inherit(context: &Context, space: Id<Space>) -> Result<(), Failure> {
+    inherit_from(context, space, space).await
+}
+
+/// Like [`inherit`], with the directory that the space had under the id `from`, even if it has other files by now.
+pub(crate) async fn inherit_from(
+    context: &Context,
+    from: Id<Space>,
+    space: Id<Space>,
+) -> Result<(), Failure> {
     let replica = &context.replica;
-    let found = RetainedHome::find(replica, space, context.me);
+    let found = RetainedHome::find(replica, from, context.me);
     let found = found.filter(|(old, _)| *old != space && replica.get(space).is_some());
     let (Some((old, record)), Some(disk)) = (found, disk(context)) else { return Ok(()) };
     // The retention may have ended just before the undelete arrived.

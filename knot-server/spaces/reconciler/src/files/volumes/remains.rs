@@ -233,7 +233,7 @@ fn is_given_up(context: &Context, volume: &Doc<Volume>) -> bool {
 }
 
 /// Returns whether a space is deleted, and this server has stopped it and backed it up.
-pub(super) fn is_gone(context: &Context, space: Id<Space>) -> bool {
+pub(crate) fn is_gone(context: &Context, space: Id<Space>) -> bool {
     context.replica.tombstone(space).is_some()
         && context.freshness.of(space).may_act()
         && context

@@ -82,6 +82,7 @@ fn other_events() -> Vec<Event> {
         Event::GenerationsSkipped(1),
         FilesEvent::Progressed(Incoming::default()).into(),
         FilesEvent::Installed(Incoming::default()).into(),
+        FilesEvent::Inherited { term: 1, driver: String::new(), basis: None }.into(),
         FilesEvent::HomeInstalled(Placement::default()).into(),
         FilesEvent::Discarded(Placement::default()).into(),
         FilesEvent::StoppedForMove(Placement::default()).into(),

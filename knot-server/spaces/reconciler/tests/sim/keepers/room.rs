@@ -175,6 +175,60 @@ fn newer_work_that_does_not_fit_is_named_and_goes_where_room_appears() {
     });
 }
 
+/// Deletes a space whose last backup does not fit, on a cluster of two servers.
+async fn delete_unsaved(world: &mut World) {
+    world.remove_server(2).await;
+    save_on_a_small_keeper(world, &[1]).await;
+    outgrow(world, &["a", "b", "c", "d"]).await;
+    world.delete().await;
+    world.wait_until_gone().await;
+    world.spread().await;
+}
+
+#[track_caller]
+fn assert_lacks_room(world: &World) {
+    let standing = standing(world.replica(), &world.doc());
+    assert!(standing.unsaved_work.unwrap().contains("did not fit"), "{standing:?}");
+    assert!(standing.shortfall.unwrap().is_problem);
+    let troubled = troubles(world.replica(), world.replica().now());
+    assert!(troubled.iter().any(|one| one.space == world.space), "{troubled:?}");
+}
+
+#[test]
+fn an_undeleted_space_still_does_not_fit_and_resumes_without_a_start() {
+    play(48, async |world| {
+        delete_unsaved(world).await;
+        world.undelete().await;
+        assert_lacks_room(world);
+        world.until("the inheritance", |world| world.status().files_term()).await;
+        assert_lacks_room(world);
+        world.restart(1, |settings| settings.limits.max_size = None).await;
+        wait_for_files(world, 4).await;
+    });
+}
+
+#[test]
+fn unsaved_work_outlasts_undeletes_while_its_home_is_down() {
+    play(49, async |world| {
+        delete_unsaved(world).await;
+        world.kill(0).await;
+        world.via = Some(1);
+        world.undelete().await;
+        world.delete().await;
+        world.undelete().await;
+        assert_lacks_room(world);
+        world.request_to_continue().await;
+        world.settle().await;
+        world.run(0);
+        let why = wait_for_unsaved_archives(world).await;
+        assert!(why.contains("may have newer work"), "{why}");
+
+        world.restart(1, |settings| settings.limits.max_size = None).await;
+        let work = world.until("the notice", |world| world.newer_work().pop()).await;
+        assert_eq!((work.files_of.server, work.bytes() / FILE_SIZE), (world.id(0), 4));
+    });
+}
+
 #[test]
 fn replaced_files_that_do_not_fit_are_named_and_cause_no_other_backups() {
     play(47, async |world| {
