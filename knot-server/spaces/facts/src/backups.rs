@@ -1,5 +1,6 @@
 //! Tells which spaces are backed up, where their copies are, and which backups are due.
 
+pub mod archive_sets;
 mod archives;
 mod audit_request;
 pub mod backlog;

@@ -1,6 +1,7 @@
 //! Gives each space of this server a keeper, and replaces keepers that fail.
 //!
-//! This only records the choice. `due` then finds that the keeper lacks a copy.
+//! This only records the choice, and queues the archives whose backup is on a draining keeper. `due` then finds that
+//! the keeper lacks a copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,15 +11,16 @@ use std::{
 use knot_backups::keepers::keeper_of;
 use knot_core::{
     id::{Id, ServerId},
-    model::{BackupSettings, KeeperSettings, Server, Space, SpaceBackups, Template},
+    model::{BackupSettings, KeeperSettings, ObservedState, Server, Space, SpaceBackups, Template},
     replica::{Changed, Doc},
     schema::Entity as _,
 };
 use knot_facts::{
     backups::{
         Retries,
+        archive_sets::ArchiveSet,
         coverage::Coverage,
-        due::Facts,
+        due::{Facts, Need},
         members::{Member, document, share_engine},
     },
     failure::Failure,
@@ -158,10 +160,28 @@ fn peers(context: &Context, silent: &[ServerId]) -> Vec<Peer> {
     peers
 }
 
+/// Returns the draining keepers that have a backup of this server's archives, unless those are queued again.
+fn leaving(context: &Context, facts: &Facts, peers: &[Peer]) -> BTreeSet<ServerId> {
+    let draining = peers.iter().filter(|peer| peer.member.is_draining).map(|peer| peer.member.id);
+    let mut keepers = BTreeSet::from_iter(draining);
+    keepers.retain(|keeper| {
+        facts.status.state != ObservedState::Gone
+            && ArchiveSet::all(&context.replica, facts.id, context.me).iter().any(|set| {
+                set.keeper() == Some(*keeper) && !facts.record.queued.contains(&set.entry)
+            })
+    });
+    keepers
+}
+
+/// Returns what a space needs from its keeper. An earlier home needs one again if its archives must leave theirs.
+fn need(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Need> {
+    facts.need().or_else(|| leaving(context, facts, peers).first().map(|_| Need::Updates))
+}
+
 /// Returns the keeper that a space should have. One that needs none keeps the present one.
 fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<ServerId> {
     let Facts { id: space, record: before, template, .. } = facts;
-    let Some(need) = facts.need() else { return before.keeper };
+    let Some(need) = need(context, facts, peers) else { return before.keeper };
     let allowed = peers.iter().filter(|peer| peer.member.is_allowed(template, context.me));
     let holders = Vec::from_iter(before.snapshots.iter().map(|one| keeper_of(&one.reference)));
     let candidates = Vec::from_iter(allowed.map(|peer| Candidate {
@@ -180,19 +200,25 @@ fn keeper_for(context: &Context, facts: &Facts, peers: &[Peer]) -> Option<Server
 }
 
 async fn assign(context: &Context, facts: &Facts, peers: &[Peer]) -> Result<(), Failure> {
-    if facts.need().is_none() {
+    if need(context, facts, peers).is_none() {
         return Ok(());
     }
     let Facts { id: space, record: before, .. } = facts;
     let keeper = keeper_for(context, facts, peers);
     let away = away(before, keeper, peers);
-    if (keeper, &away) == (before.keeper, &before.away_keepers) {
-        return Ok(());
-    }
     if keeper != before.keeper {
         tracing::info!(%space, ?keeper, "keeper chosen");
     }
-    record::write(context, *space, Event::KeeperChosen { keeper, away }).await
+    if (keeper, &away) != (before.keeper, &before.away_keepers) {
+        record::write(context, *space, Event::KeeperChosen { keeper, away }).await?;
+    }
+    // Only with another keeper, or the archives would go to the same one again and again.
+    let mut keepers = leaving(context, facts, peers);
+    keepers.retain(|old| keeper.is_some_and(|new| new != *old));
+    if keepers.is_empty() {
+        return Ok(());
+    }
+    record::write(context, *space, Event::KeepersLeaving(keepers)).await
 }
 
 /// Returns the present and earlier keepers of a space that do not answer.

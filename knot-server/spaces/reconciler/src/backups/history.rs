@@ -102,8 +102,9 @@ impl Situation {
     fn fate(&self, one: &Snapshot, keeper: ServerId, is_last: bool) -> Fate {
         let is_it = |other: &&Snapshot| other.reference == one.reference;
         let has_history = !self.without_history.contains(&keeper);
-        let (archived, states): (Vec<_>, Vec<_>) =
+        let (mut archived, states): (Vec<_>, Vec<_>) =
             self.all.iter().partition(|other| other.reason == BackupReason::Archived);
+        archived.retain(|other| !self.is_repeated(other));
         if archived.iter().take(if has_history { MAX_OF_A_KIND } else { 1 }).any(is_it) {
             return Fate::StaysFor(KEEP_ARCHIVED);
         }
@@ -129,6 +130,17 @@ impl Situation {
             true => Fate::StaysFor(KEEP_REPLACED),
             false => Fate::Goes,
         }
+    }
+
+    /// Returns whether a later backup has the same archives, and the space does not rely on this one.
+    fn is_repeated(&self, one: &Snapshot) -> bool {
+        let mut later = self.all.iter().take_while(|other| other.reference != one.reference);
+        self.latest.as_ref() != Some(&one.reference)
+            && later.any(|other| {
+                (other.reason, other.time, other.generation, &other.roots)
+                    == (one.reason, one.time, one.generation, &one.roots)
+                    && gaps::has_all_trees(other)
+            })
     }
 
     /// Returns whether users need a snapshot if a past or future recovery gives them a damaged database.

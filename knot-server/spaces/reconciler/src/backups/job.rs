@@ -11,12 +11,12 @@ use knot_core::{
     clock::Timestamp,
     id::ServerId,
     model::{
-        BackupProgress, BackupReason, Ownership, Placement, Snapshot, SnapshotGaps, Source,
-        SpaceBackups,
+        BackupProgress, BackupReason, Placement, Snapshot, SnapshotGaps, Source, SpaceBackups,
     },
 };
 use knot_facts::{
     backups::{
+        archive_sets::{ArchiveSet, last_owner},
         coverage::Coverage,
         due::{Facts, Job, last_use},
     },
@@ -138,7 +138,11 @@ impl Backup<'_> {
             Err(Failure(cause)) => (None, Some(files::shorten(&cause))),
         };
         if let Some(one) = snapshot.as_mut().filter(|_| !is_interrupted) {
-            one.newer_work = left_behind::is_newer(self.context, self.facts, one).await;
+            // The snapshot for the comparison may be gone by the time of a repetition.
+            one.newer_work = match self.archive_set().and_then(|set| set.backup) {
+                Some(earlier) => earlier.newer_work,
+                None => left_behind::is_newer(self.context, self.facts, one).await,
+            };
             if one.newer_work {
                 // The notice about newer work names the server and the term of these files.
                 one.files_of = Placement { term: one.generation.term, server: self.context.me };
@@ -210,6 +214,14 @@ impl Backup<'_> {
     fn written<T>(&self, result: Result<T, impl std::error::Error>) -> Result<T, Failure> {
         self.has_write_failed.fetch_or(result.is_err(), Ordering::Relaxed);
         result.map_err(Failure::from)
+    }
+
+    /// Returns the archives that this backup reads.
+    fn archive_set(&self) -> Option<ArchiveSet> {
+        let Self { context, facts, reason, .. } = self;
+        let entry = facts.record.queued.first().filter(|_| *reason == BackupReason::Archived)?;
+        let all = ArchiveSet::all(&context.replica, facts.id, context.me);
+        all.into_iter().find(|set| set.entry == *entry)
     }
 
     /// Returns whether programs are using the files.
@@ -307,10 +319,13 @@ impl Backup<'_> {
             }
             _ => (last_use(&facts.status), facts.space.volumes_reset_at),
         };
-        // Archives belong to the owner of their last run.
-        let basis = facts.status.basis.as_ref().filter(|_| reason == BackupReason::Archived);
-        let ownership = basis.and_then(|basis| basis.ownership.parse::<Ownership>().ok());
-        let owner = Some(ownership.map_or(facts.space.owner(), |one| one.user));
+        let ArchiveSet { owner, backup: earlier, .. } = self.archive_set().unwrap_or_default();
+        let owner = Some(match reason {
+            BackupReason::Archived => owner.unwrap_or_else(|| last_owner(facts)),
+            _ => facts.space.owner(),
+        });
+        // A repeated backup of archives has the same moment, and so takes the place of the earlier one.
+        let time = earlier.map_or(time, |earlier| earlier.time);
         let good = facts
             .record
             .snapshots

@@ -5,6 +5,7 @@
 
 mod apply;
 mod event;
+mod sets;
 #[cfg(test)]
 mod tests;
 
@@ -13,7 +14,14 @@ use knot_core::{
     model::{Space, SpaceBackups},
     replica::UnreadableRecord,
 };
-use knot_facts::{backups::Retries, failure::Failure};
+use knot_facts::{
+    backups::{
+        Coverage, Retries,
+        archive_sets::{ArchiveSet, last_owner},
+        due::Facts,
+    },
+    failure::Failure,
+};
 use tokio::sync::MutexGuard;
 
 use self::apply::apply;
@@ -61,10 +69,20 @@ impl Locked<'_> {
         let subject = Retries::subject(self.space);
         let before: Retries = replica.record(subject, self.context.me).unwrap_or_default();
         let mut of_archives = before.clone();
-        let record = apply(self.record.clone(), &mut of_archives, event, replica.now());
-        // First, because the scheduler watches only the other record.
+        let (space, me) = (self.space, self.context.me);
+        let owner = || Facts::read(&Coverage::read(replica), space, me).as_ref().map(last_owner);
+        let known = ArchiveSet::all(replica, space, me);
+        let (mut record, mut archives) = (self.record.clone(), known.clone());
+        sets::align(&mut archives, &record, owner);
+        sets::follow(&mut archives, &mut record, &event);
+        let record = apply(record, &mut of_archives, event, replica.now());
+        sets::align(&mut archives, &record, owner);
+        // First, because the scheduler watches only the last record.
         if of_archives != before {
             replica.publish_record(subject, &of_archives).await?;
+        }
+        if archives != known {
+            replica.publish_record(ArchiveSet::subject(space), &archives).await?;
         }
         if record != self.record {
             replica.publish_record(SpaceBackups::subject(self.space), &record).await?;

@@ -14,8 +14,8 @@ use knot_core::{
 };
 use knot_facts::{
     backups::{
-        Coverage, SecondCopy, Standing, due::Facts, has_other_keeper, kept_on, members::Member,
-        only_holders, second_copy, standing,
+        Coverage, SecondCopy, Standing, archive_sets::archives_kept_on, due::Facts,
+        has_other_keeper, kept_on, members::Member, only_holders, second_copy, standing,
     },
     image_stock::Held,
 };
@@ -37,8 +37,8 @@ pub struct Outstanding {
 }
 
 impl Outstanding {
-    /// Finds the copies on a server, the spaces that are not kept and still need it, and the archives that it has yet to
-    /// back up.
+    /// Finds the copies on a server, the spaces that are not kept and still need it, and the archives that it keeps or has
+    /// yet to back up.
     pub fn of(replica: &Replica, server: ServerId) -> Self {
         let (mut found, mode) = (Self::default(), keepers::mode(replica));
         if !matches!(mode, Mode::On | Mode::Store) {
@@ -63,17 +63,24 @@ impl Outstanding {
     fn add_archives(&mut self, replica: &Replica, server: ServerId, mode: Mode) {
         let (coverage, members) = (Coverage::read(replica), Member::all(replica));
         for space in replica.list::<Space>() {
-            let facts = Facts::read(&coverage, space.id(), server);
-            let Some(facts) = facts.filter(|facts| !facts.record.queued.is_empty()) else {
-                continue;
-            };
-            // The present home of the space can keep the archives of an earlier one.
-            let can_copy = mode == Mode::Store
-                || members.iter().any(|member| member.accepts(&facts.template, server));
-            let names = if can_copy { &mut self.waiting } else { &mut self.stuck };
-            let name = full_name(replica, &space);
-            if !names.contains(&name) {
-                names.insert(format!("{name} (archived files)"));
+            let own = Facts::read(&coverage, space.id(), server);
+            let own = own.filter(|facts| !facts.record.queued.is_empty());
+            let mut holders = Vec::from_iter(own.map(|facts| (server, facts)));
+            if mode == Mode::On {
+                holders.extend(archives_kept_on(&coverage, space.id(), server));
+            }
+            for (holder, facts) in holders {
+                // The present home of the space can keep the archives of an earlier one.
+                let accepts = |member: &Member| {
+                    member.id != server && member.accepts(&facts.template, holder)
+                };
+                let can_copy = (holder == server || is_online(replica, holder))
+                    && (mode == Mode::Store || members.iter().any(accepts));
+                let names = if can_copy { &mut self.waiting } else { &mut self.stuck };
+                let name = full_name(replica, &space);
+                if !names.contains(&name) {
+                    names.insert(format!("{name} (archived files)"));
+                }
             }
         }
     }

@@ -74,10 +74,15 @@ pub(super) fn apply(
             record.snapshots.retain(|one| !removed.contains(&one.reference));
         }
         Event::Trimmed(removed) => remove_from_keepers(&mut record, &removed, now),
+        // It concerns only the sets of archives.
+        Event::KeepersLeaving(_) => {}
         Event::Lost(lost) => {
             let newer = record.snapshots.iter().rfind(|one| one.newer_work);
             if newer.is_some_and(|one| lost.contains(&one.reference)) {
-                record.queued.extend(record.newer_archives.take());
+                // An older release has recorded no other set of archives.
+                let entry = record.newer_archives.take();
+                let entry = entry.filter(|entry| !record.queued.contains(entry));
+                record.queued.extend(entry);
             }
             remove_from_keepers(&mut record, &lost, now);
         }

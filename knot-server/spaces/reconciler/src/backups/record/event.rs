@@ -36,6 +36,8 @@ pub(crate) enum Event {
     Expired { due: Vec<SnapshotRef>, removed: BTreeSet<SnapshotRef> },
     /// The server has removed these snapshots from keepers.
     Trimmed(BTreeSet<SnapshotRef>),
+    /// These keepers are drained, and the space has another one.
+    KeepersLeaving(BTreeSet<ServerId>),
     /// Keepers have lost these snapshots.
     Lost(BTreeSet<SnapshotRef>),
 }

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use knot_backups::keepers::keeper_of;
 use knot_core::model::{BackupReason, KeeperSettings, Snapshot};
-use knot_facts::backups::{kept_on, set_draining};
+use knot_facts::backups::{Coverage, archive_sets::archives_kept_on, kept_on, set_draining};
 
 use super::write_random;
-use crate::world::{World, play};
+use crate::{
+    user::files,
+    world::{World, play},
+};
 
 /// Longer than a home needs to remove a backup.
 const TRIMMING: Duration = Duration::from_secs(6);
@@ -95,6 +99,48 @@ fn history_outlasts_a_drain_and_a_move() {
         world.settle().await;
         world.save().await;
         assert_history(world, &before).await;
+    });
+}
+
+/// Waits until the only backup of archives is not on the server `old`. Returns it, with its keeper.
+async fn wait_for_archives(world: &mut World, old: usize) -> (usize, Snapshot) {
+    world
+        .until("one backup of the archives", |world| {
+            let mut all = world.backups();
+            all.retain(|one| one.reason == BackupReason::Archived);
+            let only = all.pop().filter(|_| all.is_empty())?;
+            Some((world.number(keeper_of(&only.reference)?), only)).filter(|(at, _)| *at != old)
+        })
+        .await
+}
+
+#[test]
+fn the_undo_of_a_restore_outlasts_the_drain_and_the_removal_of_its_keeper() {
+    play(43, async |world| {
+        start_with_keepers(world).await;
+        world.write("old", "old");
+        let snapshot = world.back_up().await;
+        world.write("replaced", "replaced");
+        world.restore(&snapshot).await;
+        let (first, original) = wait_for_archives(world, 0).await;
+        world.spread().await;
+        let is_awaited = |world: &World, keeper: usize| {
+            let coverage = Coverage::read(world.replica());
+            !archives_kept_on(&coverage, world.space, world.id(keeper)).is_empty()
+        };
+        assert!(is_awaited(world, first));
+
+        set_draining(world.replica_of(first), true).await.unwrap();
+        let (second, _) = wait_for_archives(world, first).await;
+        world.spread().await;
+        assert!(!is_awaited(world, first));
+
+        set_draining(world.replica_of(first), false).await.unwrap();
+        world.remove_server(second).await;
+        let (_, last) = wait_for_archives(world, second).await;
+        assert_eq!((last.time, last.owner), (original.time, original.owner));
+        let expected = files(&[("old", "old"), ("replaced", "replaced")]);
+        assert_eq!(world.read(&last).await.unwrap(), expected);
     });
 }
 
