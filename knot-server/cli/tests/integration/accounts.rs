@@ -275,7 +275,10 @@ fn only_public_keys_of_authorities_are_sent() {
 fn a_space_is_offered_to_a_user_who_accepts_it() {
     let server = TestServer::start(Script::default());
     let (status, offered, notes) = run(knot(&server, &["space", "give", "dev", "bert"]));
-    assert!(status == 0 && notes.contains("new owner files that you delete"), "{status} {notes}");
+    assert!(
+        status == 0 && notes.contains("keepers delete its earlier backups"),
+        "{status} {notes}"
+    );
     assert!(offered.contains("knot space accept dev"), "{offered}");
     succeed(&server, &["space", "give", "dev", "bert", "--withdraw"]);
     assert!(server.requests().contains(&"DELETE /spaces/dev/transfer/bert".to_owned()));

@@ -228,12 +228,15 @@ impl Space {
             || self.system.as_ref().is_some_and(|system| system.rebuild_available)
     }
 
-    /// Returns the ways in which a new owner can get secrets or deleted files, as clauses for the present owner.
+    /// Returns what a change of owner does to the backups, and how the new owner can get secrets or deleted files, as
+    /// clauses for the present owner.
     pub fn transfer_warnings(&self) -> Vec<String> {
         let Self { name, home, .. } = self;
-        let backups = "some of its backups, such as those from knot 0.2, can show the new owner files that you \
-                       delete; a space from `knot space copy` has no backups";
-        let mut warnings = vec![backups.to_owned()];
+        let mut warnings = vec![format!(
+            "once {name} is accepted, keepers delete its earlier backups, and a backup store withholds them \
+             from the new owner; to keep that history, or to be sure that no deleted file gets through, give \
+             away a copy from `knot space copy`"
+        )];
         if self.enterable {
             warnings.push(format!(
                 "{name} is running, and keeps any secret variables and parameters until you stop it"

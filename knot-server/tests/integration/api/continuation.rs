@@ -261,7 +261,9 @@ async fn the_page_and_the_command_warn_before_a_space_with_a_silent_home_is_give
     let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
     let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
     let warning = "beta does not answer, so the new owner may get the last backup";
-    assert!(!scene.tab("anna", "/sharing").await.contains(warning));
+    let page = scene.tab("anna", "/sharing").await;
+    assert_has(&page, "keepers delete its earlier backups");
+    assert!(!page.contains(warning) && !page.contains("knot 0.2"));
 
     alpha.peers.set_reachable(scene.cluster.b.replica.me(), false);
     let page = scene.tab("anna", "/sharing").await;
