@@ -146,7 +146,10 @@ impl<E: Editable> Collection<E> {
     /// [`Edit::reset`]: crate::schema::Edit::reset
     ///
     /// Of several concurrent resets, one counts. It keeps the additions and items that its node has
-    /// not seen. Concurrent resets of a list to different values keep the items of each, except
+    /// not seen. A list takes a `Vec`; convert its `Items` with `into()`.
+    ///
+    /// A list with [keys](crate::schema::List#keys) is reset like a map. In any other list, a reset replaces all items,
+    /// and so drops their concurrent edits and unknown members. Concurrent resets to different values keep the items of each, except
     /// those that one of them has replaced. Equal resets count once if their nodes have seen
     /// equally many earlier resets. Otherwise the items can appear twice until the next reset.
     ///
@@ -166,10 +169,10 @@ impl<E: Editable> Collection<E> {
 
     /// Removes an element from a set or a map, even if it has not arrived on this node. In a
     /// `[RemovalWins]` field, the removal then beats a concurrent addition. A [path](crate::schema::Path) names
-    /// such a field inside an item.
+    /// such a field inside an item, or inside an entry that has not arrived either.
     ///
     /// # Errors
-    /// There is no such document or item, or the change cannot be stored.
+    /// There is no such document or item of a list, or the change cannot be stored.
     pub async fn revoke<S: Elements<E>>(
         &self,
         at: impl Into<At<E>>,

@@ -92,8 +92,8 @@ pub mod checks {
     pub use super::{
         entity::{allows, allows_default, count, is_valid_key, version_of},
         field_types::{
-            AnyType, Check, Checked, Declaration, IsNoField, ItemOf, NeedsNoStruct, Passed,
-            Verdict, misplaced,
+            AnyType, Check, Checked, Declaration, IsNoField, ItemOf, KeyField, KeyedItem,
+            NeedsNoStruct, Passed, Verdict, check_key_member, misplaced,
         },
         joined_keys::JoinedKeys,
         knowledge::Knowledge,

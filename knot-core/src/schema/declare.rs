@@ -59,7 +59,7 @@ macro_rules! __declare {
                         $crate::entity!(@keyed
                             <$crate::__field!(@checked $name, $name, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                                 $(.with_default(|| $default))?,
-                            $shape [$($($part),+)?] $($($by)?)?
+                            $shape [$($($part),+)?] $($rule $($by)?)?
                         );
                 }
             )+
@@ -84,7 +84,7 @@ macro_rules! __declare {
         #[doc(hidden)]
         impl $crate::schema::checks::Declaration for $name {
             type Verdict = $crate::schema::checks::Verdict<{
-                $( $(#[cfg $cfg])* { $crate::__field!(@check [$($default)?] $shape $(<$($part),+>)?); } )+
+                $( $(#[cfg $cfg])* { $crate::__field!(@check_with [$($rule $($by)?)?] [$($default)?] $shape $(<$($part),+>)?); } )+
                 true
             }>;
         }
@@ -144,6 +144,13 @@ macro_rules! __declare {
         assert!($crate::schema::checks::allows::<$crate::schema::checks::Outer, _>(&$value, rule), "{}", concat!(
             "`[", stringify!($rule), "]` does not fit field `", stringify!($field),
             "`: its type has no stored order, or merges by a rule of its own"
+        ));
+    };
+
+    (@invalid $example:literal) => {
+        compile_error!(concat!(
+            "expected one declaration, as in `", $example, "`; check that brackets hold only one of `RemovalWins`, ",
+            "`LargestWins` and `Key(member)`, without quotes, that there is a field, and that none has `pub`"
         ));
     };
 

@@ -181,14 +181,14 @@ macro_rules! entity {
                     $crate::schema::checks::Part::layout(&$crate::entity!(@keyed
                         <$crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                             $(.with_default(|| $default))?,
-                        $shape [$($($part),+)?] $($($by)?)?
+                        $shape [$($($part),+)?] $($rule $($by)?)?
                     ))
                 ),+]
             }
         }
     };
 
-    (@keyed $field:expr, List [$type:ty] $by:ident) => {
+    (@keyed $field:expr, List [$type:ty] Key $by:ident) => {
         $field.with_key(<$crate::schema::checks::ItemOf<Self, $type>>::$by)
     };
     (@keyed $field:expr, $($other:tt)+) => { $field };
@@ -232,10 +232,7 @@ macro_rules! entity {
     (@version $name:ident $version:literal) => { $version };
 
     ($($other:tt)*) => {
-        compile_error!(
-            "expected one declaration, as in `struct Flag(\"flag\") { on: Field<bool> }`, \
-             with at least one field and without `pub` before fields"
-        );
+        $crate::__declare! { @invalid "struct Flag(\"flag\") { on: Field<bool> }" }
     };
 }
 

@@ -44,6 +44,11 @@ macro_rules! __field {
         field
     }};
 
+    (@check_with [Key $by:ident] [] List<$type:ty>) => {
+        let _ = || $crate::schema::checks::check_key_member(<$type as $crate::schema::checks::KeyedItem>::Struct::$by);
+    };
+    (@check_with $rule:tt $($field:tt)+) => { $crate::__field!(@check $($field)+) };
+
     (@check [$($default:expr)?] Field<$type:ty>) => { $crate::__field!(@part value $type) };
     (@check [] Set<$key:ty>) => { $crate::__field!(@part key $key) };
     (@check [] Map<$key:ty, $type:ty>) => { $crate::__field!(@part key $key); $crate::__field!(@part item $type) };
@@ -129,6 +134,30 @@ pub trait NeedsNoStruct {}
     label = "write, for example, `Counter`, `Nested<S>` or `List<u8>`"
 )]
 pub trait IsNoField {}
+
+/// An item of a list that can have a key.
+#[diagnostic::on_unimplemented(
+    message = "a list of `{Self}` cannot have a key: remove it, or list structs, as in `List<Nested<Rule>> [Key(name)]`"
+)]
+pub trait KeyedItem {
+    /// The struct that has the key.
+    type Struct;
+}
+
+impl<S: Members> KeyedItem for Nested<S> {
+    type Struct = S;
+}
+
+/// A member that can be the key of a list.
+#[diagnostic::on_unimplemented(
+    message = "this member cannot be the key of a list: name a `Field<T>` in `[Key(member)]`"
+)]
+pub trait KeyField {}
+
+impl<S, T> KeyField for Field<S, T> {}
+
+/// Checks the member that `[Key(member)]` names.
+pub fn check_key_member(_member: impl KeyField) {}
 
 impl<S> Check<Nested<S>> {
     /// Checks the struct itself.

@@ -5,6 +5,7 @@
 //! - `name@#/<hash>` counts the creations.
 //! - `name@#/<hash>/<writer>` grows with each removal, by an amount that is specific to the writer.
 //! - `name@#/<hash>!` is the highest number of an entry, in a map where removals win.
+//! - `name@#/<hash of a member's key>?` marks a revocation inside an entry that did not exist yet. Seeds respect it.
 //!
 //! A new entry's number is the sum of the first two kinds. So it is higher if its creator has seen further removals.
 
@@ -32,6 +33,11 @@ pub(super) fn is_used(fields: &Fields, name: &str, key: &str) -> bool {
     fields.contains_key(&format!("{name}/{key}"))
         || fields.contains_key(&base)
         || entries(fields, &base).next().is_some()
+}
+
+/// Returns the key that marks an early revocation of `member` in the entry `id`. A view does not show the null itself.
+pub(super) fn early_revocation(name: &str, id: &str, member: &str) -> String {
+    format!("{name}@#/{}?", Writer::derived(&(id, member)).id())
 }
 
 /// Adds the writes that create an entry to `puts`, and returns its number.

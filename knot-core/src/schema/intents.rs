@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fields, Scalar, knowledge::Transfers};
+use super::{Fields, Scalar, item_keys::with_id, knowledge::Transfers};
 
 /// The changes to counters and lists, by the key of each field.
 #[derive(Clone, Debug, Default)]
@@ -77,6 +77,14 @@ impl From<Fields> for ItemEdit {
 impl ItemEdit {
     pub(super) fn is_empty(&self) -> bool {
         self.values.is_empty() && self.intents.is_empty()
+    }
+
+    /// Drops the values of some keys, also inside the entries of maps.
+    pub(super) fn omit(&mut self, is_omitted: &dyn Fn(&str) -> bool) {
+        self.values.retain(|key, _| !is_omitted(key));
+        for (id, entry) in self.intents.entries.values_mut().flatten() {
+            entry.omit(&|key| is_omitted(&with_id(key, id)));
+        }
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) use arrange::arrange;
 #[cfg(feature = "sim")]
 pub(crate) use derived::last_reset;
 pub(crate) use derived::reset;
-pub(super) use derived::{reset_items, seed};
+pub(super) use derived::{keyed_id, reset_items, seed};
 use items::Slot;
 pub use items::{ItemId, Items};
 
@@ -74,10 +74,13 @@ use super::{
 /// - An item whose key you change in place stays the same item. In an assigned list, a new key is a new item, even if
 ///   an earlier edit has removed that key. To refuse an outdated list, use
 ///   [`edit_if_unchanged`](crate::collection::Collection::edit_if_unchanged).
+/// - A [`reset`](crate::collection::Collection::reset) works as for a map. It resets the items whose keys stay member by
+///   member, and removes the others. Concurrent resets that add one key write one item, so the list keeps a hash of that key.
 /// - An edit fails if it gives two items one key.
 /// - If two nodes insert one key, or seed it with different members, the list has both items. The key `name/<id>` of the
 ///   first one then has a conflict, whose values are their ids, without authors and times. Remove or rename one of
-///   them. Otherwise [`resolve_seen`](crate::collection::Collection::resolve_seen) removes all but the first.
+///   them. Otherwise [`resolve_seen`](crate::collection::Collection::resolve_seen) removes all but the first. A removed
+///   item takes its counts with it, also if an assigned list names the key only once. To keep them, add them to the other item.
 ///
 /// # Limits
 ///

@@ -174,7 +174,7 @@ macro_rules! nested {
                     $crate::schema::checks::Part::layout(&$crate::entity!(@keyed
                         <$crate::__field!(@checked Self, Self, $shape $(<$($part),+>)?)>::new($crate::entity!(@key $field $($key)?))
                             $(.with_default(|| $default))?,
-                        $shape [$($($part),+)?] $($($by)?)?
+                        $shape [$($($part),+)?] $($rule $($by)?)?
                     ))
                 ),+]
             }
@@ -189,10 +189,7 @@ macro_rules! nested {
     };
 
     ($($other:tt)*) => {
-        compile_error!(
-            "expected one declaration, as in `struct Limits { retries: Field<u8> }`, \
-             with at least one field and without `pub` before fields"
-        );
+        $crate::__declare! { @invalid "struct Limits { retries: Field<u8> }" }
     };
 }
 

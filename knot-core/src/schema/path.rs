@@ -29,8 +29,9 @@ use super::{
 /// | `Flag::rules.at("beta").member(Rule::editors)` | `reset`, `revoke` |
 /// | `Flag::rules.item(id)` | `reset` |
 ///
-/// `reset` and `revoke` fail if this node lacks an item that the path leads through. A concurrent removal of that item
-/// beats them, as it beats any edit. If concurrent insertions have given several items one key, they change all of them.
+/// `reset` and `revoke` fail if this node lacks an item that the path leads through. Only `revoke` passes a missing entry
+/// of a map: it creates none, and applies to a concurrent creation. A concurrent removal of an item
+/// beats both, as it beats any edit. If concurrent insertions have given several items one key, they change all of them.
 /// A reset cannot change the key of an item.
 #[derive(Clone)]
 pub struct Path<F> {
@@ -69,6 +70,8 @@ struct Hop {
 #[derive(Clone, Copy, Debug)]
 enum Selector {
     MapKey,
+    /// Like `MapKey`. If the entry is missing, it names the one that the next creation of the key writes.
+    AwaitedKey,
     ListKey,
     Id,
 }
@@ -95,7 +98,9 @@ impl<F> ItemPath<F> {
     /// Returns the route into the item.
     fn route(&self) -> Route {
         let step = match self.hop.by {
-            Selector::MapKey | Selector::ListKey => Step::Key(self.hop.text.clone()),
+            Selector::MapKey | Selector::AwaitedKey | Selector::ListKey => {
+                Step::Key(self.hop.text.clone())
+            }
             Selector::Id => Step::Item(self.hop.text.as_str().into()),
         };
         let hops = self.outer.hops.iter().chain([&self.hop]).cloned().collect();

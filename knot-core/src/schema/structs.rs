@@ -15,9 +15,11 @@ mod revert;
 
 use std::sync::OnceLock;
 
+pub(super) use lasting::applied;
 #[cfg(feature = "sim")]
 pub(crate) use lasting::is_lasting;
 pub(crate) use lasting::{last_members, spare_lasting};
+pub(super) use list::replace_items;
 pub(crate) use revert::revert_items;
 
 use super::{
@@ -91,7 +93,7 @@ pub(super) fn create_entry<E: Entity>(
 }
 
 /// Reads an item from its members. An item that has only defaults has none.
-fn read_item<S: Members>(name: &'static str, members: Option<&Fields>) -> S {
+pub(super) fn read_item<S: Members>(name: &'static str, members: Option<&Fields>) -> S {
     S::read(prefix(name), members.unwrap_or(&Fields::new()))
 }
 
@@ -136,7 +138,7 @@ fn is_same<E: Entity, S: Members>(
 }
 
 /// Records that an edit changes a list or a map. A second change would not see the first one.
-fn change_once<E>(edit: &mut Edit<'_, E>, name: &'static str) -> Result<(), Unstorable> {
+pub(super) fn change_once<E>(edit: &mut Edit<'_, E>, name: &'static str) -> Result<(), Unstorable> {
     let reason = "this edit has changed it already; make all changes in one `update`";
     if edit.intents.changed.insert(name) { Ok(()) } else { Err(Unstorable::new(name, reason)) }
 }

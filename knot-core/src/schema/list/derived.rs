@@ -6,6 +6,8 @@
 //! number, which the key `name@/#<number>` holds. A reset removes only items with lower numbers, so
 //! those with the highest number survive. The price is that equal resets with different numbers can
 //! both count.
+//!
+//! In a list with keys, a reset only adds the missing items. Each key has its own number, in `name@/#<hash>-<number>`.
 
 use std::collections::BTreeMap;
 
@@ -60,22 +62,41 @@ pub(in crate::schema) fn reset_items(
     let mut puts = items(last)?;
     // Repeating the last reset of an unchanged list needs no new keys.
     if puts.iter().any(|(key, value)| fields.get(key).unwrap_or(&Scalar::Null) != value) {
-        let (next, key) = (last.saturating_add(1), |n| position_key(name, &format!("#{n}")));
-        puts = items(next)?;
-        puts.extend(numbers(fields, name).into_iter().map(|old| (key(old), Scalar::Null)));
-        puts.insert(key(next), Scalar::Bool(true));
+        puts = items(last.saturating_add(1))?;
+        count(fields, name, "#", &mut puts);
     }
     Ok(puts.into_iter().collect())
 }
 
-/// Returns the highest number of a reset of the list `name`, or 0.
-pub(crate) fn last_reset(fields: &Fields, name: &str) -> u64 {
-    numbers(fields, name).into_iter().max().unwrap_or_default()
+/// Returns the id of the next item that a reset adds with this key. Adds the writes that use it up to `puts`.
+pub(in crate::schema) fn keyed_id(
+    fields: &Fields,
+    name: &str,
+    key: Option<&Scalar>,
+    puts: &mut Fields,
+) -> String {
+    let series = format!("#{}-", Writer::derived(&key).id());
+    Writer::derived(&(&series, count(fields, name, &series, puts))).next_item()
 }
 
-/// Reads the keys `name@/#<number>`. They hold no position, so no release takes them for items.
-fn numbers(fields: &Fields, name: &str) -> Vec<u64> {
+/// Returns the highest number of a reset of the list `name`, or 0.
+pub(crate) fn last_reset(fields: &Fields, name: &str) -> u64 {
+    numbers(fields, name, "#").into_iter().max().unwrap_or_default()
+}
+
+/// Returns the next number of a series, and adds the writes that store it to `puts`.
+fn count(fields: &Fields, name: &str, series: &str, puts: &mut Fields) -> u64 {
+    let (old, key) =
+        (numbers(fields, name, series), |n| position_key(name, &format!("{series}{n}")));
+    let next = old.iter().max().map_or(1, |last| last.saturating_add(1));
+    puts.extend(old.into_iter().map(|old| (key(old), Scalar::Null)));
+    puts.insert(key(next), Scalar::Bool(true));
+    next
+}
+
+/// Reads the keys `name@/<series><number>`. They hold no position, so no release takes them for items.
+fn numbers(fields: &Fields, name: &str, series: &str) -> Vec<u64> {
     entries(fields, &format!("{name}@"))
-        .filter_map(|(id, _)| id.strip_prefix('#')?.parse().ok())
+        .filter_map(|(id, _)| id.strip_prefix(series)?.parse().ok())
         .collect()
 }

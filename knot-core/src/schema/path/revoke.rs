@@ -1,6 +1,6 @@
 //! Revokes an element of a set or a map, at any depth.
 
-use super::{Path, Route};
+use super::{Path, Route, Selector};
 use crate::schema::{Edit, Entity, Map, MapKey, Set, Unstorable, value::element_key};
 
 /// A field with one key for each element: a [`Set`], a [`Map`], or a [`Path`] to one.
@@ -48,7 +48,7 @@ impl<E: Entity> Edit<'_, E> {
     /// Removes an element from a set or a map, even if it has not arrived on this server. Under
     /// [`RemovalWins`](crate::schema::MergeRule::RemovalWins), the removal then beats a concurrent addition.
     ///
-    /// The edit fails if this server lacks an item on the [path](Path) to the field.
+    /// The edit fails if this server lacks an item of a list on the [path](Path) to the field.
     pub fn revoke<S: Elements<E>>(&mut self, field: S, element: &S::Key) {
         if let Err(refusal) = self.revoke_in(&field.route(), &field.key_of(element)) {
             self.intents.refusal = Some((refusal.key, refusal.reason));
@@ -57,7 +57,11 @@ impl<E: Entity> Edit<'_, E> {
 
     /// Removes an element or an entry at the end of a route, even if it has not arrived.
     pub(crate) fn revoke_in(&mut self, route: &Route, key: &str) -> Result<(), Unstorable> {
-        self.follow(route, &mut |edit| {
+        let mut route = route.clone();
+        for hop in route.hops.iter_mut().filter(|hop| matches!(hop.by, Selector::MapKey)) {
+            hop.by = Selector::AwaitedKey;
+        }
+        self.follow(&route, &mut |edit| {
             edit.revoke_key(key.to_owned());
             Ok(())
         })

@@ -1,17 +1,18 @@
-//! Resets and seeds at the end of a path.
+//! Resets and seeds at the end of a path, and resets of the maps and lists that paths lead through.
 
 use std::{collections::BTreeMap, sync::OnceLock};
 
 use super::{Hop, ItemPath, Path, Route, Selector};
 use crate::schema::{
-    Edit, Entity, FieldValue, Fields, List, Map, MapKey, Members, Nested, Puts, Resettable,
-    Unstorable, View, incarnation,
-    intents::ItemEdit,
+    Edit, Entity, FieldValue, Fields, List, Map, MapKey, Members, Nested, Puts, Resettable, Scalar,
+    Unstorable, View, Writer,
+    incarnation::{self, early_revocation},
+    intents::{ItemEdit, Wanted},
     item_keys::{current_id, split, with_id},
-    list::{positions, value_key},
+    list::{arrange, keyed::check_unique, keyed_id, positions, value_key},
     reset::reset_entry,
     shape::{UNREADABLE_KEY, check_key},
-    structs::{create_entry, prefix},
+    structs::{applied, change_once, create_entry, prefix, read_item, replace_items},
     value::{edited, entries},
 };
 
@@ -26,7 +27,7 @@ type Write<'a, E> = &'a mut dyn FnMut(&mut Edit<'_, E>) -> Result<(), Unstorable
 
 impl Hop {
     /// Returns the ids of the items that the hop names. `items` has the members of all items.
-    fn ids(
+    fn ids<E: Entity>(
         &self,
         fields: &Fields,
         items: &BTreeMap<&str, Fields>,
@@ -37,6 +38,10 @@ impl Hop {
         };
         Ok(match (self.by, &self.key) {
             (Selector::MapKey, _) => Vec::from_iter(current_id(fields, self.name, &self.text)),
+            (Selector::AwaitedKey, _) => {
+                let next = || create_entry::<E>(fields, self.name, &self.text, &mut Fields::new());
+                vec![current_id(fields, self.name, &self.text).unwrap_or_else(next)]
+            }
             (Selector::Id, _) => in_list(&|id| id == self.text),
             (Selector::ListKey, Some(key)) => in_list(&|id| {
                 key.text(items.get(id).and_then(|members| members.get(&key.name))) == self.text
@@ -46,10 +51,11 @@ impl Hop {
     }
 
     /// Fails if an edit of an item changes its key, which another item may have.
-    fn check_key_stays<E: Entity>(&self, item: &Edit<'_, E>) -> Result<(), Unstorable> {
+    fn check_key_stays(&self, before: Option<&Fields>, puts: &Fields) -> Result<(), Unstorable> {
         let Some(key) = &self.key else { return Ok(()) };
-        match item.puts.get(&key.name) {
-            Some(new) if key.text(Some(new)) != key.text(item.stored(&key.name)) => {
+        let old = before.and_then(|members| members.get(&key.name));
+        match puts.get(&key.name) {
+            Some(new) if key.text(Some(new)) != key.text(old) => {
                 Err(Unstorable::new(self.name, NEW_KEY))
             }
             _ => Ok(()),
@@ -88,10 +94,24 @@ impl<E: Entity> Edit<'_, E> {
             }
             is_new = true;
             let id = create_entry::<E>(edit.fields(), name, key, &mut edit.puts);
-            edit.in_item(name, &id, None, |item| empty.write(prefix(name), &filled, item))
+            edit.in_item(name, &id, None, |item| empty.write(prefix(name), &filled, item))?;
+            let fields = edit.fields();
+            if let Some(seed) = edit.intents.of_item(name, &id) {
+                seed.omit(&|key| fields.contains_key(&early_revocation(name, &id, key)));
+            }
+            Ok(())
         })?;
         self.intents.is_seed = is_new;
         Ok(is_new)
+    }
+
+    /// Returns the values of all keys after the earlier resets and revocations of this edit.
+    fn so_far(&self) -> Fields {
+        let mut puts = self.puts.clone();
+        for (id, item) in self.intents.entries.values().flatten() {
+            puts.extend(item.values.iter().map(|(key, new)| (with_id(key, id), new.clone())));
+        }
+        applied(self.fields(), &puts)
     }
 
     /// Lets `write` edit each item at the end of a route. Fails if there is none.
@@ -104,11 +124,21 @@ impl<E: Entity> Edit<'_, E> {
     fn enter(&mut self, hops: &[Hop], write: Write<'_, E>) -> Result<bool, Unstorable> {
         let Some((hop, inner)) = hops.split_first() else { return write(self).map(|()| true) };
         let (items, mut is_found) = (split(self.fields(), hop.name), false);
-        for id in hop.ids(self.fields(), &items)? {
+        let now = self.so_far();
+        let current = split(&now, hop.name);
+        let is_early = matches!(hop.by, Selector::AwaitedKey)
+            && !incarnation::is_used(&now, hop.name, &hop.text);
+        for id in hop.ids::<E>(&now, &current)? {
+            let mut marks = Vec::new();
             self.in_item(hop.name, &id, items.get(id.as_str()), |item| {
                 is_found |= item.enter(inner, write)?;
-                hop.check_key_stays(item)
+                let revoked = item.forced.iter().filter(|_| is_early);
+                marks.extend(
+                    revoked.map(|key| (early_revocation(hop.name, &id, key), Scalar::Int(1))),
+                );
+                hop.check_key_stays(current.get(id.as_str()), &item.puts)
             })?;
+            self.puts.extend(marks);
         }
         Ok(is_found)
     }
@@ -160,6 +190,54 @@ impl<E: Entity> Edit<'_, E> {
             value.reset_members(prefix(name), item)
         })
     }
+
+    /// Resets a list whose items have `member` as their key, like a map: an item whose key stays is reset in place.
+    fn reset_by_key<S: Members>(
+        &mut self,
+        name: &'static str,
+        member: &str,
+        values: &[S],
+    ) -> Result<(), Unstorable> {
+        let keys = Vec::from_iter(values.iter().map(|value| value.scalar(member)));
+        check_unique(keys.iter()).map_err(|why| Unstorable::new(name, why))?;
+        // A reset builds on earlier resets and paths, but cannot see an `update` of the list.
+        if !self.intents.lists.contains_key(name) {
+            self.intents.changed.remove(name);
+        }
+        change_once(self, name)?;
+        let (now, stored) = (self.so_far(), split(self.fields(), name));
+        let (current, mut ids) = (split(&now, name), BTreeMap::<Option<Scalar>, &str>::new());
+        for (id, _) in positions(&now, name) {
+            ids.entry(read_item::<S>(name, current.get(id)).scalar(member)).or_insert(id);
+        }
+        let mut wanted = Vec::new();
+        for (key, value) in keys.iter().zip(values) {
+            let id = match ids.get(key) {
+                Some(id) => (*id).to_owned(),
+                None => keyed_id(&now, name, key.as_ref(), &mut self.puts),
+            };
+            self.in_item(name, &id, stored.get(id.as_str()), |item| {
+                value.reset_members(prefix(name), item)
+            })?;
+            wanted.push(Wanted { id: Some(id), ..Wanted::default() });
+        }
+        if let Some(changed) = self.intents.entries.get_mut(name) {
+            changed.retain(|(id, _)| wanted.iter().any(|item| item.id.as_ref() == Some(id)));
+        }
+        self.puts.extend(arrange(&now, name, wanted, &mut Writer::derived(&keys))?);
+        Ok(())
+    }
+}
+
+impl<E: Entity, S: Members> Resettable<E> for List<E, Nested<S>> {
+    type Value = Vec<S>;
+
+    fn reset(&self, items: Vec<S>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
+        match self.key {
+            Some(member) => edit.reset_by_key(self.name, member, &items),
+            None => replace_items(self.name, &items, edit),
+        }
+    }
 }
 
 impl<E: Entity, F: Resettable<E, Value: Clone>> Resettable<E> for Path<F> {
@@ -197,7 +275,7 @@ impl<E: Entity, K: MapKey, S: Members> Resettable<E> for Map<E, K, Nested<S>> {
         all.keys().try_for_each(|key| check_key(self.name, key).map(drop))?;
         let all = BTreeMap::from_iter(all.iter().map(|(key, value)| (key.to_key(), value)));
         let (name, fields) = (self.name, edit.fields());
-        for (key, _) in entries(fields, name).filter(|(key, _)| !all.contains_key(*key)) {
+        for (key, _) in entries(&edit.so_far(), name).filter(|(key, _)| !all.contains_key(*key)) {
             edit.revoke_key(format!("{name}/{key}"));
         }
         let items = split(fields, name);
@@ -212,7 +290,7 @@ impl<E: Entity, T: FieldValue> Resettable<E> for ItemPath<List<E, T>> {
         let refused = |why| Unstorable::new(self.to_string(), why);
         let value = edited(&value, None).map_err(refused)?;
         edit.follow(&self.outer, &mut |edit| {
-            let mut ids = self.hop.ids(edit.fields(), &BTreeMap::new())?;
+            let mut ids = self.hop.ids::<E>(edit.fields(), &BTreeMap::new())?;
             let id = ids.pop().ok_or_else(|| refused(NO_ITEM))?;
             edit.force_key(value_key(self.hop.name, &id), value.clone());
             Ok(())

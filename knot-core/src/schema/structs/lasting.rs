@@ -64,7 +64,7 @@ pub(crate) fn last_members(changes: impl Iterator<Item = (Vec<(String, Scalar)>,
 }
 
 /// Returns the values of a document after an edit.
-pub(super) fn applied(fields: &Fields, puts: &Fields) -> Fields {
+pub(in crate::schema) fn applied(fields: &Fields, puts: &Fields) -> Fields {
     let mut after = fields.clone();
     apply(&mut after, puts.clone());
     after

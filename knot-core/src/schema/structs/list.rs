@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{change_once, check_assignments, content, edit_item, inspect_item, is_same, read_item};
 use crate::schema::{
-    Edit, Entity, Field, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested,
-    Resettable, Scalar, Shape, Unstorable, Writer,
+    Edit, Entity, Field, Fields, Inspect, ItemId, Items, List, Members, MergeRule, Nested, Scalar,
+    Shape, Unstorable, Writer,
     counter::counter_of,
     inspect::take_all,
     intents::{ItemEdit, Wanted},
@@ -146,25 +146,22 @@ fn check_swaps<E: Entity, S: Members>(
     Ok(())
 }
 
-impl<E: Entity, S: Members> Resettable<E> for List<E, Nested<S>> {
-    type Value = Vec<S>;
-
-    fn reset(&self, items: Vec<S>, edit: &mut Edit<'_, E>) -> Result<(), Unstorable> {
-        if let Some(member) = self.key {
-            keyed::check_unique(items.iter().map(|item| item.scalar(member)))
-                .map_err(|why| Unstorable::new(self.name, why))?;
-        }
-        let contents = items.iter().map(|item| content::<E, S>(self.name, item));
-        let contents = contents.collect::<Result<Vec<_>, _>>()?;
-        let writer = Writer::derived(&contents);
-        let item = |values: Fields| Wanted { members: ItemEdit::from(values), ..Wanted::default() };
-        let wanted = Vec::from_iter(contents.into_iter().map(item));
-        change_once(edit, self.name)?;
-        for (key, value) in reset_items(edit.fields(), self.name, &wanted, &writer)? {
-            edit.force_key(key, value);
-        }
-        Ok(())
+/// Resets a list without keys: it replaces all items.
+pub(in crate::schema) fn replace_items<E: Entity, S: Members>(
+    name: &'static str,
+    items: &[S],
+    edit: &mut Edit<'_, E>,
+) -> Result<(), Unstorable> {
+    let contents = items.iter().map(|item| content::<E, S>(name, item));
+    let contents = contents.collect::<Result<Vec<_>, _>>()?;
+    let writer = Writer::derived(&contents);
+    let item = |values: Fields| Wanted { members: ItemEdit::from(values), ..Wanted::default() };
+    let wanted = Vec::from_iter(contents.into_iter().map(item));
+    change_once(edit, name)?;
+    for (key, value) in reset_items(edit.fields(), name, &wanted, &writer)? {
+        edit.force_key(key, value);
     }
+    Ok(())
 }
 
 impl<E, S: Members> Inspect<E> for List<E, Nested<S>> {

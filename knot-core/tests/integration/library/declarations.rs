@@ -177,13 +177,26 @@ fn a_struct_cannot_contain_itself() {
 }
 
 #[test]
-fn only_a_list_has_a_key() {
+fn only_a_field_of_listed_structs_is_a_key() {
+    let (no_structs, only_one) = ("cannot have a key: remove it", "brackets hold only one of");
     check_rejected(&[
         (
             r#"entity! { pub struct A("a") { x: Map<u8, u8> [Key(name)] } }"#,
             "`Key` does not fit field `x`",
         ),
         (r#"entity! { pub struct B("b") { y: List<u8> [Key] } }"#, "`Key` does not fit field `y`"),
+        ("nested! { pub struct C { x: List<String> [Key(name)] } }", no_structs),
+        (
+            "nested! { pub struct R { n: Counter, name: Field<u8> } } nested! { pub struct D { x: List<R> [Key(name)] } }",
+            no_structs,
+        ),
+        (r#"entity! { pub struct E("e") { x: List<Nested<R>> [Key(n)] } }"#, "name a `Field<T>`"),
+        ("nested! { pub struct F { x: List<Nested<R>> [Key(nmae)] } }", "`nmae`"),
+        (r#"nested! { pub struct G { x: List<Nested<R>> [Key("name")] } }"#, only_one),
+        (
+            r#"entity! { pub struct H("h") { x: List<Nested<R>> [Key(name), RemovalWins] } }"#,
+            only_one,
+        ),
     ]);
 }
 

@@ -1,6 +1,7 @@
 //! Which item is which: in lists with keys, next to members of other versions, and after a revert.
 
 mod assignments;
+mod resets;
 mod reverts;
 mod versions;
 

@@ -122,6 +122,16 @@ async fn a_late_seed_of_an_entry_undoes_no_edit() {
 }
 
 #[tokio::test]
+async fn a_revocation_inside_a_missing_entry_beats_its_seeds() {
+    let all @ [one, other] = &replicas().await;
+    let editors = Flag::tenants.at("acme").member(Tenant::editors);
+    one.all::<Flag>().revoke("dark", editors, "anna").await.unwrap();
+    assert!(seed(one, "acme").await && seed(other, "acme").await);
+    exchange_all(all).await;
+    assert_eq!(acme(other), Tenant { editors: [].into(), ..standard() });
+}
+
+#[tokio::test]
 async fn a_removal_beats_all_seeds_of_an_entry() {
     let [early, late] = &replicas().await;
     let flags = early.all::<Flag>();
@@ -312,8 +322,15 @@ async fn a_path_never_revives_a_removed_item() {
     assert!(before.tenants.is_empty());
     let reset = flags.reset("dark", tenant.member(Tenant::quota), 1).await.unwrap_err();
     assert!(reset.to_string().contains(r#"`tenants["acme"].quota`: this node lacks"#), "{reset}");
-    assert!(flags.revoke("dark", tenant.member(Tenant::editors), "anna").await.is_err());
     assert_eq!(read(one).heads(), before.heads());
+
+    // A revocation creates no entry either, and beats a grant in one that has not arrived.
+    flags.revoke("dark", tenant.member(Tenant::editors), "anna").await.unwrap();
+    assert!(read(one).tenants.is_empty() && flags.history("dark", None, 9).await.is_ok());
+    edit_acme(other, |tenant| *tenant = standard()).await;
+    exchange(one, other).await;
+    assert_eq!(acme(one), Tenant { editors: [].into(), ..standard() });
+    assert!(flags.revoke("dark", Flag::steps.at(1).member(Step::admins), 7_u8).await.is_err());
 }
 
 #[tokio::test]
