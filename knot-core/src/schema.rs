@@ -93,7 +93,7 @@ pub mod checks {
         entity::{allows, allows_default, count, is_valid_key, version_of},
         field_types::{
             AnyType, Check, Checked, Declaration, IsNoField, ItemOf, KeyField, KeyedItem,
-            NeedsNoStruct, Passed, Verdict, check_key_member, misplaced,
+            NeedsNoStruct, Passed, Verdict, check_key_member, check_keyed_item, misplaced,
         },
         joined_keys::JoinedKeys,
         knowledge::Knowledge,

@@ -45,7 +45,11 @@ macro_rules! __field {
     }};
 
     (@check_with [Key $by:ident] [] List<$type:ty>) => {
-        let _ = || $crate::schema::checks::check_key_member(<$type as $crate::schema::checks::KeyedItem>::Struct::$by);
+        // The item has a verdict of its own, so that a wrong one causes no error about the member.
+        let _ = || $crate::schema::checks::check_key_member(<
+            <$crate::schema::checks::Verdict<{ $crate::schema::checks::check_keyed_item::<$type>() }>
+                as $crate::schema::checks::Passed>::Same<$type> as $crate::schema::checks::KeyedItem
+        >::Struct::$by);
     };
     (@check_with $rule:tt $($field:tt)+) => { $crate::__field!(@check $($field)+) };
 
@@ -146,6 +150,11 @@ pub trait KeyedItem {
 
 impl<S: Members> KeyedItem for Nested<S> {
     type Struct = S;
+}
+
+/// Checks the items of a list with a key.
+pub const fn check_keyed_item<T: KeyedItem>() -> bool {
+    true
 }
 
 /// A member that can be the key of a list.
