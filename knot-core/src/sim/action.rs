@@ -33,6 +33,9 @@ const MAX_RETRIES: usize = 64;
 /// An action on one server.
 pub struct Action(pub(super) ActionKind);
 
+/// Chooses an action from a document's history, if the server has it.
+type Choice = Box<dyn FnOnce(&Replica, Option<History>) -> Action + Send>;
+
 pub(super) enum ActionKind {
     Edit {
         doc: DocId,
@@ -42,7 +45,7 @@ pub(super) enum ActionKind {
     Delete(DocId),
     Erase(DocId),
     /// Chooses the action once the server has read the document's history.
-    WithHistory(DocId, Box<dyn FnOnce(&Replica, Option<History>) -> Action + Send>),
+    WithHistory(DocId, Choice),
     /// Performs the first action. If another write [overtakes](is_overtaken) it, performs the second one, or succeeds
     /// without one.
     OrElse(Box<Action>, Option<Box<Action>>),
