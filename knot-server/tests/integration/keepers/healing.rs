@@ -31,7 +31,11 @@ fn drain_or_remove_of_a_keeper() {
     assert!(site.has(second, &site.backups()[0]), "the drain has ended before the next copy");
     assert!(site.cluster.servers[first].wait_for_end().success());
     let removed = site.cluster.servers[0].succeed(&["remove", &site.name(first)]);
-    assert!(!removed.contains("admin/dev"), "{removed}");
+    let is_history = |line: &str| line.contains("has older backups of");
+    assert!(
+        removed.lines().all(|line| is_history(line) == line.contains("admin/dev")),
+        "{removed}"
+    );
     wait_for_new_file(&site, second);
 
     // No server is left to take over.
@@ -40,7 +44,7 @@ fn drain_or_remove_of_a_keeper() {
     assert!(refusal.contains("admin/dev"), "{refusal}");
     site.lose(second);
     let removed = site.cluster.servers[0].succeed(&["remove", &site.name(second)]);
-    assert!(removed.split_once("Removed ").unwrap().0.contains("admin/dev"), "{removed}");
+    assert!(removed.split_once("Removed ").unwrap().0.contains("copy of: admin/dev"), "{removed}");
     site.wait_for_files("only on alpha");
 }
 
