@@ -33,15 +33,16 @@ pub fn only_holders(replica: &Replica, space: Id<Space>) -> BTreeSet<ServerId> {
     holders
 }
 
-/// Describes archives of a space whose backup keeps failing, on its home or on an earlier one.
+/// Describes archives of a space whose backup does not fit or keeps failing, on its home or on an earlier one.
 pub(super) fn unsaved_archives(coverage: &Coverage<'_>, space: Id<Space>) -> Option<String> {
     let all = coverage.replica.all_records::<Retries>(Retries::subject(space));
-    all.into_iter().find_map(|(server, Retries { failure, failures, .. })| {
+    all.into_iter().find_map(|(server, Retries { failure, failures, shortage, .. })| {
         let cause = failure?.cause;
         let (member, facts) =
             (coverage.replica.get(document(server))?, Facts::read(coverage, space, server)?);
         let (last, _) = facts.record.queued.first()?;
-        if !facts.is_lasting(failures) || facts.status.state == ObservedState::Gone {
+        let is_lasting = shortage.is_some() || facts.is_lasting(failures);
+        if !is_lasting || facts.status.state == ObservedState::Gone {
             return None;
         }
         let name = &member.name;
