@@ -201,11 +201,6 @@ impl Replica {
         })
     }
 
-    /// Returns the heads of a live document.
-    pub(crate) fn heads(&self, doc: DocId) -> Option<Arc<[ChangeHash]>> {
-        self.shown.read(|index| Some(Arc::clone(&index.documents.get(&doc)?.heads)))
-    }
-
     /// Returns all records about a subject.
     pub(crate) fn records(&self, subject: DocId) -> Vec<Record> {
         let ends = [uuid::Uuid::nil(), uuid::Uuid::max()].map(|end| (subject, ServerId(end)));

@@ -32,6 +32,11 @@ pub(crate) enum Comparison<'a> {
 }
 
 impl Replica {
+    /// Returns the heads of a live document.
+    pub(crate) fn heads(&self, doc: DocId) -> Option<Arc<[ChangeHash]>> {
+        self.shown.read(|index| Some(Arc::clone(&index.documents.get(&doc)?.heads)))
+    }
+
     /// Returns how often damage has made this replica show an older state of a document.
     pub(crate) fn rewinds(&self) -> u64 {
         self.shown.rewinds.load(SeqCst)
