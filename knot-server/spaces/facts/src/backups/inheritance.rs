@@ -1,7 +1,7 @@
 //! Finds what a server has recorded about the files of an undeleted space under its earlier ids.
 //!
 //! The server that has the files copies that into its records of the new id. From then on, the space is like any other.
-//! Until then, readers use [`home_facts`], because that server may be down.
+//! Until then, readers use `home_facts`, because that server may be down.
 
 use knot_backups::volumes::lineage;
 use knot_core::{
