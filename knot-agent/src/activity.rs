@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use knot_lasting::Stream;
 use parking_lot::Mutex;
 
 /// How often to record a use that lasts.
@@ -16,12 +17,21 @@ const HEARTBEAT: (usize, usize, Duration) = (128, 2, Duration::from_secs(2));
 
 /// The time when the space was last used. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Activity(Arc<Mutex<Instant>>);
+pub struct Activity {
+    last: Arc<Mutex<Instant>>,
+    /// Nothing counts while this stream waits for its client.
+    stream: Option<Stream>,
+}
 
 impl Activity {
     /// Creates the record. Starting the space counts as use.
     pub fn new(now: Instant) -> Self {
-        Self(Arc::new(Mutex::new(now)))
+        Self { last: Arc::new(Mutex::new(now)), stream: None }
+    }
+
+    /// Returns the same record for the session on a stream, which is no use while it waits for its client.
+    pub(crate) fn through(&self, stream: Option<&Stream>) -> Self {
+        Self { last: Arc::clone(&self.last), stream: stream.cloned() }
     }
 
     /// Records use at this moment.
@@ -31,8 +41,10 @@ impl Activity {
 
     /// Records use at the given time, unless later use is already recorded.
     pub fn touch_at(&self, then: Instant) {
-        let mut last = self.0.lock();
-        *last = then.max(*last);
+        if self.stream.as_ref().and_then(Stream::waited).is_none() {
+            let mut last = self.last.lock();
+            *last = then.max(*last);
+        }
     }
 
     /// Records use whenever the condition holds, for as long as the future is polled.
@@ -47,7 +59,7 @@ impl Activity {
 
     /// Returns when the space was last used.
     pub(crate) fn last(&self) -> Instant {
-        *self.0.lock()
+        *self.last.lock()
     }
 
     /// Returns how long the space has not been used.

@@ -20,7 +20,6 @@ use std::{
 };
 
 use knot_protocol::agent::query::EditorState;
-use knot_protocol::net::lanes::Receiver;
 use rustix::fs::{Access, access};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -38,6 +37,7 @@ use crate::{
     output::{Sink, Tail},
     processes,
     script::{Error, Shell},
+    stream::Receiver,
 };
 
 /// The place of its settings and extensions, below a directory that outlasts a stop.

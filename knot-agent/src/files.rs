@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, fs::File, io, mem, path::PathBuf, thread};
 
 use bytes::Bytes;
-use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{
         Answer, Refusal,
@@ -21,6 +20,7 @@ use tokio::{
 use uuid::Uuid;
 
 use crate::{
+    stream::{Receiver, Sender},
     system,
     tree::{
         read::{self, Wanted},

@@ -39,9 +39,7 @@ pub(crate) async fn connect(
 
 /// Serves one request after the other, so that no two of them write to the same tree.
 async fn serve(connection: &Connection, trees: &Trees) {
-    while let Ok((send, mut receive)) =
-        connection.accept_bi().await.map(knot_protocol::net::lanes::wrap)
-    {
+    while let Ok((send, mut receive)) = connection.accept_bi().await.map(crate::stream::plain) {
         let served = match read_frame(&mut receive, MAX_AGENT_FRAME).await {
             Ok(Some(Open::Files { request, scope })) => {
                 trees.serve(request, scope, send, receive).await

@@ -9,7 +9,7 @@
 //! - [`links`] decides which servers to connect to, without a socket or a clock. [`agent`] carries
 //!   out its decisions through [`link`], and stops within a bounded time.
 //! - [`sessions`] serves one stream each: a command, a connection, a listener, files, datagrams, or
-//!   a viewer of a terminal.
+//!   a viewer of a terminal. Its `stream` may outlive its connection.
 //! - [`process`] starts commands, which [`program`] resolves. [`pty`], [`modes`] and
 //!   [`session_leader`] provide a terminal, and [`children`] collects exit statuses. [`profile`]
 //!   keeps `PATH` in login shells, and `etc_environment` reads the variables of the machine.
@@ -102,6 +102,7 @@ pub mod startup;
 pub mod stop;
 mod stop_signals;
 mod stop_warning;
+mod stream;
 #[doc(hidden)]
 pub mod supervisor;
 #[doc(hidden)]

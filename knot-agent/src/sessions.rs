@@ -5,6 +5,7 @@
 
 pub(crate) mod connect;
 mod datagrams;
+mod lasting;
 mod listen;
 mod ports;
 pub(crate) mod queries;
@@ -12,18 +13,19 @@ mod run;
 mod sftp;
 mod sockets;
 mod terminals;
+mod turns;
 
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use knot_admission::Admission;
+use knot_admission::{Admission, Seat};
 use knot_protocol::{
     agent::{Answer, CommandSpec, FromAgent, Open, Refusal, files::Request, query::Query},
     clock::Timestamp,
     net::{
-        lanes::{self, Opening, Sender, Streams, Widenable},
+        lanes::{self, Opening, Streams, Widenable},
         liveness::PATIENCE,
     },
     wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
@@ -39,13 +41,22 @@ use tokio_util::{
 pub(crate) use self::sftp::rescue;
 pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{
-    datagrams::exchange, listen::Listeners, ports::Ports, queries::Sources, sockets::Sockets,
-    terminals::Terminals,
+    datagrams::exchange, lasting::Kept, listen::Listeners, ports::Ports, queries::Sources,
+    sockets::Sockets, terminals::Terminals,
 };
 use crate::{
-    activity::Activity, advice, children::Children, files::Trees, process::Control,
-    program::CommandContext, pulse, reception::Reception, script::Shell, startup::Notice,
+    activity::Activity,
+    advice,
+    children::Children,
+    files::Trees,
+    process::Control,
+    program::CommandContext,
+    pulse,
+    reception::Reception,
+    script::Shell,
+    startup::Notice,
     stop_warning,
+    stream::{Receiver, Sender},
 };
 
 /// Maximum number of simultaneous sessions.
@@ -77,6 +88,7 @@ struct Shared {
     reception: OnceLock<Reception>,
     sources: OnceLock<Arc<Sources>>,
     widenable: Widenable,
+    kept: Kept,
     slots: Admission<()>,
     tasks: TaskTracker,
     /// Cancelled when the processes of the space get SIGTERM.
@@ -134,6 +146,7 @@ impl Sessions {
             stopping: CancellationToken::new(),
             closing_terminals: CancellationToken::new(),
             widenable: Widenable::default(),
+            kept: Kept::default(),
             slots: Admission::lasting(MAX_SESSIONS, MAX_WAITING, MAX_WAIT),
             tasks: TaskTracker::new(),
             shutdown: CancellationToken::new(),
@@ -250,7 +263,7 @@ impl Shared {
     }
 
     async fn serve(
-        &self,
+        self: &Arc<Self>,
         (send, mut receive): Streams,
         lost: &CancellationToken,
     ) -> Result<(), Disconnected> {
@@ -266,13 +279,30 @@ impl Shared {
             self.widenable.insert(id, &send);
             first = read_first(&mut receive).await?;
         }
-        let open = match first {
-            First::Session(open) => *open,
+        match first {
+            First::Session(open) => {
+                let halves = (Sender::Plain(send), Receiver::Plain(receive));
+                Box::pin(self.session(*open, slot, halves, lost)).await
+            }
+            First::Lasting(request) => {
+                drop(slot);
+                self.carry_lasting(request, send, receive).await
+            }
             // An unreadable request does not say which kind of answer it expects. Assume a command,
             // the most common kind.
-            First::Unreadable(why) => return finish(send, &FromAgent::Failed(why)).await,
-            First::Lanes(_) => return Err(Disconnected),
-        };
+            First::Unreadable(why) => finish(Sender::Plain(send), &FromAgent::Failed(why)).await,
+            First::Lanes(_) => Err(Disconnected),
+        }
+    }
+
+    /// Serves a session. Waits for a slot, unless it has one.
+    async fn session(
+        &self,
+        open: Open,
+        slot: Option<Seat<()>>,
+        (send, receive): (Sender, Receiver),
+        lost: &CancellationToken,
+    ) -> Result<(), Disconnected> {
         let slot = match slot {
             Some(slot) => Ok(slot),
             None => {
@@ -323,7 +353,7 @@ impl Shared {
                 Err(refused) => refuse(send, refused).await,
             },
             Open::Listen { listener, at, user } => {
-                self.listen(listener, at, user, lost, (send, receive)).await
+                self.listen(listener, at, user, (send, receive)).await
             }
             Open::Accept { listener, connection } => {
                 match self.listeners.take(listener, connection) {
@@ -357,6 +387,7 @@ impl Shared {
 enum First {
     Session(Box<Open>),
     Lanes(Opening),
+    Lasting(knot_lasting::Request),
     Unreadable(String),
 }
 
@@ -370,7 +401,9 @@ async fn read_first(receive: &mut (impl AsyncRead + Unpin)) -> Result<First, Dis
         }
     };
     Ok(wire::decode(&frame).map(First::Session).unwrap_or_else(|error| {
-        wire::decode(&frame).map_or_else(|_| First::Unreadable(error.to_string()), First::Lanes)
+        let other = wire::decode(&frame).map(First::Lanes);
+        let other = other.or_else(|_| wire::decode(&frame).map(First::Lasting));
+        other.unwrap_or_else(|_| First::Unreadable(error.to_string()))
     }))
 }
 

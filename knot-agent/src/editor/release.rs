@@ -9,11 +9,10 @@ use std::{
 
 use flate2::read::GzDecoder;
 use knot_protocol::agent::query::{EDITOR_PATH, EDITOR_SLOTS, EditorState};
-use knot_protocol::net::lanes::Receiver;
 use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
-use crate::processes;
+use crate::{processes, stream::Receiver};
 
 /// How long the home may take to fill the shared volume. The space then gets a copy of its own.
 const SHARING_PATIENCE: Duration = Duration::from_secs(120);

@@ -7,7 +7,6 @@ use std::{
 };
 
 use bytes::BytesMut;
-use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{Answer, Refusal, Target},
     net::liveness::PATIENCE,
@@ -20,7 +19,13 @@ use tokio::{
 use tokio_util::{io::InspectReader, sync::CancellationToken};
 
 use super::{Disconnected, Refused, Shared, answer};
-use crate::{activity::Traffic, dns, listeners::Listeners, neighbours};
+use crate::{
+    activity::Traffic,
+    dns,
+    listeners::Listeners,
+    neighbours,
+    stream::{Receiver, Sender, Stopped},
+};
 
 /// How long a connection may take to be established.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -155,8 +160,9 @@ impl Shared {
         receive: Receiver,
     ) -> Result<(), Disconnected> {
         answer(&mut send, &Answer::Ready).await?;
-        self.activity.touch();
-        self.carry(connection, send, receive, || self.activity.touch()).await
+        let activity = self.activity.through(send.lasting());
+        activity.touch();
+        self.carry(connection, send, receive, || activity.touch()).await
     }
 
     /// Like [`Shared::proxy`], after the answer. Calls `on_use` for all traffic except heartbeats.
@@ -190,7 +196,7 @@ impl Shared {
         tokio::select! {
             ended = async { tokio::try_join!(forth, back) } => { ended?; }
             () = lingered => return Err(Disconnected),
-            Ok(Some(_)) = stopped => return Err(Disconnected),
+            Stopped::Refused = stopped => return Err(Disconnected),
             () = self.shutdown.cancelled() => return Err(Disconnected),
         }
         Ok(())

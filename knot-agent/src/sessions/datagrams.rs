@@ -3,7 +3,6 @@
 use std::{io, net::Ipv4Addr};
 
 use bytes::Bytes;
-use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{Answer, Refusal},
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
@@ -11,7 +10,10 @@ use knot_protocol::{
 use tokio::net::UdpSocket;
 
 use super::{Disconnected, Refused, answer, refuse};
-use crate::activity::Activity;
+use crate::{
+    activity::Activity,
+    stream::{Receiver, Sender},
+};
 
 /// Maximum length of a datagram, in bytes.
 const MAX_DATAGRAM_LEN: usize = 64 << 10;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use knot_protocol::net::lanes::{Receiver, Sender};
+use knot_lasting::Stream;
 use knot_protocol::{
     agent::{ACCEPT_QUEUE_CAPACITY, Answer, Incoming, Refusal, Target},
     net::liveness::PATIENCE,
@@ -24,15 +24,15 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::sleep,
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::{
     Disconnected, Refused, Shared, answer,
     connect::{Connection, addresses},
-    refuse,
-    sockets::Claim,
+    ports, refuse, sockets,
 };
+use crate::stream::{Receiver, Sender};
 
 /// How long to wait after a listener has failed to accept, for example because too many files are
 /// open.
@@ -57,8 +57,8 @@ impl std::fmt::Debug for Waiting {
 
 /// The open sockets of a listener.
 enum Listener {
-    Tcp(Vec<TcpListener>),
-    Unix(Claim),
+    Tcp(ports::Claim),
+    Unix(sockets::Claim),
 }
 
 impl Listeners {
@@ -68,17 +68,23 @@ impl Listeners {
         waiting.map(|waiting| waiting.connection)
     }
 
-    /// Stores a connection until the server accepts it or its time is over.
+    /// Stores a connection until the server accepts it or its time is over. That time stands still while the
+    /// listener's stream waits for its client.
     fn store(
         &self,
         listener: Uuid,
         number: u64,
         connection: Connection,
         place: OwnedSemaphorePermit,
+        stream: Option<Stream>,
     ) {
         let all = self.clone();
         let deadline = AbortOnDropHandle::new(tokio::spawn(async move {
-            sleep(PATIENCE).await;
+            let mut seconds = 0;
+            while seconds < PATIENCE.as_secs() {
+                sleep(Duration::from_secs(1)).await;
+                seconds += u64::from(stream.as_ref().and_then(Stream::waited).is_none());
+            }
             if all.take(listener, number).is_some() {
                 tracing::warn!("forwarded connection closed: the client has not accepted it");
             }
@@ -108,24 +114,13 @@ impl Shared {
         id: Uuid,
         at: Target,
         user: Option<Uuid>,
-        link_lost: &CancellationToken,
         (mut send, mut receive): (Sender, Receiver),
     ) -> Result<(), Disconnected> {
-        if let Target::Tcp { port, .. } = at {
-            self.ports.free(port, user).await;
-        }
-        #[allow(clippy::needless_late_init, reason = "it must be dropped after the listener")]
-        let held;
-        let claim = |path: &str| self.sockets.claim(path, id, user)?.given_to(self.context.owner());
-        let (listener, bound) = match bind(&at, claim).await {
+        let (listener, bound) = match self.bind(&at, id, user).await {
             Ok(bound) => bound,
             Err(refused) => return refuse(send, refused).await,
         };
-        held = match bound {
-            Target::Tcp { port, .. } => Some(self.ports.hold(port, user, link_lost.clone())),
-            Target::Unix(_) => None,
-        };
-        let replaced = held.as_ref().map(|held| held.replaced.clone()).unwrap_or_default();
+        let activity = self.activity.through(send.lasting());
         let is_new = self.listeners.with(|all| all.insert(id, HashMap::new()).is_none());
         if !is_new {
             let why = "a listener with this id already exists".to_owned();
@@ -139,8 +134,8 @@ impl Shared {
                 // Further connections wait in the queue of the socket.
                 let Ok(place) = Arc::clone(&places).acquire_owned().await else { break };
                 let (connection, from) = listener.accept().await;
-                self.listeners.store(id, number, connection, place);
-                self.activity.touch();
+                self.listeners.store(id, number, connection, place, send.lasting().cloned());
+                activity.touch();
                 let (host, port) =
                     from.map_or((String::new(), 0), |from| (from.ip().to_string(), from.port()));
                 let incoming = Incoming { connection: number, host, port };
@@ -154,8 +149,42 @@ impl Shared {
             // The server sends nothing on this stream, so a completed read means that it has ended
             // the stream.
             _ = receive.read_exact(&mut byte) => Ok(()),
-            () = replaced.cancelled() => Ok(()),
             () = self.shutdown.cancelled() => Ok(()),
+        }
+    }
+
+    /// Listens on `at`, and returns the actual address, with the port or path that was chosen.
+    async fn bind(
+        &self,
+        at: &Target,
+        id: Uuid,
+        user: Option<Uuid>,
+    ) -> Result<(Listener, Target), Refused> {
+        let failed = |at: &str, error: &io::Error| Refused {
+            refusal: Refusal::Failed,
+            why: format!("cannot listen on {at} in this space: {error}"),
+        };
+        match at {
+            Target::Tcp { host, port } => {
+                let claim = match self.ports.share(host, *port, id, user) {
+                    Some(claim) => claim,
+                    None => {
+                        let bound = tcp(host, *port).await?;
+                        let (listeners, port) =
+                            bound.map_err(|error| failed(&format!("{host}:{port}"), &error))?;
+                        self.ports.hold(listeners, host, port, id, user)
+                    }
+                };
+                let bound = Target::Tcp { host: host.clone(), port: claim.port() };
+                Ok((Listener::Tcp(claim), bound))
+            }
+            Target::Unix(path) => {
+                let claim = self.sockets.claim(path, id, user);
+                let claim = claim.and_then(|claim| claim.given_to(self.context.owner()));
+                let claim = claim.map_err(|error| failed(path, &error))?;
+                let bound = Target::Unix(claim.path().to_string_lossy().into_owned());
+                Ok((Listener::Unix(claim), bound))
+            }
         }
     }
 }
@@ -165,12 +194,8 @@ impl Listener {
     async fn accept(&self) -> (Connection, Option<SocketAddr>) {
         loop {
             let accepted = match self {
-                Self::Tcp(listeners) => {
-                    let (first, second) = (listeners.first(), listeners.get(1));
-                    tokio::select! {
-                        accepted = accept(first) => accepted,
-                        accepted = accept(second) => accepted,
-                    }
+                Self::Tcp(claim) => {
+                    claim.accept().await.map(|(stream, from)| (stream.into(), Some(from)))
                 }
                 Self::Unix(claim) => claim.accept().await.map(|stream| (stream.into(), None)),
             };
@@ -181,40 +206,6 @@ impl Listener {
                     sleep(ACCEPT_BACKOFF).await;
                 }
             }
-        }
-    }
-}
-
-async fn accept(listener: Option<&TcpListener>) -> io::Result<(Connection, Option<SocketAddr>)> {
-    match listener {
-        Some(listener) => {
-            let (stream, from) = listener.accept().await?;
-            Ok((stream.into(), Some(from)))
-        }
-        None => std::future::pending().await,
-    }
-}
-
-/// Listens on `at`, and returns the actual address, with the port or path that was chosen.
-async fn bind(
-    at: &Target,
-    claim: impl FnOnce(&str) -> io::Result<Claim>,
-) -> Result<(Listener, Target), Refused> {
-    let failed = |at: &str, error: &io::Error| Refused {
-        refusal: Refusal::Failed,
-        why: format!("cannot listen on {at} in this space: {error}"),
-    };
-    match at {
-        Target::Tcp { host, port } => {
-            let (listeners, bound) = tcp(host, *port)
-                .await?
-                .map_err(|error| failed(&format!("{host}:{port}"), &error))?;
-            Ok((Listener::Tcp(listeners), Target::Tcp { host: host.clone(), port: bound }))
-        }
-        Target::Unix(path) => {
-            let claim = claim(path).map_err(|error| failed(path, &error))?;
-            let bound = Target::Unix(claim.path().to_string_lossy().into_owned());
-            Ok((Listener::Unix(claim), bound))
         }
     }
 }

@@ -1,65 +1,83 @@
 //! The TCP ports that listeners hold.
-//!
-//! A listener outlasts a pause of the network. But its server may be dead, so it gives up its port to a
-//! new listener of the same user once its link is lost.
 
-use std::sync::{Arc, Weak};
+use std::{
+    future::poll_fn,
+    io,
+    net::SocketAddr,
+    sync::{Arc, Weak},
+    task::{Context, Poll},
+};
 
 use parking_lot::Mutex;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::net::{TcpListener, TcpStream};
 use uuid::Uuid;
+
+use super::turns::{Turn, Turns};
 
 /// The ports of all listeners.
 #[derive(Debug, Default)]
-pub(super) struct Ports(Mutex<Vec<Weak<Held>>>);
+pub(super) struct Ports(Mutex<Vec<Weak<Port>>>);
 
-/// A listener's port. It must be dropped after the listener's sockets.
 #[derive(Debug)]
-pub(super) struct Held {
-    port: u16,
+struct Port {
+    /// A socket for each address of the host.
+    sockets: Vec<TcpListener>,
+    host: String,
+    number: u16,
     user: Option<Uuid>,
-    link_lost: CancellationToken,
-    /// Cancelled when the listener must end.
-    pub(super) replaced: CancellationToken,
-    closed: CancellationToken,
-    _closes: DropGuard,
+    turns: Turns,
+}
+
+/// One listener's share in a port.
+pub(super) struct Claim {
+    port: Arc<Port>,
+    turn: Turn,
 }
 
 impl Ports {
-    pub(super) fn hold(
+    /// Joins this user's other listeners on an address, if there are any.
+    pub(super) fn share(
         &self,
-        port: u16,
+        host: &str,
+        number: u16,
+        listener: Uuid,
         user: Option<Uuid>,
-        link_lost: CancellationToken,
-    ) -> Arc<Held> {
-        let (replaced, closed) = (CancellationToken::new(), CancellationToken::new());
-        let _closes = closed.clone().drop_guard();
-        let held = Arc::new(Held { port, user, link_lost, replaced, closed, _closes });
-        let mut all = self.0.lock();
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&held));
-        held
+    ) -> Option<Claim> {
+        let wanted = (host, number, Some(user?));
+        let is_wanted = |port: &Arc<Port>| (port.host.as_str(), port.number, port.user) == wanted;
+        let port = self.0.lock().iter().filter_map(Weak::upgrade).find(is_wanted)?;
+        Some(Claim { turn: port.turns.take(listener), port })
     }
 
-    /// Ends this user's listeners on a port whose links are lost, and waits until the port is free.
-    pub(super) async fn free(&self, port: u16, user: Option<Uuid>) {
-        let is_stranded = |held: &Arc<Held>| {
-            (held.port, held.user) == (port, user) && held.link_lost.is_cancelled()
+    /// Holds a new port for its first listener.
+    pub(super) fn hold(
+        &self,
+        sockets: Vec<TcpListener>,
+        host: &str,
+        number: u16,
+        listener: Uuid,
+        user: Option<Uuid>,
+    ) -> Claim {
+        let (host, turns) = (host.to_owned(), Turns::default());
+        let port = Arc::new(Port { sockets, host, number, user, turns });
+        let mut all = self.0.lock();
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&port));
+        Claim { turn: port.turns.take(listener), port }
+    }
+}
+
+impl Claim {
+    pub(super) fn port(&self) -> u16 {
+        self.port.number
+    }
+
+    /// Accepts the next connection that arrives while this is the port's newest listener.
+    pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let any = |context: &mut Context<'_>| {
+            let mut polls = self.port.sockets.iter().map(|socket| socket.poll_accept(context));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
         };
-        let replace = |held: Arc<Held>| {
-            held.replaced.cancel();
-            held.closed.clone()
-        };
-        let closing: Vec<_> = self
-            .0
-            .lock()
-            .iter()
-            .filter_map(Weak::upgrade)
-            .filter(is_stranded)
-            .map(replace)
-            .collect();
-        for closed in closing {
-            closed.cancelled().await;
-        }
+        self.turn.during(|| poll_fn(any)).await
     }
 }

@@ -2,7 +2,6 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{
         Answer, MonitorConfig,
@@ -13,7 +12,12 @@ use knot_protocol::{
 use tokio::sync::watch;
 
 use super::{Disconnected, Shared, answer, finish};
-use crate::{editor::Editor, family::Family, listeners::Listeners};
+use crate::{
+    editor::Editor,
+    family::Family,
+    listeners::Listeners,
+    stream::{Receiver, Sender},
+};
 
 /// Knows the work in a checkout.
 pub(crate) trait WorkSource: std::fmt::Debug + Send + Sync {

@@ -3,6 +3,7 @@
 //! As with `sshd`, the end of the stream closes the command's pipes or hangs up its terminal, and
 //! nothing more. Only a [job](knot_protocol::agent::Job) with a time limit is killed later.
 
+mod attention;
 mod source;
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_protocol::net::lanes::{Receiver, Sender};
+use knot_lasting::{Interruption, Stream};
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
     wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
@@ -25,7 +26,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::source::Source;
+use self::{attention::Attention, source::Source};
 use super::{Disconnected, FINAL_FRAME_TIMEOUT, Shared, finish};
 use crate::{
     activity::Activity,
@@ -33,6 +34,7 @@ use crate::{
     output::Sink,
     process::{self, Control},
     program,
+    stream::{Receiver, Sender},
 };
 
 /// Number of input chunks that wait if the command does not read.
@@ -131,8 +133,11 @@ impl Shared {
         } else {
             EndsWith::Outputs
         };
-        let activity =
-            if spec.unattended { &Activity::new(Instant::now()) } else { &self.activity };
+        let activity = match spec.unattended {
+            true => Activity::new(Instant::now()),
+            false => self.activity.through(send.lasting()),
+        };
+        let attention = Attention::new(spec, &activity);
         let (stopped, exited) = (send.stopped(), CancellationToken::new());
         let abandoned = async {
             self.shutdown.cancelled().await;
@@ -157,21 +162,26 @@ impl Shared {
             ends_with,
             &exited,
             send,
-            activity,
+            &attention,
         );
         let mut ended = tokio::select! {
             ended = outputs => ended.map(Some),
             () = survived => Ok(None),
-            never = forward_input(receive, input, &exited, &killing, &control, activity) => match never {
+            never = forward_input(receive, input, &exited, &killing, &control, &attention) => match never {
                 Ok(never) => match never {},
                 Err(disconnected) => Err(disconnected),
             },
-            // A client waits for the command, however quiet that is.
-            never = activity.touch_while(|| !control.is_at_prompt()) => match never {},
+            never = activity.touch_while(|| attention.is_awaited() && !control.is_at_prompt()) => match never {},
             _ = stopped => Err(Disconnected),
             () = abandoned => Err(Disconnected),
         };
         control.close();
+        let interruption = send.lasting().and_then(Stream::interruption);
+        if spec.job.is_some_and(|job| job.confined)
+            && matches!(interruption, Some(Interruption::Revoked(_)))
+        {
+            killing.cancel();
+        }
         tracing::debug!(process = id, exit = ?ended.as_ref().ok(), "session ended");
         if spec.unattended || (limit.is_some() && !has_terminal && ended.is_ok()) {
             for open in [output, stderr].into_iter().filter_map(Source::into_stream) {
@@ -219,7 +229,7 @@ async fn forward_output<R: AsyncRead + Unpin>(
     ends_with: EndsWith,
     exited: &CancellationToken,
     send: &mut Sender,
-    activity: &Activity,
+    attention: &Attention<'_>,
 ) -> Result<Exit, Disconnected> {
     let (mut ended, mut has_reported_end) = (None, false);
     let (mut remaining, mut waited) = (MAX_OUTPUT_AFTER_EXIT, Duration::ZERO);
@@ -255,23 +265,24 @@ async fn forward_output<R: AsyncRead + Unpin>(
             }
         };
         let Some((empty, chunk)) = chunk else { continue };
-        activity.touch();
+        attention.output(chunk.len());
         if let Some(since) = since {
             waited += since.elapsed().min(OUTPUT_IDLE_TIMEOUT);
             remaining = remaining.saturating_sub(chunk.len());
         }
-        send.write_all_chunks(&mut frames(&empty, &chunk)?).await?;
+        for mut frame in frames(&empty, &chunk)? {
+            send.write_frame_parts(&mut frame).await?;
+        }
     }
 }
 
-/// Returns the parts of the frames that carry some output. `empty` is such a frame without data.
-fn frames(empty: &FromAgent, output: &Bytes) -> Result<Vec<Bytes>, wire::Error> {
-    let mut parts = Vec::new();
-    for data in output.chunks(MAX_CHUNK) {
+/// Returns the head and the data of each frame that carries some output. `empty` is such a frame without data.
+fn frames(empty: &FromAgent, output: &Bytes) -> Result<Vec<[Bytes; 2]>, wire::Error> {
+    let frame = |data: &[u8]| {
         let head = wire::encode_head(empty, data.len(), MAX_AGENT_FRAME)?;
-        parts.extend([head.into(), output.slice_ref(data)]);
-    }
-    Ok(parts)
+        Ok([head.into(), output.slice_ref(data)])
+    };
+    output.chunks(MAX_CHUNK).map(frame).collect()
 }
 
 /// Handles frames from the server until it is gone. Closes the input once the first process has
@@ -282,7 +293,7 @@ async fn forward_input(
     exited: &CancellationToken,
     killing: &CancellationToken,
     control: &Control,
-    activity: &Activity,
+    attention: &Attention<'_>,
 ) -> Result<Infallible, Disconnected> {
     let (chunks, waiting) = mpsc::channel(INPUT_QUEUE_CAPACITY);
     let written = async {
@@ -290,7 +301,7 @@ async fn forward_input(
         pending().await
     };
     tokio::select! {
-        disconnected = receive_frames(receive, chunks, killing, control, activity) => disconnected,
+        disconnected = receive_frames(receive, chunks, killing, control, attention) => disconnected,
         never = written => never,
     }
 }
@@ -300,11 +311,11 @@ async fn receive_frames(
     chunks: mpsc::Sender<Bytes>,
     killing: &CancellationToken,
     control: &Control,
-    activity: &Activity,
+    attention: &Attention<'_>,
 ) -> Result<Infallible, Disconnected> {
     let mut chunks = Some(chunks);
     while let Some(frame) = read_raw(receive, MAX_AGENT_FRAME).await? {
-        activity.touch();
+        attention.input(frame.len());
         let message = match ToAgent::from_frame(&frame) {
             Err(wire::Error::Unknown(_)) => continue,
             other => other?,
@@ -316,7 +327,10 @@ async fn receive_frames(
                     let _ = chunks.send(bytes).await;
                 }
             }
-            ToAgent::StdinEof => chunks = None,
+            ToAgent::StdinEof => {
+                chunks = None;
+                attention.end_input();
+            }
             ToAgent::Resize(size) => control.resize(size),
             ToAgent::Signal(number) => match Signal::from_named_raw(number) {
                 Some(signal) if signal == Signal::KILL && control.job().is_some() => {
@@ -330,6 +344,7 @@ async fn receive_frames(
     // The server has finished its half, which ends the command's stdin, but not the command.
     // On a terminal, the end of the input types Ctrl-D. Otherwise `ssh -tt app.knot < script` would never end.
     drop(chunks);
+    attention.end_input();
     pending().await
 }
 
@@ -359,7 +374,7 @@ mod tests {
     #[tokio::test]
     async fn long_output_is_split_into_frames_within_the_limit() {
         let output = Bytes::from(b"1234567".repeat(10_000));
-        let sent = frames(&FromAgent::Stderr(Bytes::new()), &output).unwrap().concat();
+        let sent = frames(&FromAgent::Stderr(Bytes::new()), &output).unwrap().concat().concat();
         let mut stream = sent.as_slice();
         for expected in output.chunks(MAX_CHUNK) {
             let frame = wire::read_frame(&mut stream, MAX_AGENT_FRAME).await.unwrap();

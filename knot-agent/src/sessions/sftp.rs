@@ -26,13 +26,17 @@ use std::{
 };
 
 use knot_protocol::agent::{CommandSpec, Refusal};
-use knot_protocol::net::lanes::{Receiver, Sender};
 use rustix::process::getuid;
 use tokio::io::{AsyncReadExt as _, stdin, stdout};
 use tokio_util::{io::InspectReader, task::AbortOnDropHandle};
 
 use super::{Disconnected, Refused, Shared, connect::Connection, refuse};
-use crate::{account::Account, interpreter, process, program::is_executable};
+use crate::{
+    account::Account,
+    interpreter, process,
+    program::is_executable,
+    stream::{Receiver, Sender},
+};
 
 /// Where distributions install OpenSSH's SFTP server.
 const SERVER_PATHS: [&str; 5] = [

@@ -2,7 +2,8 @@
 //!
 //! A socket file from an earlier start or a dead connection must not block the next connection. So
 //! a socket on which nothing listens is replaced, and the listeners of one user share a socket: the
-//! newest one gets the connections.
+//! newest one gets the connections. A user who names no path always gets the same one, so that programs in `tmux` find
+//! the forwarded SSH agent of a later connection.
 //!
 //! `sshd` replaces a socket only with `StreamLocalBindUnlink`. But in a volume, sockets survive a crash, and a
 //! sleeping laptop holds its connection for a minute.
@@ -22,15 +23,21 @@ use rustix::{
     io::Errno,
     net::{self, AddressFamily, SocketAddrUnix, SocketFlags, SocketType},
 };
-use tokio::{
-    net::{UnixListener, UnixStream},
-    sync::watch,
-};
+use tokio::net::{UnixListener, UnixStream};
 use uuid::Uuid;
 
-/// The sockets of the agent, by path.
+use super::turns::{Turn, Turns};
+
+/// The name of a socket in a directory that was created for it.
+const NAME: &str = "socket";
+
+/// The sockets of the agent.
 #[derive(Debug, Default)]
-pub(super) struct Sockets(Mutex<HashMap<PathBuf, Weak<Socket>>>);
+pub(super) struct Sockets {
+    by_path: Mutex<HashMap<PathBuf, Weak<Socket>>>,
+    /// The directory of each user who has named no path. It exists only while its socket does.
+    directories: Mutex<HashMap<Uuid, PathBuf>>,
+}
 
 /// A socket. Dropping it deletes its file, and the directory that was created for it.
 #[derive(Debug)]
@@ -41,35 +48,40 @@ struct Socket {
     file: (u64, u64),
     directory: Option<PathBuf>,
     user: Option<Uuid>,
-    /// The ids of its listeners, oldest first.
-    listeners: watch::Sender<Vec<Uuid>>,
+    turns: Turns,
 }
 
 /// One listener's share in a socket.
 pub(super) struct Claim {
     socket: Arc<Socket>,
-    listener: Uuid,
+    turn: Turn,
 }
 
 impl Sockets {
-    /// Listens on `path`, or in a new directory if it is empty. Only the space's user can connect.
+    /// Listens on `path`, or in the user's directory if it is empty. Only the space's user can connect.
     pub(super) fn claim(
         &self,
         path: &str,
         listener: Uuid,
         user: Option<Uuid>,
     ) -> io::Result<Claim> {
-        let mut all = self.0.lock();
+        let (mut all, mut directories) = (self.by_path.lock(), self.directories.lock());
         all.retain(|_, socket| socket.strong_count() > 0);
-        let existing = all.get(Path::new(path)).and_then(Weak::upgrade).filter(|own| own.exists());
-        let socket = match existing {
+        let usual =
+            user.filter(|_| path.is_empty()).and_then(|user| directories.get(&user).cloned());
+        let wanted = usual.as_ref().map_or_else(|| path.into(), |usual| usual.join(NAME));
+        let socket = match all.get(&wanted).and_then(Weak::upgrade).filter(|own| own.exists()) {
             Some(socket) if user.is_some() && socket.user == user => socket,
             Some(_) => return Err(io::ErrorKind::AddrInUse.into()),
-            None => Arc::new(Socket::bind(path, user)?),
+            None if path.is_empty() => {
+                let directory = private_directory(usual)?;
+                directories.extend(user.map(|user| (user, directory.clone())));
+                Arc::new(Socket::bind(directory.join(NAME), Some(directory), user)?)
+            }
+            None => Arc::new(Socket::bind(wanted, None, user)?),
         };
         all.insert(socket.path.clone(), Arc::downgrade(&socket));
-        socket.listeners.send_modify(|listeners| listeners.push(listener));
-        Ok(Claim { socket, listener })
+        Ok(Claim { turn: socket.turns.take(listener), socket })
     }
 }
 
@@ -89,34 +101,18 @@ impl Claim {
 
     /// Accepts the next connection that arrives while this is the socket's newest listener.
     pub(super) async fn accept(&self) -> io::Result<UnixStream> {
-        let mut listeners = self.socket.listeners.subscribe();
-        loop {
-            let is_newest = listeners.borrow_and_update().last() == Some(&self.listener);
-            tokio::select! {
-                biased;
-                _ = listeners.changed() => {}
-                accepted = self.socket.listener.accept(), if is_newest => return Ok(accepted?.0),
-            }
-        }
-    }
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        self.socket.listeners.send_modify(|all| all.retain(|other| *other != self.listener));
+        Ok(self.turn.during(|| self.socket.listener.accept()).await?.0)
     }
 }
 
 impl Socket {
-    fn bind(path: &str, user: Option<Uuid>) -> io::Result<Self> {
-        let directory = path.is_empty().then(private_directory).transpose()?;
-        let path = directory.as_ref().map_or_else(|| path.into(), |own| own.join("socket"));
+    fn bind(path: PathBuf, directory: Option<PathBuf>, user: Option<Uuid>) -> io::Result<Self> {
         if is_abandoned(&path) {
             fs::remove_file(&path)?;
         }
         let listener = UnixListener::bind(&path)?;
-        let (file, listeners) = (identity(&path)?, watch::Sender::default());
-        let socket = Self { listener, path, file, directory, user, listeners };
+        let (file, turns) = (identity(&path)?, Turns::default());
+        let socket = Self { listener, path, file, directory, user, turns };
         fs::set_permissions(&socket.path, fs::Permissions::from_mode(0o600))?;
         Ok(socket)
     }
@@ -139,11 +135,16 @@ impl Drop for Socket {
     }
 }
 
-fn private_directory() -> io::Result<PathBuf> {
+/// Creates the `usual` directory, or a new one if something else has its name.
+fn private_directory(usual: Option<PathBuf>) -> io::Result<PathBuf> {
+    let create = |directory: &Path| fs::DirBuilder::new().mode(0o700).create(directory);
     let base = std::env::temp_dir();
     fs::create_dir_all(&base)?;
+    if let Some(usual) = usual.filter(|usual| create(usual).is_ok()) {
+        return Ok(usual);
+    }
     let directory = base.join(format!("knot-{}", Uuid::new_v4().simple()));
-    fs::DirBuilder::new().mode(0o700).create(&directory)?;
+    create(&directory)?;
     Ok(directory)
 }
 

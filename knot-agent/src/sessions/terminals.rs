@@ -19,13 +19,12 @@ use knot_protocol::agent::{
     Answer, Attach, Command, MAX_TERMINAL_NAME, MAX_TERMINALS, NewTerminal, Refusal,
     TerminalCreator, TerminalInfo,
 };
-use knot_protocol::net::lanes::Sender;
 use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use self::terminal::Terminal;
 use super::{Disconnected, Refused, Shared, answer, finish, refuse};
-use crate::process;
+use crate::{process, stream::Sender};
 
 /// How many ended terminals are retained for disconnected viewers, and for how long.
 const MAX_ENDED: usize = 16;

@@ -24,7 +24,6 @@ use knot_protocol::{
         rescue::{Layout, Rights},
         system::BOOT_PATH,
     },
-    net::lanes::{Receiver, Sender},
     sftp::{
         Attributes, Code, LIMITS, Name, OpenFlags, POSIX_RENAME, Request, Response, Rest, pack,
         read_packet,
@@ -44,7 +43,11 @@ use super::{
     server,
     status::{Failed, success},
 };
-use crate::{files::Trees, user};
+use crate::{
+    files::Trees,
+    stream::{Receiver, Sender},
+    user,
+};
 
 /// The paths of a system that each start clears. They may have secrets of a former owner.
 const DISCARDED: [&str; 3] = ["/run", "/tmp", BOOT_PATH];

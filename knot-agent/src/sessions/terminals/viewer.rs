@@ -3,7 +3,6 @@
 
 use std::{convert::Infallible, sync::Arc, time::Instant};
 
-use knot_protocol::net::lanes::{Receiver, Sender};
 use knot_protocol::{
     agent::{Answer, Attach, FromTerminal, MAX_VIEWERS, Refusal, ToTerminal},
     wire::{MAX_AGENT_FRAME, read_known_frame, write_frame},
@@ -15,7 +14,10 @@ use super::{
     state::{Next, TooMany},
     terminal::Terminal,
 };
-use crate::activity::Activity;
+use crate::{
+    activity::Activity,
+    stream::{Receiver, Sender},
+};
 
 /// A viewer on its stream. It detaches from the terminal when dropped.
 struct Attachment {

@@ -11,6 +11,8 @@ pub mod former_names;
 pub(crate) mod former_owners;
 pub mod inside;
 pub(crate) mod kept;
+#[doc(hidden)]
+pub mod lasting;
 pub mod lifecycle;
 pub mod lifetime;
 pub mod new_names;

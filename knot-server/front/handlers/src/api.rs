@@ -24,6 +24,7 @@ mod groups;
 pub mod health;
 mod host_policy;
 mod keys;
+mod lasting;
 mod limits;
 mod notifications;
 mod offers;
@@ -55,8 +56,8 @@ pub use health::unavailable;
 
 handlers! {
     mod account, activity, authorities, cluster_backups, editor, events, exec, files, groups,
-        host_policy, keys, limits, notifications, offers, ports, providers, roles, secrets, servers,
-        sign_in, spaces, templates, terminals, undelete, users, variables, volumes, write_policy;
+        host_policy, keys, lasting, limits, notifications, offers, ports, providers, roles, secrets,
+        servers, sign_in, spaces, templates, terminals, undelete, users, variables, volumes, write_policy;
 }
 
 fn all() -> Vec<Endpoint> {

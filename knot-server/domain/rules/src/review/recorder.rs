@@ -17,6 +17,7 @@ use knot_server_state::{
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::io::{InspectReader, InspectWriter};
+use uuid::Uuid;
 
 use super::{
     COPIED,
@@ -46,6 +47,20 @@ impl Recorder {
     /// The command gets no exit code if its client disconnects before the end.
     pub fn command(app: &App, caller: &Caller, space: &Doc<Space>, run: &CommandSpec) -> Self {
         Self(Session::new(app, caller, space).inspect(|session| session.begin(run)))
+    }
+
+    /// Records one link of a lasting command. The id of its stream joins the lines of all servers.
+    pub fn lasting(app: &App, caller: &Caller, space: &Doc<Space>, stream: Uuid) -> Self {
+        let mut session = Session::new(app, caller, space);
+        if let Some(session) = &mut session {
+            session.about.id = stream;
+        }
+        Self(session)
+    }
+
+    /// Records the command of a lasting stream, before it is sent to the agent.
+    pub fn begin(&self, run: &CommandSpec) {
+        self.0.iter().for_each(|session| session.begin(run));
     }
 
     /// Records the command of a new terminal, and its end even if the client leaves before that.

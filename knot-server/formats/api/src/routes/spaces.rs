@@ -87,6 +87,12 @@ routes! {
         OPEN_FILES = Get "/spaces/{space}/files",
             action("open-files", "open the files of space {space} of {owner}"),
             for_confined();
+        LASTING_COMMAND = Get "/spaces/{space}/lasting/exec",
+            logged_as(RUN_COMMAND.route),
+            for_confined();
+        LASTING_FILES = Get "/spaces/{space}/lasting/files", logged_as(OPEN_FILES.route);
+        LASTING_CHANNEL = Get "/spaces/{space}/lasting/ssh",
+            action("open-ssh-channel", "open an SSH channel to space {space} of {owner}");
         LIST_OFFERS = Get "/me/offers" => Offers { offers: Offer } by ["name", "space"];
         OFFER_SPACE = Post "/spaces/{space}/transfer",
             action("offer-space", "offer space {space} of {owner}");
@@ -133,6 +139,9 @@ routes! {
             describe(&[("port", "The local port.")]);
         CONNECT_TO_PORT = Get "/spaces/{space}/connect",
             action("connect-to-port", "connect to a port of space {space} of {owner}"),
+            for_confined();
+        LASTING_CONNECTION = Get "/spaces/{space}/lasting/connect",
+            logged_as(CONNECT_TO_PORT.route),
             for_confined();
         EXCHANGE_DATAGRAMS = Get "/spaces/{space}/datagrams",
             logged_as(CONNECT_TO_PORT.route),

@@ -124,7 +124,7 @@ async fn unforward(
 #[into_params(parameter_in = Query)]
 pub(super) struct PortQuery {
     /// The port number.
-    port: u16,
+    pub(super) port: u16,
 }
 
 async fn connect(
