@@ -286,7 +286,11 @@ async fn a_leaving_server_names_the_archives_that_it_has_yet_to_back_up() {
     assert_eq!(losses(replica)[&beta][&Loss::Archives], BTreeSet::from(["root/dev".to_owned()]));
     assert!(Outstanding::of(replica, alpha).is_empty());
     members::set_draining(replica, true).await.unwrap();
-    assert!(Outstanding::of(replica, beta).waiting.is_empty());
+    let is_draining = |one: &members::Member| one.id == alpha && one.is_draining;
+    wait_until(replica, || members::Member::all(replica).iter().any(is_draining)).await;
+    let Outstanding { waiting, stuck, .. } = Outstanding::of(replica, beta);
+    assert!(waiting.is_empty(), "{waiting:?}");
+    assert_eq!(stuck, BTreeSet::from(["root/dev".to_owned()]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

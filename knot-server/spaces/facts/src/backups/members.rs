@@ -87,16 +87,13 @@ pub fn has_other_keeper(replica: &Replica, space: &Doc<Space>, except: ServerId)
     servers.filter(|server| *server != except).any(|server| may_keep(replica, space, server))
 }
 
-/// Publishes whether homes must move their copies away from this server.
+/// Publishes whether homes must move their copies away from this server. Readers see that a moment later, also on this
+/// server.
 ///
 /// # Errors
 /// The replica has stopped.
 pub async fn set_draining(replica: &Replica, is_draining: bool) -> Result<(), EditError> {
-    let subject = draining(replica.me());
-    if replica.presence::<bool>(subject).is_empty() != is_draining {
-        return Ok(());
-    }
-    replica.publish_presence(subject, is_draining.then_some(&true)).await
+    replica.publish_presence(draining(replica.me()), is_draining.then_some(&true)).await
 }
 
 /// Returns whether an admin has given a server no room for copies. Its status says only that it is full.
