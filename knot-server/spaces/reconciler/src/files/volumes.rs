@@ -13,6 +13,7 @@ pub(crate) mod old_archives;
 mod orphans;
 mod remains;
 mod trees;
+mod undeleted;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,11 +36,11 @@ use uuid::Uuid;
 
 pub(crate) use self::{
     mount::{mark_dropped, mount},
-    remains::is_gone,
     trees::{
         attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
         note_image_path, replace, spec_of,
     },
+    undeleted::pass_to_undeleted,
 };
 use super::origins;
 use crate::context::Context;
@@ -55,8 +56,6 @@ pub(crate) const PREVIOUS_PATH: &str = "/.previous";
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to collect changes of volumes, so that they are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
-const MAX_UNDELETES: usize = 64;
 
 fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
     let kind = Some(volume.volume_kind.clone()).filter(|kind| !kind.is_empty());
@@ -303,41 +302,6 @@ async fn remove_dropped(
     }
 }
 
-/// The turn to pass volumes on. Workers do that too.
-#[derive(Default)]
-struct Passing(tokio::sync::Mutex<()>);
-
-/// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents
-/// are deleted, without removing anything from the engine.
-pub(crate) async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
-    let replica = &context.replica;
-    let passing = replica.shared(Passing::default);
-    let _turn = passing.0.lock().await;
-    for new in replica.list::<Volume>() {
-        let Some(reattach) = new.reattach else { continue };
-        // While this server was away, the space may have been deleted and undeleted several times.
-        let earlier = earlier_ids(replica, &new);
-        let engine = Some(reattach.engine.to_string());
-        let Some(old) = earlier.iter().find(|old| status(context, **old).engine_id == engine)
-        else {
-            continue;
-        };
-        let held = status(context, *old);
-        let take_over = |status: &mut VolumeStatus| {
-            let own = std::mem::replace(status, held);
-            status.archived.extend(own.archived);
-            status.pruned.extend(own.pruned);
-        };
-        change(context, new.id(), take_over).await?;
-        let between = earlier.iter().take_while(|id| *id != old);
-        for id in between.filter(|id| replica.get(**id).is_some()).chain([old]) {
-            replica.delete(*id, Author::Server(context.me)).await?;
-        }
-        change(context, *old, |status| *status = VolumeStatus::default()).await?;
-    }
-    archives::inherit(context).await
-}
-
 /// Removes the volumes whose documents a user has deleted.
 async fn remove_deleted(context: &Context) -> Result<(), EditError> {
     let mut deleted = context.replica.all_deleted::<Volume>();
@@ -402,7 +366,7 @@ async fn clean_up_deleted_spaces(context: &Context) -> Result<(), EditError> {
                 .await?;
             continue;
         }
-        if is_reattached(context, &volume, engine) || archives::is_left_behind(context, &volume) {
+        if is_reattached(context, &volume, engine) || undeleted::is_left_behind(context, &volume) {
             continue;
         }
         let platform = volume.platform.parse().ok();
@@ -444,6 +408,16 @@ fn later_ids(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = Id<Spa
     successors(after(&space), after)
 }
 
+/// Returns whether a space is deleted, and this server has stopped it and backed it up.
+pub(crate) fn is_gone(context: &Context, space: Id<Space>) -> bool {
+    context.replica.tombstone(space).is_some()
+        && context.freshness.of(space).may_act()
+        && context
+            .replica
+            .record::<SpaceStatus>(space, context.me)
+            .is_none_or(|status| status.state == ObservedState::Gone || status.is_stand_in_only())
+}
+
 /// Returns whether this server has kept the volumes of a deleted space for long enough.
 fn has_retention_ended(context: &Context, space: Id<Space>) -> bool {
     let since = match context.replica.record::<SpaceStatus>(space, context.me) {
@@ -462,13 +436,6 @@ fn turn(name: &str) -> u8 {
         Some(SystemVolume::Current(service)) => u8::from(service.is_empty()),
         _ => 2,
     }
-}
-
-/// Returns the ids that a volume had before its space was deleted and undeleted, the latest first.
-fn earlier_ids(replica: &Replica, volume: &Volume) -> Vec<Id<Volume>> {
-    let before = |id: &Id<Space>| replica.get(*id).or_else(|| replica.deleted(*id))?.predecessor();
-    let earlier = successors(before(&volume.space), before).take(MAX_UNDELETES);
-    earlier.map(|space| Volume::id_of(space, &volume.name)).collect()
 }
 
 /// Returns all engine ids in a record.

@@ -15,10 +15,7 @@ use std::{
 use futures_util::future::join_all;
 use knot_core::{
     id::{Id, ServerId},
-    model::{
-        ObservedState, Placement, Repository, Server, Space, SpaceStatus, SystemVolume, Volume,
-        VolumeStatus,
-    },
+    model::{Placement, Repository, Server, Space, SystemVolume, Volume, VolumeStatus},
     replica::{Doc, EditError},
     schema::Entity as _,
 };
@@ -27,7 +24,7 @@ use knot_facts::{failure::Failure, indexes::volumes_of, servers::is_removed};
 use uuid::Uuid;
 
 use super::{
-    EngineVolumes, change, fail, has_retention_ended, later_ids, names,
+    EngineVolumes, change, fail, has_retention_ended, is_gone, later_ids, names,
     old_archives::{Custodian, Due},
     orphans::drop_claimed,
     pass_to_undeleted, status, turn,
@@ -230,16 +227,6 @@ fn is_given_up(context: &Context, volume: &Doc<Volume>) -> bool {
     // The home of each copy has a retention of its own.
     let has_copies = space.is_some_and(|space| space.copies.len() > 1);
     is_gone(context, volume.space) && (!has_copies || has_retention_ended(context, volume.space))
-}
-
-/// Returns whether a space is deleted, and this server has stopped it and backed it up.
-pub(crate) fn is_gone(context: &Context, space: Id<Space>) -> bool {
-    context.replica.tombstone(space).is_some()
-        && context.freshness.of(space).may_act()
-        && context
-            .replica
-            .record::<SpaceStatus>(space, context.me)
-            .is_none_or(|status| status.state == ObservedState::Gone || status.is_stand_in_only())
 }
 
 /// Returns whether the retention of a space has ended, here and on its last home, under each id that it has had since.

@@ -1,0 +1,113 @@
+//! Passes the volumes and archives of deleted spaces to the undeleted ones.
+
+use std::{iter::successors, mem::take};
+
+use knot_core::{
+    id::{Author, Id},
+    model::{Space, Volume, VolumeStatus},
+    replica::{Doc, EditError, Replica},
+};
+use knot_facts::{
+    backups::{Coverage, due::Facts},
+    volumes::engine_id,
+};
+
+use super::{change, copies, has_retention_ended, is_gone, is_reattached, later_ids, status};
+use crate::context::Context;
+
+/// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
+const MAX_UNDELETES: usize = 64;
+
+/// The turn to pass volumes on. Workers do that too.
+#[derive(Default)]
+struct Passing(tokio::sync::Mutex<()>);
+
+/// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents
+/// are deleted, without removing anything from the engine.
+pub(crate) async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
+    let replica = &context.replica;
+    let passing = replica.shared(Passing::default);
+    let _turn = passing.0.lock().await;
+    for new in replica.list::<Volume>() {
+        let Some(reattach) = new.reattach else { continue };
+        // While this server was away, the space may have been deleted and undeleted several times.
+        let earlier = earlier_ids(replica, &new);
+        let engine = Some(reattach.engine.to_string());
+        let Some(old) = earlier.iter().find(|old| status(context, **old).engine_id == engine)
+        else {
+            continue;
+        };
+        let held = status(context, *old);
+        let take_over = |status: &mut VolumeStatus| {
+            let own = std::mem::replace(status, held);
+            status.archived.extend(own.archived);
+            status.pruned.extend(own.pruned);
+        };
+        change(context, new.id(), take_over).await?;
+        let between = earlier.iter().take_while(|id| *id != old);
+        for id in between.filter(|id| replica.get(**id).is_some()).chain([old]) {
+            replica.delete(*id, Author::Server(context.me)).await?;
+        }
+        change(context, *old, |status| *status = VolumeStatus::default()).await?;
+    }
+    pass_archives(context).await
+}
+
+/// Returns whether a space was undeleted without one of its volumes, and this server has that volume with files that no
+/// backup has. The volume must stay until it is [an archive](pass_archives) of the undeleted space.
+pub(super) fn is_left_behind(context: &Context, volume: &Doc<Volume>) -> bool {
+    let Context { replica, me, .. } = context;
+    let engine = engine_id(volume.id(), volume, replica.deleted(volume.space).as_deref());
+    let can_use_it = |id| replica.get(id).is_some() || !has_retention_ended(context, id);
+    !volume.cache
+        && copies::is_here(context, volume.id(), engine)
+        && later_ids(replica, volume.space).any(can_use_it)
+        && !is_reattached(context, volume, engine)
+        && Facts::read(&Coverage::read(replica), volume.space, *me)
+            .is_none_or(|facts| facts.has_unsaved_files())
+}
+
+/// Passes the archives of deleted spaces, and the volumes that are [left behind](is_left_behind), to the volumes of the
+/// undeleted ones.
+async fn pass_archives(context: &Context) -> Result<(), EditError> {
+    for new in context.replica.list::<Volume>() {
+        for old in earlier_ids(&context.replica, &new) {
+            let (mut held, mut document) = (status(context, old), context.replica.get(old));
+            if !new.is_declared(new.id()) || document.as_ref().is_some_and(|old| old.keep) {
+                continue;
+            }
+            // Until the space is gone, its last backup can still succeed.
+            if document
+                .as_ref()
+                .is_some_and(|old| is_gone(context, old.space) && is_left_behind(context, old))
+            {
+                context.replica.delete(old, Author::Server(context.me)).await?;
+                document = None;
+            }
+            // A server that was away has not archived its volume yet.
+            let reattached = new.reattach.map(|one| one.engine.to_string());
+            let stale = held
+                .engine_id
+                .take_if(|name| document.is_none() && Some(&*name) != reattached.as_ref());
+            held.archived.extend(stale);
+            let (archived, pruned) = (take(&mut held.archived), take(&mut held.pruned));
+            if archived.is_empty() && pruned.is_empty() {
+                continue;
+            }
+            let add = |status: &mut VolumeStatus| {
+                status.archived.extend(archived);
+                status.pruned.extend(pruned);
+            };
+            change(context, new.id(), add).await?;
+            change(context, old, |status| *status = held).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the ids that a volume had before its space was deleted and undeleted, the latest first.
+fn earlier_ids(replica: &Replica, volume: &Volume) -> Vec<Id<Volume>> {
+    let before = |id: &Id<Space>| replica.get(*id).or_else(|| replica.deleted(*id))?.predecessor();
+    let earlier = successors(before(&volume.space), before).take(MAX_UNDELETES);
+    earlier.map(|space| Volume::id_of(space, &volume.name)).collect()
+}
