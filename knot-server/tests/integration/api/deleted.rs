@@ -139,3 +139,26 @@ async fn an_undelete_passes_over_the_backup_of_a_stop_if_the_files_have_changed_
         assert!(done.to_string().contains(expected), "{done}");
     }
 }
+
+#[tokio::test]
+async fn an_undelete_with_a_backup_is_a_recovery_until_the_home_has_removed_the_space() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("rust").await;
+    let stored = Stored::create(&server).await;
+    for (name, is_gone) in [("gone", true), ("unknown", false)] {
+        let space = root.create_space(name, "rust").await;
+        let before = server.space(&space).placement;
+        stored.give_to(&server, &space).await;
+        root.delete(&format!("/spaces/{space}")).await.ok();
+        if is_gone {
+            let status = SpaceStatus { state: ObservedState::Gone, ..SpaceStatus::default() };
+            server.publish_status(&space, status).await;
+        }
+        let done = root.post(&format!("/spaces/{space}/undelete"), json!({})).await.ok();
+        let new = server.space(done["id"].as_str().unwrap());
+        assert!(new.pending_fill().is_some());
+        assert_eq!(new.placement.term, before.term + u64::from(!is_gone));
+        assert_eq!(new.recovery_after(before), (!is_gone).then_some(&new.fill));
+    }
+}

@@ -1,5 +1,7 @@
 //! A space is deleted while its keeper has no room for the last backup.
 
+use knot_test_support::wait::eventually;
+
 use super::fixture::{Keepers, ON_REQUEST, set_full};
 
 #[test]
@@ -17,4 +19,27 @@ fn an_undelete_brings_back_the_home_directory_and_the_volume_that_no_backup_has(
     }
     site.knot("space start dev");
     assert_eq!(site.shell("dev", "cat note data/note"), "new\nnew\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_home_directory_and_the_volume_that_an_undelete_has_missed_are_fetched() {
+    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
+    site.save("echo old | tee note > data/note");
+    site.restart(1, |server| set_full(server, true));
+    site.shell("dev", "echo new | tee note > data/note");
+    site.cluster.kill(0);
+    site.through = 1;
+    site.knot("space delete dev --no-wait");
+    let output = site.knot("undelete space dev");
+    assert!(output.contains("Files: backup of"), "{output}");
+    site.cluster.run(0);
+    site.knot("space start dev");
+    assert_eq!(site.shell("dev", "cat note data/note"), "old\nold\n");
+
+    site.through = 0;
+    site.restart(1, |server| set_full(server, false));
+    eventually("the notice", || site.space()["other_copies"].as_array().cloned());
+    site.knot("space fetch-copy dev --new other");
+    assert_eq!(site.shell("other", "cat note data/note"), "new\nnew\n");
 }

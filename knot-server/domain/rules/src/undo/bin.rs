@@ -5,6 +5,7 @@
 //! needs its owner and its template first. It gets the first of these that exists: a complete
 //! backup from after its last stop, its volumes, or its newest backup. A `local` space prefers any
 //! backup to volumes without the home directory, which stays only if the last backup has failed.
+//! If the home has newer files than that backup, it offers them as after a recovery.
 //!
 //! Spaces that got a new owner at a user's deletion stay with that owner, who can give them back.
 

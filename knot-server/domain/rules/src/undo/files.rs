@@ -10,10 +10,11 @@ use knot_core::{
         SpaceStatus, Volume, VolumeStatus,
     },
     replica::{Doc, Replica},
+    schema::{Elements as _, FieldValue as _},
 };
 use knot_engine::Platform;
 use knot_facts::{
-    backups::{incomplete, last_backup, members::has_keepers},
+    backups::{incomplete, inheritance::may_have_newer_files, last_backup, members::has_keepers},
     indexes::{released_volumes, volumes_of},
     retained_home::RetainedHome,
     servers::is_removed,
@@ -113,10 +114,7 @@ impl Files {
                     let note = "Its home is too old to read the backup from a keeper: run `knot space recover` before the start.";
                     plan.notes.push(note.to_owned());
                 }
-                let (placement, source) =
-                    (plan.old.placement, Source::Snapshot(snapshot.reference.clone()));
-                set(&mut plan.fields, Space::volumes_reset_at, placement);
-                set(&mut plan.fields, Space::fill, Fill { placement, source });
+                restore(replica, plan, Source::Snapshot(snapshot.reference.clone()));
                 plan.backup = Some(Box::new(snapshot));
             }
             Self::Volumes { volumes, .. } => {
@@ -151,6 +149,22 @@ impl fmt::Display for Files {
             Self::None => f.write_str("none"),
         }
     }
+}
+
+/// Gives the undeleted space the files of a backup. If its home may have newer ones, that is a
+/// [recovery](Space::recover_volumes) on the same server.
+fn restore(replica: &Replica, plan: &mut Plan<Space>, source: Source) {
+    let (old, fields) = (&plan.old, &mut plan.fields);
+    let mut fill = Fill { placement: old.placement, source };
+    if may_have_newer_files(replica, old, !volumes(replica, old).is_empty()) {
+        fill.placement = old.next_placement(old.placement.server);
+        set(fields, Space::placement, fill.placement);
+        for key in [Placement::default(), fill.placement] {
+            fields.insert(Space::recoveries.key_of(&key.to_string()), fill.to_scalar());
+        }
+    }
+    set(fields, Space::volumes_reset_at, fill.placement);
+    set(fields, Space::fill, fill);
 }
 
 /// Returns the records of a space's home.

@@ -6,7 +6,7 @@
 use knot_backups::volumes::lineage;
 use knot_core::{
     id::{Id, ServerId},
-    model::{Placement, Space, SpaceBackups, SpaceStatus},
+    model::{BackupReason, ObservedState, Placement, Snapshot, Space, SpaceBackups, SpaceStatus},
     replica::{Doc, Replica},
 };
 
@@ -25,6 +25,8 @@ pub struct Inheritance {
     pub from: Id<Space>,
     /// The term in which the files were last used.
     pub term: u64,
+    /// Whether the undeleted space has got other files, so that these become archives.
+    pub is_replaced: bool,
     /// The server's record of the space under that id.
     pub status: SpaceStatus,
     /// The server's record of the backups under that id.
@@ -32,46 +34,70 @@ pub struct Inheritance {
 }
 
 impl Inheritance {
-    /// Returns the inheritance that is due on a server. A recovery or a restore may have replaced the files since.
+    /// Returns the inheritance that is due on a server. A recovery, a restore or the undelete may have replaced the files.
     pub fn of(replica: &Replica, space: &Doc<Space>, server: ServerId) -> Option<Self> {
         let before = document(replica, space.predecessor()?)?;
         let own = replica.record::<SpaceStatus>(space.id(), server);
         if own.is_some_and(|status| status.files_term().is_some()) {
             return None;
         }
-        let found = Self::last(replica, before.id(), server)?;
+        let (found, is_direct) = Self::last(replica, space, before.id(), server)?;
         let is_offered =
             |id| RetainedHome::find(replica, id, server).is_some_and(|(_, home)| home.is_offered);
-        let is_given = is_offered(space.id())
-            || volumes_of(replica, space.id()).iter().any(|volume| volume.reattach.is_some());
-        let is_due = if space.volumes_reset_at.term > before.placement.term {
-            is_given || is_offered(before.id()) || found.record.ended < last_use(&found.status)
+        let is_given = is_direct
+            && (is_offered(space.id())
+                || volumes_of(replica, space.id()).iter().any(|volume| volume.reattach.is_some()));
+        let is_due = if found.is_replaced {
+            is_given
+                || [before.id(), found.from].into_iter().any(is_offered)
+                || !is_saved(&found.status, &found.record)
         } else {
-            // An undelete from a backup resets the volumes within the term.
+            // Releases up to 0.3 undelete from a backup within the term.
             is_given && space.volumes_reset_at == Placement::default()
         };
         is_due.then_some(found)
     }
 
-    /// Finds the records about the files that a space had at its deletion, if they were on this server.
-    fn last(replica: &Replica, deleted: Id<Space>, server: ServerId) -> Option<Self> {
-        for from in lineage::ids(replica, deleted) {
-            let space = document(replica, from).filter(|space| {
-                space.placement.server == server && space.pending_fill().is_none()
-            })?;
+    /// Finds the last records about files that a space had on this server at a deletion. Also returns whether it had
+    /// the same files under the id `before`.
+    fn last(
+        replica: &Replica,
+        undeleted: &Space,
+        before: Id<Space>,
+        server: ServerId,
+    ) -> Option<(Self, bool)> {
+        let mut is_direct = true;
+        for from in lineage::ids(replica, before) {
+            let space = document(replica, from)?;
+            let is_here = space.placement.server == server && space.pending_fill().is_none();
             let status: SpaceStatus = replica.record(from, server).unwrap_or_default();
             if let Some(term) = status.files_term() {
                 let record =
                     replica.record(SpaceBackups::subject(from), server).unwrap_or_default();
-                let is_current = term >= space.volumes_reset_at.term.max(1);
-                return is_current.then_some(Self { from, term, status, record });
+                let is_current = is_here && term >= space.volumes_reset_at.term.max(1);
+                let is_replaced = term < undeleted.volumes_reset_at.term;
+                let found = Self { from, term, is_replaced, status, record };
+                return is_current.then_some((found, is_direct));
             }
-            if space.volumes_reset_at != Placement::default() {
-                break;
-            }
+            is_direct &= is_here && space.volumes_reset_at == Placement::default();
         }
         None
     }
+}
+
+/// Returns whether the home of a deleted space may have files that its last backup lacks. An undelete with that backup
+/// is then a recovery. `has_volumes` says whether knot has yet to remove the volumes.
+pub fn may_have_newer_files(replica: &Replica, deleted: &Doc<Space>, has_volumes: bool) -> bool {
+    let (id, home) = (deleted.id(), deleted.placement.server);
+    let status: SpaceStatus = replica.record(id, home).unwrap_or_default();
+    let record: SpaceBackups = replica.record(SpaceBackups::subject(id), home).unwrap_or_default();
+    status.state != ObservedState::Gone || (has_volumes && !is_saved(&status, &record))
+}
+
+/// Returns whether a backup has followed the last use of a server's files, and lacks none of them.
+fn is_saved(status: &SpaceStatus, record: &SpaceBackups) -> bool {
+    let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
+    record.ended >= last_use(status) && newest.is_none_or(Snapshot::is_complete)
 }
 
 fn document(replica: &Replica, id: Id<Space>) -> Option<Doc<Space>> {
@@ -95,8 +121,8 @@ pub fn inherit(mut record: SpaceBackups, earlier: &SpaceBackups) -> SpaceBackups
 pub(super) fn home_facts(coverage: &Coverage<'_>, space: &Doc<Space>) -> Option<Facts> {
     let home = space.placement.server;
     let mut facts = Facts::read(coverage, space.id(), home)?;
-    if let Some(earlier) =
-        Inheritance::of(coverage.replica, space, home).filter(|_| !facts.is_deleted)
+    if let Some(earlier) = Inheritance::of(coverage.replica, space, home)
+        .filter(|one| !one.is_replaced && !facts.is_deleted)
     {
         facts.status.files.installed = earlier.term;
         facts.status.since = facts.status.since.max(earlier.status.since);

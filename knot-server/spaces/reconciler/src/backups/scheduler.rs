@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use knot_backups::volumes::catalogue;
+use knot_backups::volumes::{catalogue, lineage};
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
@@ -23,6 +23,7 @@ use knot_facts::{
         coverage::Coverage,
         currency::{self, Confirmed},
         due::Facts,
+        inheritance::Inheritance,
     },
     failure::Failure,
 };
@@ -97,7 +98,10 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
     if facts.uses_keepers && facts.record.keeper.is_none() {
         facts = healing::refresh(context, &facts).await.unwrap_or(facts);
     }
-    let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY);
+    let has_failed =
+        facts.record.failure.as_ref().is_some_and(|last| last.time >= facts.status.since);
+    let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY)
+        || (has_failed && become_archives(context, space));
     facts.automatic(context.replica.now()).filter(|_| !is_over)?;
     // A keeper gets one attempt, and an earlier failure says nothing about it.
     Some(match facts.failure().filter(|_| !facts.uses_keepers) {
@@ -106,6 +110,14 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
         }
         None => "backing up the files".to_owned(),
     })
+}
+
+/// Returns whether the files of a deleted space become archives of the undeleted one, which repeats their backup.
+fn become_archives(context: &Context, space: Id<Space>) -> bool {
+    let replica = &context.replica;
+    let undeleted = replica.get(lineage::last_id(replica, space));
+    let inheritance = undeleted.and_then(|one| Inheritance::of(replica, &one, context.me));
+    inheritance.is_some_and(|one| one.from == space && one.is_replaced)
 }
 
 #[derive(Default)]

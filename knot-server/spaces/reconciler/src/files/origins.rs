@@ -38,9 +38,22 @@ fn subject(space: Id<Space>) -> DocId {
 
 /// Records that an archive has the files which a space has last used here. The caller holds [`Context::volumes`].
 pub(super) async fn note(context: &Context, space: Id<Space>, name: &str) -> Result<(), EditError> {
+    note_term(context, space, name, last_use(&record::read(context, space)).term).await
+}
+
+/// Like [`note`], for the files of a given term. The term is 0 while an undeleted space has yet to inherit it.
+pub(super) async fn note_term(
+    context: &Context,
+    space: Id<Space>,
+    name: &str,
+    term: u64,
+) -> Result<(), EditError> {
+    if term == 0 {
+        return Ok(());
+    }
     let Origins { mut terms } = Origins::read(context, space);
     terms.retain(|(other, _)| other != name);
-    terms.push((name.to_owned(), last_use(&record::read(context, space)).term));
+    terms.push((name.to_owned(), term));
     terms.drain(..terms.len().saturating_sub(MAX_ARCHIVES));
     context.replica.publish_record(subject(space), &Origins { terms }).await
 }

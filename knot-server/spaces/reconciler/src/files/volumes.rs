@@ -40,7 +40,7 @@ pub(crate) use self::{
         attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
         note_image_path, replace, spec_of,
     },
-    undeleted::pass_to_undeleted,
+    undeleted::{declare_left_behind, pass_to_undeleted},
 };
 use super::origins;
 use crate::context::Context;

@@ -141,11 +141,12 @@ impl Worker {
     /// Takes one step. Returns when the next one is due.
     async fn step(&mut self) -> Next {
         let seen = self.observe().await;
-        let inheritance = self.claim_inheritance(&seen).await;
-        if inheritance == Progress::Done {
-            return Next::Continue;
-        }
-        let is_pending = inheritance == Progress::Pending;
+        let is_pending = match self.claim_inheritance(&seen).await {
+            Progress::NotDue => false,
+            Progress::Pending => true,
+            Progress::Blocking(why) => return Next::Retry(why),
+            Progress::Done => return Next::Continue,
+        };
         let Decision { chores, action, mut recheck, memory, stale } = decide(&seen);
         self.memory = memory;
         self.context.engines.set_stale(self.space.uuid(), stale);

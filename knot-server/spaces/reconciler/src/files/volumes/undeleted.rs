@@ -8,12 +8,16 @@ use knot_core::{
     replica::{Doc, EditError, Replica},
 };
 use knot_facts::{
-    backups::{Coverage, due::Facts},
+    backups::{
+        Coverage,
+        due::{Facts, last_use},
+    },
+    indexes::volumes_of,
     volumes::engine_id,
 };
 
 use super::{change, copies, has_retention_ended, is_gone, is_reattached, later_ids, status};
-use crate::context::Context;
+use crate::{context::Context, files::origins, record};
 
 /// Maximum number of earlier ids of an undeleted space under which to look for its volumes.
 const MAX_UNDELETES: usize = 64;
@@ -67,6 +71,33 @@ pub(super) fn is_left_behind(context: &Context, volume: &Doc<Volume>) -> bool {
             .is_none_or(|facts| facts.has_unsaved_files())
 }
 
+/// Gives an undeleted space a document for each volume that is [left behind](is_left_behind) under the id `from`. So
+/// those become archives before the space has got its new volumes.
+pub(crate) async fn declare_left_behind(
+    context: &Context,
+    from: Id<Space>,
+    space: Id<Space>,
+) -> Result<(), EditError> {
+    let replica = &context.replica;
+    for old in volumes_of(replica, from) {
+        let id = Volume::id_of(space, &old.name);
+        let is_new = replica.get(id).is_none() && replica.tombstone(id).is_none();
+        if !is_new || old.keep || !old.is_declared(old.id()) || !is_left_behind(context, &old) {
+            continue;
+        }
+        let put = replica.put(id, Author::Server(context.me), move |edit| {
+            edit.set(Volume::name, old.name.clone());
+            edit.set(Volume::space, space);
+            edit.set(Volume::owner, old.owner);
+            edit.set(Volume::platform, old.platform.clone());
+            edit.set(Volume::server, old.server);
+            Ok(())
+        });
+        put.await?;
+    }
+    Ok(())
+}
+
 /// Passes the archives of deleted spaces, and the volumes that are [left behind](is_left_behind), to the volumes of the
 /// undeleted ones.
 async fn pass_archives(context: &Context) -> Result<(), EditError> {
@@ -76,6 +107,8 @@ async fn pass_archives(context: &Context) -> Result<(), EditError> {
             if !new.is_declared(new.id()) || document.as_ref().is_some_and(|old| old.keep) {
                 continue;
             }
+            let old_space =
+                document.clone().or_else(|| context.replica.deleted(old)).map(|old| old.space);
             // Until the space is gone, its last backup can still succeed.
             if document
                 .as_ref()
@@ -89,6 +122,11 @@ async fn pass_archives(context: &Context) -> Result<(), EditError> {
             let stale = held
                 .engine_id
                 .take_if(|name| document.is_none() && Some(&*name) != reattached.as_ref());
+            if let (Some(name), Some(old_space)) = (&stale, old_space) {
+                let term = last_use(&record::read(context, old_space)).term;
+                let _guard = context.volumes.lock().await;
+                origins::note_term(context, new.space, name, term).await?;
+            }
             held.archived.extend(stale);
             let (archived, pruned) = (take(&mut held.archived), take(&mut held.pruned));
             if archived.is_empty() && pruned.is_empty() {

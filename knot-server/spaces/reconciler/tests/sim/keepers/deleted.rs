@@ -72,5 +72,33 @@ fn a_volume_that_the_undelete_and_the_last_backup_have_missed_becomes_an_archive
         world.pass(Duration::from_secs(25)).await;
         assert!(is_archived(world) && volume.join("new").exists());
         assert_eq!(only_holders(world.replica(), world.space), BTreeSet::from([world.id(0)]));
+
+        world.restart(1, |settings| settings.set_full(false)).await;
+        assert_newer_work(world).await;
+    });
+}
+
+/// Waits for the notice about the file `new` on the first server.
+async fn assert_newer_work(world: &mut World) {
+    let work = world.until("the notice", |world| world.newer_work().pop()).await;
+    assert_eq!(work.files_of.server, world.id(0));
+    assert_eq!(world.read(&work).await.unwrap(), files(&[("new", "new"), ("old", "old")]));
+}
+
+#[test]
+fn the_last_backup_is_named_if_the_undelete_has_missed_it() {
+    play(63, async |world| {
+        let earlier = save_on_the_only_keeper(world).await;
+        world.write("new", "new");
+        world.via = Some(1);
+        world.kill(0).await;
+        world.delete().await;
+        world.undelete_with(Some(earlier)).await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+        world.run(0);
+        world.spread().await;
+        world.settle().await;
+        world.assert_files(&[("old", "old")]);
+        assert_newer_work(world).await;
     });
 }

@@ -11,7 +11,7 @@ use knot_core::{
     schema::{Edit, FieldValue as _},
 };
 use knot_facts::{
-    backups::last_backup,
+    backups::{inheritance::may_have_newer_files, last_backup},
     expiry,
     indexes::{released_volumes, volumes_of},
     volumes::engine_id,
@@ -153,6 +153,7 @@ impl World {
     pub(crate) async fn undelete_with(&mut self, backup: Option<Snapshot>) {
         let (old, id) = (self.doc(), Doc::<Space>::successor_id(self.space));
         let mut volumes = self.remaining_volumes();
+        let is_recovery = may_have_newer_files(self.replica(), &old, !volumes.is_empty());
         volumes.retain(|_| backup.is_none());
         self.story.add(format_args!("the user undeletes the space with {} volumes", volumes.len()));
         let mut batch = Batch::new(self.author());
@@ -172,8 +173,14 @@ impl World {
             edit.set(Space::placement, old.placement);
             if let Some(Snapshot { reference, .. }) = backup {
                 let (placement, source) = (old.placement, Source::Snapshot(reference));
-                edit.set(Space::volumes_reset_at, placement);
-                edit.set(Space::fill, Fill { placement, source });
+                if is_recovery {
+                    let placement = old.next_placement(placement.server);
+                    edit.set(Space::placement, placement);
+                    Space::recover_volumes(edit, placement, Some(source));
+                } else {
+                    edit.set(Space::volumes_reset_at, placement);
+                    edit.set(Space::fill, Fill { placement, source });
+                }
             }
             Ok(())
         });
