@@ -162,3 +162,23 @@ async fn an_undelete_with_a_backup_is_a_recovery_until_the_home_has_removed_the_
         assert_eq!(new.recovery_after(before), (!is_gone).then_some(&new.fill));
     }
 }
+
+#[tokio::test]
+async fn an_undelete_names_the_backup_if_the_home_with_the_files_does_not_answer() {
+    let mut cluster = Cluster::start().await;
+    let root = cluster.a.root().await;
+    root.create_template("rust").await;
+    let stored = Stored::create(&cluster.a).await;
+    let new = json!({"name": "dev", "template": "rust", "server": "beta"});
+    let space = root.post("/spaces", new).await.ok()["id"].as_str().unwrap().to_owned();
+    stored.give_to(&cluster.a, &space).await;
+    root.delete(&format!("/spaces/{space}")).await.ok();
+    let record = RetainedHome { is_offered: true };
+    record.publish(&cluster.b.replica, space.parse().unwrap()).await.unwrap();
+    cluster.partition().await;
+
+    let done = root.post(&format!("/spaces/{space}/undelete"), json!({})).await.ok().to_string();
+    let expected =
+        "the home directory, but only if beta answers again; otherwise incomplete backup of";
+    assert!(done.contains(expected), "{done}");
+}

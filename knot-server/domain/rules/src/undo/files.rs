@@ -14,7 +14,12 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::{
-    backups::{incomplete, inheritance::may_have_newer_files, last_backup, members::has_keepers},
+    backups::{
+        incomplete,
+        inheritance::may_have_newer_files,
+        last_backup,
+        members::{document, has_keepers},
+    },
     indexes::{released_volumes, volumes_of},
     retained_home::RetainedHome,
     servers::is_removed,
@@ -33,8 +38,42 @@ pub(crate) enum Files {
     Volumes {
         volumes: Vec<Doc<Volume>>,
         home: Home,
+        absence: Option<Absence>,
     },
     None,
+}
+
+/// A home that does not answer, although no other server can use its volumes.
+#[derive(Debug)]
+pub(crate) struct Absence {
+    name: String,
+    /// The backup with which the space would continue on another server.
+    backup: Option<Box<Snapshot>>,
+}
+
+impl Absence {
+    fn of(
+        replica: &Replica,
+        space: &Space,
+        volumes: &[Doc<Volume>],
+        backup: Option<Snapshot>,
+    ) -> Option<Self> {
+        let home = space.placement.server;
+        let is_shared = |volume: &Doc<Volume>| {
+            volume.platform.parse::<Platform>().is_ok_and(|on| on.is_shared())
+        };
+        if is_online(replica, home) || volumes.iter().any(is_shared) {
+            return None;
+        }
+        Some(Self { name: replica.get(document(home))?.name.clone(), backup: backup.map(Box::new) })
+    }
+}
+
+impl fmt::Display for Absence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let backup = self.backup.as_deref().map_or_else(|| "none".to_owned(), describe);
+        write!(f, "only if {} answers again; otherwise {backup}", self.name)
+    }
 }
 
 /// The home directory of a deleted space.
@@ -89,7 +128,10 @@ impl Files {
                 Self::Backup(snapshot)
             }
             _ if is_empty => Self::None,
-            _ => Self::Volumes { volumes, home },
+            backup => {
+                let absence = Absence::of(replica, space, &volumes, backup);
+                Self::Volumes { volumes, home, absence }
+            }
         }
     }
 
@@ -137,18 +179,23 @@ impl Files {
 impl fmt::Display for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Backup(snapshot) if snapshot.is_complete() => {
-                write!(f, "backup of {}", minute(snapshot.time))
+            Self::Backup(snapshot) => f.write_str(&describe(snapshot)),
+            Self::Volumes { home, absence, .. } => {
+                f.write_str(match home {
+                    Home::None => "volumes",
+                    Home::Retained => "volumes and the home directory",
+                    Home::Removed => "volumes, without the home directory",
+                })?;
+                absence.as_ref().map_or(Ok(()), |absence| write!(f, ", but {absence}"))
             }
-            Self::Backup(snapshot) => write!(f, "incomplete backup of {}", minute(snapshot.time)),
-            Self::Volumes { home, .. } => f.write_str(match home {
-                Home::None => "volumes",
-                Home::Retained => "volumes and the home directory",
-                Home::Removed => "volumes, without the home directory",
-            }),
             Self::None => f.write_str("none"),
         }
     }
+}
+
+fn describe(backup: &Snapshot) -> String {
+    let state = if backup.is_complete() { "" } else { "incomplete " };
+    format!("{state}backup of {}", minute(backup.time))
 }
 
 /// Gives the undeleted space the files of a backup. If its home may have newer ones, that is a
