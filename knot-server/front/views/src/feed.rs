@@ -16,6 +16,7 @@ use std::{
     sync::Arc,
 };
 
+use knot_backups::volumes::lineage;
 use knot_core::{
     id::{Id, ServerId},
     model::{Group, Server, ServerStatus, Space, SpaceBackups, Template, User},
@@ -303,10 +304,13 @@ impl Board {
                 kind if kind == setbacks::KIND => {
                     stale.insert(Subject::Space(doc.uuid));
                 }
-                // Only a recovered space shows a backup: that of its old home's newer work.
+                // Only a recovered or undeleted space shows a backup: that of its old home's newer work.
                 kind if kind == SpaceBackups::KIND => {
-                    let shown = self.space(doc.uuid).filter(|one| !one.doc.recoveries.is_empty());
-                    stale.extend(shown.map(|_| Subject::Space(doc.uuid)));
+                    let id = lineage::last_id(&app.replica, Id::from_uuid(doc.uuid)).uuid();
+                    let shown = self.space(id).filter(|one| {
+                        !one.doc.recoveries.is_empty() || one.doc.predecessor().is_some()
+                    });
+                    stale.extend(shown.map(|_| Subject::Space(id)));
                 }
                 kind if kind == Server::KIND => {
                     stale.insert(Subject::Server(doc.uuid));

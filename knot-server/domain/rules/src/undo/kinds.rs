@@ -36,6 +36,7 @@ const SPACE_FIELDS: &[&str] = &[
     "placement",
     "port_access",
     "repository",
+    "settled_copies",
     "shares",
     "takeovers_seen",
     "template",

@@ -25,7 +25,8 @@ use super::{
 
 /// Returns the snapshots with newer work that the owner has neither fetched nor dismissed, one for each copy.
 pub fn pending(replica: &Replica, space: &Doc<Space>) -> Vec<Snapshot> {
-    if space.recoveries.is_empty() {
+    // The recovery of an undeleted space may be under an earlier id.
+    if space.recoveries.is_empty() && space.predecessor().is_none() {
         return Vec::new();
     }
     let (mut snapshots, mut seen) = (catalogue::of_space(replica, space.id()), BTreeSet::new());

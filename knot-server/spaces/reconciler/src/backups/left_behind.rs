@@ -108,11 +108,15 @@ async fn recovery_of_archives(
     Ok(Some(fill.clone()))
 }
 
-/// Returns the recovery of a space that was deleted, undeleted and recovered while this server was away.
+/// Returns the first recovery of a space that was deleted and undeleted while this server was away.
 fn recovery_of_undeleted(context: &Context, facts: &Facts) -> Option<Fill> {
-    let undeleted = context.replica.get(lineage::last_id(&context.replica, facts.id))?;
-    let is_new = |fill: &&Fill| facts.space.recoveries.values().all(|old| old != *fill);
-    undeleted.recoveries.values().filter(is_new).min_by_key(|fill| fill.placement).cloned()
+    let replica = &context.replica;
+    let later =
+        lineage::ids(replica, lineage::last_id(replica, facts.id)).take_while(|id| *id != facts.id);
+    let spaces =
+        Vec::from_iter(later.filter_map(|id| replica.get(id).or_else(|| replica.deleted(id))));
+    let fills = spaces.iter().flat_map(|space| space.recoveries.values());
+    fills.min_by_key(|fill| fill.placement).cloned()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use knot_core::model::BackupReason;
 use knot_facts::backups::{SecondCopy, Unkept, only_holders};
 
-use super::save_on_the_only_keeper;
+use super::{save_on_the_only_keeper, start_and_save};
 use crate::{
     user::files,
     world::{World, play},
@@ -101,4 +101,33 @@ fn the_last_backup_is_named_if_the_undelete_has_missed_it() {
         world.assert_files(&[("old", "old")]);
         assert_newer_work(world).await;
     });
+}
+
+#[test]
+fn newer_work_is_named_after_a_second_undelete() {
+    for is_home_back_first in [false, true] {
+        play(64, async |world| {
+            world.back_up_only_on_request().await;
+            world.via = Some(start_and_save(world).await);
+            world.write("new", "new");
+            world.kill(0).await;
+            let earlier = world.backups().remove(0);
+            world.delete().await;
+            world.undelete_with(Some(earlier)).await;
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+            world.request_to_continue().await;
+            world.settle().await;
+            if is_home_back_first {
+                world.run(0);
+                assert_newer_work(world).await;
+            }
+            world.delete().await;
+            world.wait_until_gone().await;
+            world.undelete().await;
+            if !is_home_back_first {
+                world.run(0);
+            }
+            assert_newer_work(world).await;
+        });
+    }
 }

@@ -171,6 +171,9 @@ impl World {
             edit.set(Space::name, old.name.clone());
             edit.set(Space::template, old.template);
             edit.set(Space::placement, old.placement);
+            for copy in &old.settled_copies {
+                edit.insert(Space::settled_copies, copy);
+            }
             if let Some(Snapshot { reference, .. }) = backup {
                 let (placement, source) = (old.placement, Source::Snapshot(reference));
                 if is_recovery {
