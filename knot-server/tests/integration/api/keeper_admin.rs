@@ -10,9 +10,10 @@ use knot_backups::{
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
-    id::ServerId,
+    id::{Id, ServerId},
     model::{
-        KeeperStatus, ObservedState, RestoreNumber, Snapshot, Space, SpaceBackups, SpaceStatus,
+        Fill, KeeperStatus, ObservedState, Placement, RestoreNumber, Snapshot, Space, SpaceBackups,
+        SpaceStatus,
     },
 };
 use knot_facts::{
@@ -263,6 +264,18 @@ async fn a_leaving_server_names_the_spaces_that_depend_on_it() {
     let older = BTreeSet::from(["root/dev (1 backup)".to_owned()]);
     assert_eq!(Outstanding::of(replica, beta).history, older);
     assert_eq!(losses(replica)[&beta][&Loss::History], older);
+
+    // No server repeats this backup, as if a release or a deleted space had written it.
+    record.snapshots[0].newer_work = true;
+    replica.publish_record(subject, &record).await.unwrap();
+    let id = scene.space.parse::<Id<Space>>().unwrap();
+    let recovered = replica.edit(id, scene.cluster.a.author(), |edit| {
+        edit.put(Space::recoveries, &Placement::default().to_string(), Fill::default());
+        Ok(())
+    });
+    recovered.await.unwrap();
+    let work = "root/dev (1 backup, with newer work that its owner has yet to fetch)";
+    assert_eq!(Outstanding::of(replica, beta).history, BTreeSet::from([work.to_owned()]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

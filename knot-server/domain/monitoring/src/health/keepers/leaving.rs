@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use knot_api::counted;
 use knot_backups::{
     keepers::{self, Mode, keeper_of},
-    volumes::{catalogue, lineage},
+    volumes::{catalogue, lineage, newer_work},
 };
 use knot_core::{
     id::ServerId,
@@ -120,7 +120,8 @@ pub enum Loss {
     Second,
     /// The server has archived files that no backup has.
     Archives,
-    /// The server has older backups, or those of a deleted space. Their number follows the name of each space.
+    /// The server has older backups, or those of a deleted space. Their number follows the name of each space,
+    /// and a warning if one has newer work.
     History,
 }
 
@@ -189,9 +190,13 @@ fn history(replica: &Replica) -> BTreeMap<ServerId, BTreeSet<String>> {
             }
         }
         let state = if is_deleted { "deleted, " } else { "" };
+        let unfetched = newer_work::pending(replica, &space);
         for (keeper, count) in counts {
+            let has_work = unfetched.iter().any(|one| keeper_of(&one.reference) == Some(keeper));
+            let work =
+                if has_work { ", with newer work that its owner has yet to fetch" } else { "" };
             let (name, count) = (full_name(replica, &space), counted(count, "backup"));
-            all.entry(keeper).or_default().insert(format!("{name} ({state}{count})"));
+            all.entry(keeper).or_default().insert(format!("{name} ({state}{count}{work})"));
         }
     }
     all
