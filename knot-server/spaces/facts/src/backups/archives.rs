@@ -41,7 +41,7 @@ pub(super) fn unsaved_archives(coverage: &Coverage<'_>, space: Id<Space>) -> Opt
         let (member, facts) =
             (coverage.replica.get(document(server))?, Facts::read(coverage, space, server)?);
         let (last, _) = facts.record.queued.first()?;
-        let is_lasting = shortage.is_some() || facts.is_lasting(failures);
+        let is_lasting = facts.is_lasting(failures, shortage.as_ref());
         if !is_lasting || facts.status.state == ObservedState::Gone {
             return None;
         }

@@ -14,8 +14,8 @@ use knot_core::{
     generation::Generation,
     id::{Id, ServerId},
     model::{
-        BackupFailure, BackupReason, DesiredState, ObservedState, Snapshot, Space, SpaceBackups,
-        SpaceStatus, Template,
+        BackupFailure, BackupReason, DesiredState, ObservedState, Shortage, Snapshot, Space,
+        SpaceBackups, SpaceStatus, Template,
     },
 };
 
@@ -159,8 +159,12 @@ impl Facts {
         // A deletion does not wait because of a failure that came before it.
         let is_new_deletion = |last| self.is_deleted && last < status.since && status.since <= now;
         let retry = |reason: BackupReason| {
-            let Retries { failure, failures, .. } = self.retries(reason);
-            let last = failure.map(|last| last.time).filter(|last| !is_new_deletion(*last));
+            let (failure, failures) = match reason {
+                BackupReason::Archived => (&self.of_archives.failure, self.of_archives.failures),
+                _ => (&record.failure, record.failures),
+            };
+            let last =
+                failure.as_ref().map(|last| last.time).filter(|last| !is_new_deletion(*last));
             last.map(|last| after(last, self.retry_delay(failures).min(interval)))
         };
         let all = current.into_iter().chain(archived);
@@ -194,11 +198,16 @@ impl Facts {
 
     /// Returns the last failure, if users should know about it.
     pub(super) fn lasting_failure(&self) -> Option<&BackupFailure> {
-        self.record.failure.as_ref().filter(|_| self.is_lasting(self.record.failures))
+        let SpaceBackups { failure, failures, shortage, .. } = &self.record;
+        failure.as_ref().filter(|_| self.is_lasting(*failures, shortage.as_ref()))
     }
 
-    pub(super) fn is_lasting(&self, failures: u32) -> bool {
-        !self.uses_keepers || failures >= LASTING_FAILURES
+    /// Returns whether users should know about failed attempts. A lack of room does not pass by itself, so it counts at
+    /// once, unless the server has turned to another keeper.
+    pub(super) fn is_lasting(&self, failures: u32, shortage: Option<&Shortage>) -> bool {
+        let lacks_room = shortage
+            .is_some_and(|one| self.record.keeper.is_none_or(|keeper| keeper == one.keeper));
+        !self.uses_keepers || lacks_room || failures >= LASTING_FAILURES
     }
 
     /// Returns the failed attempts at backups with this reason.

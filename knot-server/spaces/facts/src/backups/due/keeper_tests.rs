@@ -94,6 +94,18 @@ fn retries_begin_soon_and_become_rarer() {
 }
 
 #[test]
+fn a_lack_of_room_counts_at_once_unless_another_keeper_is_chosen() {
+    let mut facts = kept(ObservedState::Running);
+    facts.record.failure = Some(BackupFailure { time: NOW, cause: String::new() });
+    facts.record.failures = 1;
+    facts.record.shortage = Some(Shortage { keeper: A, ..Shortage::default() });
+    for (keeper, counts) in [(Some(A), true), (None, true), (Some(B), false)] {
+        facts.record.keeper = keeper;
+        assert_eq!(facts.lasting_failure().is_some(), counts, "{keeper:?}");
+    }
+}
+
+#[test]
 fn a_deletion_does_not_wait_for_a_keeper_in_trouble() {
     let troubles: [fn(&mut Facts); 4] = [
         |facts| facts.record.keeper = None,
