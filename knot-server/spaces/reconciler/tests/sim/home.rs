@@ -188,6 +188,7 @@ impl Transport for Peers {
                 self.ended.cancelled().await;
                 return Err(io::Error::other("the server was killed"));
             }
+            self.link.wait_for_release().await;
             let (mut send, receive) =
                 self.net.open_app_stream(keeper).await.map_err(io::Error::other)?;
             let sent = write_frame(&mut send, &PeerQuery::Kept, MAX_UNAUTHENTICATED_FRAME).await;

@@ -11,6 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     io::AsyncWrite,
+    sync::{OwnedRwLockWriteGuard, RwLock},
     time::{Instant, Sleep, sleep_until},
 };
 
@@ -19,7 +20,10 @@ const PACKET: usize = 1_200;
 
 /// A link, whose clones share its speed.
 #[derive(Clone, Default)]
-pub(crate) struct Link(Arc<Mutex<Option<Limit>>>);
+pub(crate) struct Link {
+    limit: Arc<Mutex<Option<Limit>>>,
+    gate: Arc<RwLock<()>>,
+}
 
 struct Limit {
     /// Bytes per second.
@@ -39,7 +43,17 @@ pub(crate) struct Carried<W> {
 impl Link {
     /// Sets the bytes per second, also for the streams that are open.
     pub(crate) fn limit(&self, rate: Option<u32>) {
-        *self.0.lock() = rate.map(|rate| Limit { rate, free: Instant::now() });
+        *self.limit.lock() = rate.map(|rate| Limit { rate, free: Instant::now() });
+    }
+
+    /// Lets new streams wait until the result is dropped.
+    pub(crate) async fn hold(&self) -> OwnedRwLockWriteGuard<()> {
+        Arc::clone(&self.gate).write_owned().await
+    }
+
+    /// Waits while a test holds the link.
+    pub(crate) async fn wait_for_release(&self) {
+        drop(self.gate.read().await);
     }
 
     pub(crate) fn carry<W>(&self, inner: W) -> Carried<W> {
@@ -58,7 +72,7 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for Carried<W> {
             ready!(last.as_mut().poll(context));
         }
         *sending = None;
-        let mut limit = link.0.lock();
+        let mut limit = link.limit.lock();
         let Some(Limit { rate, free }) = limit.as_mut() else {
             return Pin::new(inner).poll_write(context, data);
         };

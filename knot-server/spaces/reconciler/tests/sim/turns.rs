@@ -5,7 +5,9 @@ use std::{fs, time::Duration};
 use knot_backups::volumes::catalogue;
 use knot_core::{
     id::Id,
-    model::{BackupReason, KeeperSettings, ServerStatus, Space, Template},
+    model::{
+        BackupProgress, BackupReason, KeeperSettings, ServerStatus, Space, SpaceBackups, Template,
+    },
 };
 use knot_facts::backups::{SecondCopy, Standing, Unkept, backlog::Delay, standing, troubles};
 use rand::Rng as _;
@@ -162,21 +164,21 @@ fn the_backup_after_a_stop_has_no_file_of_the_next_run() {
     play(3, async |world| {
         world.back_up_only_on_request().await;
         start_and_save(world).await;
-        world.limit_link(0, Some(SLOW / 10));
+        // A backup asks its keeper before it opens the files.
+        let held = world.hold_link(0).await;
         world.stop().await;
-        let has_begun = |world: &World| count_delayed(world, &[world.space], Delay::Copying) == 1;
-        world.until("the backup", |world| has_begun(world).then_some(())).await;
+        let has_begun = |world: &World| {
+            let subject = SpaceBackups::subject(world.space);
+            world.replica().presence::<BackupProgress>(subject).pop()
+        };
+        world.until("the backup", has_begun).await;
         world.start().await;
         world.write("note", "new");
-        world.limit_link(0, None);
+        assert!(has_begun(world).is_some(), "the backup has ended before the start");
+        drop(held);
         let requested = world.back_up().await;
-        let mut stopped = world.backups();
-        stopped.retain(|one| one.reason == BackupReason::Stopped);
-        for (snapshot, text) in
-            stopped.into_iter().map(|one| (one, "old")).chain([(requested, "new")])
-        {
-            assert_eq!(world.read(&snapshot).await.unwrap(), files(&[("note", text)]));
-        }
+        assert_eq!(world.read(&requested).await.unwrap(), files(&[("note", "new")]));
+        assert!(world.backups().iter().all(|one| one.reason != BackupReason::Stopped));
     });
 }
 

@@ -14,7 +14,10 @@ use knot_engine::Owner;
 use knot_facts::backups::members::document;
 use parking_lot::Mutex;
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::{
+    sync::OwnedRwLockWriteGuard,
+    time::{Instant, sleep, sleep_until, timeout},
+};
 use uuid::Uuid;
 
 use crate::{
@@ -336,6 +339,12 @@ impl World {
     pub(crate) fn limit_link(&self, server: usize, rate: Option<u32>) {
         self.story.add(format_args!("the link of {} carries {rate:?} B/s", NAMES[server]));
         self.settings[server].link.limit(rate);
+    }
+
+    /// Lets a server's new streams to keepers wait until the result is dropped.
+    pub(crate) async fn hold_link(&self, server: usize) -> OwnedRwLockWriteGuard<()> {
+        self.story.add(format_args!("the link of {} is held", NAMES[server]));
+        self.settings[server].link.hold().await
     }
 
     /// Lets a call of a server's engine go wrong, after `spared` further calls of its kind.
