@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use knot_core::model::BackupReason;
 use knot_facts::backups::{SecondCopy, Unkept, only_holders};
 
-use super::save_on_the_only_keeper;
+use super::{save_on_the_only_keeper, start_and_save};
 use crate::{
     user::files,
     world::{World, play},
@@ -72,5 +72,62 @@ fn a_volume_that_the_undelete_and_the_last_backup_have_missed_becomes_an_archive
         world.pass(Duration::from_secs(25)).await;
         assert!(is_archived(world) && volume.join("new").exists());
         assert_eq!(only_holders(world.replica(), world.space), BTreeSet::from([world.id(0)]));
+
+        world.restart(1, |settings| settings.set_full(false)).await;
+        assert_newer_work(world).await;
     });
+}
+
+/// Waits for the notice about the file `new` on the first server.
+async fn assert_newer_work(world: &mut World) {
+    let work = world.until("the notice", |world| world.newer_work().pop()).await;
+    assert_eq!(work.files_of.server, world.id(0));
+    assert_eq!(world.read(&work).await.unwrap(), files(&[("new", "new"), ("old", "old")]));
+}
+
+#[test]
+fn the_last_backup_is_named_if_the_undelete_has_missed_it() {
+    play(63, async |world| {
+        let earlier = save_on_the_only_keeper(world).await;
+        world.write("new", "new");
+        world.via = Some(1);
+        world.kill(0).await;
+        world.delete().await;
+        world.undelete_with(Some(earlier)).await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+        world.run(0);
+        world.spread().await;
+        world.settle().await;
+        world.assert_files(&[("old", "old")]);
+        assert_newer_work(world).await;
+    });
+}
+
+#[test]
+fn newer_work_is_named_after_a_second_undelete() {
+    for is_home_back_first in [false, true] {
+        play(64, async |world| {
+            world.back_up_only_on_request().await;
+            world.via = Some(start_and_save(world).await);
+            world.write("new", "new");
+            world.kill(0).await;
+            let earlier = world.backups().remove(0);
+            world.delete().await;
+            world.undelete_with(Some(earlier)).await;
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+            world.request_to_continue().await;
+            world.settle().await;
+            if is_home_back_first {
+                world.run(0);
+                assert_newer_work(world).await;
+            }
+            world.delete().await;
+            world.wait_until_gone().await;
+            world.undelete().await;
+            if !is_home_back_first {
+                world.run(0);
+            }
+            assert_newer_work(world).await;
+        });
+    }
 }
