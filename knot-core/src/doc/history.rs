@@ -13,7 +13,7 @@ use super::{Document, Stored, layer::Node, scalar::from_scalar};
 use crate::{
     clock::Timestamp,
     id::{Author, ChangeHash, Kind},
-    schema::{Scalar, Schema, View},
+    schema::{Fields, Scalar, Schema, View, counter::counter_of},
 };
 
 /// A change of a document.
@@ -140,6 +140,15 @@ impl History {
             .collect();
         ranks.sort_unstable_by(|a, b| b.cmp(a));
         ranks.into_iter().map(|(_, _, hash)| hash).collect()
+    }
+
+    /// Returns a null for each key that was ever written and that `fields` lacks, except for those of counters.
+    ///
+    /// A copy of the document must repeat these removals if it can merge with the copy of a server that has not seen them.
+    #[doc(hidden)]
+    pub fn removals(&self, fields: &Fields) -> Fields {
+        let is_removed = |key: &String| !fields.contains_key(key) && counter_of(key).is_none();
+        self.keys().into_iter().filter(is_removed).map(|key| (key, Scalar::Null)).collect()
     }
 
     /// Returns the change that wrote the current value of a register.

@@ -12,6 +12,7 @@ use super::{
     CommitError, EditError, EditFn, MAX_DOCUMENTS, Replica, Writes,
     core::{Input, Write},
     creating, edit_fn,
+    index::Entry,
 };
 use crate::{
     clock::Timestamp,
@@ -122,6 +123,16 @@ impl Batch {
         self.writes.push(Write::Edit { doc, must_exist: false, edit: fields_fn(puts) });
     }
 
+    /// Adds the creation of a copy, unless another server's copy has arrived. Each null in `fields` is written as a removal.
+    #[doc(hidden)]
+    pub fn put_copy(&mut self, doc: DocId, fields: Fields) {
+        let edit: EditFn = Box::new(move |now: Option<&Entry>| {
+            let has_arrived = now.is_some_and(|now| !now.view.fields.is_empty());
+            Ok(copy_puts(if has_arrived { Fields::new() } else { fields }))
+        });
+        self.writes.push(Write::Edit { doc, must_exist: false, edit });
+    }
+
     /// Adds a deletion. The document must exist, or have been deleted already.
     pub fn delete<E: Entity>(&mut self, id: Id<E>) {
         self.writes.push(Write::Delete(id.into()));
@@ -202,4 +213,13 @@ pub(super) fn fields_fn(
         puts.intents.is_large = true;
         Ok(puts)
     })
+}
+
+/// Returns the writes that create a copy. Its nulls are forced, because a new document has no key that they would change.
+pub(super) fn copy_puts(fields: Fields) -> Puts {
+    let removals = fields.iter().filter(|(_, value)| **value == Scalar::Null);
+    let forced = removals.map(|(key, _)| key.clone()).collect();
+    let mut puts = Puts { forced, ..Puts::from(fields) };
+    puts.intents.has_any_size = true;
+    puts
 }

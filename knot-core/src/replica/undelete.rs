@@ -1,23 +1,18 @@
 //! Undelete: copies the readable content of a deleted document to a new one.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use uuid::Uuid;
 
 use super::{
-    Committed, Doc, EditError, EditFn, HistoryError, Incomplete, Replica, batch::fields_fn,
+    Committed, Doc, EditError, EditFn, HistoryError, Incomplete, Replica,
+    batch::{copy_puts, fields_fn},
     keys::KEY,
 };
 use crate::{
     doc::history::History,
     id::{Author, ChangeHash, DocId, Id},
-    schema::{
-        Entity, Field, Fields, PREDECESSOR, Puts, Scalar,
-        counter::{counter_of, with_totals},
-    },
+    schema::{Entity, Field, Fields, PREDECESSOR, Scalar, counter::with_totals},
 };
 
 /// How long to wait for the last changes of a deleted document.
@@ -135,11 +130,9 @@ impl Replica {
     /// A copy with a natural key needs the original's `history`, to repeat its removals. It may merge with the copy of a
     /// server that has not seen them.
     pub(crate) fn writing_copy(mut fields: Fields, history: Option<&History>) -> EditFn {
-        let mut forced = history.map_or_else(BTreeSet::new, History::keys);
-        forced.retain(|key| !fields.contains_key(key) && counter_of(key).is_none());
-        fields.extend(forced.iter().map(|key| (key.clone(), Scalar::Null)));
-        let mut puts = Puts { forced, ..Puts::from(fields) };
-        puts.intents.has_any_size = true;
+        let removals = history.map(|history| history.removals(&fields));
+        fields.extend(removals.unwrap_or_default());
+        let puts = copy_puts(fields);
         Box::new(move |existing| match existing {
             Some(_) => Err(EditError::Refused("another document has taken the key".to_owned())),
             None => Ok(puts),

@@ -59,6 +59,32 @@ async fn a_server_that_was_away_undeletes_the_last_state_for_the_last_owner() {
 }
 
 #[tokio::test]
+async fn a_share_stays_revoked_if_both_partitions_undelete_its_space() {
+    let mut cluster = Cluster::start().await;
+    cluster.a.root().await.create_template("rust").await;
+    let anna = cluster.a.create_user("anna").await;
+    let old = anna.create_space("app", "rust").await;
+    for guest in ["bert", "carl"] {
+        cluster.a.create_user(guest).await;
+        anna.post("/spaces/app/shares", json!({"user": guest})).await.ok();
+    }
+    let [at_a, at_b] = cluster.clients(&anna).await;
+
+    cluster.partition().await;
+    at_a.post("/spaces/app/unshare", json!({"user": "bert"})).await.ok();
+    for (anna, shares) in [(&at_a, 1), (&at_b, 2)] {
+        anna.delete(&format!("/spaces/{old}")).await.ok();
+        anna.post(&format!("/spaces/{old}/undelete"), json!({})).await.ok();
+        let copy = anna.get("/spaces/app").await.ok();
+        assert_eq!(copy["shares"].as_array().unwrap().len(), shares, "{copy}");
+    }
+    cluster.heal().await;
+    for anna in [&at_a, &at_b] {
+        assert_eq!(anna.get("/spaces/app").await.ok()["shares"], json!(["carl"]));
+    }
+}
+
+#[tokio::test]
 async fn a_new_server_changes_spaces_by_name_and_undeletes_earlier_ones() {
     let cluster = Cluster::start().await;
     let root = cluster.a.root().await;

@@ -358,7 +358,7 @@ impl<'a> Bin<'a> {
         let (replica, mut batch) = (&self.app.replica, Batch::new(self.caller.author()));
         let (id, mut notes) = match plan {
             Some(plan) => {
-                plan.write(&mut batch);
+                plan.write(replica, &self.successors, &mut batch).await?;
                 (plan.id, plan.notes)
             }
             None => {

@@ -174,7 +174,7 @@ impl Rewind<'_> {
         let plan = Plan::new(self.keyring, old, fields).await?;
         if !self.options.dry_run {
             let mut batch = Batch::new(self.author);
-            plan.write(&mut batch);
+            plan.write(self.replica, &self.successors, &mut batch).await?;
             self.replica.commit_large(batch).await?;
         }
         self.successors.add(old.id(), plan.id);

@@ -14,7 +14,10 @@ use knot_core::{
 use knot_facts::secrets::parameters::{CLEARED, OwnValues};
 use knot_server_state::problem::{Code, Problem};
 
-use super::fields::{field_of, set};
+use super::{
+    fields::{field_of, set},
+    references::Successors,
+};
 use crate::merge::unreadable;
 
 /// A document cannot be undeleted.
@@ -89,12 +92,25 @@ impl<E: Undeletable> Plan<E> {
     }
 
     /// Lets a batch create the documents, unless another server's copies have arrived.
-    pub(crate) fn write(&self, batch: &mut Batch) {
-        for (doc, fields) in
-            self.parts.clone().into_iter().chain([(self.id.into(), self.fields.clone())])
-        {
-            batch.put_fields(doc, |now| if now.is_empty() { fields } else { Fields::new() });
+    ///
+    /// The copy repeats the removals of the deleted document, because it may merge with the copy of a server that has not
+    /// seen them. That copy can name a user by the old id or by the new one.
+    pub(crate) async fn write(
+        &self,
+        replica: &Replica,
+        successors: &Successors,
+        batch: &mut Batch,
+    ) -> Result<(), UndeleteError> {
+        let mut fields = replica.history(self.old.id()).await?.removals(self.old.fields());
+        fields.extend(successors.follow(&fields));
+        fields.extend(self.fields.clone());
+        for (doc, mut part) in self.parts.clone() {
+            // A null only keeps an old value out of a part, and must not compete with a later one.
+            part.retain(|_, value| *value != Scalar::Null);
+            batch.put_copy(doc, part);
         }
+        batch.put_copy(self.id.into(), fields);
+        Ok(())
     }
 
     /// Adds a number to the document's name if another document has taken it.
