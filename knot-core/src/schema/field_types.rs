@@ -214,16 +214,18 @@ field_types!(
 
 /// Stands in for field types that a declaration uses as values, and has not imported. In the prelude, these names could
 /// collide with those of a program.
+///
+/// They also stand in for a type of the same name inside a function, which no import can reach. So their parameters are optional.
 #[allow(missing_docs, reason = "their notes describe them")]
 pub mod misplaced {
     #[deprecated = "a counter is not a value: make it a member of a struct from `nested!`"]
     pub type Counter = ();
     #[deprecated = "a list is not a value: make it a member of a struct from `nested!`"]
-    pub type List<T> = T;
+    pub type List<T = ()> = T;
     #[deprecated = "a map is not a value: make it a member of a struct from `nested!`"]
-    pub type Map<K, V> = (K, V);
+    pub type Map<K = (), V = ()> = (K, V);
     #[deprecated = "a set is not a value: make it a member of a struct from `nested!`"]
-    pub type Set<T> = T;
+    pub type Set<T = ()> = T;
     #[deprecated = "a field is not a value: remove the word `Field`"]
-    pub type Field<T> = T;
+    pub type Field<T = ()> = T;
 }

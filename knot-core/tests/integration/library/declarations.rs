@@ -18,6 +18,9 @@ const VALID: &str = r#"
     use own::*;
     pub type All = (Field, List, Map, Set);
     entity! { pub struct Task("task") { all: Counter, kinds: Map<Counter, Counter>, next: List<Id<Task>> } }
+    // So can a type inside a function.
+    #[allow(warnings)]
+    fn local() { entity! { struct List("list") { above: Field<Option<Id<List>>> } } }
 "#;
 
 /// Compiles a library that uses the prelude, and returns the errors.
