@@ -84,6 +84,14 @@ fn a_removed_item_returns_with_its_latest_counts() {
 }
 
 #[test]
+fn a_reset_by_key_keeps_unknown_members_and_can_be_reverted() {
+    let reset = |side| Step::Edit(side, Way::Edit, (Op::Reset, Place::Keyed, 1));
+    for difference in [Difference::AddMember, Difference::RetireMember] {
+        play(difference, &[reset(Side::Narrow), reset(Side::Wide), Step::Revert(Side::Wide, 1)]);
+    }
+}
+
+#[test]
 fn an_outdated_body_merges_with_a_concurrent_edit() {
     let store = |op| Step::EditConcurrently((op, Place::Keyed, 1));
     play(Difference::AddMember, &[Step::CountConcurrently(1), store(Op::Put), store(Op::Assign)]);

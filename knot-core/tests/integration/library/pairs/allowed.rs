@@ -16,18 +16,19 @@ impl Difference {
             Self::AddField | Self::RetireField | Self::RenameField | Self::RetireMember => false,
             Self::AddMember => is_ambiguous,
             // The name for unknown variants cannot be stored.
-            Self::AddVariant => is_ambiguous || change.gives_new_key(),
+            Self::AddVariant => is_ambiguous || change.gives_new_key() || change.resets_by_key(),
             Self::AddSerdeMember => is_ambiguous || (place == Place::Set && op != Op::Title),
             Self::AddSerdeVariant => !matches!(op, Op::Title | Op::Reset | Op::Revoke),
         }
     }
 
     /// Returns whether the narrow version may copy an item without the members that it lacks: it has retired them, or the
-    /// copy gets a new key.
+    /// copy gets a new key. A reset also drops the elements of a set that the version cannot read.
     pub(super) fn leaves_members(self, change: Change) -> bool {
         match self {
             Self::RetireMember => change.copies(),
-            Self::AddMember | Self::AddVariant | Self::AddSerdeMember => change.gives_new_key(),
+            Self::AddVariant => change.gives_new_key() || change.resets_by_key(),
+            Self::AddMember | Self::AddSerdeMember => change.gives_new_key(),
             _ => false,
         }
     }

@@ -62,6 +62,7 @@ pub(super) enum Op {
     Promote,
     /// Resizes an item with the setters of `Edit`.
     Set,
+    /// Replaces the list without keys. In the list with keys, it removes, changes, moves and adds an item.
     Reset,
     Revoke,
     Title,
@@ -128,7 +129,8 @@ impl Change {
             op => op,
         };
         let place = match (op, place, is_in_serde) {
-            (Op::Put | Op::Assign, ..) => Place::Keyed,
+            (Op::Put | Op::Assign, ..)
+            | (Op::Reset, Place::Keyed | Place::Map | Place::Set, false) => Place::Keyed,
             (Op::Reset | Op::Revoke | Op::Promote, ..)
             | (_, Place::Keyed, true)
             | (_, Place::Set, false) => Place::List,
@@ -149,6 +151,11 @@ impl Change {
             (self.op, self.place),
             (Op::Promote, _) | (Op::Reinsert | Op::Swap, Place::Map | Place::Rights)
         )
+    }
+
+    /// Returns whether the change writes all members of the items that stay in the list with keys.
+    pub(super) fn resets_by_key(self) -> bool {
+        (self.op, self.place) == (Op::Reset, Place::Keyed)
     }
 
     /// Returns the change without its outdated values, which must have no effect.
@@ -179,6 +186,11 @@ impl Change {
         let [at, next] = [self.at, self.at + 1].map(|at| usize::from(at) % list.len().max(1));
         match self.op {
             Op::Insert => list.insert(at, T::numbered(self.number)),
+            Op::Reset => {
+                for op in [Op::Remove, Op::Resize, Op::Move, Op::Insert] {
+                    Self { op, ..self }.apply_to_list(list);
+                }
+            }
             _ if list.is_empty() => {}
             Op::Remove => _ = list.remove(at),
             Op::Retain => list.retain(is_odd),

@@ -192,6 +192,7 @@ macro_rules! structs {
 
             fn store(self, change: Change, edit: &mut Edit<'_, Self>) -> Result<(), Unstorable> {
                 match (change.op, change.place) {
+                    (Op::Reset, Place::Keyed) => edit.reset(Self::keyed, self.keyed.to_vec())?,
                     (Op::Reset, _) => edit.reset(Self::list, self.list.to_vec())?,
                     (Op::Revoke, _) if change.at == 0 => edit.remove_entry(Self::rights, &0),
                     (Op::Revoke, _) if change.at == 1 => edit.retain_keys(Self::rights, |key| *key != 1),

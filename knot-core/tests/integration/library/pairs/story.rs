@@ -100,8 +100,9 @@ impl Story {
         match step {
             Step::Edit(side, way, change) => self.edit(side, way, change),
             Step::EditConcurrently(change) => {
-                // A `Serde` value conflicts as a whole, and a copy is another item.
-                if !self.difference.is_in_serde() && !Change::new(change, 0, false).copies() {
+                // A `Serde` value conflicts as a whole, a copy is another item, and a reset writes each member.
+                let planned = Change::new(change, 0, false);
+                if !self.difference.is_in_serde() && !planned.copies() && !planned.resets_by_key() {
                     self.prepare(Side::Wide, Op::Enrich);
                     self.history.clear();
                 }
