@@ -7,6 +7,7 @@ pub mod copies;
 mod drain;
 pub mod locks;
 pub mod open_backups;
+pub mod origins;
 pub mod ports;
 mod restored;
 pub mod seal;

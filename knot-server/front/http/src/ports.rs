@@ -8,6 +8,7 @@
 pub mod check;
 pub mod editor;
 pub mod enter;
+pub mod follow;
 mod handler;
 mod headers;
 mod limits;

@@ -25,7 +25,7 @@
 //! second. So the rest of that line does not run without the lost keys. At most 2 MB of drafts go
 //! along. The old host keeps its drafts, and offers them again if the user returns.
 
-mod origins;
+mod tickets;
 
 use askama::Template;
 use axum::{
@@ -40,19 +40,22 @@ use futures_util::StreamExt as _;
 use knot_server_http::{
     html::{LocalPath, allow_requests_to, html_with_status},
     http::body::{self, MAX_ANONYMOUS_SIZE},
+    ports::follow,
 };
 use knot_server_state::{
     access::{
         Caller,
         admission::{FromOwnPages, host},
     },
-    app::App,
+    app::{
+        App,
+        origins::{self, WebOrigin},
+    },
     auth::cookies::{cookie, session_cookie, session_cookie_name},
     problem::{Code, Problem},
 };
 use serde::Serialize;
 
-use self::origins::WebOrigin;
 use super::error::not_signed_in;
 
 /// The only path that a page may request from another server.
@@ -79,13 +82,13 @@ pub(super) async fn ticket(
     let targets = origins::targets(&app, host(&parts).unwrap_or_default());
     let plan = match targets.is_empty() {
         true => None,
-        false => Some(Plan { targets, ticket: origins::ticket(&app, session)? }),
+        false => Some(Plan { targets, ticket: tickets::issue(&app, session)? }),
     };
     Ok(([(header::CACHE_CONTROL, "no-store")], Json(plan)))
 }
 
 /// `GET /failover`: whether this server would accept the page that asks. With `?writes`, being ready
-/// for reads is not enough.
+/// for reads is not enough. With `?editor=LABEL`, a window of the editor asks.
 pub(super) async fn probe(
     State(app): State<App>,
     RawQuery(query): RawQuery,
@@ -96,6 +99,10 @@ pub(super) async fn probe(
         Some("writes") => readiness.is_ready_for_writes(),
         _ => readiness.is_ready(),
     };
+    if let Some(label) = query.as_deref().and_then(|query| query.strip_prefix("editor=")) {
+        let invitation = follow::invite(&app, label).filter(|_| is_ready);
+        return invitation.unwrap_or_else(|| StatusCode::CONFLICT.into_response());
+    }
     let accepts = source(&app, &headers).is_some() && is_ready;
     match headers.get(header::ORIGIN).filter(|_| accepts) {
         Some(origin) => [(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)].into_response(),
@@ -159,7 +166,7 @@ fn field<'a>(form: &'a [u8], name: &str) -> Option<&'a str> {
 }
 
 fn session(app: &App, form: &[u8]) -> Option<String> {
-    origins::open_ticket(app, field(form, "ticket")?)
+    tickets::open(app, field(form, "ticket")?)
 }
 
 /// Returns the `Set-Cookie` header for the form's session, if that is still valid.

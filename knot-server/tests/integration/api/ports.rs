@@ -42,6 +42,7 @@ use tokio_tungstenite::{
 
 mod continuation;
 mod enter;
+mod follow;
 mod http_rules;
 mod limits;
 mod names;

@@ -39,15 +39,21 @@ impl PortSettings {
     /// Returns the URL of a port of a space, or `None` if this server serves no ports.
     #[doc(hidden)]
     pub fn port_url(&self, port: u16, space: Id<Space>, name: &str, owner: &str) -> Option<String> {
-        if let Some(domain) = &self.domain {
-            let uri: Uri = self.main.parse().ok()?;
-            let scheme = uri.scheme_str()?;
-            let at = uri.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
-            let label = Address::label(port, space, name, owner);
-            return Some(format!("{scheme}://{label}.{domain}{at}/"));
+        if self.domain.is_some() {
+            return Some(self.origin_of_label(&Address::label(port, space, name, owner))? + "/");
         }
         let url = self.url.as_ref()?;
         Some(format!("{url}/spaces/{owner}/{name}/{port}/"))
+    }
+
+    /// Returns the origin whose host name begins with this label, or `None` if ports have no domain.
+    #[doc(hidden)]
+    pub fn origin_of_label(&self, label: &str) -> Option<String> {
+        let domain = self.domain.as_ref()?;
+        let uri: Uri = self.main.parse().ok()?;
+        let scheme = uri.scheme_str()?;
+        let at = uri.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+        Some(format!("{scheme}://{label}.{domain}{at}"))
     }
 
     /// Returns the URL of a space's ports with `PORT` in place of the number.

@@ -34,6 +34,7 @@ pub(super) enum Purpose {
     PortTicket,
     PortPass,
     SignInState,
+    EditorKey,
 }
 
 impl Purpose {
@@ -48,6 +49,7 @@ impl Purpose {
             Self::PortTicket => b"knot port ticket 3\0",
             Self::SignInState => b"knot sign-in state 1\0",
             Self::PortPass => b"knot port pass 3\0",
+            Self::EditorKey => b"knot editor key 1\0",
         }
     }
 }

@@ -7,7 +7,11 @@
 
 use std::time::Duration;
 
-use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Space, User},
+};
 use sha2::{Digest as _, Sha256};
 
 use super::{Credential, Fields, Keys, LEEWAY, NoKey, keys::Purpose};
@@ -88,6 +92,16 @@ pub fn read_pass(keys: &Keys, text: &str, port: SpacePort) -> Option<Credential>
     let mut fields = Fields(&payload);
     let session = decode_session(&mut fields)?;
     (fields.take()? == port.bytes()).then_some(session)
+}
+
+/// Returns the key with which a user's editor encrypts its state for another host name. It is the same on every
+/// server, and no server accepts it for anything.
+///
+/// # Errors
+/// This server has not received a session key yet.
+pub fn editor_key(keys: &Keys, user: Id<User>, space: Id<Space>) -> Result<[u8; 32], NoKey> {
+    let payload = [user.uuid().into_bytes(), space.uuid().into_bytes()].concat();
+    Ok(Sha256::digest(keys.sign(Purpose::EditorKey, &payload)?).into())
 }
 
 /// Encodes a session. Requests with another credential need neither ticket nor pass, so such a

@@ -21,7 +21,7 @@ use knot_server_state::{
 };
 
 use super::{
-    editor, enter,
+    editor, enter, follow,
     headers::{ForwardedInfo, KNOT_AUTHORIZATION, MAX_HOPS, hops},
     limits::Requests,
     moved, origins,
@@ -105,6 +105,10 @@ impl Ports {
             // Relative links on the page need the slash.
             return Ok(redirect(&format!("{}/", parts.uri.path())));
         }
+        let is_for_editor = follow::is_for_editor(&target);
+        if is_for_editor && parts.uri.path() == follow::ARRIVAL_PATH {
+            return Ok(follow::arrive());
+        }
         let resolved = resolve_port(app, &target).await;
         if target.inner(parts.uri.path()) == enter::PATH {
             return enter::accept_ticket(app, &url, resolved.ok().as_ref(), &parts);
@@ -179,6 +183,13 @@ impl Ports {
         let has_pass = matches!(auth, RequestAuth::Pass(_));
         let may_start = start::may_start_space(&parts.headers, has_pass);
         let offer = caller.and_then(|caller| continuation::show(app, caller, &resolved.space));
+        if is_for_editor
+            && parts.uri.path() == follow::STATUS_PATH
+            && let Some(caller) = caller
+        {
+            let offer = offer.as_ref().map(|offer| offer.message.as_str());
+            return Ok(follow::status(app, caller, &resolved.space, offer).await);
+        }
         // The space's scripts could press any button on this origin, so only knot's own page has one.
         if offer.is_some() && has_pass && may_start && parts.method.is_safe() {
             let (space, to) = (resolved.space.id(), in_query(&(url.origin() + &url.path)));

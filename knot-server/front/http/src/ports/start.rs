@@ -14,9 +14,10 @@ use axum::{
 };
 use knot_core::{
     clock::Timestamp,
-    model::{DesiredState, ObservedState, Space, SpaceStatus},
+    model::{DesiredState, NoticeTopic, ObservedState, Space, SpaceStatus},
     replica::Doc,
 };
+use knot_facts::notices::compat::upgrade;
 use knot_server_rules::spaces::start;
 use knot_server_state::{
     access::{self, Caller, Lookup, may_enter},
@@ -84,10 +85,10 @@ pub(super) async fn wait(
     match state(app, space) {
         State::Running => Ok(redirect(&to)),
         State::Stopped if starts_for(app, space, caller).await => {
-            let reply = stopped(app, space, "Open the page again to start it.".to_owned());
+            let reply = stopped(app, space, caller, "Open the page again to start it.".to_owned());
             Err(reply.with_action("Start space", to))
         }
-        State::Stopped => Err(with_space_link(app, space, stopped(app, space, by_hand()))),
+        State::Stopped => Err(with_space_link(app, space, stopped(app, space, caller, by_hand()))),
         State::Failed(cause) => Err(failed(app, space, caller, cause)),
         State::Starting(state) => Err(starting(app, space, state)),
     }
@@ -127,11 +128,11 @@ pub(super) async fn not_running(
                 }
                 Err(problem) => {
                     let why = user.map_or_else(by_hand, |_| sentence(&problem.detail));
-                    with_space_link(app, &space, stopped(app, &space, why))
+                    with_space_link(app, &space, stopped(app, &space, caller, why))
                 }
             }
         }
-        State::Stopped => with_space_link(app, &space, stopped(app, &space, by_hand())),
+        State::Stopped => with_space_link(app, &space, stopped(app, &space, caller, by_hand())),
         State::Failed(cause) => failed(app, &space, caller, cause),
         State::Running => starting(app, &space, status(app, &space).state),
         State::Starting(state) => starting(app, &space, state),
@@ -146,25 +147,25 @@ fn is_worth_a_start(status: &SpaceStatus, now: Timestamp) -> bool {
 
 /// Whether the space starts when this caller opens a port. With `start_on_connect`, it starts for
 /// its users, with `start_on_visit` for everyone.
-async fn starts_for(app: &App, space: &Space, caller: Option<&Caller>) -> bool {
+pub(super) async fn starts_for(app: &App, space: &Space, caller: Option<&Caller>) -> bool {
     let Some(template) = access::template(&app.replica, space).await else { return false };
     let uses = caller.is_some_and(|caller| may_enter(app, caller, space));
     template.start_on_visit || (template.start_on_connect && uses)
 }
 
 /// State of a space, as seen by a visitor.
-enum State {
+pub(super) enum State {
     Running,
     Stopped,
     Starting(ObservedState),
     Failed(Option<String>),
 }
 
-fn status(app: &App, space: &Doc<Space>) -> SpaceStatus {
+pub(super) fn status(app: &App, space: &Doc<Space>) -> SpaceStatus {
     app.replica.record(space.id(), space.placement.server).unwrap_or_default()
 }
 
-fn state(app: &App, space: &Doc<Space>) -> State {
+pub(super) fn state(app: &App, space: &Doc<Space>) -> State {
     let status = status(app, space);
     match (space.desired, status.state) {
         (DesiredState::Stopped, _) => State::Stopped,
@@ -174,7 +175,7 @@ fn state(app: &App, space: &Doc<Space>) -> State {
     }
 }
 
-fn name(app: &App, space: &Doc<Space>) -> String {
+pub(super) fn name(app: &App, space: &Doc<Space>) -> String {
     Lookup::new(app).space_name(space)
 }
 
@@ -182,7 +183,20 @@ fn by_hand() -> String {
     "Start it on its page or with `knot space start`.".to_owned()
 }
 
-fn stopped(app: &App, space: &Doc<Space>, detail: String) -> ErrorReply {
+/// Returns why the home has stopped a space by itself, as a sentence.
+pub(super) fn why_stopped(app: &App, space: &Doc<Space>) -> Option<String> {
+    let notices = upgrade(status(app, space)).notices;
+    let notice = notices.iter().find(|notice| notice.topic == NoticeTopic::Automatic)?;
+    Some(sentence(&notice.message))
+}
+
+/// Shows the reason to the space's users only.
+fn stopped(app: &App, space: &Doc<Space>, caller: Option<&Caller>, advice: String) -> ErrorReply {
+    let is_user = caller.is_some_and(|caller| may_enter(app, caller, space));
+    let detail = match why_stopped(app, space).filter(|_| is_user) {
+        Some(why) => format!("{why} {advice}"),
+        None => advice,
+    };
     ErrorReply::new(Code::NotRunning, format!("{} is stopped", name(app, space)), detail)
 }
 
@@ -201,16 +215,21 @@ fn failed(
     with_space_link(app, space, ErrorReply::new(Code::NotRunning, title, detail).with_retry())
 }
 
-fn starting(app: &App, space: &Doc<Space>, state: ObservedState) -> ErrorReply {
+/// Returns what a space that should run is waiting for.
+pub(super) fn progress(app: &App, space: &Doc<Space>, state: ObservedState) -> &'static str {
     let home = space.placement.server;
     let home_reachable =
         home == app.replica.me() || app.cluster.reachability(home) == Reachability::Reachable;
-    let detail = match state {
+    match state {
         _ if !home_reachable => "Its home is unreachable. The space starts when its home is back.",
         ObservedState::Provisioning => "Its image and volumes are being prepared.",
         ObservedState::Stopping => "It is still stopping, and starts afterwards.",
         _ => "The start was requested.",
-    };
+    }
+}
+
+fn starting(app: &App, space: &Doc<Space>, state: ObservedState) -> ErrorReply {
+    let detail = progress(app, space, state);
     let reply =
         ErrorReply::new(Code::Starting, format!("{} is starting", name(app, space)), detail);
     with_space_link(app, space, reply.with_retry())

@@ -1,19 +1,13 @@
-//! Lets a page continue on another server: which servers it may use, and the *ticket* that takes its
-//! session to their host names. `docs/src/decisions/web-and-ssh.md` has the reasons.
+//! The origins of other members, to which a page or an editor may move if this server fails.
+//! `docs/src/decisions/web-and-ssh.md` has the reasons.
 
 use std::{fmt, net::Ipv4Addr};
 
-use knot_core::{
-    id::Id,
-    model::{Provider, Server},
-    secrets::{Sealed, SecretLocation},
-};
-use knot_server_state::{
-    app::App,
-    problem::{Code, Problem},
-};
-use reqwest::Url;
+use knot_core::model::Server;
 use serde::Serialize;
+use url::Url;
+
+use crate::app::App;
 
 /// Maximum number of servers that a page tries. Its content security policy names each of them.
 const MAX_TARGETS: usize = 12;
@@ -21,7 +15,7 @@ const MAX_TARGETS: usize = 12;
 /// The scheme, host and port of a server's pages, as browsers write them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
-pub(crate) struct WebOrigin {
+pub struct WebOrigin {
     text: String,
     #[serde(skip)]
     https: bool,
@@ -42,6 +36,10 @@ impl WebOrigin {
         plain.then_some(Self { text, https: url.scheme() == "https", local })
     }
 
+    fn host(&self) -> &str {
+        self.text.split_once("://").map_or(self.text.as_str(), |(_, host)| host)
+    }
+
     /// Returns whether a session may pass between two origins. It never goes from HTTPS to HTTP, or
     /// from a public address to a program on the user's own machine.
     fn is_like(&self, other: &Self) -> bool {
@@ -51,8 +49,7 @@ impl WebOrigin {
     /// Returns the peers that a page of this origin may move to. There are none if its `host` belongs
     /// to a load balancer, or to several servers.
     fn targets(&self, host: &str, mut peers: Vec<Self>) -> Vec<Self> {
-        let is_own = self.text.split_once("://").is_some_and(|(_, own)| own == host);
-        if !is_own || peers.contains(self) {
+        if self.host() != host || peers.contains(self) {
             return Vec::new();
         }
         peers.retain(|peer| peer.is_like(self));
@@ -79,36 +76,20 @@ fn peers(app: &App) -> impl Iterator<Item = (WebOrigin, String)> {
 }
 
 /// Returns the servers that a page may move to, if the browser has requested it from `host`.
-pub(crate) fn targets(app: &App, host: &str) -> Vec<WebOrigin> {
+pub fn targets(app: &App, host: &str) -> Vec<WebOrigin> {
     let peers = peers(app).map(|(origin, _)| origin).collect();
     WebOrigin::parse(&app.address()).map(|own| own.targets(host, peers)).unwrap_or_default()
 }
 
+/// Returns the servers that a page at this server's own address may move to.
+pub fn others(app: &App) -> Vec<WebOrigin> {
+    WebOrigin::parse(&app.address()).map(|own| targets(app, own.host())).unwrap_or_default()
+}
+
 /// Returns the name of the member with this origin, if its pages may move to this server.
-pub(crate) fn source(app: &App, origin: &str) -> Option<String> {
+pub fn source(app: &App, origin: &str) -> Option<String> {
     let own = WebOrigin::parse(&app.address())?;
     peers(app).find(|(peer, _)| peer.text == origin && peer.is_like(&own)).map(|(_, name)| name)
-}
-
-/// Returns a ticket: the value of a session cookie, encrypted for the members of the cluster.
-///
-/// # Errors
-/// This server has not received a data key yet.
-pub(crate) fn ticket(app: &App, session: &str) -> Result<String, Problem> {
-    let sealed = app.keys.keyring().seal(location(), session.as_bytes());
-    Ok(sealed.map_err(|error| Problem::new(Code::Busy, error.to_string()))?.to_string())
-}
-
-/// Returns the session cookie in a ticket. The session may have ended.
-pub(crate) fn open_ticket(app: &App, ticket: &str) -> Option<String> {
-    let sealed: Sealed = ticket.parse().ok()?;
-    let session = app.keys.keyring().open(location(), &sealed).ok()?;
-    String::from_utf8(session.expose().to_vec()).ok()
-}
-
-/// Returns the location for which tickets are sealed. No document has it.
-fn location() -> SecretLocation<'static> {
-    SecretLocation { doc: Id::<Provider>::default().into(), field: "failover-ticket" }
 }
 
 #[cfg(test)]
