@@ -3,6 +3,7 @@
 //! It listens on a Unix socket, so it is not among the space's ports, and other spaces cannot reach it.
 
 mod extension;
+mod page;
 pub(crate) mod preferences;
 mod release;
 pub(crate) mod windows;
@@ -242,17 +243,19 @@ impl Editor {
             format!("--config={}", self.scratch.join("run/config.yaml").display()),
         ];
         let mut words = base.to_vec();
-        for script in [PRELOAD, RESTORE] {
-            words.insert(1, format!("--require={}", self.scratch.join(script).display()));
+        let serving = page::install(&self.scratch.join("page")).map_err(failed)?;
+        for script in [serving, self.scratch.join(PRELOAD), self.scratch.join(RESTORE)] {
+            words.insert(1, format!("--require={}", script.display()));
         }
         words.extend(FLAGS.split(' ').map(str::to_owned));
         let extensions = self.scratch.join("extensions");
         match extension::install(&root, &extensions) {
             Ok(()) => words.push(format!("--builtin-extensions-dir={}", extensions.display())),
-            Err(error) => tracing::warn!(%error, "the editor lacks knot's extension"),
+            Err(error) => tracing::warn!(%error, "the editor lacks knot's extensions"),
         }
         words.extend([format!("--socket={}", socket.display()), self.folder.display().to_string()]);
-        let variables = self.variables();
+        let mut variables = self.variables();
+        variables.extend([page::variable(&root, &self.data)]);
         let (shell, data, preferences) =
             (self.shell.clone(), self.data.clone(), self.preferences.clone());
         let stop = CancellationToken::new();

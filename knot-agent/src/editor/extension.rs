@@ -1,22 +1,30 @@
-//! Adds knot's extension to those that come with the editor.
+//! Adds knot's extensions to those that come with the editor.
 //!
-//! The extension needs code-server 4.89 or later. With an older one, an open tab can keep an idle space running.
+//! One runs in the space, and one in the browser. They need code-server 4.89 or later. With an older one,
+//! an open tab can keep an idle space running.
 
 use std::{fs, io, os::unix::fs::symlink, path::Path};
 
-const FILES: [(&str, &str); 2] = [
-    ("package.json", include_str!("extension/package.json")),
-    ("main.js", include_str!("extension/main.js")),
+/// The directory, the manifest and the script of each extension.
+const OWN: [(&str, &str, &str); 2] = [
+    ("knot", include_str!("extension/package.json"), include_str!("extension/main.js")),
+    ("knot-texts", include_str!("texts/package.json"), include_str!("texts/main.js")),
 ];
 
-/// Fills `directory` with the extension, and with links to those of the release in `root`, which may be read-only.
+/// Fills `directory` with the extensions, and with links to those of the release in `root`, which may be read-only.
 pub(super) fn install(root: &Path, directory: &Path) -> io::Result<()> {
-    let (others, own) = (fs::read_dir(root.join("lib/vscode/extensions"))?, directory.join("knot"));
+    let others = fs::read_dir(root.join("lib/vscode/extensions"))?;
     fs::remove_dir_all(directory).ok();
-    fs::create_dir_all(&own)?;
+    fs::create_dir_all(directory)?;
     for other in others {
         let other = other?;
         symlink(other.path(), directory.join(other.file_name()))?;
     }
-    FILES.into_iter().try_for_each(|(name, text)| fs::write(own.join(name), text))
+    for (name, manifest, script) in OWN {
+        let own = directory.join(name);
+        fs::create_dir(&own)?;
+        fs::write(own.join("package.json"), manifest)?;
+        fs::write(own.join("main.js"), script)?;
+    }
+    Ok(())
 }

@@ -14,6 +14,18 @@ use crate::{api::fixture::PASSWORD, e2e::browser::Browser};
 
 const ONLY_LOOPBACK: &str =
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE *localhost, EXCLUDE 127.0.0.1";
+/// Makes each open connection lose its next message and end, as if a server behind a load balancer had failed.
+const BREAK_CONNECTIONS: &str = r"{
+    const old = WebSocket.prototype, { send } = old, fresh = new WeakSet();
+    globalThis.broken = 0;
+    globalThis.WebSocket = class extends WebSocket { constructor(url) { super(url); fresh.add(this); } };
+    old.send = function (data) {
+        if (fresh.has(this)) return send.call(this, data);
+        broken++;
+        setTimeout(() => this.dispatchEvent(new CloseEvent('close')));
+    };
+    true
+}";
 /// Installs the server of desktop VS Code as its extension for SSH does. code-server contains that server.
 const INSTALL_DESKTOP_SERVER: &str = r#"root=$(echo /.knot-editor/?/code-server) top=~/.vscode-server
     server=$top/cli/servers/Stable-1/server; mkdir -p $server.staging/bin; cd $server.staging; ln -s $root/lib/node .
@@ -47,25 +59,40 @@ async fn follow(browser: &mut Browser, selector: &str) {
     browser.open(address.as_str().unwrap()).await;
 }
 
-/// Clicks *Editor* on a space's page, and adds a text to the beginning of `index.html`.
-async fn edit(browser: &mut Browser, page: &str, text: &str) {
+/// Clicks *Editor* on a space's page, and opens `index.html`.
+async fn open_file(browser: &mut Browser, page: &str) {
     // The editor may ask before it lets the test leave the page.
     browser.call("Page.enable", json!({})).await;
     browser.open(page).await;
     follow(browser, "#editor[href]").await;
     browser.click(".explorer-item[aria-label*='index.html']").await;
-    browser
-        .until("document.querySelector('.editor-instance .view-line')?.innerText.includes('page')")
-        .await;
+    see_in_file(browser, "page").await;
+}
+
+async fn see_in_file(browser: &mut Browser, text: &str) {
+    let line = "document.querySelector('.editor-instance .view-line')";
+    browser.until(&format!("{line}?.innerText.includes('{text}')")).await;
+}
+
+async fn focus_file(browser: &mut Browser) {
     press(browser, "1", "Digit1", b'1').await;
     browser.until("document.activeElement.closest('.editor-instance')").await;
+}
+
+/// Adds a text to the open file, and saves it.
+async fn edit(browser: &mut Browser, text: &str) {
+    focus_file(browser).await;
     browser.write(text).await;
-    browser
-        .until(&format!(
-            "document.querySelector('.editor-instance .view-line').innerText.includes('{text}')"
-        ))
-        .await;
+    see_in_file(browser, text).await;
     press(browser, "s", "KeyS", b'S').await;
+}
+
+async fn run_in_terminal(browser: &mut Browser, line: &str) {
+    let input = "document.querySelector('.xterm-helper-textarea')";
+    browser
+        .until(&format!("{input} && ({input}.focus(), document.activeElement === {input})"))
+        .await;
+    browser.type_line(line).await;
 }
 
 async fn see_on_port(browser: &mut Browser, page: &str, text: &str) {
@@ -105,41 +132,43 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
     scene.adopt(&space);
     let page = |server: &str| format!("{server}/spaces/{space}");
     cluster.block_on(async {
-        edit(&mut browser, &page(&beta), "first").await;
+        open_file(&mut browser, &page(&beta)).await;
+        edit(&mut browser, "first").await;
         browser.until("document.getElementById('knot.space.page')").await;
         press(&mut browser, "`", "Backquote", 192).await;
-        let input = "document.querySelector('.xterm-helper-textarea')";
-        browser
-            .until(&format!("{input} && ({input}.focus(), document.activeElement === {input})"))
-            .await;
-        browser
-            .type_line(
-                "echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; code index.html && httpd -p 8000 && touch ~/started",
-            )
-            .await;
+        let line = "kept=yes; echo $GITHUB_TOKEN$PASSWORD$DEBUG $NODE_OPTIONS >~/seen; code index.html && httpd -p 8000 && touch ~/started";
+        run_in_terminal(&mut browser, line).await;
     });
     eventually("the server", || {
         scene.try_shell(&space, "test -e ~/started; grep first index.html").ok()
     });
     assert_eq!(scene.shell(&space, "cat ~/seen"), "abc -r missing\n");
-    cluster.block_on(see_on_port(&mut browser, &page(&beta), "first"));
     assert_has(scene.knot(&format!("port list {space}")), &["8000", "httpd"]);
     assert_eq!(scene.shell(&space, "stat -c %U index.html; test ! -e /.knot-editor-own; touch /.knot-editor/a 2>&- || echo shared"), "dev\nshared\n");
     scene.wait_until(&space, "the missing extension", |shown| {
         shown["setup"]["problems"].to_string().contains("tests.missing")
     });
 
+    cluster.block_on(focus_file(&mut browser));
     scene.site_mut().cluster.kill(1);
     let cluster = &scene.site.cluster;
     cluster.block_on(async {
-        edit(&mut browser, &page(&alpha), "second").await;
-        eventually("the extension and the edit", || scene.try_shell(&space, "grep hello ~/greeting; grep second index.html").ok());
+        // Only the window has this text when it moves.
+        browser.write("second").await;
+        browser.until(&format!("location.port === '{}'", cluster.http(0).port())).await;
+        see_in_file(&mut browser, "second").await;
+        run_in_terminal(&mut browser, "echo $kept >~/kept").await;
+        eventually("the same shell", || scene.try_shell(&space, "grep yes ~/kept").ok());
+        browser.value(BREAK_CONNECTIONS).await;
+        edit(&mut browser, "third").await;
+        eventually("the extension and the edits", || scene.try_shell(&space, "grep hello ~/greeting; grep second index.html | grep third").ok());
+        assert_eq!(browser.value("globalThis.broken > 0").await, true);
         see_on_port(&mut browser, &page(&alpha), "second").await;
         browser.open(&page(&alpha)).await;
         browser.until("document.querySelector('#work')?.innerText.includes('uncommitted')").await;
         browser.click("#space-menu [data-verb=delete]").await;
         browser.until("document.querySelector('#delete[open] #unsaved')?.innerText.includes('uncommitted')").await;
-        drop(browser);
+        open_file(&mut browser, &page(&alpha)).await;
     });
 
     let mut visitor = TerminalUser::at(&mut scene.command(&["space", "terminal", &space]));
@@ -157,11 +186,21 @@ fn an_invited_user_edits_a_file_sees_it_on_a_new_port_and_continues_through_anot
         scene.knot(&format!("space show {space}")),
         &["1 uncommitted file and 1 unpushed commit"],
     );
+    cluster.block_on(async {
+        let notice = "document.querySelector('#knot-notice')?.innerText";
+        browser.until(&format!("/is stopped.*on request.*Start/s.test({notice})")).await;
+        browser.value("globalThis.stopped = true").await;
+    });
     let mut user = TerminalUser::at(&mut scene.command(&["space", "delete", &space]));
     user.sees("Delete it anyway?");
     user.types("\r");
     user.sees("was not deleted");
     scene.despite_problems(&format!("space start {space}"));
+    cluster.block_on(async {
+        browser.until("!globalThis.stopped").await;
+        see_in_file(&mut browser, "second").await;
+        drop(browser);
+    });
     scene.shell(&space, "cd ~/.local/share/code-server; grep hello Machine/settings.json; ls extensions/tests.greeter-*");
 
     scene.shell(&space, "mv .git .lost");
