@@ -168,6 +168,38 @@ async fn a_burst_of_connections_waits_at_a_listener() {
 }
 
 #[tokio::test]
+async fn a_users_newer_listener_wins_and_its_unnamed_socket_keeps_its_path() {
+    let (_server, _agent, link) = connected_agent().await;
+    let listen = async |at: &Target, user| {
+        let (at, user) = (at.clone(), Some(Uuid::from_u128(user)));
+        session(&link, Open::Listen { listener: Uuid::new_v4(), at, user }).await
+    };
+    let (_older, mut to_older, answer) = listen(&tcp("127.0.0.1", 0), 1).await;
+    let Answer::Listening(at @ Target::Tcp { port, .. }) = answer else { panic!("{answer:?}") };
+    assert!(matches!(listen(&at, 2).await.2, Answer::Refused { .. }), "another user listens");
+    let (mut newer, mut to_newer, _) = listen(&at, 1).await;
+    let _first = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    next::<Incoming>(&mut to_newer).await;
+    newer.finish().unwrap();
+    within("the newer listener to end", to_newer.read_to_end(0)).await.unwrap();
+    let _second = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    assert_eq!(next::<Incoming>(&mut to_older).await.connection, 0);
+
+    let unnamed = Target::Unix(String::new());
+    let (first, second) = (listen(&unnamed, 1).await, listen(&unnamed, 1).await);
+    let usual = first.2.clone();
+    assert!(second.2 == usual && listen(&unnamed, 2).await.2 != usual);
+    let Answer::Listening(Target::Unix(path)) = &usual else { panic!("{usual:?}") };
+    drop((first, second));
+    let directory = std::path::Path::new(path).parent().unwrap();
+    crate::fixture::until("its directory to be deleted", || !directory.exists()).await;
+    let (last, _receive, answer) = listen(&unnamed, 1).await;
+    assert_eq!(answer, usual);
+    drop(last);
+    crate::fixture::until("its directory to be deleted", || !directory.exists()).await;
+}
+
+#[tokio::test]
 async fn a_unix_listener_leaves_no_file_behind() {
     let (_server, _agent, link) = connected_agent().await;
     let listen = |listener, path: &str| Open::Listen {

@@ -13,6 +13,7 @@ mod connections;
 mod editor;
 mod fixture;
 mod inside;
+mod lasting;
 mod lifecycle;
 mod links;
 mod monitoring;

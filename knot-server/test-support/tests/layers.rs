@@ -24,9 +24,10 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates with several modules, and their directories.
-const CRATES: [(&str, &str); 25] = [
+const CRATES: [(&str, &str); 26] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
+    ("knot-lasting", "knot-core/lasting"),
     ("knot-core", "knot-core"),
     ("knot-stores", "knot-core/stores"),
     ("knot-gate", "knot-agent/gate"),

@@ -22,6 +22,7 @@ mod keeper_admin;
 mod kept_recovery;
 mod keys;
 mod last_valid;
+mod lasting;
 mod lists;
 mod newer_work;
 mod pages;

@@ -10,6 +10,7 @@ use knot_core::{
     },
     wire::{self, MAX_AGENT_FRAME},
 };
+use knot_lasting::{Message, Reply, Request};
 
 pub fn check(data: &[u8]) {
     crate::decode_as::<Hello>(data, MAX_AGENT_FRAME);
@@ -25,6 +26,9 @@ pub fn check(data: &[u8]) {
     crate::decode_as::<Vec<TerminalInfo>>(data, MAX_AGENT_FRAME);
     crate::decode_as::<ToTerminal>(data, MAX_AGENT_FRAME);
     crate::decode_as::<FromTerminal>(data, MAX_AGENT_FRAME);
+    crate::decode_as::<Request>(data, MAX_AGENT_FRAME);
+    crate::decode_as::<Reply>(data, MAX_AGENT_FRAME);
+    crate::decode_as::<Message>(data, MAX_AGENT_FRAME);
     crate::decode_as::<Item>(data, MAX_AGENT_FRAME);
     crate::decode_as::<Written>(data, MAX_AGENT_FRAME);
     let mut sequence = Sequence::default();
@@ -37,6 +41,9 @@ pub fn check(data: &[u8]) {
         assert_eq!(wire::decode(data).ok(), Some(shared));
     }
     if let Ok(shared) = FromAgent::from_frame(&frame) {
+        assert_eq!(wire::decode(data).ok(), Some(shared));
+    }
+    if let Ok(shared) = Message::from_frame(&frame) {
         assert_eq!(wire::decode(data).ok(), Some(shared));
     }
     // Terminal output comes from arbitrary programs, so the scanner must accept any bytes, and

@@ -430,7 +430,11 @@ fn home_reply(route: &Route) -> HomeReply {
 /// Plays the agent in one session: accepts whatever the server asks for.
 async fn accept(mut session: DuplexStream) {
     let open = wire::read_frame::<_, Open>(&mut session, MAX_AGENT_FRAME).await;
-    wire::write_frame(&mut session, &Answer::Ready, MAX_AGENT_FRAME).await.ok();
+    let attached = knot_lasting::Reply::Attached(Uuid::nil());
+    match open {
+        Ok(_) => wire::write_frame(&mut session, &Answer::Ready, MAX_AGENT_FRAME).await.ok(),
+        Err(_) => wire::write_frame(&mut session, &attached, MAX_AGENT_FRAME).await.ok(),
+    };
     if let Ok(Some(Open::Terminals)) = open {
         let none = Vec::<TerminalInfo>::new();
         wire::write_frame(&mut session, &none, MAX_AGENT_FRAME).await.ok();
