@@ -23,6 +23,7 @@ mod e2e;
 mod files;
 mod install;
 mod keepers;
+mod lasting;
 mod life;
 mod machine;
 mod moments;
