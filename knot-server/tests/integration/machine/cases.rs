@@ -8,9 +8,12 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
     Ssh,
+    /// `ssh SPACE.knot` after `knot login`: SSH ends in `knot`, and each channel is a lasting stream.
+    LastingSsh,
     /// `knot space exec`.
     Exec,
     SshTerminal,
+    LastingSshTerminal,
     /// `knot space exec -t`.
     ExecTerminal,
     /// `knot space terminal`, which has the same terminals as the pages.

@@ -18,7 +18,7 @@ use super::{
     fixture::{Kind, Site},
     reference::Sshd,
 };
-use crate::ssh::client::Piped;
+use crate::{lasting::laptop::Laptop, ssh::client::Piped};
 
 /// The shell functions that cases can use.
 const FUNCTIONS: &str = "await() { until [ -e $1 ]; do sleep 0.05; done; }; \
@@ -27,25 +27,28 @@ const FUNCTIONS: &str = "await() { until [ -e $1 ]; do sleep 0.05; done; }; \
 /// The system under test.
 enum Machine<'a> {
     Sshd(&'a Sshd, &'a str),
-    /// The space `dev`.
-    Space(&'a Site),
+    /// The space `dev`, and a laptop that has signed in.
+    Space(&'a Site, &'a Laptop),
 }
 
 impl Machine<'_> {
     fn ssh(&self, options: &[&str]) -> Command {
         match self {
             Self::Sshd(sshd, user) => sshd.ssh(options, user),
-            Self::Space(site) => site.ssh(options, "dev"),
+            Self::Space(site, _) => site.ssh(options, "dev"),
         }
     }
 
     /// Returns the client for a way. Without a terminal, the command line is still missing.
     fn client(&self, way: Way, title: &str) -> Command {
         match (way, self) {
-            (Way::Exec, Self::Space(site)) => {
+            (Way::LastingSsh | Way::LastingSshTerminal, Self::Space(_, laptop)) => {
+                laptop.ssh(&["-oLogLevel=QUIET"], "dev")
+            }
+            (Way::Exec, Self::Space(site, _)) => {
                 site.admin.command(&["space", "exec", "dev", "--", "bash", "-c"])
             }
-            (Way::ExecTerminal, Self::Space(site)) => site.admin.command(&[
+            (Way::ExecTerminal, Self::Space(site, _)) => site.admin.command(&[
                 "space",
                 "exec",
                 "-t",
@@ -55,7 +58,7 @@ impl Machine<'_> {
                 "-c",
                 "exec -l bash",
             ]),
-            (Way::Terminal, Self::Space(site)) => {
+            (Way::Terminal, Self::Space(site, _)) => {
                 site.admin.command(&["space", "terminal", "dev", "--name", title])
             }
             _ => self.ssh(&[]),
@@ -64,8 +67,8 @@ impl Machine<'_> {
 
     /// Runs all cases through one way, and returns those with another result.
     fn differences(&self, way: Way) -> Vec<String> {
-        let has_terminal = !matches!(way, Way::Ssh | Way::Exec);
-        let is_ssh = matches!(way, Way::Ssh | Way::SshTerminal);
+        let has_terminal = !matches!(way, Way::Ssh | Way::LastingSsh | Way::Exec);
+        let is_ssh = !matches!(way, Way::Exec | Way::ExecTerminal | Way::Terminal);
         let cases = EVERYWHERE.iter().chain(if has_terminal { ON_TERMINALS } else { ON_PIPES });
         let cases = cases.filter(|case| is_ssh || !case.needs_ssh).enumerate();
         let differences = cases.filter_map(|(n, case)| {
@@ -82,7 +85,7 @@ impl Machine<'_> {
             }
             let expected = match self {
                 Self::Sshd(..) => case.with_sshd,
-                Self::Space(_) => case.without_ssh.filter(|_| !is_ssh),
+                Self::Space(..) => case.without_ssh.filter(|_| !is_ssh),
             };
             let (expected, script) = (expected.unwrap_or(case.result), case.script.escape_ascii());
             (result != expected).then(|| {
@@ -156,7 +159,7 @@ impl Machine<'_> {
 
     /// Ends the terminal of this name, if there is one. knot's own outlive their clients.
     fn hang_up_terminal(&self, name: &str) {
-        let Self::Space(site) = self else { return };
+        let Self::Space(site, _) = self else { return };
         let listed = site.cluster.get(0, "/spaces/dev/terminals").ok();
         for terminal in
             listed["terminals"].as_array().unwrap().iter().filter(|one| one["name"] == name)
@@ -199,8 +202,18 @@ fn check_space(kind: Kind) {
     let Some(mut site) = Site::start(kind) else { return };
     let path = format!("environment: {{PATH: '{PATH}', LANG: ''}}");
     site.run("dev", if kind == Kind::LOCAL { &path } else { "" });
-    let ways = [Way::Ssh, Way::Exec, Way::SshTerminal, Way::ExecTerminal, Way::Terminal];
-    Machine::Space(&site).check(&format!("{kind:?}"), &ways);
+    let cluster = &site.cluster;
+    let laptop = Laptop::set_up(cluster.path("laptop"), cluster.http(0), &cluster.token());
+    let ways = [
+        Way::Ssh,
+        Way::LastingSsh,
+        Way::Exec,
+        Way::SshTerminal,
+        Way::LastingSshTerminal,
+        Way::ExecTerminal,
+        Way::Terminal,
+    ];
+    Machine::Space(&site, &laptop).check(&format!("{kind:?}"), &ways);
 }
 
 #[test]
