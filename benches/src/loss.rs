@@ -19,7 +19,7 @@ use crate::{
     BenchResult,
     dev::run,
     machines::{self, HOSTS, command_on},
-    ssh::{Client, Sshd, start_space_at_home},
+    ssh::{Client, LASTING, Sshd, start_space_at_home},
     table::{self, Aim, Figure},
 };
 
@@ -28,7 +28,19 @@ const TRANSFER_TIME: Duration = Duration::from_secs(10);
 /// The rate that `sshd` must reach without loss, in MB/s. Otherwise the wire is the limit.
 const MIN_WIRE_RATE: f64 = 15.0;
 
-pub(crate) fn measure(switch: &Switch) -> BenchResult<()> {
+/// Numbers of cases. The first one is a download without loss.
+pub(crate) const FULL: usize = CASES.len();
+pub(crate) const QUICK: usize = 1;
+
+/// Each case has a label, the options of `wirefilter` for each direction, a congestion controller, whether it is an
+/// upload, and the aim of a lasting connection. Cubic is the default of Linux.
+const CASES: [(&str, &str, &str, bool, f64); 3] = [
+    ("A download at 80 ms", "-d 40", "cubic", false, 1.33),
+    ("An upload at 80 ms", "-d 40", "cubic", true, 1.0),
+    ("A download at 80 ms with 2 % loss", "-d 40 -l 2", "bbr", false, 1.0),
+];
+
+pub(crate) fn measure(switch: &Switch, cases: usize) -> BenchResult<()> {
     println!("Transfers with `ssh` for {} s over a simulated wire", TRANSFER_TIME.as_secs());
     if !Path::new("/usr/bin/wirefilter").exists() {
         println!("SKIPPED: wirefilter is missing (Debian: vde2)");
@@ -44,12 +56,9 @@ pub(crate) fn measure(switch: &Switch) -> BenchResult<()> {
     cluster.start_space("direct", "plain")?;
     let [relayed, direct] =
         ["relayed", "direct"].map(|space| sshd.client_of(cluster.field(1, "ssh"), space));
-    // The options of `wirefilter` apply to each direction. Cubic is the default of Linux.
-    for (label, options, controller, is_upload) in [
-        ("A download at 80 ms", "-d 40", "cubic", false),
-        ("An upload at 80 ms", "-d 40", "cubic", true),
-        ("A download at 80 ms with 2 % loss", "-d 40 -l 2", "bbr", false),
-    ] {
+    let lasting = Client::lasting(&cluster, &[1], "relayed")?;
+    let distant = Client::lasting(&cluster, &[0], "relayed")?;
+    for (label, options, controller, is_upload, aim) in CASES.into_iter().take(cases) {
         wire.set(options);
         let route = ["route", "replace", "10.0.0.254", "dev", "eth0", "congctl", controller];
         if run(command_on(switch, 0, "ip").args(route)).is_err() {
@@ -66,6 +75,12 @@ pub(crate) fn measure(switch: &Switch) -> BenchResult<()> {
         println!(
             "  the same with the wire before the agent: {}",
             rate(transfer(&direct, is_upload)?)
+        );
+        let ours = transfer(&lasting, is_upload)?;
+        table::row(LASTING, rate(ours), (&peer, rate(theirs)), Aim::AtLeast(aim));
+        println!(
+            "  the same with the wire between `knot` and the home: {}",
+            rate(transfer(&distant, is_upload)?)
         );
     }
     Ok(())

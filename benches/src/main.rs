@@ -20,6 +20,7 @@ mod history;
 mod indexes;
 mod keepers;
 mod keys;
+mod lasting;
 mod lists;
 mod live;
 mod local;
@@ -86,6 +87,7 @@ const PARTS: &[&str] = &[
     "sign-ins",
     "ssh",
     "loss",
+    "lasting",
     "vite",
     "terminals",
     "failover",
@@ -104,6 +106,7 @@ const BOOK: &[&str] = &[
     "systems",
     "ssh",
     "loss",
+    "lasting",
     "vite",
     "writes",
     "steady",
@@ -132,8 +135,13 @@ async fn main() -> BenchResult<()> {
                 "routes" => api::routes::measure(api::Sizes::QUICK).await,
                 "running" => running::measure(running::QUICK).await,
                 "repositories" => repositories::measure(repositories::QUICK),
-                _ => Err("only api, growth, repositories, routes and running have a quick variant"
-                    .into()),
+                "ssh" => machines::on_switch(async |switch| ssh::measure(switch, ssh::QUICK)),
+                "loss" => machines::on_switch(async |switch| loss::measure(switch, loss::QUICK)),
+                "lasting" => lasting::measure(lasting::QUICK),
+                _ => {
+                    Err(format!("`{part}` has no quick variant: README.md lists those that do")
+                        .into())
+                }
             };
         }
         [part, count, ticket, etcd @ ..] if part == "observe" => {
@@ -227,8 +235,9 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "running" => running::measure(running::FULL).await?,
             "lists" => lists::measure().await?,
             "sign-ins" => sign_ins::measure().await?,
-            "ssh" => machines::on_switch(async |switch| ssh::measure(switch))?,
-            "loss" => machines::on_switch(async |switch| loss::measure(switch))?,
+            "ssh" => machines::on_switch(async |switch| ssh::measure(switch, ssh::FULL))?,
+            "loss" => machines::on_switch(async |switch| loss::measure(switch, loss::FULL))?,
+            "lasting" => lasting::measure(lasting::FULL)?,
             "vite" => machines::on_switch(vite::measure)?,
             "terminals" => terminals::measure().await?,
             "backups" => backups::measure().await?,

@@ -1,6 +1,6 @@
 //! SSH access to spaces, compared with OpenSSH's server: how long a keystroke takes to be echoed, and the throughput
 //! of transfers. A connection to the space's home is compared with one to `sshd` on that machine. One through another
-//! server is compared with a jump host.
+//! server is compared with a jump host. A *lasting* connection ends SSH in `knot`, which reaches the home over HTTP.
 //!
 //! All use OpenSSH's client, and take turns, so that other load on the machine affects all of them.
 
@@ -16,6 +16,7 @@ use std::{
 
 use knot_test_support::{namespaces::Switch, wait::eventually};
 use serde_json::Value;
+use uuid::Uuid;
 
 use crate::{
     BenchResult,
@@ -25,7 +26,17 @@ use crate::{
     table::{self, Aim, Figure},
 };
 
-const ROUNDS: usize = 10;
+/// The extent of a run.
+#[derive(Clone, Copy)]
+pub(crate) struct Sizes {
+    /// Number of rounds of keystrokes.
+    rounds: usize,
+    /// Size of a transfer, in bytes.
+    transfer: u64,
+}
+
+pub(crate) const FULL: Sizes = Sizes { rounds: 10, transfer: 512 << 20 };
+pub(crate) const QUICK: Sizes = Sizes { rounds: 2, transfer: 96 << 20 };
 /// Number of keystrokes per round, after those for warming up.
 const KEYS_PER_ROUND: usize = 200;
 const WARMUP_KEYS: usize = 20;
@@ -35,14 +46,14 @@ const KEY_INTERVAL: Duration = Duration::from_millis(5);
 const BUSY_KEYS: usize = 400;
 /// Number of transfers in each direction and over each route.
 const TRANSFERS: usize = 3;
-/// Size of a transfer, in MiB.
-const TRANSFER_MIB: u64 = 512;
 const ECHO: &str = "stty raw -echo; printf r; exec cat";
 /// How long `sshd` may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const JUMP: &str = "`sshd` through a jump host";
+/// The label of a row that repeats the one before it.
+pub(crate) const LASTING: &str = "The same on a lasting connection";
 
-pub(crate) fn measure(switch: &Switch) -> BenchResult<()> {
+pub(crate) fn measure(switch: &Switch, sizes: Sizes) -> BenchResult<()> {
     println!("SSH to a local space, beside OpenSSH's sshd");
     let start = |n: usize, host| Sshd::start(&switch.prefix(n), host);
     let (Some(sshd), Some(jump)) = (start(0, HOSTS[0])?, start(1, HOSTS[1])?) else {
@@ -52,26 +63,34 @@ pub(crate) fn measure(switch: &Switch) -> BenchResult<()> {
     cluster.add_key(&sshd.directory.path().join("key.pub"))?;
     start_space_at_home(&cluster, "bench")?;
     let [home, relayed] = [0, 1].map(|n| sshd.client_of(cluster.field(n, "ssh"), "bench"));
-    let jumping = Client { jump: Some(Box::new(jump.client())), ..sshd.client() };
-    let clients = [home, sshd.client(), relayed, jumping];
+    let jumping = Client { proxy: Proxy::Jump(Box::new(jump.client())), ..sshd.client() };
+    let clients =
+        [home, sshd.client(), Client::lasting(&cluster, &[0], "bench")?, relayed, jumping];
 
-    let [home, plain, ..] = echoes(&clients)?;
+    let [home, plain, lasting, ..] = echoes(&clients, sizes.rounds)?;
     table::times("SSH: from a keystroke to its echo", home, ("`sshd`", plain), Aim::None);
-    let [home, plain, relayed, jumping] = clients.each_ref().map(busy_echo);
-    table::times("The same during a download", home?, ("`sshd`", plain?), Aim::AtMost(2.0));
+    table::times(LASTING, lasting, ("`sshd`", plain), Aim::None);
+    let [home, plain, lasting, relayed, jumping] = clients.each_ref().map(busy_echo);
+    let plain = ("`sshd`", plain?);
+    table::times("The echo during a download", home?, plain, Aim::AtMost(2.0));
+    table::times(LASTING, lasting?, plain, Aim::AtMost(2.0));
     table::times("The same through another server", relayed?, (JUMP, jumping?), Aim::AtMost(2.0));
-    let [download, plain, relayed, jumping] = rates(clients.each_ref(), false)?;
+    let [download, plain, lasting, relayed, jumping] =
+        rates(clients.each_ref(), sizes.transfer, false)?;
     table::row("A download", download, ("`sshd`", plain), Aim::None);
+    table::row(LASTING, lasting, ("`sshd`", plain), Aim::AtLeast(0.77));
     table::row("A download through another server", relayed, (JUMP, jumping), Aim::None);
-    let [home, plain, ..] = &clients;
-    let [upload, plain] = rates([home, plain], true)?;
-    println!("  an upload: {upload}, against {plain} with sshd");
+    let [home, plain, lasting, ..] = &clients;
+    let [upload, plain, lasting] = rates([home, plain, lasting], sizes.transfer, true)?;
+    println!(
+        "  an upload: {upload}, and {lasting} on a lasting connection, against {plain} with sshd"
+    );
 
     // The agent of a local space reaches its home over loopback, which carries longer packets.
     run(command_on(switch, 0, "ip").args(["link", "set", "lo", "mtu", "1500"]))?;
     run(cluster.knot(0).args(["space", "delete", "bench"]))?;
     start_space_at_home(&cluster, "bench")?;
-    let [short] = rates([home], false)?;
+    let [short] = rates([home], sizes.transfer, false)?;
     println!(
         "  a download with packets of 1,500 bytes from the agent too: {short}, against {download}"
     );
@@ -96,10 +115,10 @@ pub(crate) fn start_space_at_home(cluster: &Cluster, space: &str) -> BenchResult
 }
 
 /// Returns the median time of an echo for each client.
-fn echoes<const N: usize>(clients: &[Client; N]) -> BenchResult<[Duration; N]> {
+fn echoes<const N: usize>(clients: &[Client; N], rounds: usize) -> BenchResult<[Duration; N]> {
     let mut times = [(); N].map(|()| Times::default());
     let mut open: Vec<_> = clients.iter().map(Shell::open).collect::<BenchResult<_>>()?;
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         for (shell, times) in open.iter_mut().zip(&mut times) {
             for _ in 0..WARMUP_KEYS {
                 shell.key()?;
@@ -136,15 +155,19 @@ fn busy_echo(client: &Client) -> BenchResult<Duration> {
     typed.map(|()| times.median())
 }
 
-/// Returns the median rate of a transfer for each client.
-fn rates<const N: usize>(clients: [&Client; N], is_upload: bool) -> BenchResult<[Figure; N]> {
+/// Returns the median rate of a transfer of `length` bytes for each client.
+fn rates<const N: usize>(
+    clients: [&Client; N],
+    length: u64,
+    is_upload: bool,
+) -> BenchResult<[Figure; N]> {
     let mut times = [(); N].map(|()| Times::default());
     for _ in 0..TRANSFERS {
         for (client, times) in clients.iter().zip(&mut times) {
-            times.push(client.transfer(is_upload)?);
+            times.push(client.transfer(length, is_upload)?);
         }
     }
-    let megabytes = (TRANSFER_MIB << 20) as f64 / 1e6;
+    let megabytes = length as f64 / 1e6;
     Ok(times.map(|times| Figure::Amount(megabytes / times.median().as_secs_f64(), "MB/s")))
 }
 
@@ -153,18 +176,52 @@ pub(crate) struct Client {
     directory: PathBuf,
     pub(crate) address: String,
     user: String,
-    jump: Option<Box<Client>>,
+    proxy: Proxy,
+}
+
+/// The program between `ssh` and its server.
+enum Proxy {
+    None,
+    Jump(Box<Client>),
+    /// `knot`, with this API token. The client's address lists the URLs of servers, and its user is a space.
+    Knot(String),
 }
 
 impl Client {
+    /// Returns a client for `ssh SPACE.knot` that tries these servers in order. It has a new home directory, and no key.
+    pub(crate) fn lasting(cluster: &Cluster, servers: &[usize], space: &str) -> BenchResult<Self> {
+        let directory = cluster.directory().join(Uuid::new_v4().to_string());
+        fs::create_dir(&directory)?;
+        eventually("a gateway for the configuration of OpenSSH", || {
+            run(cluster.knot(0).env("HOME", &directory).args(["ssh-config", "--write"])).ok()
+        });
+        let urls = Vec::from_iter(servers.iter().map(|n| cluster.field(*n, "http")));
+        let proxy = Proxy::Knot(cluster.token.clone());
+        Ok(Self { directory, address: urls.join(","), user: space.to_owned(), proxy })
+    }
+
     pub(crate) fn command(&self, options: &[&str]) -> BenchResult<Command> {
-        let (host, port) = self.address.rsplit_once(':').ok_or("no port")?;
         let mut command = Command::new("ssh");
-        if let Some(jump) = &self.jump {
-            let proxy = jump.command(&["-W", "%h:%p"])?;
-            let words = Vec::from_iter(proxy.get_args().map(|word| word.to_string_lossy()));
-            command.arg(format!("-oProxyCommand=ssh {}", words.join(" ")));
+        match &self.proxy {
+            Proxy::None => {}
+            Proxy::Jump(jump) => {
+                let proxy = jump.command(&["-W", "%h:%p"])?;
+                let words = Vec::from_iter(proxy.get_args().map(|word| word.to_string_lossy()));
+                command.arg(format!("-oProxyCommand=ssh {}", words.join(" ")));
+            }
+            Proxy::Knot(token) => {
+                command.env("KNOT_URL", &self.address).env("KNOT_TOKEN", token);
+                command.env("HOME", &self.directory).env_remove("XDG_CONFIG_HOME");
+                command
+                    .env_remove("SSH_AUTH_SOCK")
+                    .arg("-F")
+                    .arg(self.directory.join(".ssh/knot_config"));
+                command.args(["-oIdentityFile=none", "-oBatchMode=yes", "-oLogLevel=ERROR"]);
+                command.args(options).arg(format!("{}.knot", self.user));
+                return Ok(command);
+            }
         }
+        let (host, port) = self.address.rsplit_once(':').ok_or("no port")?;
         command
             .args(["-F", "none", "-p", port, "-i"])
             .arg(self.directory.join("key"))
@@ -177,8 +234,8 @@ impl Client {
     }
 
     /// Returns how long a transfer takes, without connecting.
-    fn transfer(&self, is_upload: bool) -> BenchResult<Duration> {
-        let (length, mut buffer) = (TRANSFER_MIB << 20, vec![0; 1 << 16]);
+    fn transfer(&self, length: u64, is_upload: bool) -> BenchResult<Duration> {
+        let mut buffer = vec![0; 1 << 16];
         let line = if is_upload {
             "cat > /dev/null".to_owned()
         } else {
@@ -205,14 +262,14 @@ impl Client {
 }
 
 /// A terminal that echoes each keystroke.
-struct Shell {
-    ssh: Child,
+pub(crate) struct Shell {
+    pub(crate) ssh: Child,
     keys: ChildStdin,
     screen: ChildStdout,
 }
 
 impl Shell {
-    fn open(client: &Client) -> BenchResult<Self> {
+    pub(crate) fn open(client: &Client) -> BenchResult<Self> {
         let mut command = client.command(&["-tt"])?;
         let mut ssh = command.arg(ECHO).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let (keys, screen) =
@@ -226,7 +283,7 @@ impl Shell {
         Ok(self.screen.read_exact(&mut [0])?)
     }
 
-    fn key(&mut self) -> BenchResult<()> {
+    pub(crate) fn key(&mut self) -> BenchResult<()> {
         self.keys.write_all(b"k")?;
         self.read()
     }
@@ -301,7 +358,7 @@ impl Sshd {
     /// Returns a client of another server, with the key that this one accepts.
     pub(crate) fn client_of(&self, address: &str, user: &str) -> Client {
         let directory = self.directory.path().to_owned();
-        Client { directory, address: address.to_owned(), user: user.to_owned(), jump: None }
+        Client { directory, address: address.to_owned(), user: user.to_owned(), proxy: Proxy::None }
     }
 }
 

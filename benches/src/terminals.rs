@@ -100,7 +100,7 @@ pub(crate) async fn measure() -> BenchResult<()> {
 }
 
 /// Returns the processes of this cluster's agents, but not of others on this machine.
-fn agents(cluster: &Cluster) -> BenchResult<Vec<u64>> {
+pub(crate) fn agents(cluster: &Cluster) -> BenchResult<Vec<u64>> {
     let mut found = Vec::new();
     for process in std::fs::read_dir("/proc")?.flatten() {
         let Ok(program) = std::fs::read_link(process.path().join("exe")) else { continue };
