@@ -24,6 +24,8 @@ Environment variables:
   KNOT_TOKEN        API token
   KNOT_NO_FAILOVER  If set, use only the servers that you name, as with --no-failover
   KNOT_COPIES       Number of servers that should hold a write, as with --copies
+  KNOT_RECONNECT_TIMEOUT
+                    Time to keep reconnecting a command, copy or connection; at most 1h, the default
   KNOT_OUTBOUND_CA_FILE
                     File with CA certificates to trust in addition to the system's
   HTTPS_PROXY       Proxy for all servers, except for loopback and those in NO_PROXY

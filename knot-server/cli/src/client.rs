@@ -7,6 +7,7 @@ mod detour;
 mod failover;
 mod retry;
 mod route;
+mod search;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
@@ -86,24 +87,25 @@ pub(crate) struct ApiResponse<T> {
 /// The name or id in the last request about a space. Clones share it.
 pub(crate) type LastSpace = Rc<Cell<Option<String>>>;
 
-/// API client that fails over between the servers of a cluster.
+/// API client that fails over between the servers of a cluster. Clones share all that they learn.
+#[derive(Clone)]
 pub(crate) struct Client {
     http: Connections,
-    endpoints: RefCell<Endpoints>,
+    endpoints: Rc<RefCell<Endpoints>>,
     silent: SilentServers,
-    watchdogs: Watchdogs,
+    watchdogs: Rc<Watchdogs>,
     /// Whether another server has responded since the last [`Self::take_failover`].
-    failed_over: Cell<bool>,
+    failed_over: Rc<Cell<bool>>,
     /// The IP address from which the last response came.
-    last_peer: Cell<Option<IpAddr>>,
+    last_peer: Rc<Cell<Option<IpAddr>>>,
     /// The probed URL and the end of the last failed search for a route.
-    failed_search: RefCell<Option<(Url, Instant)>>,
-    copies: Copies,
+    failed_search: Rc<RefCell<Option<(Url, Instant)>>>,
+    copies: Rc<Copies>,
     last_space: LastSpace,
     token: Option<String>,
     /// The option or variable that has supplied the token, unless it is the stored one.
     token_source: Option<&'static str>,
-    causality: RefCell<CausalityStore>,
+    causality: Rc<RefCell<CausalityStore>>,
 }
 
 impl Client {
@@ -125,27 +127,26 @@ impl Client {
         })?;
         let silent = SilentServers::new(config_dir.clone());
         let watchdogs = Watchdogs::new(http.clone(), endpoints.order(), silent.clone());
-        let causality =
-            RefCell::new(CausalityStore::load(config_dir, token.as_deref().unwrap_or_default()));
+        let causality = CausalityStore::load(config_dir, token.as_deref().unwrap_or_default());
         Ok(Self {
             http,
-            endpoints: RefCell::new(endpoints),
+            endpoints: Rc::new(RefCell::new(endpoints)),
             silent,
-            watchdogs,
-            failed_over: Cell::new(false),
-            last_peer: Cell::new(None),
-            failed_search: RefCell::default(),
-            copies: Copies::default(),
+            watchdogs: Rc::new(watchdogs),
+            failed_over: Rc::default(),
+            last_peer: Rc::default(),
+            failed_search: Rc::default(),
+            copies: Rc::default(),
             last_space: LastSpace::default(),
             token,
             token_source: None,
-            causality,
+            causality: Rc::new(RefCell::new(causality)),
         })
     }
 
     /// Returns a client that asks for these copies of its writes.
     pub(crate) fn with_copies(self, copies: Copies) -> Self {
-        Self { copies, ..self }
+        Self { copies: Rc::new(copies), ..self }
     }
 
     /// Returns a client that notes which space its requests are about.
@@ -179,6 +180,19 @@ impl Client {
         let request = self.get::<Servers>(&target);
         if let Ok(Ok(response)) = tokio::time::timeout(DISCOVERY_TIMEOUT, request).await {
             self.store_servers(&response.value);
+        }
+    }
+
+    /// Like [`Client::discover_servers`], in the background.
+    pub(crate) fn discover_servers_later(&self) {
+        let client = self.clone();
+        tokio::task::spawn_local(async move { Box::pin(client.discover_servers()).await });
+    }
+
+    /// Like [`Client::discover_servers_later`], unless the stored addresses are recent.
+    pub(crate) fn discover_servers_if_due(&self) {
+        if self.endpoints.borrow_mut().take_refresh_due() {
+            self.discover_servers_later();
         }
     }
 
@@ -407,7 +421,7 @@ impl Client {
             Some(address) => address.api(target)?,
             None => return Err(Failure::usage("no server address given")),
         };
-        let mut request = self.copies.ask(self.http.by_name.request(method, url));
+        let mut request = self.copies.ask(self.http.by_name().request(method, url));
         request =
             request.header(header::ACCEPT, "application/json, application/problem+json, */*;q=0.1");
         if let Some(token) = &self.token {

@@ -33,6 +33,13 @@ pub(crate) fn lacks_confined_tokens(refusal: &Failure) -> bool {
     refusal.to_string().contains("invalid scopes")
 }
 
+/// Returns whether a server does not know the path of a request. An unknown resource has the same code.
+pub(crate) fn lacks_route(failure: &Failure) -> bool {
+    let message = failure.to_string();
+    failure.has_code("not_found")
+        && ["no such path", "nothing is at "].iter().any(|phrase| message.starts_with(*phrase))
+}
+
 /// Subcommands of `knot space` that differ from their replacements in more than the name.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -28,20 +28,23 @@ use std::ffi::OsString;
 
 use clap::Args;
 use knot_api::{Space, routes};
-use tokio::io::DuplexStream;
 
 use self::copied::Copied;
 use self::copy_path::CopyPath;
 use self::error::Error;
 use self::files::Files;
 use self::stream::{Connection, Reach};
-use super::client::{Client, Liveness};
+use super::byte_stream::ByteStream;
+use super::carrier::Carrier;
+use super::client::Liveness;
 use super::context::Context;
 use super::ensure_running::{Entry, ensure_running};
 use super::failure::Failure;
+use super::lasting::{Lasting, Reconnect};
 use super::progress::Progress;
+use super::termination;
 
-/// Maximum number of times that a copy continues through another server.
+/// Maximum number of times that a copy begins again through another server.
 const MAX_FAILOVERS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -57,11 +60,13 @@ pub(crate) struct Cp {
     /// Do not start a space that is stopped or has failed; use the files that survive a stop
     #[arg(long)]
     no_start: bool,
+    #[command(flatten)]
+    reconnect: Reconnect,
 }
 
 /// Copies files between this machine and a space.
 pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
-    let Cp { source, target, recursive, no_start } = options;
+    let Cp { source, target, recursive, no_start, reconnect } = options;
     let reach = if no_start { Reach::AlsoStopped } else { Reach::Running };
     let progress = Progress::new("copying", context.shows_progress());
     let mut copied = Copied::new(progress);
@@ -71,14 +76,14 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
             let copy = async |files: &mut Files, copied: &mut Copied| {
                 upload::copy(files, &from, (path.clone(), &mut into), recursive, copied).await
             };
-            with_failover(context, &space, reach, &mut copied, copy).await?;
+            supervised(context, reconnect, &space, reach, &mut copied, copy).await?;
         }
         (CopyPath::Remote { space, path }, CopyPath::Local(to)) => {
             let into = to.is_dir();
             let copy = async |files: &mut Files, copied: &mut Copied| {
                 download::copy(files, path.clone(), (&to, into), recursive, copied).await
             };
-            with_failover(context, &space, reach, &mut copied, copy).await?;
+            supervised(context, reconnect, &space, reach, &mut copied, copy).await?;
         }
         (CopyPath::Local(_), CopyPath::Local(_)) => {
             return Err(Failure::usage("both paths are local: write one of them as SPACE:PATH"));
@@ -90,19 +95,34 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
     copied.finish(context)
 }
 
-/// Runs a copy. If its server fails or is cut off, resumes it through another one.
+/// Runs a copy, and closes its stream however it ends.
+async fn supervised(
+    context: &Context,
+    reconnect: Reconnect,
+    space: &str,
+    reach: Reach,
+    copied: &mut Copied,
+    copy: impl AsyncFnMut(&mut Files, &mut Copied) -> Result<(), Error>,
+) -> Result<(), Failure> {
+    let lasting = Lasting::with_options(&context.client()?, reconnect)?;
+    let work = with_failover(context, &lasting, space, reach, copied, copy);
+    lasting.supervise(termination::SIGNALS, Box::pin(work)).await
+}
+
+/// Runs a copy. If its stream cannot outlive a server that fails or is cut off, resumes the copy on a new stream.
 async fn with_failover(
     context: &Context,
+    lasting: &Lasting,
     space: &str,
     mut reach: Reach,
     copied: &mut Copied,
     mut copy: impl AsyncFnMut(&mut Files, &mut Copied) -> Result<(), Error>,
 ) -> Result<(), Failure> {
-    let client = context.client()?;
-    let mut opened = match stream::open(&client, space, reach).await {
+    let client = lasting.client();
+    let mut opened = match stream::open(lasting, space, reach).await {
         Err(failure) if reach == Reach::Running && failure.has_code("not_running") => {
             let opened;
-            (opened, reach) = start_and_open(context, &client, space, copied).await?;
+            (opened, reach) = start_and_open(context, lasting, space, copied).await?;
             opened
         }
         opened => opened?,
@@ -111,41 +131,47 @@ async fn with_failover(
     loop {
         let (stream, connection) = opened;
         let result = async { copy(&mut Files::new(stream).await?, copied).await }.await;
-        let is_silent = connection.watchdog.liveness() == Liveness::Silent;
         if !matches!(result, Err(Error::Lost(_))) || failovers == MAX_FAILOVERS {
             return Ok(result?);
         }
         failovers += 1;
         client.take_failover();
-        opened = match stream::open(&client, space, reach).await {
-            again if is_silent => again?,
-            Ok(again) if client.take_failover() => again,
-            // The server was not the cause.
-            _ => {
-                let Some(cause) = connection.cause(&client, space).await else {
-                    return Ok(result?);
-                };
-                return Err(Failure::operation(format!(
-                    "cannot finish the copy: {cause}; once you can enter the space, repeat the command to resume"
-                )));
+        let reopen = stream::open(lasting, space, reach);
+        let again = match &connection.carrier {
+            Carrier::Lasting(_, history) if history.was_refused() => reopen.await.ok(),
+            Carrier::Lasting(..) => None,
+            Carrier::Plain(watchdog, _) if watchdog.liveness() == Liveness::Silent => {
+                Some(reopen.await?)
             }
+            // If the same server responds, it was not the cause.
+            Carrier::Plain(..) => reopen.await.ok().filter(|_| client.take_failover()),
         };
-        copied.begin_again(connection.watchdog.address());
+        let Some(again) = again else {
+            let Some(cause) = connection.cause(client, space).await else {
+                return Ok(result?);
+            };
+            return Err(Failure::operation(format!(
+                "cannot finish the copy: {cause}; once you can enter the space, repeat the command to resume"
+            )));
+        };
+        opened = again;
+        copied.begin_again(&connection.server);
     }
 }
 
 /// Starts a space, and connects to it. If it cannot start, connects to the files that survive a stop.
 async fn start_and_open(
     context: &Context,
-    client: &Client,
+    lasting: &Lasting,
     space: &str,
     copied: &Copied,
-) -> Result<((DuplexStream, Connection), Reach), Failure> {
+) -> Result<((ByteStream, Connection), Reach), Failure> {
+    let client = lasting.client();
     let shown = client.get::<Space>(&routes::GET_SPACE.at([space])).await?.value;
     let Err(cause) = ensure_running(context, client, shown, Entry::Program).await else {
-        return Ok((stream::open(client, space, Reach::Running).await?, Reach::Running));
+        return Ok((stream::open(lasting, space, Reach::Running).await?, Reach::Running));
     };
-    match stream::open(client, space, Reach::AlsoStopped).await {
+    match stream::open(lasting, space, Reach::AlsoStopped).await {
         // The user is not the owner, or the server is older.
         Err(failure) if failure.has_code("not_running") => Err(cause),
         opened => {

@@ -31,6 +31,17 @@ pub(crate) enum Exit {
     OutputClosed = 141,
 }
 
+impl Exit {
+    fn of_status(status: u16) -> Self {
+        match status {
+            401 | 403 => Self::NotAllowed,
+            404 => Self::NotFound,
+            409 => Self::Conflict,
+            _ => Self::Failed,
+        }
+    }
+}
+
 /// Failure of a command.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
@@ -121,19 +132,19 @@ impl Failure {
 
     /// Creates a failure from the server's problem JSON. Appends `hint` to its message.
     pub(crate) fn refused(problem: &Problem, raw: Value, hint: Option<&str>) -> Self {
-        let exit = match problem.status {
-            401 | 403 => Exit::NotAllowed,
-            404 => Exit::NotFound,
-            409 => Exit::Conflict,
-            _ => Exit::Failed,
-        };
-        let mut raw = raw;
+        let (exit, mut raw) = (Exit::of_status(problem.status), raw);
         if let (Some(hint), Some(fields)) = (hint, raw.as_object_mut()) {
             // The hint replaces the server's general advice.
             let detail = problem.detail.trim_end_matches('.').trim_end_matches(": sign in again");
             fields.insert("detail".to_owned(), Value::String(format!("{detail}; {hint}")));
         }
         Self { exit, problem: raw }
+    }
+
+    /// Creates a failure as if a server had responded with this HTTP status.
+    pub(crate) fn with_status(status: u16, code: &str, title: &str, detail: &str) -> Self {
+        let problem = json!({ "type": "about:blank", "title": title, "status": status, "code": code, "detail": detail });
+        Self { exit: Exit::of_status(status), problem }
     }
 
     /// Returns the same failure with exit code 125, as `exec` and `terminal` must.

@@ -26,9 +26,12 @@ mod address;
 mod arguments;
 mod authorities;
 mod backups;
+mod byte_stream;
+mod carrier;
 mod causality;
 mod client;
 mod colours_only;
+mod command_stream;
 #[doc(hidden)]
 pub mod compat;
 mod config;
@@ -57,6 +60,7 @@ mod host_policy;
 mod input;
 mod keepers;
 mod keys;
+mod lasting;
 mod limits;
 mod listings;
 mod login;
@@ -83,6 +87,7 @@ mod ssh_config;
 mod ssh_dial;
 mod templates;
 mod terminal;
+mod termination;
 mod text;
 mod time;
 mod tokens;
@@ -124,7 +129,11 @@ pub fn main() -> ExitCode {
             );
         }
     };
-    let result = runtime.block_on(run(*arguments));
+    let result = runtime.block_on(async {
+        // The remaining tasks need the runtime when they are dropped.
+        let tasks = tokio::task::LocalSet::new();
+        tasks.run_until(Box::pin(run(*arguments))).await
+    });
     // A thread may still be blocked reading stdin or the terminal.
     runtime.shutdown_background();
     finish(result, json)

@@ -40,7 +40,7 @@ use self::{
     rpc::{Incoming, Request},
     session::Session,
 };
-use crate::{context::Context, failure::Failure};
+use crate::{context::Context, failure::Failure, termination};
 
 /// Maximum size of a message, in bytes.
 const MAX_MESSAGE: u64 = 16 << 20;
@@ -80,7 +80,20 @@ pub(crate) async fn run(context: &Context, options: Mcp) -> Result<(), Failure> 
             (format!("{usual} Calls fail until this is resolved: {failure}"), Some(failure))
         }
     };
-    serve(&session, &instructions).await.map_err(|error| Failure::output(&error))?;
+    let served =
+        async { serve(&session, &instructions).await.map_err(|error| Failure::output(&error)) };
+    match session.lasting() {
+        Ok(lasting) => {
+            let work = async {
+                served.await?;
+                // Commands may still run.
+                lasting.close().await;
+                Ok::<_, Failure>(())
+            };
+            lasting.supervise(termination::SIGNALS, Box::pin(work)).await?;
+        }
+        Err(_) => served.await?,
+    }
     failure.filter(|_| !session.is_admitted()).map_or(Ok(()), Err)
 }
 

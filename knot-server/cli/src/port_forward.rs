@@ -1,7 +1,7 @@
 //! `knot port-forward`: forwards ports of this machine to a space.
 //!
-//! Each connection has its own WebSocket, through any server that responds when the connection
-//! begins. If a server stops, its connections end; new ones use another server.
+//! Each TCP connection is a lasting stream, and continues through any server. With an older server,
+//! it has a WebSocket of its own, and ends with that server.
 
 mod datagrams;
 
@@ -12,29 +12,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::stream::{SplitSink, SplitStream};
-use futures_util::{SinkExt, StreamExt};
+use knot_protocol::agent::{Open, Target};
 use knot_protocol::backoff::Backoff;
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
-use tokio::task::LocalSet;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tokio_tungstenite::tungstenite::{Bytes, Message};
 
-use super::client::{ApiResponse, Client, Liveness, cause};
+use super::byte_stream::ByteStream;
+use super::client::{ApiResponse, Liveness, cause};
 use super::context::Context;
 use super::ensure_running;
 use super::failure::{Exit, Failure};
+use super::lasting::{Lasting, Reconnect, is_older_server};
+use super::termination;
 use super::websocket::{self, WebSocket};
-use knot_api::ports::END;
 use knot_api::routes::{self, Entry};
 use knot_api::{Observed, Space};
 
-/// Size of the buffer for each connection, in bytes.
-const BUFFER_LEN: usize = 32 * 1024;
+/// Size of the buffer for each direction of a connection, in bytes.
+const BUFFER_LEN: usize = 64 * 1024;
 
 /// Time after which a new connection fails if no server can be reached.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -61,6 +61,8 @@ pub(crate) struct PortForward {
     /// Local address to listen on
     #[arg(long, value_name = "ADDRESS", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     bind: IpAddr,
+    #[command(flatten)]
+    reconnect: Reconnect,
 }
 
 /// A local port and the port in the space that it is forwarded to.
@@ -83,7 +85,7 @@ fn parse_pair(text: &str) -> Result<PortPair, String> {
 
 /// State that all connections share.
 struct Forwarder {
-    client: Client,
+    lasting: Lasting,
     space: String,
 }
 
@@ -96,6 +98,7 @@ enum Listener {
 /// Forwards ports until the program is ended, or the space is deleted.
 pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), Failure> {
     let client = context.client()?;
+    let lasting = Lasting::with_options(&client, options.reconnect)?;
     // Fails at once if there is no such space. From now on, use its id: the name can change.
     let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&options.space])).await?;
     client.discover_servers().await;
@@ -107,8 +110,8 @@ pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), F
     let (id, name) = (space.value.id.clone(), space.value.name.clone());
     ensure_running::ensure_running(context, &client, space.value, ensure_running::Entry::Program)
         .await?;
-    let forwarder = Rc::new(Forwarder { client, space: id });
-    let local = LocalSet::new();
+    let forwarder = Rc::new(Forwarder { lasting: lasting.clone(), space: id });
+    let mut listeners = JoinSet::new();
     for ((listener, at), port) in bound {
         let protocol = if options.udp { "udp" } else { "tcp" };
         let result =
@@ -119,14 +122,19 @@ pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), F
         })?;
         match listener {
             Listener::Tcp(listener) => {
-                local.spawn_local(serve(Rc::clone(&forwarder), listener, port))
+                listeners.spawn_local(serve(Rc::clone(&forwarder), listener, port))
             }
             Listener::Udp(socket) => {
-                local.spawn_local(datagrams::serve(Rc::clone(&forwarder), socket, port))
+                listeners.spawn_local(datagrams::serve(Rc::clone(&forwarder), socket, port))
             }
         };
     }
-    Err(local.run_until(forwarder.until_gone(&name)).await)
+    let work = async move {
+        // Dropping them ends all connections.
+        let _listeners = listeners;
+        Err(forwarder.until_gone(&name).await)
+    };
+    lasting.supervise(termination::SIGNALS, Box::pin(work)).await
 }
 
 async fn bind(at: SocketAddr, udp: bool) -> Result<(Listener, SocketAddr), Failure> {
@@ -151,28 +159,48 @@ async fn listen(at: SocketAddr, udp: bool) -> io::Result<(Listener, SocketAddr)>
 }
 
 impl Forwarder {
-    /// Opens a WebSocket to a port. Retries for a limited time if no server can be reached. The
-    /// WebSocket fails once its server is in the state `limit`.
+    /// Connects to a TCP port.
+    async fn connect(&self, port: u16) -> Result<ByteStream, Failure> {
+        let open = Open::Connect(Target::Tcp { host: "localhost".to_owned(), port });
+        let (entry, number) = (routes::LASTING_CONNECTION, port.to_string());
+        let query = [("port", number.as_str())];
+        match ByteStream::lasting(&self.lasting, entry, &self.space, &query, open).await {
+            Err(failure) if is_older_server(&failure) => {
+                // The connection cannot continue through another server, so it waits for its own one.
+                let socket = self.open(routes::CONNECT_TO_PORT, port, Liveness::Gone).await;
+                socket.map(ByteStream::plain)
+            }
+            opened => opened,
+        }
+    }
+
+    /// Opens a WebSocket to a port. It fails once its server is in the state `limit`.
     async fn open(
         &self,
         entry: Entry<1>,
         port: u16,
         limit: Liveness,
     ) -> Result<WebSocket, Failure> {
-        let (started, mut backoff) = (Instant::now(), BACKOFF);
-        let port = port.to_string();
+        let (target, port) = (entry.at([&self.space]), port.to_string());
+        websocket::open(self.lasting.client(), &target, &[("port", &port)], limit).await
+    }
+
+    /// Calls `open`. Retries for a limited time if no server can be reached.
+    async fn retry<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        open: impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        let (client, started, mut backoff) = (self.lasting.client(), Instant::now(), BACKOFF);
         loop {
-            let target = entry.at([&self.space]);
-            let failure =
-                match websocket::open(&self.client, &target, &[("port", &port)], limit).await {
-                    Ok(socket) => {
-                        if self.client.take_failover() {
-                            self.client.discover_servers().await;
-                        }
-                        return Ok(socket);
+            let failure = match Box::pin(open()).await {
+                Ok(opened) => {
+                    if client.take_failover() {
+                        client.discover_servers_later();
                     }
-                    Err(failure) => failure,
-                };
+                    return Ok(opened);
+                }
+                Err(failure) => failure,
+            };
             let is_transient = failure.is_transient() && !failure.has_code("not_listening");
             let delay = backoff.next_delay();
             if !is_transient || started.elapsed() + delay > CONNECT_TIMEOUT {
@@ -184,12 +212,12 @@ impl Forwarder {
 
     /// Waits until the space is deleted, or the user has lost access to it. A stopped space may start again.
     async fn until_gone(&self, name: &str) -> Failure {
+        let client = self.lasting.client();
         loop {
             sleep(CHECK_INTERVAL).await;
-            let is_gone = match self.client.get::<Space>(&routes::GET_SPACE.at([&self.space])).await
-            {
+            let is_gone = match client.get::<Space>(&routes::GET_SPACE.at([&self.space])).await {
                 Ok(space) => matches!(space.value.observed, Observed::Deleting | Observed::Gone),
-                Err(_) if self.client.was_behind() => false,
+                Err(_) if client.was_behind() => false,
                 Err(failure) if failure.exit() == Exit::NotAllowed => return failure,
                 Err(failure) => failure.has_code("not_found"),
             };
@@ -209,7 +237,9 @@ impl Forwarder {
 
 async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut connections = JoinSet::new();
     loop {
+        while connections.try_join_next().is_some() {}
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         let connection = match listener.accept().await {
             Ok((connection, _)) => connection,
@@ -220,7 +250,7 @@ async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
             }
         };
         let forwarder = Rc::clone(&forwarder);
-        tokio::task::spawn_local(async move {
+        connections.spawn_local(async move {
             let _slot = slot;
             if let Err(reason) = forward_connection(&forwarder, connection, port).await {
                 forwarder.report_error(port, &reason);
@@ -236,59 +266,31 @@ async fn forward_connection(
     port: u16,
 ) -> Result<(), String> {
     connection.set_nodelay(true).ok();
-    // A connection cannot continue through another server, so it waits for its own one.
-    let socket = forwarder.open(routes::CONNECT_TO_PORT, port, Liveness::Gone).await;
-    let socket = socket.map_err(|failure| failure.to_string())?;
-    let (mut sink, mut stream) = socket.split();
-    let (reader, writer) = connection.into_split();
-    tokio::try_join!(upload(reader, &mut sink), download(&mut stream, writer))?;
-    sink.close().await.ok();
-    Ok(())
+    let opened = forwarder.retry(|| forwarder.connect(port)).await;
+    let ByteStream { reader, writer, carrier } = opened.map_err(|failure| failure.to_string())?;
+    let (from_local, to_local) = connection.into_split();
+    let (is_sent, ()) = tokio::try_join!(upload(from_local, writer), download(reader, to_local))?;
+    carrier.reason().filter(|_| !is_sent).map_or(Ok(()), Err)
 }
 
-async fn upload(
-    mut reader: OwnedReadHalf,
-    sink: &mut SplitSink<WebSocket, Message>,
-) -> Result<(), String> {
+/// Returns whether the stream has accepted all bytes. If it has not, the download may still receive the reason.
+async fn upload(mut from: OwnedReadHalf, mut to: impl AsyncWrite + Unpin) -> Result<bool, String> {
     let mut buffer = vec![0; BUFFER_LEN];
     loop {
-        let count = reader.read(&mut buffer).await.map_err(|error| cause(&error))?;
-        let message = match buffer.get(..count).unwrap_or_default() {
-            [] => Message::text(END),
-            read => Message::Binary(Bytes::copy_from_slice(read)),
-        };
-        // The download reports the error: it may still receive the server's reason.
-        if sink.send(message).await.is_err() {
-            return Ok(());
-        }
+        let count = from.read(&mut buffer).await.map_err(|error| cause(&error))?;
         if count == 0 {
-            return Ok(());
+            return Ok(to.shutdown().await.is_ok());
+        }
+        let read = buffer.get(..count).unwrap_or_default();
+        if to.write_all(read).await.is_err() || to.flush().await.is_err() {
+            return Ok(false);
         }
     }
 }
 
-async fn download(
-    stream: &mut SplitStream<WebSocket>,
-    mut writer: OwnedWriteHalf,
-) -> Result<(), String> {
-    loop {
-        match stream.next().await {
-            Some(Ok(Message::Binary(data))) => {
-                writer.write_all(&data).await.map_err(|error| cause(&error))?;
-            }
-            Some(Ok(Message::Text(text))) if text.as_str() == END => {
-                writer.shutdown().await.ok();
-                // The server closes the WebSocket once the upload has ended, too.
-            }
-            Some(Ok(Message::Close(Some(frame)))) if u16::from(frame.code) != 1000 => {
-                return Err(frame.reason.to_string());
-            }
-            Some(Ok(Message::Close(_))) => return Ok(()),
-            Some(Ok(_)) => {}
-            Some(Err(error)) => {
-                return Err(format!("the connection to the server was lost: {}", cause(&error)));
-            }
-            None => return Err("the connection to the server was lost".to_owned()),
-        }
-    }
+async fn download(from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Result<(), String> {
+    let mut from = tokio::io::BufReader::with_capacity(BUFFER_LEN, from);
+    tokio::io::copy_buf(&mut from, &mut to).await.map_err(|error| cause(&error))?;
+    to.shutdown().await.ok();
+    Ok(())
 }

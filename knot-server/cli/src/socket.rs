@@ -1,32 +1,28 @@
-//! Runs a command in a space over a WebSocket: forwards input, signals and terminal sizes, and
+//! Connects this program to a command in a space: forwards input, signals and terminal sizes, and
 //! prints the output.
 
 use std::cell::Cell;
+use std::future::pending;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use futures_util::stream::{SplitSink, SplitStream};
-use futures_util::{SinkExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio_tungstenite::tungstenite::Message;
+use tokio::time::sleep;
 
-use super::client::{Client, GONE_AFTER, Liveness, Watchdog, cause};
+use super::carrier::Carrier;
+use super::client::{GONE_AFTER, Liveness};
+use super::command_stream::{CommandStream, Event, Input, Output};
 use super::escape::Escape;
 use super::failure::Failure;
 use super::tty::terminal_size;
-use super::websocket::{self, WebSocket, text};
-use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
-use knot_api::routes;
+use knot_api::exec::{ClientMessage, Ended};
 
 /// Maximum input per message, in bytes.
 const MAX_INPUT_CHUNK: usize = 16 * 1024;
 
-/// Time limit for closing the WebSocket.
-pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Time without messages after which the connection counts as lost. Servers ping every 15 s.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often to check, after SIGTERM, whether the command is out of reach.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of signals in a row, without output between them, that ends this program.
 /// If a signal cannot be forwarded, the next one ends the program.
@@ -101,55 +97,36 @@ impl Signals {
     }
 }
 
-/// Connection to a command in a space.
-pub(crate) struct Socket {
-    sink: SplitSink<WebSocket, Message>,
-    stream: SplitStream<WebSocket>,
-    watchdog: Watchdog,
+/// Forwards stdin and prints output until the command or the connection ends.
+pub(crate) async fn run(command: CommandStream, mut signals: Signals) -> Result<End, Failure> {
+    let CommandStream { mut input, mut output, carrier } = command;
+    let unanswered = Cell::new(0);
+    let end = tokio::select! {
+        end = receive_output(&mut output, &unanswered) => end?,
+        number = send_input(&mut input, tokio::io::stdin(), &mut signals, &unanswered) => End::Signalled(number),
+        number = terminated_out_of_reach(&carrier) => End::Signalled(number),
+        never = report_silence(&carrier) => never,
+    };
+    if matches!(end, End::Command(_) | End::Failed(_)) {
+        input.close().await;
+    }
+    Ok(end)
 }
 
-impl Socket {
-    /// Starts a command in a space.
-    pub(crate) async fn open(client: &Client, space: &str, open: &Open) -> Result<Self, Failure> {
-        let target = routes::RUN_COMMAND.at([space]);
-        // A command cannot continue through another server, so it waits for this one.
-        let socket = websocket::open(client, &target, &[], Liveness::Gone).await?;
-        let watchdog = socket.get_ref().watchdog().clone();
-        let (mut sink, stream) = socket.split();
-        let lost = |why: String| {
-            Failure::unreachable(format!("the connection to {} was lost: {why}", client.address()))
-        };
-        let request = serde_json::to_string(open).map_err(|error| lost(error.to_string()))?;
-        sink.send(Message::text(request)).await.map_err(|error| lost(cause(&error)))?;
-        Ok(Self { sink, stream, watchdog })
+/// Returns the number of SIGTERM once that has arrived, and the command has been out of reach for long. Programs
+/// such as `timeout` send the signal only once.
+async fn terminated_out_of_reach(carrier: &Carrier) -> i32 {
+    let Ok(mut terminate) = signal(SignalKind::terminate()) else { return pending().await };
+    terminate.recv().await;
+    while carrier.waited().is_none_or(|waited| waited < GONE_AFTER) {
+        sleep(CHECK_INTERVAL).await;
     }
-
-    /// Forwards input and prints output until the command or the connection ends. Calls `on_output`
-    /// for each chunk of output that was written.
-    pub(crate) async fn run(
-        self,
-        input: impl AsyncRead + Unpin,
-        mut signals: Signals,
-        on_output: impl FnMut(&[u8]),
-    ) -> Result<End, Failure> {
-        let Self { mut sink, mut stream, watchdog } = self;
-        let unanswered = Cell::new(0);
-        let end = tokio::select! {
-            end = receive_output(&mut stream, on_output, &unanswered) => end?,
-            number = send_input(&mut sink, input, &mut signals, &unanswered) => End::Signalled(number),
-            never = report_silence(&watchdog) => never,
-        };
-        if matches!(end, End::Command(_) | End::Failed(_)) {
-            // The server waits for this, so that nothing it sent is lost. The outcome is known
-            // without it.
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, sink.close()).await;
-        }
-        Ok(end)
-    }
+    SignalKind::terminate().as_raw_value()
 }
 
-/// Tells the user whenever the server stops responding, or responds again. Never returns.
-async fn report_silence<T>(watchdog: &Watchdog) -> T {
+/// Tells the user whenever a server that the command cannot leave stops responding, or responds again. Never returns.
+async fn report_silence<T>(carrier: &Carrier) -> T {
+    let Carrier::Plain(watchdog, _) = carrier else { return pending().await };
     let (address, limit) = (watchdog.address(), GONE_AFTER.as_secs());
     // The terminal may be in raw mode.
     let end = if io::stderr().is_terminal() { "\r\n" } else { "\n" };
@@ -179,10 +156,16 @@ async fn next_event(signals: &mut Signals, unanswered: &Cell<u8>) -> LocalEvent 
     event
 }
 
+/// What is sent to a command next.
+enum Outgoing {
+    Stdin(Vec<u8>),
+    Other(ClientMessage),
+}
+
 /// Sends input and local events. Returns only when a signal ends this program, with its number. On a
 /// terminal, the [`Escape`] keys count as SIGHUP. It does not report a broken connection: the receiving side may still get the last message.
 async fn send_input(
-    sink: &mut SplitSink<WebSocket, Message>,
+    command: &mut Input,
     mut input: impl AsyncRead + Unpin,
     signals: &mut Signals,
     unanswered: &Cell<u8>,
@@ -194,7 +177,7 @@ async fn send_input(
     let mut queued: Vec<ClientMessage> = Vec::new();
     loop {
         let message = if let Some(next) = queued.pop() {
-            text(&next)
+            Outgoing::Other(next)
         } else {
             tokio::select! {
                 read = input.read(&mut buffer), if input_open => match read {
@@ -203,29 +186,34 @@ async fn send_input(
                         match escape.as_mut().map_or_else(|| Some(read.to_vec()), |keys| keys.filter(read)) {
                             None => return SignalKind::hangup().as_raw_value(),
                             Some(bytes) if bytes.is_empty() => continue,
-                            Some(bytes) => Message::binary(bytes),
+                            Some(bytes) => Outgoing::Stdin(bytes),
                         }
                     }
                     _ => {
                         input_open = false;
-                        text(&ClientMessage::EndOfInput(true))
+                        Outgoing::Other(ClientMessage::EndOfInput(true))
                     }
                 },
                 local = next_event(signals, unanswered) => match local {
-                    LocalEvent::Send(message) => text(&message),
+                    LocalEvent::Send(message) => Outgoing::Other(message),
                     LocalEvent::Quit(number) => return number,
                 },
             }
         };
         // A command that reads no input blocks this. Signals are still handled: the second one ends
         // this program.
-        let mut sending = std::pin::pin!(sink.send(message));
+        let mut sending = std::pin::pin!(async {
+            let is_sent = match message {
+                Outgoing::Stdin(bytes) => command.write(&bytes).await,
+                Outgoing::Other(message) => command.send(message).await,
+            };
+            if !is_sent {
+                pending::<()>().await;
+            }
+        });
         loop {
             let local = tokio::select! {
-                sent = &mut sending => match sent {
-                    Ok(()) => break,
-                    Err(_) => std::future::pending().await,
-                },
+                () = &mut sending => break,
                 local = next_event(signals, unanswered) => local,
             };
             match local {
@@ -246,52 +234,20 @@ async fn send_input(
 }
 
 /// Prints output as it arrives. Reads the next message only after it has written the previous one.
-async fn receive_output(
-    stream: &mut SplitStream<WebSocket>,
-    mut on_output: impl FnMut(&[u8]),
-    unanswered: &Cell<u8>,
-) -> Result<End, Failure> {
+async fn receive_output(command: &mut Output, unanswered: &Cell<u8>) -> Result<End, Failure> {
     let (mut output, mut errors) = (tokio::io::stdout(), tokio::io::stderr());
     loop {
-        let message = match tokio::time::timeout(IDLE_TIMEOUT, stream.next()).await {
-            Ok(Some(Ok(message))) => message,
-            Ok(Some(Err(error))) => return Ok(End::Lost(cause(&error))),
-            Ok(None) => return Ok(End::Lost("the server closed the connection".to_owned())),
-            Err(_) => return Ok(End::Lost("the server does not respond".to_owned())),
-        };
-        if message.is_binary() {
-            unanswered.set(0);
-        }
-        match message {
-            Message::Binary(data) => match data.split_first() {
-                Some((&OUTPUT, data)) => {
-                    write(&mut output, data).await.map_err(|error| Failure::output(&error))?;
-                    on_output(data);
-                }
-                // Ignore a closed stderr: the command's status still counts.
-                Some((&ERROR_OUTPUT, data)) => drop(write(&mut errors, data).await),
-                _ => {
-                    return Ok(End::Lost(
-                        "the server sent a message that this version does not know".to_owned(),
-                    ));
-                }
-            },
-            Message::Text(message) => {
-                return Ok(match serde_json::from_str::<ServerMessage>(&message) {
-                    Ok(ServerMessage::Exit(ended)) => End::Command(ended),
-                    Ok(ServerMessage::Failed(why)) => End::Failed(why),
-                    Err(_) => End::Lost(
-                        "the server sent a message that this version does not know".to_owned(),
-                    ),
-                });
+        let event = command.next().await;
+        unanswered.set(0);
+        match event {
+            Event::Stdout(data) => {
+                write(&mut output, &data).await.map_err(|error| Failure::output(&error))?;
             }
-            Message::Close(frame) => {
-                let why = frame.map(|frame| frame.reason.to_string()).filter(|why| !why.is_empty());
-                return Ok(End::Lost(
-                    why.unwrap_or_else(|| "the server closed the connection".to_owned()),
-                ));
-            }
-            _ => (),
+            // Ignore a closed stderr: the command's status still counts.
+            Event::Stderr(data) => drop(write(&mut errors, &data).await),
+            Event::Exit(ended) => return Ok(End::Command(ended)),
+            Event::Failed(why) => return Ok(End::Failed(why)),
+            Event::Lost(why) => return Ok(End::Lost(why)),
         }
     }
 }

@@ -1,6 +1,9 @@
 //! WebSockets to API resources.
 
+mod byte_writer;
 mod watched;
+
+use std::time::Duration;
 
 use knot_api::routes::Target;
 use reqwest::header::SEC_WEBSOCKET_ACCEPT;
@@ -11,12 +14,16 @@ use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
+pub(crate) use self::byte_writer::ByteWriter;
 use self::watched::Watched;
 use super::client::{Client, Liveness};
 use super::failure::Failure;
 
 /// Maximum size of a received message, in bytes.
 const MAX_MESSAGE_LEN: usize = 4 * 1024 * 1024;
+
+/// Time limit for closing a WebSocket.
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The query of a terminal's viewer that prefers another server to one that is cut off.
 pub(crate) const NO_WAIT: &[(&str, &str)] = &[("failover", "true")];

@@ -53,7 +53,7 @@ impl Settings {
 pub(super) struct Connections {
     settings: Settings,
     /// The pool for addresses without a record.
-    pub(super) by_name: Client,
+    by_name: Arc<Mutex<Client>>,
     by_record: Arc<Mutex<Vec<(Address, Client)>>>,
     /// The route through a load balancer; empty until the client leaves a server there.
     route: Arc<Mutex<HeaderMap>>,
@@ -63,10 +63,23 @@ impl Connections {
     pub(super) fn new(settings: Settings) -> reqwest::Result<Self> {
         Ok(Self {
             settings,
-            by_name: settings.builder().build()?,
+            by_name: Arc::new(Mutex::new(settings.builder().build()?)),
             by_record: Arc::default(),
             route: Arc::default(),
         })
+    }
+
+    /// Returns the pool for addresses without a record.
+    pub(super) fn by_name(&self) -> Client {
+        self.by_name.lock().clone()
+    }
+
+    /// Replaces all pools. After a change of network, their idle connections would swallow requests.
+    pub(super) fn renew(&self) {
+        if let Ok(pool) = self.settings.builder().build() {
+            *self.by_name.lock() = pool;
+        }
+        self.by_record.lock().clear();
     }
 
     /// Returns the headers with which a request takes the current route.
@@ -91,7 +104,7 @@ impl Connections {
     /// Returns the pool for a server. Its certificate must have the host name, whichever the record.
     pub(super) fn to(&self, address: &Address) -> reqwest::Result<Client> {
         let Some((name, record)) = address.name().zip(address.record()) else {
-            return Ok(self.by_name.clone());
+            return Ok(self.by_name());
         };
         let mut pools = self.by_record.lock();
         if let Some((_, pool)) = pools.iter().find(|(known, _)| known == address) {

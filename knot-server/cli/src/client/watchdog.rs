@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use reqwest::header::HeaderMap;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -263,7 +264,17 @@ pub(super) async fn ask_livez(
     address: &Address,
     limit: Duration,
 ) -> reqwest::Result<bool> {
-    let request = http.to(address)?.get(address.page("/livez")).headers(http.route());
+    ask_livez_on(http, address, http.route(), limit).await
+}
+
+/// Like [`ask_livez`], on this route through a load balancer.
+pub(super) async fn ask_livez_on(
+    http: &Connections,
+    address: &Address,
+    route: HeaderMap,
+    limit: Duration,
+) -> reqwest::Result<bool> {
+    let request = http.to(address)?.get(address.page("/livez")).headers(route);
     let mut response = request.timeout(limit).send().await?;
     // Only a connection whose response was read can be used again.
     while let Ok(Some(_)) = response.chunk().await {}

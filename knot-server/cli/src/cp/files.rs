@@ -8,11 +8,11 @@ use knot_protocol::sftp::{
     Attributes, Code, LIMITS, MAX_DATA, Name, OpenFlags, POSIX_RENAME, Request, Response, Status,
     unpack,
 };
-use tokio::io::DuplexStream;
 
 use super::copy_path::RemotePath;
 use super::error::{Error, shown};
 use super::session::Session;
+use crate::byte_stream::ByteStream;
 use crate::failure::Failure;
 
 /// Maximum number of bytes in the reads or writes under way. That allows 50 MB/s at a round trip of 80 ms.
@@ -40,7 +40,7 @@ pub(super) struct Handle {
 
 impl Files {
     /// Begins a session, and finds out what the server can do.
-    pub(super) async fn new(stream: DuplexStream) -> Result<Self, Error> {
+    pub(super) async fn new(stream: ByteStream) -> Result<Self, Error> {
         let mut session = Session::new(stream);
         let Response::Version { extensions } = session.call(Request::Init).await? else {
             return Err(Error::invalid());

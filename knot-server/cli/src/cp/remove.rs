@@ -7,14 +7,16 @@ use clap::Args;
 use knot_api::counted;
 use knot_protocol::sftp::{FileKind, MAX_PATH};
 use serde_json::json;
-use tokio::io::DuplexStream;
 
 use super::copy_path::{CopyPath, RemotePath};
 use super::error::Error;
 use super::files::Files;
 use super::stream::{self, Reach};
+use crate::byte_stream::ByteStream;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::lasting::Lasting;
+use crate::termination;
 
 /// Maximum number of entries that one command deletes. A space could list new ones forever.
 const MAX_ENTRIES: u64 = 10_000_000;
@@ -49,23 +51,26 @@ pub(crate) async fn run(context: &Context, Rm { path, recursive }: Rm) -> Result
     if !path.rsplit(|byte| *byte == b'/').next().is_some_and(is_name) {
         return Err(Failure::usage("the path ends in no name: name the entry to delete"));
     }
-    let client = context.client()?;
-    let (stream, connection) = stream::open(&client, &space, Reach::AlsoStopped).await?;
-    let result = delete(stream, RemotePath::new(path), recursive).await;
-    if matches!(result, Err(Error::Lost(_)))
-        && let Some(cause) = connection.cause(&client, &space).await
-    {
-        return Err(Failure::operation(format!(
-            "cannot finish the deletion: {cause}; once you can enter the space, repeat the command"
-        )));
-    }
-    let deleted = result?;
+    let lasting = Lasting::new(&context.client()?)?;
+    let work = async {
+        let (stream, connection) = stream::open(&lasting, &space, Reach::AlsoStopped).await?;
+        let result = delete(stream, RemotePath::new(path), recursive).await;
+        if matches!(result, Err(Error::Lost(_)))
+            && let Some(cause) = connection.cause(lasting.client(), &space).await
+        {
+            return Err(Failure::operation(format!(
+                "cannot finish the deletion: {cause}; once you can enter the space, repeat the command"
+            )));
+        }
+        result.map_err(Failure::from)
+    };
+    let deleted = lasting.supervise(termination::SIGNALS, Box::pin(work)).await?;
     let text = format!("Deleted {}\n", counted(deleted, "file"));
     context.output.show(&json!({ "deleted": deleted }), |_| text.clone())
 }
 
 /// Returns the number of deleted entries.
-async fn delete(stream: DuplexStream, path: RemotePath, recursive: bool) -> Result<u64, Error> {
+async fn delete(stream: ByteStream, path: RemotePath, recursive: bool) -> Result<u64, Error> {
     let mut files = Files::new(stream).await?;
     let (mut pending, mut deleted) = (vec![path], 0);
     while let Some(path) = pending.pop() {

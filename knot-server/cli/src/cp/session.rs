@@ -5,13 +5,15 @@ use std::io;
 use std::time::Duration;
 
 use knot_protocol::sftp::{Request, Response, VERSION, read_packet};
-use tokio::io::{AsyncWriteExt, DuplexStream};
-use tokio::time::timeout;
+use tokio::io::AsyncWriteExt;
 
 use super::error::Error;
+use crate::byte_stream::ByteStream;
+use crate::carrier::Carrier;
 use crate::failure::Failure;
 
 /// Time limit for sending or receiving a packet: long enough for a slow disk or connection.
+/// The wait for a resume does not count.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request whose response has not been taken yet.
@@ -19,7 +21,7 @@ const PACKET_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Pending(u32);
 
 pub(super) struct Session {
-    stream: DuplexStream,
+    stream: ByteStream,
     next_id: u32,
     /// The ids of pending requests, with the responses that have arrived.
     pending: BTreeMap<u32, Option<Response>>,
@@ -27,7 +29,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Creates a session. Its first request must be [`Request::Init`], whose id is the version.
-    pub(super) fn new(stream: DuplexStream) -> Self {
+    pub(super) fn new(stream: ByteStream) -> Self {
         Self { stream, next_id: VERSION, pending: BTreeMap::new() }
     }
 
@@ -41,13 +43,19 @@ impl Session {
         let id = self.next_id;
         self.next_id = id.wrapping_add(1);
         self.pending.insert(id, None);
-        in_time(self.stream.write_all(&request.encode(id))).await?;
+        let ByteStream { writer, carrier, .. } = &mut self.stream;
+        let sent = async {
+            writer.write_all(&request.encode(id)).await?;
+            writer.flush().await
+        };
+        in_time(carrier, sent).await?;
         Ok(Pending(id))
     }
 
     pub(super) async fn receive(&mut self, Pending(id): Pending) -> Result<Response, Error> {
         while self.pending.get(&id) == Some(&None) {
-            let packet = in_time(read_packet(&mut self.stream)).await?;
+            let packet =
+                in_time(&self.stream.carrier, read_packet(&mut self.stream.reader)).await?;
             let (answered, response) = Response::decode(packet).map_err(|_| Error::invalid())?;
             match (self.pending.get_mut(&answered), response) {
                 (Some(slot @ None), Some(response)) => *slot = Some(response),
@@ -66,14 +74,18 @@ impl Session {
     }
 }
 
-async fn in_time<T>(transfer: impl Future<Output = io::Result<T>>) -> Result<T, Error> {
-    let reason = match timeout(PACKET_TIMEOUT, transfer).await {
-        Ok(Ok(value)) => return Ok(value),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-            return Err(Error::invalid());
-        }
-        Ok(Err(_)) => "lost the connection to the space",
-        Err(_) => "the space does not respond",
+async fn in_time<T>(
+    carrier: &Carrier,
+    transfer: impl Future<Output = io::Result<T>>,
+) -> Result<T, Error> {
+    let reason = tokio::select! {
+        biased;
+        transferred = transfer => match transferred {
+            Ok(value) => return Ok(value),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(Error::invalid()),
+            Err(_) => "lost the connection to the space",
+        },
+        () = carrier.sleep_while_connected(PACKET_TIMEOUT) => "the space does not respond",
     };
     let message = format!("cannot finish the copy: {reason}; repeat the command to resume");
     Err(Error::Lost(Failure::operation(message)))

@@ -54,15 +54,16 @@ impl Remote {
         space: &str,
         operation: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let (stream, connection) = stream::open(client, space, stream::Reach::Running).await?;
+        let (stream, connection) =
+            stream::open_plain(client, space, stream::Reach::Running).await?;
         let result = match Files::new(stream).await {
             Ok(files) => operation(&mut Self(files)).await,
             Err(error) => Err(failure(error)),
         };
-        match (result, connection.reason.get()) {
+        match (result, connection.carrier.reason()) {
             (Err(lost), Some(reason)) if lost.is_transient() => {
                 access::check(client, space, Some(reason.as_str())).await?;
-                Err(lost.with_hint("unreachable", reason))
+                Err(lost.with_hint("unreachable", &reason))
             }
             (result, _) => result,
         }

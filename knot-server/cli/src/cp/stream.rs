@@ -1,19 +1,14 @@
-//! The stream of bytes to the SFTP server of a space, over a WebSocket.
+//! The stream of bytes to the SFTP server of a space.
 
-use std::sync::{Arc, OnceLock};
-
-use futures_util::{SinkExt, StreamExt};
-use knot_api::ports::END;
 use knot_api::{Desired, Observed, Space, routes};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio_tungstenite::tungstenite::{Bytes, Message};
+use knot_protocol::agent::Open;
 
-use crate::client::{Client, Liveness, Watchdog};
+use crate::byte_stream::ByteStream;
+use crate::carrier::Carrier;
+use crate::client::{Client, Liveness};
 use crate::failure::{Exit, Failure};
+use crate::lasting::{Lasting, is_older_server};
 use crate::websocket;
-
-/// Size of the buffer between SFTP and the WebSocket in each direction, in bytes.
-const BUFFER_LEN: usize = 256 * 1024;
 
 /// The states of a space in which a connection succeeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,17 +20,22 @@ pub(super) enum Reach {
 
 /// The state of a stream's connection.
 pub(super) struct Connection {
-    pub(super) watchdog: Watchdog,
+    pub(super) carrier: Carrier,
+    /// The address of the server through which it was opened.
+    pub(super) server: String,
     reach: Reach,
-    /// The reason with which the server has closed the connection.
-    pub(super) reason: Arc<OnceLock<String>>,
 }
 
 impl Connection {
+    fn of(stream: ByteStream, client: &Client, reach: Reach) -> (ByteStream, Self) {
+        let connection = Self { carrier: stream.carrier.clone(), server: client.address(), reach };
+        (stream, connection)
+    }
+
     /// Returns why the stream has ended, if the server can tell.
     pub(super) async fn cause(&self, client: &Client, space: &str) -> Option<String> {
-        if let Some(reason) = self.reason.get() {
-            return Some(reason.clone());
+        if let Some(reason) = self.carrier.reason() {
+            return Some(reason);
         }
         // A stop may end the SFTP server first, and then the stream ends without a reason.
         let shown = client.get::<Space>(&routes::GET_SPACE.at([space])).await;
@@ -52,59 +52,32 @@ impl Connection {
     }
 }
 
-/// Connects to a space. Returns the stream, and the state of its connection. The stream ends if the
-/// server falls silent. Dropping it ends the connection.
+/// Connects to a space, with a lasting stream if it can have one. Returns the stream, and the state of its connection.
 pub(super) async fn open(
+    lasting: &Lasting,
+    space: &str,
+    reach: Reach,
+) -> Result<(ByteStream, Connection), Failure> {
+    // Confined tokens and stopped spaces have only the plain route.
+    let needs_plain = |failure: &Failure| {
+        is_older_server(failure)
+            || failure.has_code("forbidden")
+            || reach == Reach::AlsoStopped && failure.has_code("not_running")
+    };
+    match ByteStream::lasting(lasting, routes::LASTING_FILES, space, &[], Open::Sftp).await {
+        Err(failure) if needs_plain(&failure) => open_plain(lasting.client(), space, reach).await,
+        opened => Ok(Connection::of(opened?, lasting.client(), reach)),
+    }
+}
+
+/// Like [`open`]. The stream ends if its server falls silent.
+pub(super) async fn open_plain(
     client: &Client,
     space: &str,
     reach: Reach,
-) -> Result<(DuplexStream, Connection), Failure> {
+) -> Result<(ByteStream, Connection), Failure> {
+    let target = routes::OPEN_FILES.at([space]);
     let query = (reach == Reach::AlsoStopped).then_some(("stopped", "true"));
-    let socket = websocket::open(
-        client,
-        &routes::OPEN_FILES.at([space]),
-        query.as_slice(),
-        Liveness::Silent,
-    )
-    .await?;
-    let watchdog = socket.get_ref().watchdog().clone();
-    let reason = Arc::new(OnceLock::new());
-    let connection = Connection { watchdog, reach, reason: Arc::clone(&reason) };
-    let (mut sink, mut stream) = socket.split();
-    let (ours, theirs) = tokio::io::duplex(BUFFER_LEN);
-    let (mut reader, mut writer) = tokio::io::split(theirs);
-    tokio::spawn(async move {
-        let upload = async {
-            let mut buffer = vec![0; 32 * 1024];
-            while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-                let read = Bytes::copy_from_slice(buffer.get(..count).unwrap_or_default());
-                if sink.send(Message::Binary(read)).await.is_err() {
-                    return;
-                }
-            }
-            sink.send(Message::text(END)).await.ok();
-        };
-        let download = async {
-            while let Some(Ok(message)) = stream.next().await {
-                let written = match message {
-                    Message::Binary(data) => writer.write_all(&data).await,
-                    Message::Close(Some(frame)) if !frame.reason.is_empty() => {
-                        reason.set(frame.reason.to_string()).ok();
-                        return;
-                    }
-                    Message::Text(_) | Message::Close(_) => return,
-                    _ => Ok(()),
-                };
-                if written.is_err() {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            () = upload => {}
-            // When the server closes the WebSocket, the session is over.
-            () = download => {}
-        }
-    });
-    Ok((ours, connection))
+    let socket = websocket::open(client, &target, query.as_slice(), Liveness::Silent).await?;
+    Ok(Connection::of(ByteStream::plain(socket), client, reach))
 }

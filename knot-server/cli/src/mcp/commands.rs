@@ -1,28 +1,27 @@
 //! The tool that runs a command and waits for it. A command is sent once, whatever happens to the connection.
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
-use futures_util::{SinkExt as _, StreamExt as _, stream::SplitStream};
-use knot_api::exec::{ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage};
-use knot_api::routes;
+use knot_api::exec::{ClientMessage, Ended, Open};
 use serde_json::json;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_tungstenite::tungstenite::Message;
+use tokio::time::{Instant, timeout};
 
 use super::{
     call::{Answer, Call, DEFAULT_WAIT, with},
     excerpt::Excerpt,
 };
 use crate::{
-    client::{Liveness, cause},
+    carrier::Carrier,
+    command_stream::{CommandStream, Event, Output},
     cp::single::Remote,
     exit_status::shell_status,
     failure::Failure,
-    websocket::{self, WebSocket, text},
 };
 
 /// How long the agent may take to kill a command and to report its end. With the default wait, that is under a minute.
 const KILL_TIMEOUT: Duration = Duration::from_secs(7);
+/// The same, including the time for which the connection waits for a resume.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a message may take to leave.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a command's input, in bytes. It must fit the buffers on the way, so that a signal can follow it.
@@ -68,43 +67,48 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
             "`stdin` has more than {MAX_INPUT} bytes: use write_file"
         )));
     }
-    let open = async || {
-        websocket::open(call.client, &routes::RUN_COMMAND.at([call.space()]), &[], Liveness::Gone)
-            .await
+    let prepare = async {
+        let (command, lasting) = (shell(call).await?, call.session.lasting()?);
+        let (environment, directory) =
+            (arguments.texts("environment"), arguments.given("directory"));
+        let open = Open {
+            command,
+            environment,
+            directory,
+            terminal: None,
+            timeout: Some(limit.as_secs()),
+        };
+        call.enter(async || CommandStream::open(lasting, call.space(), &open).await).await
     };
-    let prepare = async { Ok::<_, Failure>((shell(call).await?, call.enter(open).await?)) };
-    let Some((command, socket)) = call.cancel.run_until_cancelled(prepare).await.transpose()?
-    else {
+    let Some(command) = call.cancel.run_until_cancelled(prepare).await.transpose()? else {
         return Ok(json!({}));
     };
-    let (mut sink, mut stream) = socket.split();
-    let (environment, directory) = (arguments.texts("environment"), arguments.given("directory"));
-    let open =
-        Open { command, environment, directory, terminal: None, timeout: Some(limit.as_secs()) };
+    let CommandStream { input: mut to_command, mut output, carrier } = command;
     let (mut stdout, mut stderr, began) = (Excerpt::default(), Excerpt::default(), Instant::now());
     let ended = {
         let control = async {
-            let input = (!input.is_empty()).then(|| Message::binary(input.as_bytes().to_vec()));
             // The other half reports a broken connection.
-            for message in [Some(text(&open)), input, Some(text(&ClientMessage::EndOfInput(true)))]
-                .into_iter()
-                .flatten()
-            {
-                sink.feed(message).await.ok();
-            }
-            timeout(SEND_TIMEOUT, sink.flush()).await.ok();
-            call.cancel.run_until_cancelled(sleep(limit)).await;
+            let fed = async {
+                to_command.write(input.as_bytes()).await;
+                to_command.send(ClientMessage::EndOfInput(true)).await;
+                pending::<()>().await;
+            };
+            call.cancel.run_until_cancelled(timeout(limit, fed)).await;
             // An older agent or server ignores the time limit.
-            timeout(SEND_TIMEOUT, sink.send(text(&ClientMessage::Signal(SIGKILL)))).await.ok();
-            sleep(KILL_TIMEOUT).await;
+            timeout(SEND_TIMEOUT, to_command.send(ClientMessage::Signal(SIGKILL))).await.ok();
+            wait_for_kill(&carrier).await
         };
         tokio::select! {
-            ended = receive(&mut stream, &mut stdout, &mut stderr) => ended.map(Some),
-            () = control => Ok(None),
+            ended = receive(&mut output, &mut stdout, &mut stderr) => ended.map(Some),
+            waited = control => waited.map(|()| None),
         }
     };
-    let is_late = began.elapsed() >= limit;
-    timeout(SEND_TIMEOUT, sink.close()).await.ok();
+    // A lost connection delays the report of an end that was in time.
+    let may_be_delayed = carrier.was_resumed()
+        && matches!(ended, Ok(Some(ended)) if ended != Ended::Signal(SIGKILL));
+    let is_late = began.elapsed() >= limit && !may_be_delayed;
+    drop(output);
+    to_command.close().await;
     let ended = match ended {
         Ok(ended) => ended,
         Err(failure) => return Err(call.explain(failure).await),
@@ -142,39 +146,32 @@ fn advice(ended: Option<Ended>, is_late: bool, is_cut: bool) -> Option<&'static 
     }
 }
 
+/// Gives the agent time to report the end of a killed command. Fails if the connection has not returned by then.
+async fn wait_for_kill(carrier: &Carrier) -> Result<(), Failure> {
+    let waited = timeout(RESUME_TIMEOUT, carrier.sleep_while_connected(KILL_TIMEOUT)).await;
+    waited.map_err(|_| lost("it has not returned in time"))
+}
+
 async fn receive(
-    stream: &mut SplitStream<WebSocket>,
+    output: &mut Output,
     stdout: &mut Excerpt,
     stderr: &mut Excerpt,
 ) -> Result<Ended, Failure> {
-    let lost = |why: &str| {
-        Failure::could_not_run(format!(
-            "lost the connection to the server ({why}); the command may have run, or may still be running"
-        ))
-    };
     loop {
-        match stream
-            .next()
-            .await
-            .ok_or_else(|| lost("it was closed"))?
-            .map_err(|error| lost(&cause(&error)))?
-        {
-            Message::Binary(data) => match data.split_first() {
-                Some((&OUTPUT, data)) => stdout.add(data),
-                Some((&ERROR_OUTPUT, data)) => stderr.add(data),
-                _ => {}
-            },
-            Message::Text(last) => {
-                return match serde_json::from_str(&last)
-                    .map_err(|_| lost("it sent an unknown message"))?
-                {
-                    ServerMessage::Exit(ended) => Ok(ended),
-                    ServerMessage::Failed(why) => Err(Failure::could_not_run(why)),
-                };
-            }
-            _ => {}
+        match output.next().await {
+            Event::Stdout(data) => stdout.add(&data),
+            Event::Stderr(data) => stderr.add(&data),
+            Event::Exit(ended) => return Ok(ended),
+            Event::Failed(why) => return Err(Failure::could_not_run(why)),
+            Event::Lost(why) => return Err(lost(&why)),
         }
     }
+}
+
+fn lost(why: &str) -> Failure {
+    Failure::could_not_run(format!(
+        "lost the connection to the server ({why}); the command may have run, or may still be running"
+    ))
 }
 
 #[cfg(test)]

@@ -9,11 +9,12 @@ use super::jobs::Jobs;
 use crate::{
     client::Client,
     failure::{Exit, Failure},
+    lasting::Lasting,
 };
 
 /// One run of `knot mcp`.
 pub(super) struct Session {
-    client: Result<Client, Failure>,
+    lasting: Result<Lasting, Failure>,
     allows_unconfined: bool,
     /// The limits of the token, once it has passed the check.
     limits: OnceCell<Option<Confinement>>,
@@ -27,12 +28,18 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn new(client: Result<Client, Failure>, allows_unconfined: bool) -> Self {
         let (limits, jobs, shells, writing) = Default::default();
-        Self { client, allows_unconfined, limits, jobs, shells, writing }
+        let lasting = client.and_then(|client| Lasting::new(&client));
+        Self { lasting, allows_unconfined, limits, jobs, shells, writing }
+    }
+
+    /// Returns the keeper of the streams of commands.
+    pub(super) fn lasting(&self) -> Result<&Lasting, Failure> {
+        self.lasting.as_ref().map_err(Failure::clone)
     }
 
     /// Returns the client and the limits of its token. Repeats the check until the token has passed it.
     pub(super) async fn admit(&self) -> Result<(&Client, Option<&Confinement>), Failure> {
-        let client = self.client.as_ref().map_err(Failure::clone)?;
+        let client = self.lasting()?.client();
         let limits = self.limits.get_or_try_init(|| self.check(client)).await?;
         Ok((client, limits.as_ref()))
     }

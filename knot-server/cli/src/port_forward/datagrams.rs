@@ -93,7 +93,8 @@ async fn forward_sender(
     port: u16,
     mut datagrams: mpsc::Receiver<Bytes>,
 ) -> Result<(), String> {
-    let opened = forwarder.open(routes::EXCHANGE_DATAGRAMS, port, Liveness::Silent).await;
+    let open = || forwarder.open(routes::EXCHANGE_DATAGRAMS, port, Liveness::Silent);
+    let opened = forwarder.retry(open).await;
     let opened = opened.map_err(|failure| failure.to_string())?;
     let (mut sink, mut stream) = opened.split();
     loop {

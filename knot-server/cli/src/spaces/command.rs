@@ -15,6 +15,7 @@ use super::{
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::input::{parse_seconds, parse_ttl};
+use crate::lasting::Reconnect;
 use crate::wait::Goal;
 use crate::{diagnostics, exec, logs, ports, ssh, terminal};
 
@@ -248,6 +249,8 @@ pub(crate) enum Command {
         /// Run the command on your terminal
         #[arg(long, short)]
         tty: bool,
+        #[command(flatten)]
+        reconnect: Reconnect,
         /// Command and its arguments, after --
         #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
         command: Vec<String>,
@@ -388,13 +391,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             env: environment,
             interactive: _,
             tty: terminal,
+            reconnect,
             command,
         } => {
             let environment = environment.into_iter().collect();
             let open = Open { command, environment, directory, terminal: None, timeout: None };
             let result = match terminal {
-                true => exec::run_on_terminal(context, &name, open).await,
-                false => exec::run(context, &name, open).await,
+                true => exec::run_on_terminal(context, &name, open, reconnect).await,
+                false => exec::run(context, &name, open, reconnect).await,
             };
             return result.map_err(Failure::into_could_not_run);
         }

@@ -19,6 +19,7 @@ use crate::client::ApiResponse;
 use crate::context::Context;
 use crate::exec;
 use crate::failure::Failure;
+use crate::lasting::Reconnect;
 use crate::ssh_config::started_path;
 
 /// Maximum size of git's messages, in bytes. The space can add to them.
@@ -79,7 +80,7 @@ pub(super) async fn upload_pack(context: &Context, name: &str) -> Result<(), Fai
         terminal: None,
         timeout: None,
     };
-    match exec::run(context, name, open).await? {
+    match exec::run(context, name, open, Reconnect::default()).await? {
         0 => Ok(()),
         code => Err(Failure::operation(format!("git has ended with exit code {code} in {name}"))),
     }
