@@ -173,6 +173,19 @@ fn short_reads_are_completed() {
 }
 
 #[test]
+fn a_copy_without_a_lasting_stream_resumes_through_another_server() {
+    let Some(space) = honest() else { return };
+    let expected = space.local("seq 400000 | tee file | cksum");
+    for paths in ["file dev:", "dev:file back"] {
+        let first = space.failing_server();
+        let output = space.cp(&format!("--url {},{} {paths}", first.address, space.address()), 0);
+        assert!(output.contains("resuming through another server"), "{output}");
+    }
+    assert_eq!(space.remote("ls -A; cksum <file"), format!("file\n{expected}"));
+    assert_eq!(space.local("ls -A; cksum <back"), format!("back\nfile\n{expected}"));
+}
+
+#[test]
 fn a_lost_connection_leaves_a_private_part_from_which_the_copy_resumes() {
     // The connection ends at the last piece of the first attempt in each direction.
     let seen = parking_lot::Mutex::new(Vec::new());

@@ -21,6 +21,7 @@ mod cp;
 mod cut_off;
 mod exec;
 mod failover;
+mod lasting;
 mod logs;
 mod server;
 mod silence;

@@ -140,6 +140,7 @@ fn routes(state: SharedState) -> Router {
         .route("/spaces/{name}/ports", get(async || Json(ports())))
         .route("/spaces/{name}/logs", get(super::logs::serve))
         .route("/spaces/{name}/exec", get(super::exec::serve))
+        .route("/spaces/{name}/lasting/{kind}", get(no_such_path))
         .route("/spaces/{name}/terminals", get(async || Json(super::terminal::list())))
         .route(
             "/spaces/{name}/terminals/{id}",
@@ -161,6 +162,11 @@ pub(crate) fn problem(status: StatusCode, code: &str, detail: &str) -> Response 
     let title = status.canonical_reason();
     let body = json!({ "type": "about:blank", "title": title, "status": status.as_u16(), "code": code, "detail": detail });
     (status, [(header::CONTENT_TYPE, "application/problem+json")], body.to_string()).into_response()
+}
+
+/// Responds as a release without this route does.
+pub(crate) async fn no_such_path() -> Response {
+    problem(StatusCode::NOT_FOUND, "not_found", "no such path: see /api/v1/openapi.json")
 }
 
 async fn authenticate(

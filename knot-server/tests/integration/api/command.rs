@@ -107,6 +107,11 @@ async fn the_knot_command_works_with_the_real_api() {
     assert!(started.contains("running"), "{started}");
 
     let agent = async {
+        // An older agent cannot read the request for a lasting stream, so the server stands in.
+        let (_, mut older) = server.agents.next_session().await;
+        let first = within(wire::read_frame::<_, Open>(&mut older, MAX_AGENT_FRAME)).await;
+        let failed = FromAgent::Failed(first.unwrap_err().to_string());
+        wire::write_frame(&mut older, &failed, MAX_AGENT_FRAME).await.unwrap();
         let (_, mut agent) = server.agents.next_session().await;
         let open: Open =
             within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap().unwrap();

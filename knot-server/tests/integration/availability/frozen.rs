@@ -151,7 +151,7 @@ fn open_streams_continue_through_another_server() {
 
 #[test]
 #[ignore = "slow"]
-fn a_copy_resumes_through_another_server_at_the_same_place() {
+fn a_copy_continues_through_another_server() {
     let cluster = cluster_with_space(2);
     let [source, copy] = ["source", "copy"].map(|name| cluster.directory.path().join(name));
     fs::create_dir(&source).unwrap();
@@ -165,21 +165,16 @@ fn a_copy_resumes_through_another_server_at_the_same_place() {
     ] {
         let mut command = knot(&cluster, home, &["cp", "-r", from, to]);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut part = eventually("the copy to begin", || {
-            let path = fs::read_dir(created).ok()?.next()?.ok()?.path();
-            let part = fs::File::options().write(true).open(path).ok()?;
-            (part.metadata().unwrap().len() > 0).then_some(part)
+        eventually("the copy to begin", || {
+            let part = fs::read_dir(created).ok()?.next()?.ok()?;
+            (part.metadata().ok()?.len() > 0).then_some(())
         });
         cluster.servers[0].signal(Signal::STOP);
         let output = bounded(child.id(), || child.wait_with_output().unwrap());
         cluster.servers[0].signal(Signal::CONT);
-        let resumed = describe(&output).contains("resuming through another server");
-        assert!(output.status.success() && resumed, "{}", describe(&output));
-        if home == "up" {
-            // Like a write that has waited in the frozen server.
-            part.write_all(b"late").unwrap();
-        }
-        assert!(describe(&output).contains("resumed 1"), "{}", describe(&output));
+        // The stream has continued, so the copy has not begun again.
+        let began_again = describe(&output).contains("resum");
+        assert!(output.status.success() && !began_again, "{}", describe(&output));
         let names = fs::read_dir(created).unwrap().map(|entry| entry.unwrap().file_name());
         assert_eq!(Vec::from_iter(names), ["large"], "{home}");
         assert!(
@@ -196,7 +191,7 @@ fn a_copy_resumes_through_another_server_at_the_same_place() {
 
 #[test]
 #[ignore = "slow"]
-fn an_open_command_ends_with_a_frozen_server_but_waits_if_no_other_one_answers() {
+fn an_open_command_leaves_a_frozen_server_and_a_terminal_waits_if_no_other_one_answers() {
     let cluster = cluster_with_space(2);
     let mut with_choice = exec(&mut knot(&cluster, "choice", &[]));
     // As in a pause of the user's network, the other server does not answer either.
@@ -207,9 +202,9 @@ fn an_open_command_ends_with_a_frozen_server_but_waits_if_no_other_one_answers()
 
     cluster.servers[0].signal(Signal::STOP);
     let mut write = Piped::start(paused().args(["group", "create", "late"]));
-    with_choice.sees("does not respond; waiting up to 30 s");
-    with_choice.sees("the command may still be running in dev");
-    assert_eq!(with_choice.child.wait().unwrap().code(), Some(125));
+    with_choice.types("typed\n\x04");
+    with_choice.sees("TYPED");
+    assert!(with_choice.child.wait().unwrap().success());
 
     cluster.servers[0].signal(Signal::CONT);
     assert!(write.line().contains("late"));
@@ -220,16 +215,14 @@ fn an_open_command_ends_with_a_frozen_server_but_waits_if_no_other_one_answers()
 
 #[test]
 #[ignore = "slow"]
-fn an_open_command_survives_a_short_freeze() {
-    // The freeze must end before `knot` gives up.
-    knot_test_support::budget::take_all();
+fn an_open_command_waits_for_its_only_server() {
     let cluster = cluster_with_space(2);
-    // Only the command's own server freezes, and not the way from there to the space.
-    let urls = format!("{},{}", cluster.http(1), cluster.http(0));
-    let mut user = exec(&mut knot(&cluster, "home", &["--url", &urls]));
+    let url = cluster.http(1).to_string();
+    let mut user = exec(&mut knot(&cluster, "home", &["--no-failover", "--url", &url]));
     cluster.servers[1].signal(Signal::STOP);
-    user.sees("does not respond");
+    user.sees("reconnecting");
     cluster.servers[1].signal(Signal::CONT);
+    user.sees("reconnected");
     user.types("typed\n\x04");
     user.sees("TYPED");
     assert!(user.child.wait().unwrap().success());

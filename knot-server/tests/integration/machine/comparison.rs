@@ -24,6 +24,9 @@ use crate::ssh::client::Piped;
 const FUNCTIONS: &str = "await() { until [ -e $1 ]; do sleep 0.05; done; }; \
                          gone() { local id=$(cat $1); while kill -0 $id 2>/dev/null; do sleep 0.05; done; }; ";
 
+/// Without this variable, a space waits an hour for a client that has vanished.
+const NO_RECONNECT: (&str, &str) = ("KNOT_RECONNECT_TIMEOUT", "0");
+
 /// The system under test.
 enum Machine<'a> {
     Sshd(&'a Sshd, &'a str),
@@ -98,6 +101,7 @@ impl Machine<'_> {
         let mut client = self.client(way, name);
         client.arg(OsStr::from_bytes(&line));
         if let Client::Vanishes = case.client {
+            client.env(NO_RECONNECT.0, NO_RECONNECT.1);
             assert_eq!(Piped::start(&mut client).line(), "ready");
             return String::new();
         }
@@ -131,7 +135,11 @@ impl Machine<'_> {
         store.stdin.take().unwrap().write_all(script.as_bytes()).unwrap();
         assert!(store.wait().unwrap().success());
 
-        let mut user = TerminalUser::at(&mut self.client(way, name));
+        let mut client = self.client(way, name);
+        if let Client::Vanishes = case.client {
+            client.env(NO_RECONNECT.0, NO_RECONNECT.1);
+        }
+        let mut user = TerminalUser::at(&mut client);
         user.sees("\x1b[?2004h");
         user.types(&format!(". {name}/script; exit 2>/dev/null\r"));
         let mut screen = String::new();

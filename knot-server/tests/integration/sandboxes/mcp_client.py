@@ -104,11 +104,13 @@ async def interruption(client: Any) -> None:
     assert first["cut"] and not rest["cut"] and first["content"] + rest["content"] == text
     assert "`command`" in (await fail(client, "usage", "run_command", space=box))["message"]
 
-    command = "echo ran >>count; sleep 600"
-    running = asyncio.create_task(fail(client, "could_not_run", "run_command", space=box, command=command))
+    command = "echo ran >>count; echo before; until test -e go; do sleep 0.1; done; echo after"
+    running = asyncio.create_task(run(client, box, command))
     await run(client, box, "until test -s count; do sleep 0.1; done")
     await kill_server()
-    assert "not repeated" in (await running)["next"]
+    await run(client, box, "touch go")
+    ended = await running
+    assert (ended["exit_code"], ended["stdout"]) == (0, "before\nafter\n"), ended
     assert (await run(client, box, "cat count"))["stdout"] == "ran\n"
 
 

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use axum::Router;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::http::StatusCode;
 use axum::routing::get;
 use bytes::{Bytes, BytesMut};
 use knot_protocol::sftp::{Code, Field, Request, Response, Status, read_packet};
@@ -13,7 +15,7 @@ use knot_test_support::engine::have;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 
-use crate::server::{Script, TestServer};
+use crate::server::{Script, TestServer, problem};
 use crate::{knot, run};
 
 const OPENSSH: &str = "/usr/lib/openssh/sftp-server";
@@ -58,6 +60,25 @@ impl Space {
         Some(Self { server: TestServer::with_routes(Script::default(), routes), top })
     }
 
+    /// Starts another server for the same files. It loses its first connection after a megabyte, and then drains.
+    pub(super) fn failing_server(&self) -> TestServer {
+        let (home, is_used) = (self.top.path().join("there"), Arc::new(AtomicBool::new(false)));
+        let files = get(move |upgrade: WebSocketUpgrade| async move {
+            if is_used.swap(true, SeqCst) {
+                return problem(StatusCode::SERVICE_UNAVAILABLE, "draining", "it is stopping");
+            }
+            upgrade.on_upgrade(move |socket| async move {
+                relay(socket, &home, |request| request, &in_first_megabyte).await;
+            })
+        });
+        let routes = Router::new().route("/api/v1/spaces/dev/files", files);
+        TestServer::with_routes(Script::default(), routes)
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.server.address
+    }
+
     pub(super) fn here(&self) -> PathBuf {
         self.top.path().join("here")
     }
@@ -79,6 +100,15 @@ impl Space {
         let (status, output, errors) = run(command);
         assert_eq!(status, expected, "{arguments}: {output}{errors}");
         output + &errors
+    }
+}
+
+fn in_first_megabyte(request: &Request, response: Response) -> Option<Response> {
+    match request {
+        Request::Read { offset: 1_000_000.., .. } | Request::Write { offset: 1_000_000.., .. } => {
+            None
+        }
+        _ => Some(response),
     }
 }
 
