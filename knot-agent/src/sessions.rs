@@ -420,7 +420,9 @@ async fn answer(send: &mut Sender, answer: &Answer) -> Result<(), Disconnected> 
 
 /// Sends the last frame, and waits until the server has received it.
 async fn finish(mut send: Sender, last: &impl Serialize) -> Result<(), Disconnected> {
-    let sent = timeout(PATIENCE, write_frame(&mut send, last, MAX_AGENT_FRAME));
+    // A lasting stream has a limit of its own, and may be full until its client returns.
+    let limit = if send.lasting().is_some() { Duration::MAX } else { PATIENCE };
+    let sent = timeout(limit, write_frame(&mut send, last, MAX_AGENT_FRAME));
     sent.await.map_err(|_| Disconnected)??;
     send.finish().map_err(|_| Disconnected)?;
     // Without waiting, an agent that stops now would lose the frame.

@@ -89,7 +89,10 @@ async fn a_command_runs_once_and_keeps_its_status_until_its_client_returns() {
         }
         match client.next().await {
             FromAgent::Stdout(data) => output.extend_from_slice(&data),
-            last => break assert_eq!(last, FromAgent::Exit(Exit::Code(3))),
+            last => {
+                assert_eq!(last, FromAgent::Exit(Exit::Code(3)));
+                break;
+            }
         }
     }
     assert!(output == (1..=20_000).flat_map(|n| format!("{n}\n").into_bytes()).collect::<Vec<_>>());

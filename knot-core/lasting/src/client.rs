@@ -19,6 +19,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
 const STABLE: Duration = Duration::from_secs(10);
 /// The most ticks of silence that a link is allowed. On a slow network, a frame takes long.
 const MAX_SILENT_TICKS: u64 = 8 * SILENT_TICKS;
+/// The same for a link that no other one can replace.
+const ONLY_LINK_TICKS: u64 = 60;
+const NO_RESPONSE: &str = "the space does not respond";
 
 /// Why an attempt to resume has failed. Each variant contains the message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +47,7 @@ pub async fn keep<F: Future<Output = Result<Link, Redial>>>(
         let began = Instant::now();
         let (mut why, was_silent) = tokio::select! {
             carried = stream.carry(link) => (carried.err().unwrap_or_default(), false),
-            () = silence(stream, silent_ticks) => ("the space does not respond".to_owned(), true),
+            () = silence(stream, silent_ticks) => (NO_RESPONSE.to_owned(), true),
         };
         if began.elapsed() >= STABLE {
             (backoff, silent_ticks) = (BACKOFF, SILENT_TICKS);
@@ -74,6 +77,18 @@ pub async fn keep<F: Future<Output = Result<Link, Redial>>>(
             Ok(link) => link,
             Err(why) => return stream.interrupt(Interruption::Lost(why)),
         };
+    }
+}
+
+/// Carries a client's stream that [cannot resume](crate::ONE_LINK) until it is over. So it waits long for its link.
+pub async fn keep_once(stream: &Stream, link: Link) {
+    let why = tokio::select! {
+        carried = stream.carry(link) => carried.err(),
+        () = silence(stream, ONLY_LINK_TICKS) => Some(NO_RESPONSE.to_owned()),
+    };
+    if let Some(why) = why {
+        let why = format!("{why}; restart the space to get an agent that can resume connections");
+        stream.interrupt(Interruption::Lost(why));
     }
 }
 

@@ -25,9 +25,12 @@ mod tests;
 
 pub use self::{
     budget::Budget,
-    client::{Redial, keep},
+    client::{Redial, keep, keep_once},
     link::Link,
     machine::{Interruption, MAX_PIECE},
-    message::{Holder, MAX_PATIENCE, Message, Reply, Request, Status, with_header, without_header},
+    message::{
+        Holder, MAX_PATIENCE, Message, ONE_LINK, Reply, Request, Status, with_header,
+        without_header,
+    },
     stream::{Reader, Stream, Writer},
 };

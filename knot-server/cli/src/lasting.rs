@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use knot_api::routes::Entry;
 use knot_input::duration;
-use knot_lasting::{Budget, Reader, Stream, Writer, keep};
+use knot_lasting::{Budget, ONE_LINK, Reader, Stream, Writer, keep, keep_once};
 use knot_protocol::agent::Open;
 use tokio::signal::unix::SignalKind;
 use tokio::time::{sleep, timeout};
@@ -56,7 +56,7 @@ struct Shared {
     budget: Budget,
     patience: Duration,
     ways: Ways,
-    /// The streams that are not over, by their ids.
+    /// The streams that are not over.
     streams: RefCell<HashMap<Uuid, Stream>>,
     /// The tasks that keep them.
     tasks: TaskTracker,
@@ -122,16 +122,21 @@ impl Lasting {
         let (id, link) = opened.map_err(Failure::operation)?;
         self.client().discover_servers_if_due();
         let (stream, reader, writer) = Stream::client(open, &self.0.budget);
-        self.0.streams.borrow_mut().insert(id, stream.clone());
+        let key = Uuid::new_v4();
+        self.0.streams.borrow_mut().insert(key, stream.clone());
         let (client, way) = (self.client().clone(), self.0.ways.to(space));
         let dialer = Dialer::new(client, way, entry, space, query, id, Arc::clone(&history));
         let (shared, kept) = (Rc::clone(&self.0), stream.clone());
         self.0.tasks.spawn_local(async move {
-            tokio::select! {
-                () = keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))) => {}
-                never = Box::pin(dialer.learn_id()) => match never {},
+            if id == ONE_LINK {
+                keep_once(&kept, link).await;
+            } else {
+                tokio::select! {
+                    () = keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))) => {}
+                    never = Box::pin(dialer.learn_id()) => match never {},
+                }
             }
-            shared.streams.borrow_mut().remove(&id);
+            shared.streams.borrow_mut().remove(&key);
         });
         Ok(Opened { stream, reader, writer, history })
     }

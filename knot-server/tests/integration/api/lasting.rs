@@ -190,7 +190,7 @@ async fn the_server_stands_in_for_an_older_agent() {
     let (server, root) = server_with_space().await;
     let unknown = || FromAgent::Failed("unknown variant".to_owned());
     let mut link = Link::replied(&server, &root, "exec", unknown()).await;
-    assert!(matches!(link.receive().await, Some(Reply::Attached(_))));
+    assert_eq!(link.receive().await, Some(Reply::Attached(knot_lasting::ONE_LINK)));
     let mut status = Status::default();
     status.limit = 1_000;
     link.send(Message::Status(status)).await;
@@ -206,5 +206,5 @@ async fn the_server_stands_in_for_an_older_agent() {
     assert_eq!(read::<ToAgent>(&mut agent).await, None, "the session ends with its link");
 
     let mut link = Link::replied(&server, &root, &resume(1), unknown()).await;
-    assert!(matches!(link.receive().await, Some(Reply::Refused(why)) if why.contains("too old")));
+    assert!(matches!(link.receive().await, Some(Reply::Refused(why)) if why.contains("restarted")));
 }

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use axum::{extract::State, response::Response};
 use knot_core::{model::Space, replica::Doc};
-use knot_lasting::{MAX_PATIENCE, Request};
+use knot_lasting::{MAX_PATIENCE, ONE_LINK, Request};
 use knot_server_http::{
     http::extract::{PathParam, QueryParams},
     ports::sharing,
@@ -55,10 +55,6 @@ handlers! {
     /// The messages are those of a lasting command.
     LASTING_CHANNEL => channel { responses((status = 101)), params(LastingQuery) }
 }
-
-/// Why a stream to an older agent has only one link.
-const OLDER_AGENT: &str =
-    "the space's agent is too old to resume connections: restart the space to get a newer one";
 
 /// Selects a new stream, or a known one.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -153,8 +149,8 @@ async fn link(
     let linked = match attached.map_err(|error| access_problem(error.into()))? {
         Attachment::Linked(id, session) => Ok((id, session)),
         Attachment::Refused(why) => Err(why),
-        Attachment::OlderAgent if stream.is_some() => Err(OLDER_AGENT.to_owned()),
-        Attachment::OlderAgent => Ok((Uuid::new_v4(), lasting::stand_in(&app, space.id()))),
+        Attachment::OlderAgent if stream.is_some() => Err("the space was restarted".to_owned()),
+        Attachment::OlderAgent => Ok((ONE_LINK, lasting::stand_in(&app, space.id()))),
     };
     let sessions = app.sessions.clone();
     let bridge = Bridge { app, caller, from, space, right };

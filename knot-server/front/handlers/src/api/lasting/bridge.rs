@@ -150,10 +150,8 @@ impl Bridge {
     ) -> Option<()> {
         loop {
             let received = wire::read_raw(reader, MAX_AGENT_FRAME).await.ok()??;
-            if let Some(recorder) = recorder
-                && record_end(&received, recorder).is_some()
-            {
-                // A stop sends signals, so a command usually ends before its link does.
+            if is_end(&received, recorder) {
+                // A stop sends signals, so a session usually ends before its link does.
                 self.report_space_end(client).await?;
             }
             client.send(ws::Message::Binary(with_header(&received).into())).await.ok()?;
@@ -185,15 +183,16 @@ impl Bridge {
     }
 }
 
-/// Records the end of a command, if this frame of its agent has that.
-fn record_end(received: &Bytes, recorder: &Recorder) -> Option<()> {
-    let Message::Data(piece) = Message::from_frame(received).ok()? else { return None };
-    match FromAgent::from_frame(&without_header(&piece)?).ok()? {
-        FromAgent::Exit(exit) => recorder.ended(ended(exit)),
-        FromAgent::Failed(why) => recorder.failed(&why),
-        FromAgent::Stdout(_) | FromAgent::Stderr(_) => return None,
+/// Returns whether a frame of an agent ends its session. Records the end of a command.
+fn is_end(received: &Bytes, recorder: Option<&Recorder>) -> bool {
+    let Ok(Message::Data(piece)) = Message::from_frame(received) else { return false };
+    let decoded = recorder.and_then(|_| FromAgent::from_frame(&without_header(&piece)?).ok());
+    match recorder.zip(decoded) {
+        Some((recorder, FromAgent::Exit(exit))) => recorder.ended(ended(exit)),
+        Some((recorder, FromAgent::Failed(why))) => recorder.failed(&why),
+        _ => return piece.is_empty(),
     }
-    Some(())
+    true
 }
 
 /// Encodes a short frame of this server.
