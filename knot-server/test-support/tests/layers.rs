@@ -24,7 +24,7 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates with several modules, and their directories.
-const CRATES: [(&str, &str); 25] = [
+const CRATES: [(&str, &str); 26] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-core", "knot-core"),
@@ -46,6 +46,7 @@ const CRATES: [(&str, &str); 25] = [
     ("knot-server-handlers", "knot-server/front/handlers"),
     ("knot-server", "knot-server"),
     ("knot-api", "knot-server/formats/api"),
+    ("knot-ssh", "knot-server/formats/ssh"),
     ("knot-cli", "knot-server/cli"),
     ("knot-server-pages", "knot-server/front/pages"),
     ("knot-server-ssh", "knot-server/front/ssh"),

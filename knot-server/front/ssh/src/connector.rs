@@ -1,48 +1,43 @@
-//! Connects SSH sessions to their space: starts the space if allowed, and waits for it.
+//! Brings an SSH connection into its space: starts the space if allowed, waits for it, and notices its end.
 //!
 //! A session keeps waiting after the offer to continue the space, in case its home only pauses.
 
 use std::{sync::Arc, time::Duration};
 
 use knot_core::{
-    agent::{Open, Refusal},
     generation::Generation,
     id::{DocId, Id},
     model::{DesiredState, ObservedState, Space, SpaceStatus},
-    net::{AgentRoute, liveness::MAX_PAUSE},
+    net::AgentRoute,
     replica::Watch,
 };
 use knot_server_rules::spaces::{continuation, start};
 use knot_server_state::{
     access::{self, Caller, Feature},
-    app::{
-        AgentReader, AgentWriter, App, ReachError,
-        agent_stream::{self, Session},
-    },
+    app::App,
+    problem::{Code, Problem},
 };
+use knot_ssh::{Entry, ProgressFn};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
-use uuid::Uuid;
+use tokio::time::{Instant, timeout};
 
-use super::readiness::{Entry, Readiness, readiness};
+use super::{
+    login,
+    readiness::{Readiness, readiness},
+};
 
 /// How long a space may take to start. Its home has a shorter deadline of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long to wait for a startup script before entering the space anyway.
 const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
-/// How long an agent may take to reconnect.
-const RELINK_TIMEOUT: Duration = MAX_PAUSE;
 /// How often to check the state again if this server learns of no change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Receives messages about the progress of a start.
-pub(super) type ProgressFn<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 /// Connects one caller to one space.
 #[derive(Clone)]
 pub(super) struct SpaceConnector {
-    app: App,
-    caller: Caller,
+    pub(super) app: App,
+    pub(super) caller: Caller,
     space: Id<Space>,
     name: String,
     history: Arc<Mutex<History>>,
@@ -62,90 +57,19 @@ struct History {
 }
 
 impl SpaceConnector {
-    pub(super) fn new(app: App, caller: Caller, space: Id<Space>, name: String) -> Self {
-        Self { app, caller, space, name, history: Arc::default() }
+    /// Returns the connector for a login name, `SPACE` or `USER+SPACE`. Fails if the caller cannot enter such a space.
+    pub(super) fn find(app: &App, caller: &Caller, login: &str) -> Result<Self, Problem> {
+        let found = login::find_space(app, caller, login);
+        let (space, name) = found.map_err(|problem| match problem.code {
+            Code::NotFound => Problem::new(Code::NotFound, login::not_found(app, caller, login)),
+            _ => problem,
+        })?;
+        Ok(Self { app: app.clone(), caller: caller.clone(), space, name, history: Arc::default() })
     }
 
+    /// Returns the id of the space.
     pub(super) fn space(&self) -> Id<Space> {
         self.space
-    }
-
-    pub(super) fn user(&self) -> Uuid {
-        self.caller.user.uuid()
-    }
-
-    /// Opens a stream to the agent and sends `open` as its first frame. Starts the space if
-    /// necessary. `progress` receives each step of the start.
-    pub(super) async fn stream(
-        &self,
-        open: &Open,
-        progress: ProgressFn<'_>,
-    ) -> Result<(AgentReader, AgentWriter), String> {
-        let started = Instant::now();
-        loop {
-            self.ensure_running(Entry::Program, progress).await?;
-            match agent_stream::open(&*self.app.reach, self.space, open).await {
-                Ok(session) => return Ok((session.reader, session.writer)),
-                Err(ReachError::NotRunning | ReachError::NoAgent { .. })
-                    if started.elapsed() < RELINK_TIMEOUT =>
-                {
-                    sleep(POLL_INTERVAL).await;
-                }
-                Err(error) => return Err(error.to_string()),
-            }
-        }
-    }
-
-    /// As [`SpaceConnector::stream`], but also waits until the agent is ready.
-    pub(super) async fn ready(
-        &self,
-        open: &Open,
-        progress: ProgressFn<'_>,
-    ) -> Result<Session, agent_stream::Error> {
-        let refused = |why| agent_stream::Error::Refused { refusal: Refusal::Failed, why };
-        let started = Instant::now();
-        loop {
-            self.ensure_running(Entry::Program, progress).await.map_err(refused)?;
-            match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
-                Err(agent_stream::Error::Reach(
-                    ReachError::NotRunning | ReachError::NoAgent { .. },
-                )) if started.elapsed() < RELINK_TIMEOUT => {
-                    sleep(POLL_INTERVAL).await;
-                }
-                other => return other,
-            }
-        }
-    }
-
-    /// As [`SpaceConnector::ready`], for a space that was running a moment ago. Does not start the
-    /// space, because a user may have stopped it since.
-    pub(super) async fn reopen(&self, open: &Open) -> Result<Session, agent_stream::Error> {
-        let started = Instant::now();
-        loop {
-            sleep(POLL_INTERVAL).await;
-            match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
-                Err(agent_stream::Error::Reach(ReachError::NotRunning)) => {
-                    return Err(ReachError::NotRunning.into());
-                }
-                // For some seconds, the agent may hold on to what it opened over the broken route.
-                Err(_) if started.elapsed() < RELINK_TIMEOUT => {}
-                other => return other,
-            }
-        }
-    }
-
-    /// As [`SpaceConnector::ready`], without progress messages and with a time limit.
-    pub(super) async fn ready_within(
-        &self,
-        open: &Open,
-        limit: Duration,
-    ) -> Result<Session, agent_stream::Error> {
-        let timed_out = || {
-            agent_stream::Error::Reach(ReachError::Failed(
-                "the space did not respond in time".into(),
-            ))
-        };
-        timeout(limit, self.ready(open, &|_| {})).await.map_err(|_| timed_out())?
     }
 
     /// Returns a watch of the space's document, records and agents.

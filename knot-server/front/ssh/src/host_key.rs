@@ -7,16 +7,13 @@ use knot_core::{
     replica::EditError,
     secrets::{Keyring, SecretLocation},
 };
-use russh::keys::{
-    PrivateKey,
-    ssh_key::private::{Ed25519Keypair, KeypairData},
-};
+use russh::keys::PrivateKey;
 
 /// Returns the host key, or `None` if this server cannot decrypt it yet.
 pub(crate) fn open(keyring: &Keyring) -> Option<PrivateKey> {
     let document = keyring.replica().get(HostKey::id())?;
     match keyring.open(location(), &document.seed) {
-        Ok(seed) => from_seed(seed.expose().try_into().ok()?),
+        Ok(seed) => knot_ssh::host_key(seed.expose().try_into().ok()?),
         Err(error) => {
             tracing::debug!(%error, "cannot decrypt the SSH host key");
             None
@@ -52,10 +49,6 @@ pub(super) async fn ensure(keyring: &Keyring, author: Author) -> Result<PrivateK
     let undecryptable =
         || EditError::Refused("its data key has not arrived on this server yet".to_owned());
     open(keyring).ok_or_else(undecryptable)
-}
-
-fn from_seed(seed: &[u8; 32]) -> Option<PrivateKey> {
-    PrivateKey::new(KeypairData::Ed25519(Ed25519Keypair::from_seed(seed)), "knot").ok()
 }
 
 fn location() -> SecretLocation<'static> {

@@ -4,6 +4,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use knot_core::clock::Timestamp;
+use knot_ssh::Permissions;
 use russh::keys::{
     Algorithm, Certificate, EcdsaCurve, HashAlg, PublicKey, ssh_key::public::KeyData,
 };
@@ -126,18 +127,6 @@ fn check(key: &PublicKey) -> Result<(), KeyError> {
 /// Returns a key's fingerprint.
 pub(super) fn fingerprint(key: &KeyData) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
-}
-
-/// Permissions of a connection. A certificate can restrict them; a key cannot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Permissions {
-    pub(super) terminal: bool,
-    pub(super) ports: bool,
-    pub(super) agent: bool,
-}
-
-impl Permissions {
-    pub(super) const ALL: Self = Self { terminal: true, ports: true, agent: true };
 }
 
 /// Checks a certificate; the caller has verified the signature, and looks at the principals. The error

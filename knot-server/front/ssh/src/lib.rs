@@ -1,33 +1,21 @@
-//! The SSH gateway, through which stock clients reach spaces on any server. This is the only crate
-//! that uses the SSH library.
+//! The SSH gateway, through which stock clients reach spaces on any server. It signs users in, and starts their
+//! spaces; `knot-ssh` serves their channels.
 //!
-//! The library runs one loop per connection, and each callback blocks it. So callbacks only put
-//! data into the queue of a channel, or start tasks that talk to agents. This way, no channel waits
-//! for another one; see `inbox`.
-//!
-//! The gateway offers ChaCha20-Poly1305, AES-GCM and AES-CTR. It offers no compression: the library
-//! begins to compress only after the client's next packet, so a keepalive could break a connection
-//! that is idle after its sign-in. The library does not expose the flags of a security key either,
-//! so the gateway checks neither touch nor PIN. Nor does it compare the key's counter.
+//! The SSH library does not expose the flags of a security key, so the gateway checks neither touch nor PIN. Nor does
+//! it compare the key's counter.
 
 #![forbid(unsafe_code)]
 
-mod channel;
-mod connection;
 mod connector;
-mod forward;
-pub mod handler;
 pub mod host_key;
-mod inbox;
 pub mod keys;
 mod lifetime;
 mod limits;
-mod listen;
 mod login;
 mod readiness;
 mod rejection;
-mod session;
-mod stream;
+mod streams;
+mod visitor;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -37,15 +25,16 @@ use knot_core::{
     secrets::Keyring,
 };
 use knot_server_state::app::{App, cluster::is_in_minority};
-use russh::{MethodKind, MethodSet, Preferred, SshId, cipher, keys as ssh, server};
+use knot_ssh::SERVER_ID;
+use russh::{keys as ssh, server};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::task::TaskTracker;
 
-use self::{connection::Peer, limits::Limits};
+use self::{
+    limits::Limits,
+    visitor::{Peer, Shared},
+};
 
-/// The version string. OpenSSH expects the two paths of an SFTP link in the reverse order of the standard, and so
-/// do spaces. Libraries swap them only for a server that has OpenSSH's name and a version.
-const SERVER_ID: &str = "SSH-2.0-OpenSSH_9.2 knot";
 /// The version string on the smaller side of a partition. `knot ssh-dial` then prefers another gateway.
 const CUT_OFF_ID: &str = "SSH-2.0-OpenSSH_9.2 knot cut-off";
 /// How long to wait before another attempt to create the host key or to listen.
@@ -53,13 +42,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between keepalive messages to a silent client. After three without a reply, it is
 /// disconnected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
-/// How many keys a client may offer. SSH agents can hold many.
-const MAX_OFFERED_KEYS: usize = 20;
-/// Window size of a channel, in bytes.
-const WINDOW_SIZE: u32 = 2 << 20;
-/// Maximum packet size, in bytes. The protocol requires every implementation to support this size,
-/// and it fits in one frame to an agent.
-const MAX_PACKET_SIZE: u32 = 32 << 10;
 
 /// Addresses of the gateway.
 #[derive(Clone, Debug)]
@@ -138,13 +120,14 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
         }
         disable_nagle(&stream);
         let config = if is_in_minority(&app) { &cut_off } else { &usual };
-        let (app, config, tasks) = (app.clone(), Arc::clone(config), tracker.clone());
+        let shared =
+            Shared { app: app.clone(), config: Arc::clone(config), tasks: tracker.clone() };
         let limits = limits.clone();
         tracker.spawn(async move {
-            let slot = run_until(&app.drain, limits.wait(from)).await.flatten();
-            if slot.is_some() && app.drain_reason().is_none() {
-                let peer = Peer { address: from, jumped: None, depth: 0, slot };
-                lifetime::serve(app, config, tasks, stream, peer).await;
+            let slot = shared.app.drain.run_until_cancelled(limits.wait(from)).await.flatten();
+            if slot.is_some() && shared.app.drain_reason().is_none() {
+                let peer = Peer { address: from, jumped: None, depth: 0 };
+                lifetime::serve(shared, stream, peer, slot).await;
             }
         });
     }
@@ -188,36 +171,14 @@ async fn announce(app: &App, advertise: String) {
 }
 
 fn server_config(key: &ssh::PrivateKey, id: &'static str) -> Arc<server::Config> {
-    let mut methods = MethodSet::empty();
-    methods.push(MethodKind::PublicKey);
-    let mut preferred = Preferred { key: keys::ALGORITHMS.into(), ..Preferred::DEFAULT };
-    preferred.cipher.to_mut().push(cipher::AES_128_GCM);
-    Arc::new(server::Config {
-        server_id: SshId::Standard(id.into()),
-        methods,
-        // Keys cannot be guessed, so there is no need to slow down attempts.
-        auth_rejection_time: Duration::ZERO,
-        auth_rejection_time_initial: Some(Duration::ZERO),
-        keys: vec![key.clone()],
-        window_size: WINDOW_SIZE,
-        maximum_packet_size: MAX_PACKET_SIZE,
-        max_auth_attempts: MAX_OFFERED_KEYS,
-        inactivity_timeout: None,
-        keepalive_interval: Some(KEEPALIVE_INTERVAL),
-        keepalive_max: 3,
-        nodelay: true,
-        preferred,
-        ..server::Config::default()
-    })
+    let mut config = knot_ssh::config(key, id);
+    config.preferred.key = keys::ALGORITHMS.into();
+    (config.keepalive_interval, config.keepalive_max) = (Some(KEEPALIVE_INTERVAL), 3);
+    Arc::new(config)
 }
 
 /// Returns the public host key of the cluster's gateways as in `known_hosts`, or `None` if this
 /// server does not have the key yet.
 pub fn host_key_line(keyring: &Keyring) -> Option<String> {
     host_key::open(keyring)?.public_key().to_openssh().ok()
-}
-
-/// Runs `work` until it completes or `ended` is cancelled.
-async fn run_until<T>(ended: &CancellationToken, work: impl Future<Output = T>) -> Option<T> {
-    ended.run_until_cancelled(work).await
 }

@@ -1,114 +1,103 @@
 //! Serves a connection from its handshake to whatever ends it.
+//!
+//! When a space stops, the gateway closes the connection, unless that serves as a jump to other spaces.
 
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
+use knot_server_monitoring::metrics::METRICS;
 use knot_server_state::app::{App, DrainReason};
-use russh::{Disconnect, server};
+use knot_ssh::{Client, Ending};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, DuplexStream},
-    sync::oneshot,
+    io::{AsyncRead, AsyncWrite},
     time::timeout,
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    connection::{Connection, Peer},
-    handler::Handler,
     limits::Slot,
-    stream::Abortable,
+    visitor::{Jumps, Peer, Shared, SignedIn, Visitor},
 };
 
 /// How long a client may take to sign in.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long sessions may continue after they were notified that the server is stopping.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long a last message to the client may take.
-const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 const STOPPING: &str = "this server is stopping: connect again to reach another one";
 const REMOVED: &str = "this server was removed from its cluster: connect to another one";
 
 /// Serves one connection until it ends. Returns a boxed future, because connections can be nested.
 pub(super) fn serve<S>(
-    app: App,
-    config: Arc<server::Config>,
-    tasks: TaskTracker,
+    shared: Shared,
     stream: S,
     peer: Peer,
+    slot: Option<Slot>,
 ) -> BoxFuture<'static, ()>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     Box::pin(async move {
         let from = peer.address;
-        let mut peer = peer;
-        let slot = peer.slot.take();
-        let abort = CancellationToken::new();
-        let _abort_on_drop = abort.clone().drop_guard();
-        let connection = Connection::new(app, config, tasks, peer, abort.clone(), nest);
-        let (signed_in, login) = oneshot::channel();
-        let handler = Handler::new(Arc::clone(&connection), signed_in);
-        let stream = Abortable::new(stream, abort);
-        let config = Arc::clone(&connection.config);
-        let started = timeout(SIGN_IN_TIMEOUT, async {
-            let session = server::run_stream(config, stream, handler).await?;
-            Ok::<_, russh::Error>((session, login))
-        });
-        match started.await {
-            Ok(Ok((session, login))) => supervise(&connection, session, login, slot).await,
-            Ok(Err(error)) => tracing::debug!(%from, %error, "SSH handshake failed"),
-            Err(_) => tracing::debug!(%from, "SSH handshake timed out"),
+        let (visitor, jumps) = Visitor::new(shared.clone(), peer);
+        let (config, tasks) = (Arc::clone(&shared.config), shared.tasks.clone());
+        let greeted = Client::greet(config, stream, from, visitor.clone(), tasks);
+        let client = match timeout(SIGN_IN_TIMEOUT, greeted).await {
+            Ok(Ok(client)) => client,
+            Ok(Err(error)) => return tracing::debug!(%from, %error, "SSH handshake failed"),
+            Err(_) => return tracing::debug!(%from, "SSH handshake timed out"),
+        };
+        let client = match timeout(SIGN_IN_TIMEOUT, client.accepted()).await {
+            Ok(Some(client)) => client,
+            Ok(None) => return,
+            Err(_) => return tracing::debug!(%from, "SSH sign-in timed out"),
+        };
+        if let Some(user) = visitor.signed_in() {
+            drop(slot);
+            supervise(&shared, &visitor, &user, client, jumps).await;
         }
     })
 }
 
-fn nest(outer: &Connection, stream: DuplexStream, peer: Peer) {
-    let (app, config) = (outer.app.clone(), Arc::clone(&outer.config));
-    outer.tasks.spawn(serve(app, config, outer.tasks.clone(), stream, peer));
+/// Serves a client that has signed in, and its jumps.
+async fn supervise(
+    shared: &Shared,
+    visitor: &Visitor,
+    user: &SignedIn,
+    client: Client,
+    mut jumps: Jumps,
+) {
+    let _counted = METRICS.ssh_connections.enter();
+    let notify = client.notifier();
+    let space_ended = async {
+        let Some(connector) = &user.connector else { return pending().await };
+        let why = connector.run_ended(notify).await;
+        // Sessions in the space end by themselves.
+        if visitor.has_jumps() { pending().await } else { why }
+    };
+    let serve_jumps = async {
+        while let Some((stream, peer)) = jumps.recv().await {
+            shared.tasks.spawn(serve(shared.clone(), stream, peer, None));
+        }
+        pending::<Ending>().await
+    };
+    let ending = async {
+        tokio::select! {
+            reason = shared.app.drained() => match reason {
+                DrainReason::Stopping => Ending::Draining(STOPPING.to_owned()),
+                DrainReason::Removed => Ending::Closed(REMOVED.to_owned()),
+            },
+            why = access_lost(&shared.app, user) => Ending::Revoked(why.to_owned()),
+            why = space_ended => Ending::Closed(why),
+            never = serve_jumps => never,
+        }
+    };
+    client.serve_until(ending).await;
 }
 
-async fn supervise(
-    connection: &Connection,
-    session: server::RunningSession<Handler>,
-    login: oneshot::Receiver<()>,
-    slot: Option<Slot>,
-) {
-    let from = connection.peer.address;
-    let handle = session.handle();
-    tokio::pin!(session);
-    tokio::select! {
-        ended = &mut session => {
-            tracing::debug!(%from, error = ?ended.err(), "SSH client left without signing in");
-            return;
+/// Waits until the user loses access, and returns the cause.
+async fn access_lost(app: &App, SignedIn { caller, connector }: &SignedIn) -> &'static str {
+    match connector {
+        Some(connector) => caller.access_lost(app, connector.space()).await,
+        None => {
+            caller.credential_revoked(app).await;
+            caller.why_invalid(app)
         }
-        login = timeout(SIGN_IN_TIMEOUT, login) => if !matches!(login, Ok(Ok(()))) {
-            tracing::debug!(%from, "SSH sign-in timed out");
-            return;
-        },
     }
-    drop(slot);
-    let _counted = knot_server_monitoring::metrics::METRICS.ssh_connections.enter();
-    let (why, grace): (Cow<'static, str>, _) = tokio::select! {
-        ended = &mut session => {
-            tracing::debug!(%from, error = ?ended.err(), "SSH connection ended");
-            return;
-        }
-        drain_reason = connection.app.drained() => match drain_reason {
-            DrainReason::Stopping => (STOPPING.into(), DRAIN_TIMEOUT),
-            DrainReason::Removed => (REMOVED.into(), GOODBYE_TIMEOUT),
-        },
-        why = connection.access_lost() => {
-            connection.revoked.cancel();
-            (why.into(), GOODBYE_TIMEOUT)
-        }
-        why = connection.space_ended() => (why.into(), GOODBYE_TIMEOUT),
-    };
-    connection.notify(why.to_string());
-    if connection.is_idle() || timeout(grace, &mut session).await.is_err() {
-        let disconnected =
-            handle.disconnect(Disconnect::ByApplication, why.to_string(), String::new());
-        let _ = timeout(GOODBYE_TIMEOUT, disconnected).await;
-        let _ = timeout(GOODBYE_TIMEOUT, &mut session).await;
-    }
-    tracing::info!(%from, %why, "SSH connection ended by this server");
 }

@@ -5,15 +5,6 @@ use knot_core::{
     model::{DesiredState, ObservedState, Space, SpaceStatus},
 };
 
-/// Who enters a space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entry {
-    /// A user at a terminal.
-    Interactive,
-    /// A command without a terminal, a file transfer or a forwarded port.
-    Program,
-}
-
 /// Whether a space can be used now.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Readiness {

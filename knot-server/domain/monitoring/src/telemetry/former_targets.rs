@@ -40,7 +40,10 @@ type Move = (String, String);
 
 /// Returns a filter with further directives for today's targets. A filter's own directives take precedence.
 pub(super) fn translate(filter: &str) -> String {
-    follow(&follow(filter, &moves_between_crates()), &moves_of_reconciler())
+    let mut later = moves_of_reconciler();
+    // The code for channels has kept the names of its modules.
+    later.push(("knot_server_ssh".to_owned(), "knot_ssh".to_owned()));
+    follow(&follow(filter, &moves_between_crates()), &later)
 }
 
 /// Adds the directives for one step from former targets to newer ones.
@@ -105,7 +108,7 @@ mod tests {
             [
                 enabled!(target: "knot_drivers::docker::start", Level::DEBUG),
                 enabled!(target: "knot_reconciler::life::worker", Level::DEBUG),
-                enabled!(target: "knot_server_ssh::handler", Level::DEBUG),
+                enabled!(target: "knot_ssh::handler", Level::DEBUG),
                 enabled!(target: "knot_server_handlers::api::exec", Level::DEBUG),
             ]
         })

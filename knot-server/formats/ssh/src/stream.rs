@@ -10,14 +10,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// A stream whose reads and writes fail once its token is cancelled.
-pub(super) struct Abortable<S> {
+pub struct Abortable<S> {
     stream: S,
     aborted: Pin<Box<WaitForCancellationFutureOwned>>,
     is_aborted: bool,
 }
 
 impl<S> Abortable<S> {
-    pub(super) fn new(stream: S, aborted: CancellationToken) -> Self {
+    /// Wraps a stream.
+    pub fn new(stream: S, aborted: CancellationToken) -> Self {
         Self { stream, aborted: Box::pin(aborted.cancelled_owned()), is_aborted: false }
     }
 

@@ -3,11 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use knot_core::{
+use knot_protocol::{
     agent::{self, CommandSpec, Exit, FromAgent, MAX_CHUNK, Open, TerminalSize, ToAgent},
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_server_state::app::{AgentReader, AgentWriter};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -15,10 +14,11 @@ use tokio::{
 
 use super::{
     channel::{self, ChannelWriter},
-    connection::{ChannelState, Connection, Login},
-    listen,
-    readiness::Entry,
-    run_until,
+    connection::{ChannelState, Connection},
+    connector,
+    endpoint::Login,
+    listen, run_until,
+    space::{AgentReader, AgentWriter, Entry},
 };
 
 /// Exit status if a command did not run or was lost, as `ssh` uses it.
@@ -150,8 +150,8 @@ async fn execute(
     request: CommandRequest,
     kind: SessionKind,
 ) -> End {
-    let connector = match &login.space {
-        Ok(connector) => connector,
+    let space = match &login.space {
+        Ok(space) => space,
         Err(why) => return End::Lost(why.clone()),
     };
     let terminal = request.size.is_some();
@@ -167,17 +167,17 @@ async fn execute(
     };
     let running = async {
         let entry = if terminal { Entry::Interactive } else { Entry::Program };
-        if let Err(why) = connector.ensure_running(entry, &print).await {
+        if let Err(why) = space.enter(entry, &print).await {
             return End::Lost(why);
         }
         match kind {
-            SessionKind::Files => match connector.ready(&Open::Sftp, &print).await {
+            SessionKind::Files => match connector::ready(&**space, &Open::Sftp, &print).await {
                 Ok(session) => transfer_files(state, out, session.reader, session.writer).await,
                 Err(error) => End::Lost(error.to_string()),
             },
             SessionKind::Command(command) => {
                 let mut environment = request.environment;
-                match listen::agent(connection, connector, &out.handle).await {
+                match listen::agent(connection, space, &out.handle).await {
                     Ok(socket) => {
                         environment.extend(socket.map(|at| ("SSH_AUTH_SOCK".to_owned(), at)))
                     }
@@ -191,17 +191,17 @@ async fn execute(
                     modes: request.modes,
                     ..CommandSpec::default()
                 };
-                match connector.stream(&Open::Exec(run), &print).await {
-                    Ok((reader, writer)) => run_command(state, out, reader, writer).await,
-                    Err(why) => End::Lost(why),
+                match connector::ready(&**space, &Open::Exec(run), &print).await {
+                    Ok(session) => run_command(state, out, session.reader, session.writer).await,
+                    Err(error) => End::Lost(error.to_string()),
                 }
             }
         }
     };
     tokio::select! {
         end = running => match end {
-            End::Lost(why) => End::Lost(connector.with_offer(why)),
-            End::Broken(why) => End::Broken(connector.with_offer(why)),
+            End::Lost(why) => End::Lost(space.explain(why)),
+            End::Broken(why) => End::Broken(space.explain(why)),
             end => end,
         },
         never = print_progress => never,
@@ -248,6 +248,7 @@ async fn run_command(
                 Ok(Some(FromAgent::Failed(why))) => return End::Lost(why),
                 Ok(None) => return connection_lost("the agent closed the stream"),
                 Err(wire::Error::Unknown(_)) => continue,
+                Err(wire::Error::Stream(error)) => return connection_lost(&error.to_string()),
                 Err(error) => return connection_lost(&error.to_string()),
             };
             if let Err(error) = sent {

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use knot_core::agent::{Exit, MAX_CHUNK};
-use knot_server_state::app::{AgentReader, AgentWriter};
+use knot_protocol::agent::{Exit, MAX_CHUNK};
 use russh::{
     ChannelWriteHalf, Sig,
     server::{Handle, Msg},
@@ -18,6 +17,7 @@ use tokio::{
 use super::{
     connection::{ChannelState, Connection},
     run_until,
+    space::{AgentReader, AgentWriter},
 };
 
 /// How long a program in a space may take to read what a client had sent before it closed a channel.
@@ -63,7 +63,8 @@ pub(super) async fn pump(
         // Clients close the channel once they have sent everything. The space may still read it.
         state.inbox.end();
         let rest = run_until(&connection.abort, copying);
-        matches!(timeout(DELIVERY_TIMEOUT, rest).await, Ok(Some(true)))
+        let limit = DELIVERY_TIMEOUT.saturating_add(connection.patience());
+        matches!(timeout(limit, rest).await, Ok(Some(true)))
     };
     tokio::pin!(outgoing, incoming);
     // One direction may last much longer than the other. If one breaks, both end.

@@ -1,7 +1,7 @@
 //! Connections out of a space: `-R` with ports and Unix sockets, and the client's SSH agent.
 //!
-//! If a server that relays to the space fails, the ports are reopened within seconds, but lose
-//! their connections. If the gateway itself fails, its ports stay in use for 30 s.
+//! A listener whose session has broken is opened again. With an older agent, that happens whenever a server that
+//! relays to the space fails.
 
 use std::{
     sync::{
@@ -12,13 +12,9 @@ use std::{
 };
 
 use knot_admission::Seat;
-use knot_core::{
+use knot_protocol::{
     agent::{Incoming, Open, Target},
     wire::{self, MAX_AGENT_FRAME},
-};
-use knot_server_state::app::{
-    AgentReader, ReachError,
-    agent_stream::{self, Session},
 };
 use russh::{Disconnect, server::Handle};
 use tokio::{sync::oneshot, time::timeout};
@@ -28,19 +24,18 @@ use uuid::Uuid;
 use super::{
     channel::{ChannelWriter, pump},
     connection::{AgentSocket, Connection, Listening},
-    connector::SpaceConnector,
-    forward::CONNECT_TIMEOUT,
-    run_until,
+    connector, run_until,
+    space::{AgentReader, OpenError, Session, Space},
 };
 
-/// How long to block a client's connection for the reply to a request to listen.
+/// How long to block a client's connection for the reply to a request to listen, besides the space's latency.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the path of the socket that leads to the client's SSH agent, if the client has offered
 /// that. The first session of a connection creates the socket.
 pub(super) async fn agent(
     connection: &Connection,
-    connector: &SpaceConnector,
+    space: &Arc<dyn Space>,
     handle: &Handle,
 ) -> Result<Option<String>, String> {
     if !connection.forwards_agent.load(Relaxed) {
@@ -52,14 +47,14 @@ pub(super) async fn agent(
     }
     let listener = Uuid::new_v4();
     let open = Open::Listen { listener, at: Target::Unix(String::new()), user: None };
-    let opened = connector.ready(&open, &|_| {}).await;
+    let opened = connector::ready(&**space, &open, &|_| {}).await;
     let Session { reader, writer, bound, .. } = opened.map_err(|error| error.to_string())?;
     let Some(Target::Unix(path)) = bound else {
         return Err("the agent did not return the path of its socket".to_owned());
     };
     let ended = connection.revoked.child_token();
     let acceptor = ForwardAcceptor {
-        connector: connector.clone(),
+        space: Arc::clone(space),
         handle: handle.clone(),
         listener,
         forward_to: ForwardTo::Agent,
@@ -77,7 +72,7 @@ pub(super) async fn agent(
 }
 
 /// Listens in the space for the client. Returns the port (0 for a Unix socket), or `None` if the
-/// request is refused. Returns within [`REPLY_TIMEOUT`].
+/// request is refused. Waits only briefly: see [`REPLY_TIMEOUT`].
 ///
 /// The library handles such a request in the connection's only loop, so the reply cannot be sent
 /// later. If the space does not listen in time, the reply is a guess. It is positive if the client
@@ -90,7 +85,7 @@ pub(super) async fn listen(
     at: Listening,
 ) -> Option<u32> {
     let login = connection.login.get().filter(|login| login.permissions.ports)?;
-    let connector = login.space.as_ref().ok()?.clone();
+    let space = Arc::clone(login.space.as_ref().ok()?);
     let seat = connection.seats.take()?;
     let (target, port) = match &at {
         Listening::Tcp(host, port) => {
@@ -105,12 +100,12 @@ pub(super) async fn listen(
     }
     // If an earlier listener is still pending, this one would have to wait for the same reason.
     let wait = if connection.pending_listeners.load(Relaxed) == 0 {
-        REPLY_TIMEOUT
+        REPLY_TIMEOUT + space.latency()
     } else {
         Duration::ZERO
     };
     let (reply, receiver) = oneshot::channel();
-    let remote = RemoteForward { connector, handle, at, target, ended: ended.clone(), _seat: seat };
+    let remote = RemoteForward { space, handle, at, target, ended: ended.clone(), _seat: seat };
     connection.tasks.spawn(remote.run(Arc::clone(connection), reply));
     match timeout(wait, receiver).await {
         Ok(reply) => reply.ok().flatten(),
@@ -159,7 +154,7 @@ impl Drop for PendingListener<'_> {
 
 /// A port or socket of the space whose connections go to the client.
 struct RemoteForward {
-    connector: SpaceConnector,
+    space: Arc<dyn Space>,
     handle: Handle,
     at: Listening,
     target: Target,
@@ -174,10 +169,8 @@ impl RemoteForward {
         let open = self.request(listener);
         let pending = PendingListener::new(&connection.pending_listeners);
         let opened = async {
-            match self.connector.ready(&open, &|_| {}).await {
-                Err(agent_stream::Error::Reach(ReachError::Failed(_))) => {
-                    self.connector.reopen(&open).await
-                }
+            match connector::ready(&*self.space, &open, &|_| {}).await {
+                Err(OpenError::Broken(_)) => connector::reopen(&*self.space, &open).await,
                 opened => opened,
             }
         };
@@ -186,7 +179,7 @@ impl RemoteForward {
         let opened = match opened {
             Ok(opened) => opened,
             Err(error) => {
-                tracing::debug!(space = %self.connector.space(), %error, "SSH remote forwarding failed");
+                tracing::debug!(from = %connection.from, %error, "SSH remote forwarding failed");
                 cancel(&connection, &self.at);
                 if reply.send(None).is_err() {
                     self.report_failure(&connection, &error).await;
@@ -206,7 +199,7 @@ impl RemoteForward {
     }
 
     fn request(&self, listener: Uuid) -> Open {
-        Open::Listen { listener, at: self.target.clone(), user: Some(self.connector.user()) }
+        Open::Listen { listener, at: self.target.clone(), user: None }
     }
 
     /// Records the address that the space listens on. Returns the port, or 0 for a Unix socket.
@@ -227,11 +220,8 @@ impl RemoteForward {
         }
     }
 
-    /// Accepts connections for the client. If the route to the space breaks, listens again over
-    /// another one. If it is only silent, the listener stays until another route has replaced it.
-    ///
-    /// Connections over the broken route are lost. If this gateway itself fails, the port stays in use until the agent
-    /// or a relay gives the connection up, after 30 s.
+    /// Accepts connections for the client. If the session breaks, listens again. If only its route is silent, the
+    /// listener stays until another one has replaced it.
     async fn accept_loop(&self, connection: &Arc<Connection>, listener: Uuid, opened: Session) {
         let (mut listener, mut opened) = (listener, opened);
         loop {
@@ -242,13 +232,13 @@ impl RemoteForward {
                 }
                 Listening::Unix(path) => ForwardTo::Unix(path.clone()),
             };
-            let (connector, handle) = (self.connector.clone(), self.handle.clone());
-            let acceptor = ForwardAcceptor { connector, handle, listener, forward_to };
+            let (space, handle) = (Arc::clone(&self.space), self.handle.clone());
+            let acceptor = ForwardAcceptor { space, handle, listener, forward_to };
             listener = Uuid::new_v4();
             let open = self.request(listener);
             let replaced = async {
                 lost.cancelled().await;
-                self.connector.reopen(&open).await
+                connector::reopen(&*self.space, &open).await
             };
             let replacement = tokio::select! {
                 () = acceptor.accept_loop(connection, reader) => None,
@@ -257,14 +247,14 @@ impl RemoteForward {
             drop(writer);
             let reopened = match replacement {
                 Some(replacement) => Ok(replacement),
-                None => self.connector.reopen(&open).await,
+                None => connector::reopen(&*self.space, &open).await,
             };
             opened = match reopened {
                 Ok(opened) => opened,
                 Err(error) => {
                     cancel(connection, &self.at);
                     // When the space stops, all sessions of the connection are notified anyway.
-                    if !matches!(error, agent_stream::Error::Reach(ReachError::NotRunning)) {
+                    if !matches!(error, OpenError::NotRunning(_)) {
                         self.report_failure(connection, &error).await;
                     }
                     return;
@@ -274,7 +264,7 @@ impl RemoteForward {
     }
 
     /// Reports that forwarding failed although the client was told that it works.
-    async fn report_failure(&self, connection: &Connection, error: &agent_stream::Error) {
+    async fn report_failure(&self, connection: &Connection, error: &OpenError) {
         let target_name = match &self.at {
             Listening::Tcp(_, port) => format!("port {port}"),
             Listening::Unix(path) => path.clone(),
@@ -300,7 +290,7 @@ enum ForwardTo {
 /// Accepts the connections of one listener and passes them to the client.
 #[derive(Clone)]
 struct ForwardAcceptor {
-    connector: SpaceConnector,
+    space: Arc<dyn Space>,
     handle: Handle,
     listener: Uuid,
     forward_to: ForwardTo,
@@ -343,7 +333,7 @@ impl ForwardAcceptor {
         let out = ChannelWriter::new(half, self.handle);
         let accept = Open::Accept { listener: self.listener, connection: incoming.connection };
         let accepted =
-            run_until(&state.closed, self.connector.ready_within(&accept, CONNECT_TIMEOUT)).await;
+            run_until(&state.closed, connector::ready_in_time(&*self.space, &accept)).await;
         if let Some(Ok(Session { reader, writer, .. })) = accepted {
             run_until(&connection.revoked, pump(&connection, &state, &out, reader, writer)).await;
         }

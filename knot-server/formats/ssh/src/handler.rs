@@ -1,9 +1,7 @@
 //! Callbacks of the SSH library. They run in the connection's only loop, so they return at once and
 //! leave slow work to tasks.
 //!
-//! `SSH_CONNECTION` ends with `0.0.0.0 22`, because the gateway is not in the space. When a space
-//! stops, the gateway closes the connection, unless that serves as a jump to other spaces. A jump
-//! ignores both user names, and identifies the user by the key.
+//! `SSH_CONNECTION` ends with `0.0.0.0 22`, because the endpoint is not in the space.
 //!
 //! Only SSH sessions get `SSH_CLIENT` and `SSH_CONNECTION`; `knot exec` and knot's terminals do not. `ssh` reports its
 //! closed output with a request that the library drops. So `ssh app.knot yes | head` does not end, unlike `knot exec`.
@@ -13,30 +11,22 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use knot_api::ActivityEntry;
-use knot_core::{
-    agent::{Command, Target, TerminalSize},
-    clock::Timestamp,
-};
-use knot_server_monitoring::activity::notes::{add_owner, object};
-use knot_server_state::{access::Caller, problem::Code};
+use knot_protocol::agent::{Command, Target, TerminalSize};
 use russh::{
     Channel, ChannelId, ChannelOpenFailure, Pty, Sig,
-    keys::{Algorithm, Certificate},
+    keys::Certificate,
     server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey},
 };
 use tokio::sync::oneshot;
 
 use super::{
-    WINDOW_SIZE,
     channel::{ChannelWriter, signal_number},
-    connection::{Connection, Listening, Login},
-    connector::SpaceConnector,
+    config::WINDOW_SIZE,
+    connection::{Connection, Listening},
+    endpoint::{Attempt, Login, Verdict},
     forward,
     inbox::{FULL_DELAY, TRICKLE},
-    keys::{self, Permissions},
-    listen, login,
-    rejection::Rejections,
+    listen,
     session::{self, SessionKind, SessionRequest},
 };
 
@@ -47,9 +37,9 @@ const MAX_VARIABLE_LEN: usize = 8 << 10;
 /// The callbacks for one connection.
 pub(super) struct Handler {
     connection: Arc<Connection>,
-    signed_in: Option<oneshot::Sender<()>>,
+    accepted: Option<oneshot::Sender<()>>,
+    /// The login of the last attempt. It counts only if the library accepts that attempt.
     login: Option<Login>,
-    rejections: Rejections,
     /// Session channels on which no command, shell or file transfer has started.
     requests: HashMap<ChannelId, SessionRequest>,
 }
@@ -57,48 +47,17 @@ pub(super) struct Handler {
 type Done = Result<(), russh::Error>;
 
 impl Handler {
-    pub(super) fn new(connection: Arc<Connection>, signed_in: oneshot::Sender<()>) -> Self {
-        let (login, rejections, requests) = Default::default();
-        Self { connection, signed_in: Some(signed_in), login, rejections, requests }
+    pub(super) fn new(connection: Arc<Connection>, accepted: oneshot::Sender<()>) -> Self {
+        Self { connection, accepted: Some(accepted), login: None, requests: HashMap::new() }
     }
 
-    fn reject_unknown_key(&mut self) -> Auth {
-        self.rejections.unknown_key(self.connection.app.is_cut_off())
-    }
-
-    /// Signs a user in. `name` is the user name that the client sent; it names the space.
-    fn sign_in(&mut self, caller: Caller, name: &str, permissions: Permissions) -> Auth {
-        let app = &self.connection.app;
-        let name = self.connection.peer.jumped.as_deref().unwrap_or(name);
-        let space = match login::find_space(app, &caller, name) {
-            Ok((space, name)) => Ok(SpaceConnector::new(app.clone(), caller.clone(), space, name)),
-            // The login succeeds anyway: a command can explain the problem, a failed authentication
-            // cannot.
-            Err(problem) if problem.code == Code::NotFound => {
-                Err(login::not_found(app, &caller, name))
-            }
-            Err(problem) => Err(problem.detail),
+    fn authenticate(&mut self, name: &str, attempt: Attempt<'_>) -> Auth {
+        let (login, reply) = match self.connection.endpoint.authenticate(name, attempt) {
+            Verdict::SignedIn(login) => (Some(login), Auth::Accept),
+            Verdict::Reply(reply) => (None, reply),
         };
-        let found = space.is_ok();
-        let entered = space.iter().map(|space| {
-            let id = space.space();
-            let name = app.replica.name_of(id.into()).unwrap_or_default();
-            object("space", id.to_string(), &name)
-        });
-        let mut entry = ActivityEntry {
-            action: "sign-in".to_owned(),
-            user: Some(object("user", caller.user.to_string(), &caller.name)),
-            credential: caller.credential.kind().to_owned(),
-            objects: entered.collect(),
-            address: self.connection.peer.address.ip().to_canonical().to_string(),
-            ..ActivityEntry::default()
-        };
-        add_owner(&app.replica, &mut entry);
-        let log = app.activity.clone();
-        self.connection.tasks.spawn(async move { log.record(entry).await });
-        tracing::info!(user = %caller.user, from = %self.connection.peer.address, name, found, "SSH sign-in");
-        self.login = Some(Login { caller, space, permissions });
-        Auth::Accept
+        self.login = login;
+        reply
     }
 
     fn start_session(
@@ -126,7 +85,7 @@ impl Handler {
     fn receive(&mut self, channel: ChannelId, data: &[u8]) -> bool {
         let Some(state) = self.connection.open_channel_state(channel) else { return false };
         if state.inbox.push(data).is_err() {
-            tracing::warn!(from = %self.connection.peer.address, "SSH channel closed, client ignores its window");
+            tracing::warn!(from = %self.connection.from, "SSH channel closed, client ignores its window");
             state.closed.cancel();
         }
         state.inbox.is_full()
@@ -136,29 +95,25 @@ impl Handler {
 impl russh::server::Handler for Handler {
     type Error = russh::Error;
 
+    async fn auth_none(&mut self, name: &str) -> Result<Auth, russh::Error> {
+        Ok(self.authenticate(name, Attempt::Keyless))
+    }
+
     async fn auth_keyboard_interactive<'a>(
         &'a mut self,
-        _: &str,
+        name: &str,
         _: &str,
         _: Option<Response<'a>>,
     ) -> Result<Auth, russh::Error> {
-        Ok(self.rejections.interactive())
+        Ok(self.authenticate(name, Attempt::Interactive))
     }
 
-    /// An unknown key may still belong to a certificate, which this callback does not receive. So
-    /// if there is any authority, the client is asked for a signature.
     async fn auth_publickey_offered(
         &mut self,
-        _: &str,
+        name: &str,
         offer: PublicKeyOffer<'_>,
     ) -> Result<Auth, russh::Error> {
-        let fingerprint = keys::fingerprint(offer.public_key.key_data());
-        let app = &self.connection.app;
-        let known = login::by_key(app, &fingerprint).is_some() || login::any_authority(app);
-        if *offer.algorithm == (Algorithm::Rsa { hash: None }) {
-            return Ok(Auth::reject());
-        }
-        Ok(if known { Auth::Accept } else { self.reject_unknown_key() })
+        Ok(self.authenticate(name, Attempt::Offer(offer)))
     }
 
     async fn auth_publickey(
@@ -166,14 +121,7 @@ impl russh::server::Handler for Handler {
         name: &str,
         key: VerifiedPublicKey<'_>,
     ) -> Result<Auth, russh::Error> {
-        let fingerprint = keys::fingerprint(key.public_key.key_data());
-        if *key.algorithm == (Algorithm::Rsa { hash: None }) {
-            return Ok(Auth::reject());
-        }
-        Ok(match login::by_key(&self.connection.app, &fingerprint) {
-            Some(caller) => self.sign_in(caller, name, Permissions::ALL),
-            None => self.reject_unknown_key(),
-        })
+        Ok(self.authenticate(name, Attempt::Key(key)))
     }
 
     async fn auth_openssh_certificate(
@@ -181,27 +129,15 @@ impl russh::server::Handler for Handler {
         name: &str,
         certificate: &Certificate,
     ) -> Result<Auth, russh::Error> {
-        let fingerprint = keys::fingerprint(certificate.signature_key());
-        let from = self.connection.peer.address.ip();
-        let principals = certificate.valid_principals();
-        let checked = keys::check_certificate(certificate, from, Timestamp::now());
-        let signed_in = checked.and_then(|permissions| {
-            let app = &self.connection.app;
-            Ok((login::by_authority(app, &fingerprint, principals, name)?, permissions))
-        });
-        Ok(match signed_in {
-            Ok((caller, permissions)) => self.sign_in(caller, name, permissions),
-            Err(why) => {
-                tracing::info!(%from, id = certificate.key_id(), why, "SSH certificate rejected");
-                self.reject_unknown_key()
-            }
-        })
+        Ok(self.authenticate(name, Attempt::Certificate(certificate)))
     }
 
     async fn auth_succeeded(&mut self, _: &mut Session) -> Done {
-        if let (Some(login), Some(signed_in)) = (self.login.take(), self.signed_in.take()) {
+        if let Some(login) = self.login.take() {
             let _ = self.connection.login.set(login);
-            let _ = signed_in.send(());
+        }
+        if let Some(accepted) = self.accepted.take() {
+            let _ = accepted.send(());
         }
         Ok(())
     }
@@ -212,12 +148,16 @@ impl russh::server::Handler for Handler {
         reply: ChannelOpenHandle,
         session: &mut Session,
     ) -> Done {
+        if self.login().is_none() {
+            reply.reject(ChannelOpenFailure::AdministrativelyProhibited).await;
+            return Ok(());
+        }
         let id = channel.id();
         let connection = Arc::clone(&self.connection);
         // No callback reports the end of a channel that got no seat.
         self.requests.retain(|id, _| connection.open_channel_state(*id).is_some());
         let state = connection.channel_state(id);
-        let address = self.connection.peer.address;
+        let address = self.connection.from;
         let from = format!("{} {}", address.ip().to_canonical(), address.port());
         // Dropping the reading half makes the library pass all data to `data`.
         let (_, half) = channel.split();

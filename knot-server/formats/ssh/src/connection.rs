@@ -5,60 +5,33 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize},
     },
+    time::Duration,
 };
 
 use knot_admission::Seat;
-use knot_core::agent::TerminalSize;
-use knot_server_state::{access::Caller, app::App};
+use knot_protocol::agent::TerminalSize;
 use parking_lot::Mutex;
-use russh::{ChannelId, server};
-use tokio::{
-    io::DuplexStream,
-    sync::{mpsc, watch},
-};
+use russh::ChannelId;
+use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    connector::SpaceConnector,
+    endpoint::{Endpoint, Login},
     inbox::Inbox,
-    keys::Permissions,
-    limits::{ChannelSeats, Slot},
+    seats::ChannelSeats,
 };
 
 /// Number of signals that wait for a command that is still starting.
 const SIGNAL_QUEUE_CAPACITY: usize = 16;
 
-/// The client of a connection.
-pub(super) struct Peer {
-    /// Address of the client's machine.
-    pub(super) address: SocketAddr,
-    /// The target space of a jump through another connection.
-    pub(super) jumped: Option<String>,
-    /// Number of connections that this one is nested in.
-    pub(super) depth: usize,
-    /// Slot among the connections that have not signed in.
-    pub(super) slot: Option<Slot>,
-}
-
-/// The signed-in user, and the space to connect to.
-pub(super) struct Login {
-    pub(super) caller: Caller,
-    /// The space, or a message why there is none.
-    pub(super) space: Result<SpaceConnector, String>,
-    pub(super) permissions: Permissions,
-}
-
-/// Starts to serve a connection that arrives through another one.
-pub(super) type Nest = fn(&Connection, DuplexStream, Peer);
-
 /// State that the tasks of a connection share.
 pub(super) struct Connection {
     weak: Weak<Connection>,
-    pub(super) app: App,
-    pub(super) config: Arc<server::Config>,
-    pub(super) peer: Peer,
+    pub(super) endpoint: Arc<dyn Endpoint>,
+    /// Address of the client's machine.
+    pub(super) from: SocketAddr,
     pub(super) login: OnceLock<Login>,
     /// Cancelled to end the entire connection.
     pub(super) abort: CancellationToken,
@@ -77,10 +50,6 @@ pub(super) struct Connection {
     pub(super) forwards_agent: AtomicBool,
     /// The socket of that agent in the space. It lives as long as the connection.
     pub(super) agent_socket: tokio::sync::Mutex<Option<AgentSocket>>,
-    /// Whether other connections are nested in this one. It may then outlive its space.
-    pub(super) has_jumps: AtomicBool,
-    /// Serves another connection within this one, for a jump.
-    pub(super) nest: Nest,
 }
 
 /// Address that a client has asked the space to listen on.
@@ -117,19 +86,16 @@ impl ChannelState {
 impl Connection {
     /// Returns the state of a connection on which nothing has happened yet.
     pub(super) fn new(
-        app: App,
-        config: Arc<server::Config>,
+        endpoint: Arc<dyn Endpoint>,
         tasks: TaskTracker,
-        peer: Peer,
+        from: SocketAddr,
         abort: CancellationToken,
-        nest: Nest,
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak| Self {
             weak: weak.clone(),
-            app,
-            config,
-            seats: ChannelSeats::new(peer.address),
-            peer,
+            endpoint,
+            from,
+            seats: ChannelSeats::new(from),
             login: OnceLock::new(),
             revoked: abort.child_token(),
             abort,
@@ -140,8 +106,6 @@ impl Connection {
             pending_listeners: AtomicUsize::default(),
             forwards_agent: AtomicBool::default(),
             agent_socket: tokio::sync::Mutex::default(),
-            has_jumps: AtomicBool::default(),
-            nest,
         })
     }
 
@@ -203,30 +167,10 @@ impl Connection {
         self.notice.send_replace(Some(message));
     }
 
-    /// Waits until the generation of the space that this connection uses has ended, and returns
-    /// what happened to it. Notifies the sessions as soon as it is about to end.
-    pub(super) async fn space_ended(&self) -> String {
-        let Some(Ok(connector)) = self.login.get().map(|login| &login.space) else {
-            return std::future::pending().await;
-        };
-        let outcome = connector.run_ended(|message| self.notify(message)).await;
-        if self.has_jumps.load(Relaxed) {
-            // Sessions in the space end by themselves.
-            return std::future::pending().await;
-        }
-        outcome
-    }
-
-    /// Waits until the user loses access, and returns the cause.
-    pub(super) async fn access_lost(&self) -> &'static str {
-        let Some(login) = self.login.get() else { return std::future::pending().await };
-        match &login.space {
-            Ok(connector) => login.caller.access_lost(&self.app, connector.space()).await,
-            Err(_) => {
-                login.caller.credential_revoked(&self.app).await;
-                login.caller.why_invalid(&self.app)
-            }
-        }
+    /// Returns how long the endpoint waits for a server.
+    pub(super) fn patience(&self) -> Duration {
+        let space = self.login.get().and_then(|login| login.space.as_ref().ok());
+        space.map(|space| space.patience()).unwrap_or_default()
     }
 }
 
