@@ -24,6 +24,7 @@ use knot_core::{
     model::Server,
     secrets::Keyring,
 };
+use knot_lasting::Budget;
 use knot_server_state::app::{App, cluster::is_in_minority};
 use knot_ssh::SERVER_ID;
 use russh::{keys as ssh, server};
@@ -42,6 +43,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between keepalive messages to a silent client. After three without a reply, it is
 /// disconnected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+/// The memory for the large windows of all streams to agents, in bytes.
+const STREAM_MEMORY: u64 = 256 << 20;
 
 /// Addresses of the gateway.
 #[derive(Clone, Debug)]
@@ -94,7 +97,7 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
     announce(&app, options.advertise).await;
     app.restored.wait_for_peer(&app.replica).await;
     tracing::info!(ssh = %options.listen, "SSH gateway up");
-    let limits = Limits::default();
+    let (limits, budget) = (Limits::default(), Budget::new(STREAM_MEMORY));
     let configs = |key: &ssh::PrivateKey| [SERVER_ID, CUT_OFF_ID].map(|id| server_config(key, id));
     let [mut usual, mut cut_off] = configs(&key);
     loop {
@@ -120,8 +123,12 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
         }
         disable_nagle(&stream);
         let config = if is_in_minority(&app) { &cut_off } else { &usual };
-        let shared =
-            Shared { app: app.clone(), config: Arc::clone(config), tasks: tracker.clone() };
+        let shared = Shared {
+            app: app.clone(),
+            config: Arc::clone(config),
+            tasks: tracker.clone(),
+            budget: budget.clone(),
+        };
         let limits = limits.clone();
         tracker.spawn(async move {
             let slot = shared.app.drain.run_until_cancelled(limits.wait(from)).await.flatten();

@@ -1,15 +1,23 @@
-//! Opens the sessions of a connection with the agent of its space.
+//! Opens the sessions of a connection as lasting streams, so that they outlive the server that relays them.
 
 use futures_util::future::BoxFuture;
-use knot_core::agent::Open;
+use knot_core::{agent::Open, net::liveness::PATIENCE};
+use knot_lasting::{Budget, Link, Redial, Request, Stream, keep};
+use knot_server_rules::spaces::lasting::{Attachment, Right, attach};
 use knot_server_state::app::{ReachError, agent_stream};
-use knot_ssh::{Entry, OpenError, ProgressFn, Session, Space};
+use knot_ssh::{Abortable, Entry, OpenError, ProgressFn, Session, Space};
+use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
 use super::connector::SpaceConnector;
 
 /// The space of one connection.
 pub(super) struct Streams {
     pub(super) connector: SpaceConnector,
+    /// The memory of all streams of the gateway.
+    pub(super) budget: Budget,
+    /// A stopping server waits for these tasks, so that agents learn that their streams are closed.
+    pub(super) tasks: TaskTracker,
 }
 
 impl Space for Streams {
@@ -30,7 +38,7 @@ impl Space for Streams {
         if let Open::Listen { user, .. } = &mut open {
             *user = Some(self.connector.caller.user.uuid());
         }
-        Box::pin(async move { self.open_plain(&open).await })
+        Box::pin(async move { self.open_lasting(&open).await })
     }
 
     fn explain(&self, why: String) -> String {
@@ -39,7 +47,25 @@ impl Space for Streams {
 }
 
 impl Streams {
-    /// Opens a session that ends with its route.
+    async fn open_lasting(&self, open: &Open) -> Result<Session, OpenError> {
+        let connector = self.connector.clone();
+        let holder = Right::Ssh.holder(&connector.caller);
+        let request = Request::Begin { holder, patience: PATIENCE.as_secs() };
+        let attached = attach(&connector.app, connector.space(), &request).await;
+        let (id, first) = match attached.map_err(not_reached)? {
+            Attachment::Linked(id, session) => (id, link(session)),
+            Attachment::Refused(why) => return Err(OpenError::failed(why)),
+            Attachment::OlderAgent => return self.open_plain(open).await,
+        };
+        let (stream, reader, writer) = Stream::client(open.clone(), &self.budget);
+        self.tasks.spawn(async move {
+            let connector = &connector;
+            keep(&stream, first, PATIENCE, move |attempt| resume(connector, id, attempt)).await;
+        });
+        Session::lasting(open, reader, writer).await
+    }
+
+    /// Opens a session with an older agent. It ends with its route.
     async fn open_plain(&self, open: &Open) -> Result<Session, OpenError> {
         let (reach, space) = (&*self.connector.app.reach, self.connector.space());
         let opened = match open {
@@ -56,6 +82,28 @@ impl Streams {
             }
         }
     }
+}
+
+/// Returns the next link of a stream, if its user still has access.
+async fn resume(connector: &SpaceConnector, stream: Uuid, attempt: u64) -> Result<Link, Redial> {
+    let (app, caller, space) = (&connector.app, &connector.caller, connector.space());
+    if !caller.may_still_enter(app, space) {
+        return Err(Redial::Never("you no longer have access to the space".to_owned()));
+    }
+    let request = Request::Resume { holder: Right::Ssh.holder(caller), stream, attempt };
+    match attach(app, space, &request).await {
+        Ok(Attachment::Linked(_, session)) => Ok(link(session)),
+        Ok(Attachment::Refused(why)) => Err(Redial::Never(why)),
+        // Only another agent can be older than the one that has begun the stream.
+        Ok(Attachment::OlderAgent) => Err(Redial::Never("the space was restarted".to_owned())),
+        Err(error @ ReachError::NotRunning) => Err(Redial::Never(error.to_string())),
+        Err(error) => Err(Redial::Later(error.to_string())),
+    }
+}
+
+/// Returns a link that fails as soon as its route is lost. Servers notice that sooner than a stream does.
+fn link(session: agent_stream::Session) -> Link {
+    Link::new(Abortable::new(session.reader, session.lost), session.writer)
 }
 
 fn not_reached(error: ReachError) -> OpenError {

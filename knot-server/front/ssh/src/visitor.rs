@@ -12,6 +12,7 @@ use std::{
 
 use knot_api::ActivityEntry;
 use knot_core::clock::Timestamp;
+use knot_lasting::Budget;
 use knot_server_monitoring::activity::notes::{add_owner, object};
 use knot_server_state::{access::Caller, app::App};
 use knot_ssh::{Attempt, Endpoint, Login, Permissions, Space, Verdict};
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     pub(super) app: App,
     pub(super) config: Arc<server::Config>,
     pub(super) tasks: TaskTracker,
+    pub(super) budget: Budget,
 }
 
 /// The client of a connection.
@@ -173,9 +175,10 @@ impl Visitor {
         self.record(&caller, connector.as_ref());
         tracing::info!(user = %caller.user, from = %self.peer.address, name, found = found.is_ok(), "SSH sign-in");
         *self.signed_in.lock() = Some(SignedIn { caller, connector });
-        let space = found
-            .map_err(|problem| problem.detail)
-            .map(|connector| -> Arc<dyn Space> { Arc::new(Streams { connector }) });
+        let space = found.map_err(|problem| problem.detail).map(|connector| -> Arc<dyn Space> {
+            let (budget, tasks) = (self.shared.budget.clone(), self.shared.tasks.clone());
+            Arc::new(Streams { connector, budget, tasks })
+        });
         Verdict::SignedIn(Login { space, permissions })
     }
 
