@@ -15,7 +15,7 @@ use super::host_policy;
 use super::{
     activity, authorities, backups, compat, copies, cp, describe, groups, keepers, keys, limits,
     login, notifications, offers, port_forward, ports, providers, roles, secrets, sessions, spaces,
-    ssh_config, ssh_dial, templates, tokens, undelete, users, variables, volumes,
+    ssh_config, ssh_dial, ssh_proxy, templates, tokens, undelete, users, variables, volumes,
 };
 
 const AFTER_HELP: &str = "\
@@ -161,6 +161,9 @@ pub(crate) enum Command {
     SshConfig(ssh_config::SshConfig),
     /// Connect to the first SSH gateway that responds; for OpenSSH's ProxyCommand
     SshDial(ssh_dial::Dial),
+    /// Serve an SSH connection that outlives servers and networks; for OpenSSH's ProxyCommand
+    #[command(hide = true)]
+    SshProxy(ssh_proxy::Proxy),
     /// List the servers of the cluster, and set how many of them a write waits for
     #[command(subcommand, visible_alias = "servers")]
     Server(Server),

@@ -129,6 +129,16 @@ impl Context {
         Ok(client.with_copies(Copies::new(self.copies)).noting(self.last_space.clone()))
     }
 
+    /// Returns the environment variables with which another `knot` gets this one's options for servers and token.
+    pub(crate) fn given_variables(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let given = [
+            ("KNOT_URL", self.given_url.as_deref()),
+            ("KNOT_TOKEN", self.given_token.as_deref()),
+            ("KNOT_NO_FAILOVER", self.no_failover.then_some("true")),
+        ];
+        given.into_iter().filter_map(|(name, value)| Some((name, value?)))
+    }
+
     /// Whether to print progress: not with `--json`.
     pub(crate) fn shows_progress(&self) -> bool {
         self.output != OutputFormat::Json

@@ -81,6 +81,7 @@ mod spaces;
 mod ssh;
 mod ssh_config;
 mod ssh_dial;
+mod ssh_proxy;
 mod templates;
 mod terminal;
 mod text;
@@ -176,6 +177,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<u8, Failure> {
         Command::Provider(command) => providers::run(context, command).await,
         Command::SshConfig(options) => ssh_config::run(context, options).await,
         Command::SshDial(options) => ssh_dial::run(context, options).await,
+        Command::SshProxy(options) => Box::pin(ssh_proxy::run(context, options)).await,
         Command::Backup(command) => backups::run(context, command).await,
         Command::Keepers { command } => keepers::run(context, command).await,
         Command::Volume(command) => volumes::run(context, command).await,

@@ -1,4 +1,6 @@
 //! `knot ssh`: runs OpenSSH's client with all that it needs for a space, and changes nothing in `~/.ssh`.
+//!
+//! The connection ends in `knot ssh-proxy`. If the server cannot serve that, `ssh` signs in to a gateway with a key.
 
 use std::{
     fs, io,
@@ -13,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::{
-    client::{Body, Client, cause},
+    client::{Body, Client, Liveness, cause},
     config::ConfigDir,
     context::Context,
     copies::Copies,
@@ -21,6 +23,7 @@ use crate::{
     failure::{Exit, Failure},
     ssh_config,
     text::clean,
+    websocket,
 };
 
 /// The directory, within that of the configuration, with a key for each API token.
@@ -38,27 +41,37 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
     let gateways = ssh_config::gateways(&client).await?;
     let known_hosts = pin(directory, &gateways)?;
     let mut ssh = Command::new("ssh");
-    for option in ssh_config::options(&known_hosts, &gateways.gateways) {
-        ssh.args(["-o", &option]);
-    }
-    match own_key(context, &client, directory, gateways.gateways.len()).await {
-        Ok(key) => {
-            ssh.args(["-o", &format!("IdentityFile={}", ssh_config::path_value(&key))]);
-        }
-        Err(failure) if failure.exit() == Exit::NotAllowed => {
-            eprintln!(
+    let addresses = ssh_config::addresses(&gateways.gateways);
+    let options = if serves_proxy(&client, &space).await {
+        ssh.envs(context.given_variables());
+        ssh_config::proxy_options(&known_hosts, directory, &space.id, &addresses)
+    } else {
+        let mut options = ssh_config::gateway_options(&known_hosts, &addresses);
+        match own_key(context, &client, directory, addresses.len()).await {
+            Ok(key) => options.push(format!("IdentityFile={}", ssh_config::path_value(&key))),
+            Err(failure) if failure.exit() == Exit::NotAllowed => eprintln!(
                 "knot: your API token may not add an SSH key, which needs the scope `account`, so ssh \
                  tries your own keys; `knot exec` needs no key"
-            );
+            ),
+            Err(failure) => return Err(failure),
         }
-        Err(failure) => return Err(failure),
+        options
+    };
+    for option in options {
+        ssh.args(["-o", &option]);
     }
-    // The gateway reads the login name. The host's name selects the user's own settings.
+    // A gateway reads the login name. The host's name selects the user's own settings.
     let host: String = space.name.matches(|c: char| c.is_alphanumeric() || c == '-').collect();
     ssh.args(["-l", &space.id, &format!("{}.knot", host.trim_start_matches('-'))]).args(words);
     let entry = if words.is_empty() { Entry::Interactive } else { Entry::Command };
     ensure_running(context, &client, space, entry).await?;
     Err(cannot_run("ssh", &ssh.exec()))
+}
+
+/// Whether the server opens the WebSocket that `knot ssh-proxy` needs. An older one does not, nor do some web proxies.
+async fn serves_proxy(client: &Client, space: &Space) -> bool {
+    let target = routes::OPEN_SSH.at([&space.id]);
+    websocket::open(client, &target, &[("resumed", "true")], Liveness::Silent).await.is_ok()
 }
 
 /// Writes the host key to a file of its own, so that commands for several clusters can run at once.
@@ -156,7 +169,7 @@ fn fingerprint(line: &str) -> Option<String> {
     Some(format!("SHA256:{}", BASE64_STANDARD_NO_PAD.encode(Sha256::digest(key))))
 }
 
-fn cannot_run(program: &str, error: &io::Error) -> Failure {
+pub(crate) fn cannot_run(program: &str, error: &io::Error) -> Failure {
     Failure::local(format!(
         "cannot run {program}: {}; install OpenSSH's client, or use `knot space terminal`",
         cause(error)

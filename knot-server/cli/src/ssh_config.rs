@@ -1,5 +1,7 @@
 //! `knot ssh-config`: prints or writes the OpenSSH configuration for reaching spaces by name. It
 //! pins the cluster's host key and turns no check off.
+//!
+//! For `SPACE.knot`, `knot ssh-proxy` or a gateway may answer. So a second file pins the proxy's key under the same name.
 
 use std::{
     env,
@@ -14,6 +16,7 @@ use knot_input::text::{self, TextError};
 use serde_json::json;
 
 use super::client::Client;
+use super::config::ConfigDir;
 use super::context::Context;
 use super::failure::Failure;
 use knot_api::{Gateway, Gateways, routes};
@@ -21,7 +24,16 @@ use knot_api::{Gateway, Gateways, routes};
 /// Name under which `known_hosts` stores the host key that all servers share.
 const HOST_KEY_ALIAS: &str = "knot-cluster";
 /// Host name that stands for the first server that responds.
-const ANY_SERVER: &str = "knot-servers";
+pub(crate) const ANY_SERVER: &str = "knot-servers";
+/// The directory, within that of the configuration, with the host key of `knot ssh-proxy`.
+const OWN_KEY: &str = "ssh-proxy";
+/// The file in that directory that pins the key.
+pub(crate) const OWN_PIN: &str = "known_hosts";
+/// The setting with which `ssh` notices that its gateway is gone. A proxy's end needs none: it closes the pipes.
+const KEEPALIVE: &str = "ServerAliveInterval 10";
+/// The client chooses the cipher, and OpenSSH's first choice is much slower than AES-GCM on most CPUs. Before
+/// OpenSSH 8.1, a configuration can only replace the whole list.
+const CIPHERS: &str = "Ciphers aes256-gcm@openssh.com,chacha20-poly1305@openssh.com,aes256-ctr";
 const BEGIN: &str = "# knot: begin (written by `knot ssh-config --write`)";
 const END: &str = "# knot: end";
 
@@ -36,7 +48,9 @@ pub(crate) struct SshConfig {
 pub(crate) async fn run(context: &Context, options: SshConfig) -> Result<(), Failure> {
     let Gateways { host_key, gateways } = gateways(&context.client()?).await?;
     let ssh_dir = ssh_dir()?;
-    let config = config(&ssh_dir, &this_program(), &gateways);
+    let config_dir =
+        context.config_dir.as_ref().ok_or_else(|| Failure::local("HOME is not set"))?;
+    let config = config(&ssh_dir, &config_dir.file(OWN_KEY), &this_program(), &gateways);
     let known_hosts = known_hosts(&host_key);
     if !options.write {
         let result = json!({ "config": config, "known_hosts": known_hosts });
@@ -69,20 +83,69 @@ pub(crate) fn known_hosts(host_key: &str) -> String {
     format!("{HOST_KEY_ALIAS} {}\n", clean(host_key))
 }
 
-/// Returns the values of `ssh -o` that lead to the first gateway that responds.
-pub(crate) fn options(known_hosts: &Path, gateways: &[Gateway]) -> Vec<String> {
-    let dial = format!("ProxyCommand {}", proxy_command(&this_program(), gateways));
-    [dial, "ProxyUseFdpass yes".to_owned()].into_iter().chain(pinning(known_hosts)).collect()
+/// Returns the host key that a file from [`known_hosts`] pins.
+pub(crate) fn pinned_key(file: &Path) -> Result<String, Failure> {
+    let text = text::read_file(file).unwrap_or_default();
+    let key = text.lines().find_map(|line| line.strip_prefix(HOST_KEY_ALIAS)?.strip_prefix(' '));
+    key.map(str::to_owned).ok_or_else(|| {
+        let file = file.display();
+        Failure::local(format!("{file} has no host key: run `knot ssh-config --write` again"))
+    })
 }
 
-/// Returns the settings of every connection to a gateway.
-fn pinning(known_hosts: &Path) -> [String; 5] {
+/// Returns the addresses of gateways.
+pub(crate) fn addresses(gateways: &[Gateway]) -> Vec<String> {
+    gateways.iter().map(|gateway| gateway.address.clone()).collect()
+}
+
+/// Returns the values of `ssh -o` that lead to the first gateway that responds.
+pub(crate) fn gateway_options(known_hosts: &Path, addresses: &[String]) -> Vec<String> {
+    dial_settings(&this_program(), known_hosts, addresses)
+}
+
+/// Returns the values of `ssh -o` that lead to a space through `knot ssh-proxy`.
+pub(crate) fn proxy_options(
+    known_hosts: &Path,
+    config_dir: &ConfigDir,
+    space: &str,
+    addresses: &[String],
+) -> Vec<String> {
+    let own_key = config_dir.file(OWN_KEY);
+    proxy_settings(&this_program(), known_hosts, &own_key, &quoted(space), addresses)
+}
+
+fn dial_settings(knot: &Path, known_hosts: &Path, addresses: &[String]) -> Vec<String> {
+    let own = [proxy_command(knot, "ssh-dial", addresses), "ProxyUseFdpass yes".to_owned()];
+    own.into_iter().chain(pinning(&[known_hosts])).chain([KEEPALIVE.to_owned()]).collect()
+}
+
+/// `space` is a word for the shell, in which ssh expands percent signs.
+fn proxy_settings(
+    knot: &Path,
+    known_hosts: &Path,
+    own_key: &Path,
+    space: &str,
+    addresses: &[String],
+) -> Vec<String> {
+    let [file, directory] = [known_hosts, own_key].map(|path| quoted(&path.to_string_lossy()));
+    let words = format!("ssh-proxy --known-hosts {file} --own-key {directory} {space}");
+    let own = [
+        proxy_command(knot, &words, addresses),
+        "ProxyUseFdpass no".to_owned(),
+        CIPHERS.to_owned(),
+    ];
+    let own_pin = own_key.join(OWN_PIN);
+    own.into_iter().chain(pinning(&[known_hosts, own_pin.as_path()])).collect()
+}
+
+/// Returns the settings that accept only the host keys in these files.
+fn pinning(files: &[&Path]) -> [String; 4] {
+    let files: Vec<_> = files.iter().copied().map(path_value).collect();
     [
         format!("HostKeyAlias {HOST_KEY_ALIAS}"),
-        format!("UserKnownHostsFile {}", path_value(known_hosts)),
+        format!("UserKnownHostsFile {}", files.join(" ")),
         "HostKeyAlgorithms ssh-ed25519".to_owned(),
         "StrictHostKeyChecking yes".to_owned(),
-        "ServerAliveInterval 10".to_owned(),
     ]
 }
 
@@ -132,47 +195,42 @@ fn split_address(address: &str) -> (String, String) {
 }
 
 /// Returns the configuration: a block for each server, one for the first that responds if there are
-/// several, and one for the names of spaces. `knot` is the path of this program.
-fn config(ssh_dir: &Path, knot: &Path, gateways: &[Gateway]) -> String {
-    let pinned = pinning(&ssh_dir.join("knot_known_hosts"));
-    let pinned = pinned.map(|setting| format!("    {setting}\n")).concat();
+/// several, and one for the names of spaces. `knot` is the path of this program, and `own_key` the
+/// directory of its host key.
+fn config(ssh_dir: &Path, own_key: &Path, knot: &Path, gateways: &[Gateway]) -> String {
+    let (known_hosts, addresses) = (ssh_dir.join("knot_known_hosts"), addresses(gateways));
+    let lines = |settings: &[String]| format!("    {}\n", settings.join("\n    "));
+    let pinned = lines(&pinning(&[known_hosts.as_path()]));
     let mut text = String::new();
-    let mut jump = None;
     for gateway in gateways {
         let (host, port) = split_address(&gateway.address);
         let name = clean(&gateway.server).replace(' ', "-");
         text.push_str(&format!(
-            "# `ssh SPACE@{name}.knot-server`\nHost {name}.knot-server\n    HostName {host}\n    Port {port}\n{pinned}\n"
+            "# `ssh SPACE@{name}.knot-server`\nHost {name}.knot-server\n    HostName {host}\n    Port {port}\n{pinned}    {KEEPALIVE}\n\n"
         ));
-        jump.get_or_insert(format!("{name}.knot-server"));
     }
     if gateways.len() > 1 {
         text.push_str(&format!(
-            "# `ssh SPACE@{ANY_SERVER}`, through the first server that responds\n\
-             Host {ANY_SERVER}\n    ProxyCommand {}\n    ProxyUseFdpass yes\n{pinned}\n",
-            proxy_command(knot, gateways)
-        ));
-        jump = Some(ANY_SERVER.to_owned());
-    }
-    if let Some(jump) = jump {
-        // Only the gateway can resolve these names.
-        text.push_str(&format!(
-            "# `ssh SPACE.knot`, and `ssh USER+SPACE.knot` for spaces that others share with you\n\
-             Host *.knot\n    ProxyJump {jump}\n{pinned}"
+            "# `ssh SPACE@{ANY_SERVER}`, through the first server that responds\nHost {ANY_SERVER}\n{}\n",
+            lines(&dial_settings(knot, &known_hosts, &addresses))
         ));
     }
+    text.push_str(&format!(
+        "# `ssh SPACE.knot`, and `ssh USER+SPACE.knot` for spaces that others share with you\nHost *.knot\n{}",
+        lines(&proxy_settings(knot, &known_hosts, own_key, "'%h'", &addresses))
+    ));
     text
 }
 
-/// Returns the `ProxyCommand`. A shell runs it, after ssh has replaced its percent signs.
-fn proxy_command(knot: &Path, gateways: &[Gateway]) -> String {
-    let quoted = |word: &str| format!("'{}'", word.replace('\'', r"'\''").replace('%', "%%"));
-    let mut command = format!("{} ssh-dial", quoted(&clean(&knot.display().to_string())));
-    for gateway in gateways {
-        command.push(' ');
-        command.push_str(&quoted(&clean(&gateway.address)));
-    }
-    command
+/// Returns the `ProxyCommand` with these words of knot. A shell runs it, after ssh has replaced its percent signs.
+fn proxy_command(knot: &Path, words: &str, addresses: &[String]) -> String {
+    let addresses: Vec<_> = addresses.iter().map(|address| quoted(address)).collect();
+    format!("ProxyCommand {} {words} {}", quoted(&knot.to_string_lossy()), addresses.join(" "))
+}
+
+/// Returns a text as one word of a `ProxyCommand`.
+fn quoted(word: &str) -> String {
+    format!("'{}'", clean(word).replace('\'', r"'\''").replace('%', "%%"))
 }
 
 fn write(ssh_dir: &Path, config: &str, known_hosts: &str) -> io::Result<()> {
@@ -251,7 +309,7 @@ mod tests {
         fs::write(ssh_dir.join("config"), "Host other\n    Port 2\n").unwrap();
         fs::write(ssh_dir.join("knot_config"), "# mine\n").unwrap();
         let gateways = [Gateway { server: "a".to_owned(), address: "host:2222".to_owned() }];
-        let config = config(&ssh_dir, Path::new("/bin/knot"), &gateways);
+        let config = config(&ssh_dir, Path::new("/k"), Path::new("/bin/knot"), &gateways);
         write(&ssh_dir, &config, "k\n").unwrap();
         let all = || {
             ["config", "knot_config", "knot_known_hosts"]
@@ -299,25 +357,34 @@ mod tests {
     }
 
     #[test]
-    fn only_several_servers_need_a_proxy_command() {
+    fn spaces_have_the_proxy_and_several_servers_the_dialler() {
         let gateway = |name: &str| Gateway {
             server: name.to_owned(),
             address: format!("{name}.example:2222"),
         };
         let knot = Path::new("/opt/100% knot's/knot");
-        let one = config(Path::new("/f"), knot, &[gateway("a")]);
-        assert!(one.contains("ProxyJump a.knot-server") && !one.contains("ProxyCommand"), "{one}");
-        let two = config(Path::new("/f"), knot, &[gateway("a"), gateway("b")]);
+        let one = config(Path::new("/f"), Path::new("/k"), knot, &[gateway("a")]);
+        assert!(one.contains("ssh-proxy") && !one.contains("ssh-dial"), "{one}");
+        let two = config(Path::new("/f"), Path::new("/k"), knot, &[gateway("a"), gateway("b")]);
         let command = r"    ProxyCommand '/opt/100%% knot'\''s/knot' ssh-dial 'a.example:2222' 'b.example:2222'";
         assert!(two.lines().any(|line| line == command), "{two}");
-        assert!(two.contains("Host *.knot\n    ProxyJump knot-servers\n"), "{two}");
+        let (servers, spaces) = two.split_once("Host *.knot\n").unwrap();
+        let spaces: Vec<_> = spaces.lines().map(str::trim).collect();
+        for setting in [
+            r"ProxyCommand '/opt/100%% knot'\''s/knot' ssh-proxy --known-hosts '/f/knot_known_hosts' --own-key '/k' '%h' 'a.example:2222' 'b.example:2222'",
+            r#"UserKnownHostsFile "/f/knot_known_hosts" "/k/known_hosts""#,
+            "StrictHostKeyChecking yes",
+        ] {
+            assert!(spaces.contains(&setting), "{setting}: {two}");
+        }
+        assert!(!servers.contains("/k/"), "a gateway must not pass with this machine's key: {two}");
     }
 
     #[test]
     fn ipv6_addresses_have_brackets_only_before_a_port() {
         let gateways = ["[fd00::1]:22", "[fe80::1%2]:23"]
             .map(|address| Gateway { server: "a".to_owned(), address: address.to_owned() });
-        let text = config(Path::new("/f"), Path::new("/knot"), &gateways);
+        let text = config(Path::new("/f"), Path::new("/k"), Path::new("/knot"), &gateways);
         assert!(text.contains("HostName fd00::1\n    Port 22\n    HostKeyAlias "), "{text}");
         assert!(text.contains("HostName fe80::1%%2\n"), "{text}");
         assert!(text.contains("ssh-dial '[fd00::1]:22' '[fe80::1%%2]:23'\n"), "{text}");
@@ -329,13 +396,15 @@ mod tests {
             server: server.to_owned(),
             address: "h'; touch '\n%h:1".to_owned(),
         });
-        let text = config(Path::new("/f"), Path::new("/bin/knot"), &gateways);
+        let text = config(Path::new("/f"), Path::new("/k"), Path::new("/bin/knot"), &gateways);
         let commands: Vec<&str> =
             text.lines().filter(|line| line.trim().starts_with("ProxyCommand")).collect();
         let address = r"'h'\''; touch '\''%%h:1'";
+        assert_eq!(commands.len(), 2, "{text}");
         assert_eq!(
-            commands,
-            [format!("    ProxyCommand '/bin/knot' ssh-dial {address} {address}")]
+            commands[0],
+            format!("    ProxyCommand '/bin/knot' ssh-dial {address} {address}")
         );
+        assert!(commands[1].ends_with(&format!(" '%h' {address} {address}")), "{text}");
     }
 }

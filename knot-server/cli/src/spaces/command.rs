@@ -19,8 +19,9 @@ use crate::wait::Goal;
 use crate::{diagnostics, exec, logs, ports, ssh, terminal};
 
 const SSH_HELP: &str = "\
-The first use creates an SSH key in $XDG_CONFIG_HOME/knot, and adds it to your account with the
-scopes and the expiry of your token. For scp, rsync and editors, see `knot ssh-config`.";
+Your API token signs you in, and the connection outlives servers, networks and sleep. With a server
+of an earlier release, knot adds an SSH key to your account instead. For scp, rsync and editors, see
+`knot ssh-config`.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -10,6 +10,7 @@ mod entry;
 pub mod outside;
 mod route;
 mod spaces;
+mod ssh;
 mod templates;
 #[cfg(test)]
 mod tests;
@@ -24,13 +25,14 @@ pub use self::{
     entry::{Entry, Target},
     route::{Action, ActionKind, List, Method, Need, PREFIX, Route},
     spaces::*,
+    ssh::*,
     templates::*,
     users::*,
     volumes::*,
 };
 
 const ALL: &[&[&Route]] =
-    &[account::ALL, cluster::ALL, spaces::ALL, templates::ALL, users::ALL, volumes::ALL];
+    &[account::ALL, cluster::ALL, spaces::ALL, ssh::ALL, templates::ALL, users::ALL, volumes::ALL];
 
 /// Returns the routes of the API.
 pub fn api() -> impl Iterator<Item = &'static Route> {

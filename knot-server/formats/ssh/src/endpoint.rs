@@ -10,6 +10,9 @@ use tokio::io::DuplexStream;
 
 use super::space::Space;
 
+/// The user name with which a gateway lets a client in without a key, for one jump. No space can have this login name.
+pub const KEYLESS_JUMP: &str = "+jump";
+
 /// The decisions about one connection. Each call blocks the connection, so it must return at once.
 pub trait Endpoint: Send + Sync {
     /// Judges an attempt to sign in. `name` is the user name that the client has sent.

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::{
     client::{Client, Ending},
     config::{HostKey, SERVER_ID, config, host_key},
-    endpoint::{Attempt, Endpoint, Login, Permissions, Verdict},
+    endpoint::{Attempt, Endpoint, KEYLESS_JUMP, Login, Permissions, Verdict},
     space::{Entry, OpenError, ProgressFn, Session, Space},
     stream::Abortable,
 };

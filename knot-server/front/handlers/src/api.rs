@@ -35,6 +35,7 @@ mod secrets;
 mod servers;
 mod sign_in;
 mod spaces;
+mod ssh;
 mod templates;
 mod terminals;
 mod undelete;
@@ -57,7 +58,8 @@ pub use health::unavailable;
 handlers! {
     mod account, activity, authorities, cluster_backups, editor, events, exec, files, groups,
         host_policy, keys, lasting, limits, notifications, offers, ports, providers, roles, secrets,
-        servers, sign_in, spaces, templates, terminals, undelete, users, variables, volumes, write_policy;
+        servers, sign_in, spaces, ssh, templates, terminals, undelete, users, variables, volumes,
+        write_policy;
 }
 
 fn all() -> Vec<Endpoint> {

@@ -35,12 +35,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Connects one caller to one space.
 #[derive(Clone)]
-pub(super) struct SpaceConnector {
+pub struct SpaceConnector {
     pub(super) app: App,
     pub(super) caller: Caller,
     space: Id<Space>,
     name: String,
     history: Arc<Mutex<History>>,
+}
+
+/// A step in the life of the generation that a connection uses.
+#[derive(Debug)]
+pub enum RunChange {
+    /// The connection belongs to this generation.
+    Running(Generation),
+    /// The generation is about to end. Contains the notice for the user.
+    Ending(String),
 }
 
 /// The starts and entries of one connection's channels.
@@ -58,7 +67,7 @@ struct History {
 
 impl SpaceConnector {
     /// Returns the connector for a login name, `SPACE` or `USER+SPACE`. Fails if the caller cannot enter such a space.
-    pub(super) fn find(app: &App, caller: &Caller, login: &str) -> Result<Self, Problem> {
+    pub fn find(app: &App, caller: &Caller, login: &str) -> Result<Self, Problem> {
         let found = login::find_space(app, caller, login);
         let (space, name) = found.map_err(|problem| match problem.code {
             Code::NotFound => Problem::new(Code::NotFound, login::not_found(app, caller, login)),
@@ -68,8 +77,20 @@ impl SpaceConnector {
     }
 
     /// Returns the id of the space.
-    pub(super) fn space(&self) -> Id<Space> {
+    pub fn space(&self) -> Id<Space> {
         self.space
+    }
+
+    /// Continues a connection that has entered this generation through another server.
+    #[must_use]
+    pub fn having_entered(self, generation: Option<Generation>) -> Self {
+        self.history.lock().entered = generation;
+        self
+    }
+
+    /// Returns the generation that a channel has entered last.
+    pub fn entered(&self) -> Option<Generation> {
+        self.history.lock().entered
     }
 
     /// Returns a watch of the space's document, records and agents.
@@ -79,8 +100,8 @@ impl SpaceConnector {
     }
 
     /// Waits until the space is running, and then until this generation has ended. Returns what
-    /// happened to it. Calls `on_ending` once, as soon as it is about to end.
-    pub(super) async fn run_ended(&self, on_ending: impl Fn(String)) -> String {
+    /// happened to it. Reports each kind of change at most once.
+    pub async fn run_ended(&self, report: impl Fn(RunChange)) -> String {
         let mut changes = self.watch();
         let (mut current, mut notified) = (None, false);
         loop {
@@ -89,13 +110,17 @@ impl SpaceConnector {
                 .as_ref()
                 .and_then(|space| self.app.replica.record(self.space, space.placement.server));
             let status: SpaceStatus = status.unwrap_or_default();
-            current = current.or(self.history.lock().entered);
+            current = current.or(self.entered());
             match run_status(space.as_deref(), &status, current) {
                 RunStatus::NotStarted => {}
-                RunStatus::Running(generation) => current = Some(generation),
+                RunStatus::Running(generation) => {
+                    if current.replace(generation).is_none() {
+                        report(RunChange::Running(generation));
+                    }
+                }
                 RunStatus::Ending(message) => {
                     if !std::mem::replace(&mut notified, true) {
-                        on_ending(format!("{} {message}", self.name));
+                        report(RunChange::Ending(format!("{} {message}", self.name)));
                     }
                 }
                 RunStatus::Ended(message) => return format!("{} {message}", self.name),
@@ -109,8 +134,8 @@ impl SpaceConnector {
     /// template allows that. Fails if the template disables SSH.
     ///
     /// A program that starts the space waits for the startup script, and fails with it. All others
-    /// enter after [`SCRIPT_PATIENCE`], and also if the script has failed.
-    pub(super) async fn ensure_running(
+    /// enter after a few seconds, and also if the script has failed.
+    pub async fn ensure_running(
         &self,
         entry: Entry,
         progress: ProgressFn<'_>,
@@ -206,7 +231,7 @@ impl SpaceConnector {
     }
 
     /// Adds the offer to continue the space, if there is one, to the cause of a failure.
-    pub(super) fn with_offer(&self, mut why: String) -> String {
+    pub fn with_offer(&self, mut why: String) -> String {
         why.extend(self.offer().map(|offer| format!("; {offer}")));
         why
     }
@@ -241,8 +266,10 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
         let runs = should_run && status.is_usable();
         return if runs { RunStatus::Running(status.generation) } else { RunStatus::NotStarted };
     };
-    if space.is_none() {
-        return ended("was deleted");
+    let Some(space) = space else { return ended("was deleted") };
+    // A connection may continue through a server that has not learned of its generation yet.
+    if status.generation < known && space.placement.term <= known.term {
+        return RunStatus::Running(known);
     }
     if status.generation > known {
         return ended("was restarted: connect again");
@@ -284,6 +311,8 @@ mod tests {
         let ended = |message: &str| RunStatus::Ended(message.to_owned());
         assert_eq!(run_status(Some(&space), &status, known), ended("was stopped"));
         assert_eq!(run_status(Some(&space), &status, None), RunStatus::NotStarted);
+        let later = Generation { term: 1, n: 4 };
+        assert_eq!(run_status(Some(&space), &status, Some(later)), RunStatus::Running(later));
         assert_eq!(run_status(None, &status, known), ended("was deleted"));
         space.desired = DesiredState::Running;
         (status.state, status.generation.n) = (ObservedState::Running, 4);

@@ -31,7 +31,11 @@ use russh::{keys as ssh, server};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
 
+pub use knot_ssh::Entry;
+
+pub use self::connector::{RunChange, SpaceConnector};
 use self::{
+    lifetime::Probation,
     limits::Limits,
     visitor::{Peer, Shared},
 };
@@ -134,7 +138,7 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
             let slot = shared.app.drain.run_until_cancelled(limits.wait(from)).await.flatten();
             if slot.is_some() && shared.app.drain_reason().is_none() {
                 let peer = Peer { address: from, jumped: None, depth: 0 };
-                lifetime::serve(shared, stream, peer, slot).await;
+                lifetime::serve(shared, stream, peer, Probation::begin(slot)).await;
             }
         });
     }

@@ -1,6 +1,9 @@
 //! Serves a connection from its handshake to whatever ends it.
 //!
 //! When a space stops, the gateway closes the connection, unless that serves as a jump to other spaces.
+//!
+//! `ssh -i KEY` does not pass its key to a jump. So a client can make one jump without signing in. The nested
+//! connection takes over its slot and its time limit, and both end together.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -10,25 +13,41 @@ use knot_server_state::app::{App, DrainReason};
 use knot_ssh::{Client, Ending};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    time::timeout,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
+    connector::RunChange,
     limits::Slot,
     visitor::{Jumps, Peer, Shared, SignedIn, Visitor},
 };
 
 /// How long a client may take to sign in.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the last bytes of a nested connection may take to pass the one that carries it.
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(2);
 const STOPPING: &str = "this server is stopping: connect again to reach another one";
 const REMOVED: &str = "this server was removed from its cluster: connect to another one";
+
+/// What a connection holds until its user has signed in.
+pub(super) struct Probation {
+    /// `None` for a jump of a user who has signed in.
+    slot: Option<Slot>,
+    deadline: Instant,
+}
+
+impl Probation {
+    pub(super) fn begin(slot: Option<Slot>) -> Self {
+        Self { slot, deadline: Instant::now() + SIGN_IN_TIMEOUT }
+    }
+}
 
 /// Serves one connection until it ends. Returns a boxed future, because connections can be nested.
 pub(super) fn serve<S>(
     shared: Shared,
     stream: S,
     peer: Peer,
-    slot: Option<Slot>,
+    probation: Probation,
 ) -> BoxFuture<'static, ()>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -43,16 +62,32 @@ where
             Ok(Err(error)) => return tracing::debug!(%from, %error, "SSH handshake failed"),
             Err(_) => return tracing::debug!(%from, "SSH handshake timed out"),
         };
-        let client = match timeout(SIGN_IN_TIMEOUT, client.accepted()).await {
+        let client = match timeout_at(probation.deadline, client.accepted()).await {
             Ok(Some(client)) => client,
             Ok(None) => return,
             Err(_) => return tracing::debug!(%from, "SSH sign-in timed out"),
         };
-        if let Some(user) = visitor.signed_in() {
-            drop(slot);
-            supervise(&shared, &visitor, &user, client, jumps).await;
+        match visitor.signed_in() {
+            Some(user) => {
+                drop(probation.slot);
+                supervise(&shared, &visitor, &user, client, jumps).await;
+            }
+            None => carry_jump(&shared, client, jumps, probation).await,
         }
     })
+}
+
+/// Serves a client without a login for as long as its only jump lasts.
+async fn carry_jump(shared: &Shared, client: Client, mut jumps: Jumps, probation: Probation) {
+    let ending = async {
+        let jump = timeout_at(probation.deadline, jumps.recv()).await;
+        if let Ok(Some((stream, peer))) = jump {
+            shared.tasks.spawn(serve(shared.clone(), stream, peer, probation)).await.ok();
+            sleep(LAST_BYTES_TIMEOUT).await;
+        }
+        Ending::Closed("this user name allows only one jump to a space".to_owned())
+    };
+    client.serve_until(ending).await;
 }
 
 /// Serves a client that has signed in, and its jumps.
@@ -67,13 +102,18 @@ async fn supervise(
     let notify = client.notifier();
     let space_ended = async {
         let Some(connector) = &user.connector else { return pending().await };
-        let why = connector.run_ended(notify).await;
+        let report = move |change: RunChange| {
+            if let RunChange::Ending(notice) = change {
+                notify(notice);
+            }
+        };
+        let why = connector.run_ended(report).await;
         // Sessions in the space end by themselves.
         if visitor.has_jumps() { pending().await } else { why }
     };
     let serve_jumps = async {
         while let Some((stream, peer)) = jumps.recv().await {
-            shared.tasks.spawn(serve(shared.clone(), stream, peer, None));
+            shared.tasks.spawn(serve(shared.clone(), stream, peer, Probation::begin(None)));
         }
         pending::<Ending>().await
     };

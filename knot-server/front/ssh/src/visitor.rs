@@ -1,6 +1,7 @@
 //! The gateway's decisions about one connection: who signs in, and where a jump leads.
 //!
-//! A jump ignores both user names, and identifies the user by the key.
+//! A jump ignores both user names, and identifies the user by the key. The outer connection needs a key too, unless its
+//! user name is `+jump`: see `lifetime`.
 
 use std::{
     net::SocketAddr,
@@ -15,7 +16,7 @@ use knot_core::clock::Timestamp;
 use knot_lasting::Budget;
 use knot_server_monitoring::activity::notes::{add_owner, object};
 use knot_server_state::{access::Caller, app::App};
-use knot_ssh::{Attempt, Endpoint, Login, Permissions, Space, Verdict};
+use knot_ssh::{Attempt, Endpoint, KEYLESS_JUMP, Login, Permissions, Space, Verdict};
 use parking_lot::Mutex;
 use russh::{
     keys::{Algorithm, Certificate},
@@ -79,6 +80,9 @@ impl Endpoint for Visitor {
     fn authenticate(&self, name: &str, attempt: Attempt<'_>) -> Verdict {
         *self.signed_in.lock() = None;
         match attempt {
+            Attempt::Keyless if name == KEYLESS_JUMP && self.peer.jumped.is_none() => {
+                Verdict::Reply(Auth::Accept)
+            }
             Attempt::Keyless => Verdict::Reply(Auth::reject()),
             Attempt::Interactive => Verdict::Reply(self.rejections.lock().interactive()),
             Attempt::Offer(offer) => self.judge_offer(offer),
@@ -88,15 +92,19 @@ impl Endpoint for Visitor {
     }
 
     /// A login with a space jumps only to spaces that the user may use. One without has no other hosts, so there the
-    /// nested connection explains an unknown name.
+    /// nested connection explains an unknown name. A client without a login gets one jump, whatever the name.
     fn jump(&self, host: &str) -> Option<DuplexStream> {
         if self.peer.depth >= MAX_JUMPS {
             return None;
         }
         let name = host.strip_suffix(".knot").unwrap_or(host);
-        let SignedIn { caller, connector } = self.signed_in()?;
-        if connector.is_some() {
-            login::find_space(&self.shared.app, &caller, name).ok()?;
+        match self.signed_in() {
+            Some(SignedIn { caller, connector: Some(_) }) => {
+                login::find_space(&self.shared.app, &caller, name).ok()?;
+            }
+            Some(_) => {}
+            None if self.has_jumps.swap(true, Relaxed) => return None,
+            None => {}
         }
         self.has_jumps.store(true, Relaxed);
         let (ours, theirs) = tokio::io::duplex(BUFFER_SIZE);

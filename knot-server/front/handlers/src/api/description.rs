@@ -23,6 +23,7 @@ use super::endpoint::{Endpoint, Schemas};
         knot_api::Problem, knot_api::Clashes,
         knot_api::exec::Open, knot_api::exec::ClientMessage, knot_api::exec::ServerMessage,
         knot_api::terminals::View, knot_api::terminals::ClientMessage, knot_api::terminals::ServerMessage,
+        knot_api::routes::SshRequest, knot_api::routes::SshEvent,
         knot_api::SpaceDeleted, knot_api::TemplateDeleted, LogKind
     )),
     security(("token" = []), ("session" = [])),
