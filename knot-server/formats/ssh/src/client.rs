@@ -13,7 +13,10 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::{connection::Connection, endpoint::Endpoint, handler::Handler, stream::Abortable};
+use super::{
+    connection::Connection, endpoint::Endpoint, handler::Handler, keepalive::Pulse,
+    stream::Abortable,
+};
 
 /// How long sessions may continue after they were notified that the server is stopping.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -25,6 +28,7 @@ pub struct Client {
     connection: Arc<Connection>,
     session: server::RunningSession<Handler>,
     accepted: oneshot::Receiver<()>,
+    pulse: Pulse,
     _abort: DropGuard,
 }
 
@@ -56,8 +60,10 @@ impl Client {
         let connection = Connection::new(endpoint, tasks, from, abort.clone());
         let (accept, accepted) = oneshot::channel();
         let handler = Handler::new(Arc::clone(&connection), accept);
-        let session = server::run_stream(config, Abortable::new(stream, abort), handler).await?;
-        Ok(Self { connection, session, accepted, _abort: guard })
+        let pulse = Pulse::default();
+        let stream = Abortable::new(pulse.watch(stream), abort);
+        let session = server::run_stream(config, stream, handler).await?;
+        Ok(Self { connection, session, accepted, pulse, _abort: guard })
     }
 
     /// Waits until the endpoint has accepted the client. Returns `None` if the client leaves first.
@@ -74,6 +80,11 @@ impl Client {
     pub fn notifier(&self) -> impl Fn(String) + Send + Sync + use<> {
         let connection = Arc::clone(&self.connection);
         move |message| connection.notify(message)
+    }
+
+    /// Returns a future that asks an accepted client for signs of life, and completes after a minute without any.
+    pub fn silence(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.pulse.clone().stopped(self.session.handle())
     }
 
     /// Waits until the client leaves. If `ending` completes first, tells the client why, and disconnects it.

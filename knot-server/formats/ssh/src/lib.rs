@@ -18,6 +18,7 @@ mod endpoint;
 mod forward;
 mod handler;
 mod inbox;
+mod keepalive;
 mod listen;
 mod seats;
 mod session;

@@ -24,12 +24,15 @@ use tokio::time::{Instant, timeout};
 use super::{
     login,
     readiness::{Readiness, readiness},
+    stops,
 };
 
 /// How long a space may take to start. Its home has a shorter deadline of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long to wait for a startup script before entering the space anyway.
 const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a reconnection waits before it fails. `ssh` requests its forwards first, and then maybe a terminal.
+const TERMINAL_PATIENCE: Duration = Duration::from_secs(3);
 /// How often to check the state again if this server learns of no change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -111,7 +114,13 @@ impl SpaceConnector {
                 .and_then(|space| self.app.replica.record(self.space, space.placement.server));
             let status: SpaceStatus = status.unwrap_or_default();
             current = current.or(self.entered());
-            match run_status(space.as_deref(), &status, current) {
+            let run = run_status(space.as_deref(), &status, current);
+            if let (RunStatus::Ending(_) | RunStatus::Ended(_), Some(generation)) = (&run, current)
+                && space.is_some_and(|space| space.desired == DesiredState::Stopped)
+            {
+                stops::note(&self.app, self.space, self.caller.user, generation);
+            }
+            match run {
                 RunStatus::NotStarted => {}
                 RunStatus::Running(generation) => {
                     if current.replace(generation).is_none() {
@@ -131,7 +140,7 @@ impl SpaceConnector {
     }
 
     /// Waits until the space can be entered. Starts it if it has failed, or if it is stopped and its
-    /// template allows that. Fails if the template disables SSH.
+    /// template allows that, but not for a program whose user the stop has just disconnected. Fails if the template disables SSH.
     ///
     /// A program that starts the space waits for the startup script, and fails with it. All others
     /// enter after a few seconds, and also if the script has failed.
@@ -188,6 +197,15 @@ impl SpaceConnector {
                     before_request = Some(status);
                     continue;
                 }
+                Readiness::Stopped if entry == Entry::Program && self.is_reconnection(&status) => {
+                    if started.elapsed() >= TERMINAL_PATIENCE {
+                        return Err(format!(
+                            "{name} was stopped while you were connected, so a reconnection does not start it: \
+                             start it with `knot space start {name}` or on its page"
+                        ));
+                    }
+                    Some("")
+                }
                 Readiness::Stopped => {
                     if !access::starts_on_connect(&self.app.replica, &space).await {
                         return Err(format!(
@@ -223,6 +241,10 @@ impl SpaceConnector {
             let _ = timeout(POLL_INTERVAL, changes.next()).await;
             while changes.try_next().is_some() {}
         }
+    }
+
+    fn is_reconnection(&self, status: &SpaceStatus) -> bool {
+        stops::is_recent(&self.app, self.space, self.caller.user, status.generation)
     }
 
     fn offer(&self) -> Option<String> {

@@ -14,6 +14,7 @@ mod limits;
 mod login;
 mod readiness;
 mod rejection;
+mod stops;
 mod streams;
 mod visitor;
 
@@ -44,9 +45,6 @@ use self::{
 const CUT_OFF_ID: &str = "SSH-2.0-OpenSSH_9.2 knot cut-off";
 /// How long to wait before another attempt to create the host key or to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between keepalive messages to a silent client. After three without a reply, it is
-/// disconnected.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The memory for the large windows of all streams to agents, in bytes.
 const STREAM_MEMORY: u64 = 256 << 20;
 
@@ -184,7 +182,6 @@ async fn announce(app: &App, advertise: String) {
 fn server_config(key: &ssh::PrivateKey, id: &'static str) -> Arc<server::Config> {
     let mut config = knot_ssh::config(key, id);
     config.preferred.key = keys::ALGORITHMS.into();
-    (config.keepalive_interval, config.keepalive_max) = (Some(KEEPALIVE_INTERVAL), 3);
     Arc::new(config)
 }
 

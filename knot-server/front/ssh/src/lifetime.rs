@@ -22,8 +22,10 @@ use super::{
     visitor::{Jumps, Peer, Shared, SignedIn, Visitor},
 };
 
-/// How long a client may take to sign in.
-const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a client may take to send its version string, with which the key exchange begins.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long it may take to sign in, as with `sshd`. Its user may be checking a fingerprint, or typing a passphrase.
+const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the last bytes of a nested connection may take to pass the one that carries it.
 const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(2);
 const STOPPING: &str = "this server is stopping: connect again to reach another one";
@@ -39,6 +41,11 @@ pub(super) struct Probation {
 impl Probation {
     pub(super) fn begin(slot: Option<Slot>) -> Self {
         Self { slot, deadline: Instant::now() + SIGN_IN_TIMEOUT }
+    }
+
+    /// Runs a step of the sign-in. Returns `None` if time runs out, or if the server stops first.
+    async fn bound<T>(&self, app: &App, step: impl Future<Output = Option<T>>) -> Option<T> {
+        app.drain.run_until_cancelled(timeout_at(self.deadline, step)).await?.ok()?
     }
 }
 
@@ -57,15 +64,13 @@ where
         let (visitor, jumps) = Visitor::new(shared.clone(), peer);
         let (config, tasks) = (Arc::clone(&shared.config), shared.tasks.clone());
         let greeted = Client::greet(config, stream, from, visitor.clone(), tasks);
-        let client = match timeout(SIGN_IN_TIMEOUT, greeted).await {
+        let client = match timeout(GREETING_TIMEOUT, greeted).await {
             Ok(Ok(client)) => client,
             Ok(Err(error)) => return tracing::debug!(%from, %error, "SSH handshake failed"),
             Err(_) => return tracing::debug!(%from, "SSH handshake timed out"),
         };
-        let client = match timeout_at(probation.deadline, client.accepted()).await {
-            Ok(Some(client)) => client,
-            Ok(None) => return,
-            Err(_) => return tracing::debug!(%from, "SSH sign-in timed out"),
+        let Some(client) = probation.bound(&shared.app, client.accepted()).await else {
+            return tracing::debug!(%from, "SSH client has not signed in");
         };
         match visitor.signed_in() {
             Some(user) => {
@@ -80,8 +85,8 @@ where
 /// Serves a client without a login for as long as its only jump lasts.
 async fn carry_jump(shared: &Shared, client: Client, mut jumps: Jumps, probation: Probation) {
     let ending = async {
-        let jump = timeout_at(probation.deadline, jumps.recv()).await;
-        if let Ok(Some((stream, peer))) = jump {
+        let jump = probation.bound(&shared.app, jumps.recv()).await;
+        if let Some((stream, peer)) = jump {
             shared.tasks.spawn(serve(shared.clone(), stream, peer, probation)).await.ok();
             sleep(LAST_BYTES_TIMEOUT).await;
         }
@@ -99,7 +104,7 @@ async fn supervise(
     mut jumps: Jumps,
 ) {
     let _counted = METRICS.ssh_connections.enter();
-    let notify = client.notifier();
+    let (notify, silence) = (client.notifier(), client.silence());
     let space_ended = async {
         let Some(connector) = &user.connector else { return pending().await };
         let report = move |change: RunChange| {
@@ -125,6 +130,7 @@ async fn supervise(
             },
             why = access_lost(&shared.app, user) => Ending::Revoked(why.to_owned()),
             why = space_ended => Ending::Closed(why),
+            () = silence => Ending::Closed("the client does not respond".to_owned()),
             never = serve_jumps => never,
         }
     };
