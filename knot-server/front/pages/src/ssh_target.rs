@@ -1,6 +1,6 @@
-//! The `ssh` command for a space, and the links that open it in desktop editors.
+//! The `ssh` commands for a space, and the links that open it in desktop editors.
 //!
-//! They name a gateway directly, so they work without `knot ssh-config`.
+//! The links name a gateway directly: a page cannot know whether its user has run `knot ssh-config`.
 
 use askama::filters::{urlencode, urlencode_strict};
 
@@ -18,6 +18,11 @@ pub struct SshTarget {
 }
 
 impl SshTarget {
+    /// Returns the command whose connection outlives servers. It needs the `knot` command.
+    pub(super) fn lasting_command(&self) -> String {
+        format!("ssh {}.knot", self.login)
+    }
+
     pub(super) fn command(&self) -> String {
         format!("ssh -p {} {}@{}", self.port, self.login, self.bare_host())
     }
@@ -67,6 +72,7 @@ mod tests {
     fn each_client_gets_the_address_and_the_directory_in_its_own_syntax() {
         let [login, host, directory] = ["web", "[::1]", "/a b&c"].map(str::to_owned);
         let target = SshTarget { login, host, port: 22, directory };
+        assert_eq!(target.lasting_command(), "ssh web.knot");
         assert_eq!(target.command(), "ssh -p 22 web@::1");
         assert_eq!(target.vscode(), "vscode://vscode-remote/ssh-remote+web@[::1]:22/a%20b%26c");
         assert_eq!(target.cursor(), "cursor://vscode-remote/ssh-remote+web@[::1]:22/a%20b%26c");

@@ -205,7 +205,7 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
     browser.click("#open-desktop").await;
     let link = |scheme| format!("document.querySelector('#open-in [href^={scheme}]').href");
     for destination in [
-        "document.querySelector('#ssh code').innerText.slice('ssh '.length)".to_owned(),
+        "document.querySelector('#ssh-gateway').innerText.slice('ssh '.length)".to_owned(),
         link("vscode") + r".replace(/.*ssh-remote\+([^/]+).*/, 'ssh://$1')",
         link("jetbrains") + ".replace(/.*h=(.+)&u=(.+)&p=(.+)&launch.*/, '-p $3 -l $2 $1')",
     ] {
