@@ -1,4 +1,4 @@
-//! Tests of the SSH gateway: OpenSSH's own client against real servers.
+//! Tests of SSH: OpenSSH's own client against real servers.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
@@ -17,3 +17,4 @@ mod sign_in;
 mod space_end;
 mod terminal;
 mod users;
+mod ways;

@@ -140,7 +140,8 @@ impl SpaceConnector {
     }
 
     /// Waits until the space can be entered. Starts it if it has failed, or if it is stopped and its
-    /// template allows that, but not for a program whose user the stop has just disconnected. Fails if the template disables SSH.
+    /// template allows that, but not for a program whose user the stop has just disconnected.
+    /// Fails if the template disables SSH.
     ///
     /// A program that starts the space waits for the startup script, and fails with it. All others
     /// enter after a few seconds, and also if the script has failed.

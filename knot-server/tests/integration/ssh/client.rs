@@ -116,6 +116,42 @@ impl Client {
         path
     }
 
+    /// Returns the home directory for `knot`. It has no login.
+    pub(crate) fn home(&self) -> PathBuf {
+        self.directory.join("home")
+    }
+
+    /// Runs `knot ssh-config --write`, and returns its settings. The configuration `written` adds the registered key
+    /// to them, and `keyless` has none.
+    pub(crate) fn write_knot_config(&self) -> String {
+        let output = self
+            .cluster
+            .client(1)
+            .env("HOME", self.home())
+            .args(["ssh-config", "--write"])
+            .output();
+        stdout(&output.unwrap(), "ssh-config");
+        // OpenSSH expands `~` from the account and not from HOME, so the path is absolute.
+        let file = self.home().join(".ssh/knot_config");
+        for (name, key) in [("written", self.directory.join("key")), ("keyless", "none".into())] {
+            let text = format!(
+                "Include {}\nHost *\n  IdentityFile {}\n  IdentitiesOnly yes\n  BatchMode yes\n",
+                file.display(),
+                key.display()
+            );
+            std::fs::write(self.directory.join(format!("{name}.config")), text).unwrap();
+        }
+        std::fs::read_to_string(file).unwrap()
+    }
+
+    /// Returns an `ssh` command without a key, whose `knot` is signed in to the first server. It needs
+    /// [`Client::write_knot_config`].
+    pub(crate) fn with_login(&self, arguments: &[&str]) -> Command {
+        let mut command = self.program("ssh", "keyless", arguments);
+        command.env("KNOT_URL", self.cluster.url(1)).env("KNOT_TOKEN", self.cluster.token());
+        command
+    }
+
     /// Returns host and port of the n-th server's gateway.
     pub(crate) fn address(&self, n: usize) -> (String, String) {
         let (host, port) = self.cluster.field(n, "ssh").rsplit_once(':').unwrap();
@@ -149,15 +185,15 @@ impl Client {
         self.program("ssh", "key", arguments)
     }
 
-    /// Returns a command that runs an OpenSSH program with the configuration of one key.
+    /// Returns a command that runs an OpenSSH program with the configuration of one key. Without a login,
+    /// `SPACE.knot` leads through a gateway.
     pub(crate) fn program(&self, program: &str, key: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
-        command
-            .arg("-F")
-            .arg(self.directory.join(format!("{key}.config")))
-            .args(arguments)
-            .env_remove("SSH_AUTH_SOCK")
-            .stdin(Stdio::null());
+        command.arg("-F").arg(self.directory.join(format!("{key}.config"))).args(arguments);
+        command.env("HOME", self.home()).stdin(Stdio::null());
+        for variable in ["SSH_AUTH_SOCK", "XDG_CONFIG_HOME", "KNOT_URL", "KNOT_TOKEN"] {
+            command.env_remove(variable);
+        }
         command
     }
 

@@ -105,7 +105,7 @@ fn sessions_through_other_servers_work_after_a_server_is_killed() {
     let (output, elapsed) = run_through(&client, other, &is_alive);
     assert_eq!(output, "lives\n");
     println!("new session through {other}: {elapsed:?}");
-    // The relaying server restores the remote forward over another route.
+    // The relaying server resumes the remote forward over another route.
     let reconnecting = Instant::now();
     eventually("the remote forward to work again", || {
         let stream = TcpStream::connect(("127.0.0.1", remote_port)).ok()?;
@@ -120,12 +120,7 @@ fn sessions_through_other_servers_work_after_a_server_is_killed() {
 #[test]
 fn the_written_ssh_configuration_works_with_every_server() {
     let Some(mut client) = Client::with_servers(3, "shell", true) else { return };
-    let home = client.directory.join("home");
-    std::fs::create_dir_all(home.join(".ssh")).unwrap();
-    let output =
-        client.cluster.client(2).env("HOME", &home).args(["ssh-config", "--write"]).output();
-    stdout(&output.unwrap(), "ssh-config");
-    let written = std::fs::read_to_string(home.join(".ssh/knot_config")).unwrap();
+    let (home, written) = (client.home(), client.write_knot_config());
     let hosts = written.lines().filter(|line| line.starts_with("Host ")).count();
     assert_eq!(hosts, 5, "three servers, any server, and the spaces: {written}");
     assert_eq!(written.matches("StrictHostKeyChecking yes").count(), hosts, "{written}");
@@ -133,13 +128,6 @@ fn the_written_ssh_configuration_works_with_every_server() {
         std::fs::read_to_string(home.join(".ssh/knot_known_hosts")).unwrap().lines().count(),
         1
     );
-    let config = client.directory.join("written.config");
-    let include = format!(
-        "Include {}\nHost *\n  IdentityFile {}\n  IdentitiesOnly yes\n  BatchMode yes\n",
-        home.join(".ssh/knot_config").display(),
-        client.directory.join("key").display()
-    );
-    std::fs::write(&config, include).unwrap();
     for n in 1..=3 {
         let host = format!("dev@{}.knot-server", client.cluster.name(n));
         let output =

@@ -131,23 +131,9 @@ fn certificates_of_a_registered_ca_are_accepted() {
 #[test]
 fn the_written_ssh_configuration_works_unchanged() {
     let Some(client) = Client::start() else { return };
-    let home = client.directory.join("home");
-    std::fs::create_dir_all(home.join(".ssh")).unwrap();
-    for _ in 0..2 {
-        let output =
-            client.cluster.client(1).env("HOME", &home).args(["ssh-config", "--write"]).output();
-        stdout(&output.unwrap(), "ssh-config");
-    }
-    let written = std::fs::read_to_string(home.join(".ssh/knot_config")).unwrap();
+    client.write_knot_config();
+    let written = client.write_knot_config();
     assert_eq!(written.matches("Host *.knot\n").count(), 1, "{written}");
-    // OpenSSH expands `~` from the account and not from HOME, so the path is absolute.
-    let config = client.directory.join("written.config");
-    let include = format!(
-        "Include {}\nHost *\n  IdentityFile {}\n  IdentitiesOnly yes\n  BatchMode yes\n",
-        home.join(".ssh/knot_config").display(),
-        client.directory.join("key").display()
-    );
-    std::fs::write(&config, include).unwrap();
     for host in ["dev.knot", "admin+dev.knot", "dev@knot-1.knot-server"] {
         let output =
             client.program("ssh", "written", &[host, "echo $KNOT_SPACE"]).output().unwrap();
