@@ -47,6 +47,7 @@ const CRATES: [(&str, &str); 26] = [
     ("knot-server-handlers", "knot-server/front/handlers"),
     ("knot-server", "knot-server"),
     ("knot-api", "knot-server/formats/api"),
+    ("knot-ssh", "knot-server/formats/ssh"),
     ("knot-cli", "knot-server/cli"),
     ("knot-server-pages", "knot-server/front/pages"),
     ("knot-server-ssh", "knot-server/front/ssh"),

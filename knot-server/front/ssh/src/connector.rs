@@ -1,51 +1,58 @@
-//! Connects SSH sessions to their space: starts the space if allowed, and waits for it.
+//! Brings an SSH connection into its space: starts the space if allowed, waits for it, and notices its end.
 //!
 //! A session keeps waiting after the offer to continue the space, in case its home only pauses.
 
 use std::{sync::Arc, time::Duration};
 
 use knot_core::{
-    agent::{Open, Refusal},
     generation::Generation,
     id::{DocId, Id},
     model::{DesiredState, ObservedState, Space, SpaceStatus},
-    net::{AgentRoute, liveness::MAX_PAUSE},
+    net::AgentRoute,
     replica::Watch,
 };
 use knot_server_rules::spaces::{continuation, start};
 use knot_server_state::{
     access::{self, Caller, Feature},
-    app::{
-        AgentReader, AgentWriter, App, ReachError,
-        agent_stream::{self, Session},
-    },
+    app::App,
+    problem::{Code, Problem},
 };
+use knot_ssh::{Entry, ProgressFn};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
-use uuid::Uuid;
+use tokio::time::{Instant, timeout};
 
-use super::readiness::{Entry, Readiness, readiness};
+use super::{
+    login,
+    readiness::{Readiness, readiness},
+    stops,
+};
 
 /// How long a space may take to start. Its home has a shorter deadline of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long to wait for a startup script before entering the space anyway.
 const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
-/// How long an agent may take to reconnect.
-const RELINK_TIMEOUT: Duration = MAX_PAUSE;
+/// How long a reconnection waits before it fails. `ssh` requests its forwards first, and then maybe a terminal.
+const TERMINAL_PATIENCE: Duration = Duration::from_secs(3);
 /// How often to check the state again if this server learns of no change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Receives messages about the progress of a start.
-pub(super) type ProgressFn<'a> = &'a (dyn Fn(String) + Send + Sync);
-
 /// Connects one caller to one space.
 #[derive(Clone)]
-pub(super) struct SpaceConnector {
-    app: App,
-    caller: Caller,
+pub struct SpaceConnector {
+    pub(super) app: App,
+    pub(super) caller: Caller,
     space: Id<Space>,
     name: String,
     history: Arc<Mutex<History>>,
+}
+
+/// A step in the life of the generation that a connection uses.
+#[derive(Debug)]
+pub enum RunChange {
+    /// The connection belongs to this generation.
+    Running(Generation),
+    /// The generation is about to end. Contains the notice for the user.
+    Ending(String),
 }
 
 /// The starts and entries of one connection's channels.
@@ -62,90 +69,31 @@ struct History {
 }
 
 impl SpaceConnector {
-    pub(super) fn new(app: App, caller: Caller, space: Id<Space>, name: String) -> Self {
-        Self { app, caller, space, name, history: Arc::default() }
+    /// Returns the connector for a login name, `SPACE` or `USER+SPACE`. Fails if the caller cannot enter such a space.
+    pub fn find(app: &App, caller: &Caller, login: &str) -> Result<Self, Problem> {
+        let found = login::find_space(app, caller, login);
+        let (space, name) = found.map_err(|problem| match problem.code {
+            Code::NotFound => Problem::new(Code::NotFound, login::not_found(app, caller, login)),
+            _ => problem,
+        })?;
+        Ok(Self { app: app.clone(), caller: caller.clone(), space, name, history: Arc::default() })
     }
 
-    pub(super) fn space(&self) -> Id<Space> {
+    /// Returns the id of the space.
+    pub fn space(&self) -> Id<Space> {
         self.space
     }
 
-    pub(super) fn user(&self) -> Uuid {
-        self.caller.user.uuid()
+    /// Continues a connection that has entered this generation through another server.
+    #[must_use]
+    pub fn having_entered(self, generation: Option<Generation>) -> Self {
+        self.history.lock().entered = generation;
+        self
     }
 
-    /// Opens a stream to the agent and sends `open` as its first frame. Starts the space if
-    /// necessary. `progress` receives each step of the start.
-    pub(super) async fn stream(
-        &self,
-        open: &Open,
-        progress: ProgressFn<'_>,
-    ) -> Result<(AgentReader, AgentWriter), String> {
-        let started = Instant::now();
-        loop {
-            self.ensure_running(Entry::Program, progress).await?;
-            match agent_stream::open(&*self.app.reach, self.space, open).await {
-                Ok(session) => return Ok((session.reader, session.writer)),
-                Err(ReachError::NotRunning | ReachError::NoAgent { .. })
-                    if started.elapsed() < RELINK_TIMEOUT =>
-                {
-                    sleep(POLL_INTERVAL).await;
-                }
-                Err(error) => return Err(error.to_string()),
-            }
-        }
-    }
-
-    /// As [`SpaceConnector::stream`], but also waits until the agent is ready.
-    pub(super) async fn ready(
-        &self,
-        open: &Open,
-        progress: ProgressFn<'_>,
-    ) -> Result<Session, agent_stream::Error> {
-        let refused = |why| agent_stream::Error::Refused { refusal: Refusal::Failed, why };
-        let started = Instant::now();
-        loop {
-            self.ensure_running(Entry::Program, progress).await.map_err(refused)?;
-            match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
-                Err(agent_stream::Error::Reach(
-                    ReachError::NotRunning | ReachError::NoAgent { .. },
-                )) if started.elapsed() < RELINK_TIMEOUT => {
-                    sleep(POLL_INTERVAL).await;
-                }
-                other => return other,
-            }
-        }
-    }
-
-    /// As [`SpaceConnector::ready`], for a space that was running a moment ago. Does not start the
-    /// space, because a user may have stopped it since.
-    pub(super) async fn reopen(&self, open: &Open) -> Result<Session, agent_stream::Error> {
-        let started = Instant::now();
-        loop {
-            sleep(POLL_INTERVAL).await;
-            match agent_stream::open_ready(&*self.app.reach, self.space, open).await {
-                Err(agent_stream::Error::Reach(ReachError::NotRunning)) => {
-                    return Err(ReachError::NotRunning.into());
-                }
-                // For some seconds, the agent may hold on to what it opened over the broken route.
-                Err(_) if started.elapsed() < RELINK_TIMEOUT => {}
-                other => return other,
-            }
-        }
-    }
-
-    /// As [`SpaceConnector::ready`], without progress messages and with a time limit.
-    pub(super) async fn ready_within(
-        &self,
-        open: &Open,
-        limit: Duration,
-    ) -> Result<Session, agent_stream::Error> {
-        let timed_out = || {
-            agent_stream::Error::Reach(ReachError::Failed(
-                "the space did not respond in time".into(),
-            ))
-        };
-        timeout(limit, self.ready(open, &|_| {})).await.map_err(|_| timed_out())?
+    /// Returns the generation that a channel has entered last.
+    pub fn entered(&self) -> Option<Generation> {
+        self.history.lock().entered
     }
 
     /// Returns a watch of the space's document, records and agents.
@@ -155,8 +103,8 @@ impl SpaceConnector {
     }
 
     /// Waits until the space is running, and then until this generation has ended. Returns what
-    /// happened to it. Calls `on_ending` once, as soon as it is about to end.
-    pub(super) async fn run_ended(&self, on_ending: impl Fn(String)) -> String {
+    /// happened to it. Reports each kind of change at most once.
+    pub async fn run_ended(&self, report: impl Fn(RunChange)) -> String {
         let mut changes = self.watch();
         let (mut current, mut notified) = (None, false);
         loop {
@@ -165,13 +113,23 @@ impl SpaceConnector {
                 .as_ref()
                 .and_then(|space| self.app.replica.record(self.space, space.placement.server));
             let status: SpaceStatus = status.unwrap_or_default();
-            current = current.or(self.history.lock().entered);
-            match run_status(space.as_deref(), &status, current) {
+            current = current.or(self.entered());
+            let run = run_status(space.as_deref(), &status, current);
+            if let (RunStatus::Ending(_) | RunStatus::Ended(_), Some(generation)) = (&run, current)
+                && space.is_some_and(|space| space.desired == DesiredState::Stopped)
+            {
+                stops::note(&self.app, self.space, self.caller.user, generation);
+            }
+            match run {
                 RunStatus::NotStarted => {}
-                RunStatus::Running(generation) => current = Some(generation),
+                RunStatus::Running(generation) => {
+                    if current.replace(generation).is_none() {
+                        report(RunChange::Running(generation));
+                    }
+                }
                 RunStatus::Ending(message) => {
                     if !std::mem::replace(&mut notified, true) {
-                        on_ending(format!("{} {message}", self.name));
+                        report(RunChange::Ending(format!("{} {message}", self.name)));
                     }
                 }
                 RunStatus::Ended(message) => return format!("{} {message}", self.name),
@@ -182,11 +140,12 @@ impl SpaceConnector {
     }
 
     /// Waits until the space can be entered. Starts it if it has failed, or if it is stopped and its
-    /// template allows that. Fails if the template disables SSH.
+    /// template allows that, but not for a program whose user the stop has just disconnected.
+    /// Fails if the template disables SSH.
     ///
     /// A program that starts the space waits for the startup script, and fails with it. All others
-    /// enter after [`SCRIPT_PATIENCE`], and also if the script has failed.
-    pub(super) async fn ensure_running(
+    /// enter after a few seconds, and also if the script has failed.
+    pub async fn ensure_running(
         &self,
         entry: Entry,
         progress: ProgressFn<'_>,
@@ -239,6 +198,15 @@ impl SpaceConnector {
                     before_request = Some(status);
                     continue;
                 }
+                Readiness::Stopped if entry == Entry::Program && self.is_reconnection(&status) => {
+                    if started.elapsed() >= TERMINAL_PATIENCE {
+                        return Err(format!(
+                            "{name} was stopped while you were connected, so a reconnection does not start it: \
+                             start it with `knot space start {name}` or on its page"
+                        ));
+                    }
+                    Some("")
+                }
                 Readiness::Stopped => {
                     if !access::starts_on_connect(&self.app.replica, &space).await {
                         return Err(format!(
@@ -276,13 +244,17 @@ impl SpaceConnector {
         }
     }
 
+    fn is_reconnection(&self, status: &SpaceStatus) -> bool {
+        stops::is_recent(&self.app, self.space, self.caller.user, status.generation)
+    }
+
     fn offer(&self) -> Option<String> {
         let space = self.app.replica.get(self.space)?;
         Some(continuation::show(&self.app, &self.caller, &space)?.message)
     }
 
     /// Adds the offer to continue the space, if there is one, to the cause of a failure.
-    pub(super) fn with_offer(&self, mut why: String) -> String {
+    pub fn with_offer(&self, mut why: String) -> String {
         why.extend(self.offer().map(|offer| format!("; {offer}")));
         why
     }
@@ -317,8 +289,10 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
         let runs = should_run && status.is_usable();
         return if runs { RunStatus::Running(status.generation) } else { RunStatus::NotStarted };
     };
-    if space.is_none() {
-        return ended("was deleted");
+    let Some(space) = space else { return ended("was deleted") };
+    // A connection may continue through a server that has not learned of its generation yet.
+    if status.generation < known && space.placement.term <= known.term {
+        return RunStatus::Running(known);
     }
     if status.generation > known {
         return ended("was restarted: connect again");
@@ -360,6 +334,8 @@ mod tests {
         let ended = |message: &str| RunStatus::Ended(message.to_owned());
         assert_eq!(run_status(Some(&space), &status, known), ended("was stopped"));
         assert_eq!(run_status(Some(&space), &status, None), RunStatus::NotStarted);
+        let later = Generation { term: 1, n: 4 };
+        assert_eq!(run_status(Some(&space), &status, Some(later)), RunStatus::Running(later));
         assert_eq!(run_status(None, &status, known), ended("was deleted"));
         space.desired = DesiredState::Running;
         (status.state, status.generation.n) = (ObservedState::Running, 4);
