@@ -24,7 +24,7 @@ type Graph = BTreeMap<String, BTreeMap<String, PathBuf>>;
 type Parts = Vec<String>;
 
 /// The crates with several modules, and their directories.
-const CRATES: [(&str, &str); 26] = [
+const CRATES: [(&str, &str); 27] = [
     ("knot-input", "knot-core/input"),
     ("knot-protocol", "knot-core/protocol"),
     ("knot-lasting", "knot-core/lasting"),
