@@ -29,7 +29,7 @@ impl Carrier {
                 let space_end = history.space_end().map(str::to_owned);
                 space_end.or_else(|| stream.interruption().map(|why| why.to_string()))
             }
-            Self::Plain(_, reason) => reason.get().cloned(),
+            Self::Plain(_, reason) => reason.get().filter(|why| !why.is_empty()).cloned(),
         }
     }
 
