@@ -60,7 +60,7 @@ pub async fn keep<F: Future<Output = Result<Link, Redial>>>(
                 attempt += 1;
                 match timeout(ATTEMPT_TIMEOUT, dial(attempt)).await {
                     Ok(Ok(link)) => return Ok(link),
-                    Ok(Err(Redial::Never(why))) => return Err(why),
+                    Ok(Err(Redial::Never(why))) => return Err(Interruption::Refused(why)),
                     Ok(Err(Redial::Later(later))) => why = later,
                     Err(_) => {}
                 }
@@ -72,11 +72,19 @@ pub async fn keep<F: Future<Output = Result<Link, Redial>>>(
             resumed = resumed => Some(resumed),
             () = expired(stream, patience) => None,
         };
-        let late = || Err(format!("no connection for {} s: {why}", patience.as_secs()));
+        let late = || Err(Interruption::Lost(gave_up(patience, &why)));
         link = match resumed.unwrap_or_else(late) {
             Ok(link) => link,
-            Err(why) => return stream.interrupt(Interruption::Lost(why)),
+            Err(why) => return stream.interrupt(why),
         };
+    }
+}
+
+/// Returns the message of a client that has waited for `patience`. `why` is the failure of its last attempt.
+pub fn gave_up(patience: Duration, why: &str) -> String {
+    match patience.as_secs() {
+        0 => "reconnecting is turned off".to_owned(),
+        seconds => format!("no connection for {seconds} s; the last failure: {why}"),
     }
 }
 

@@ -25,7 +25,7 @@ mod tests;
 
 pub use self::{
     budget::Budget,
-    client::{Redial, keep, keep_once},
+    client::{Redial, gave_up, keep, keep_once},
     link::Link,
     machine::{Interruption, MAX_PIECE},
     message::{

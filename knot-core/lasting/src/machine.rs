@@ -37,7 +37,10 @@ pub enum Interruption {
     /// Its user lacks a right, or has lost one.
     #[error("{0}")]
     Revoked(String),
-    /// It cannot continue.
+    /// A server or the agent has said why it cannot continue.
+    #[error("{0}")]
+    Refused(String),
+    /// Nothing is known of the other end.
     #[error("{0}")]
     Lost(String),
 }

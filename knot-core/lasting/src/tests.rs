@@ -87,7 +87,10 @@ async fn a_stream_continues_after_closed_and_silent_links_and_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn both_ends_give_up_and_the_client_says_why() {
     for (failure, message) in [
-        (Redial::Later("no server".to_owned()), "no connection for 600 s: no server"),
+        (
+            Redial::Later("no server".to_owned()),
+            "no connection for 600 s; the last failure: no server",
+        ),
         (Redial::Never("the space was stopped".to_owned()), "the space was stopped"),
     ] {
         let (agent, began) = (echo(), Instant::now());

@@ -34,7 +34,7 @@ use self::way::Ways;
 use crate::client::Client;
 use crate::compat;
 use crate::failure::Failure;
-use crate::termination;
+use crate::{termination, tty};
 
 /// The memory for the large windows of all streams, in bytes.
 const MEMORY: u64 = 64 << 20;
@@ -169,17 +169,21 @@ impl Lasting {
         let (limit, mut has_reported) = (duration::format(self.patience().as_secs()), false);
         loop {
             sleep(REPORT_INTERVAL).await;
-            let streams = self.0.streams.borrow();
-            let open = streams.values().filter(|stream| stream.interruption().is_none());
+            let longest = {
+                let streams = self.0.streams.borrow();
+                let open = streams.values().filter(|stream| stream.interruption().is_none());
+                open.map(Stream::waited).max()
+            };
             // The terminal may be in raw mode.
-            match open.map(Stream::waited).max() {
+            match longest {
                 Some(Some(waited)) if waited >= REPORT_AFTER && !has_reported => {
                     has_reported = true;
                     eprint!("\r\nknot: connection lost; reconnecting for up to {limit}\r\n");
                 }
                 Some(None) if has_reported => {
                     has_reported = false;
-                    eprint!("knot: reconnected\r\n");
+                    eprint!("\r\nknot: reconnected\r\n");
+                    tty::request_redraw().await;
                 }
                 Some(_) => {}
                 None => has_reported = false,

@@ -149,7 +149,7 @@ async fn next_event(signals: &mut Signals, unanswered: &Cell<u8>) -> LocalEvent 
         0 => return LocalEvent::Quit(number),
         1 => drop(writeln!(
             io::stderr(),
-            "knot: the command does not respond; press Ctrl-C again to leave it running"
+            "knot: no response from the command; press Ctrl-C again to leave it running"
         )),
         _ => {}
     }

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::{
-    client::{Body, Client, Liveness, cause},
+    client::{Body, Client, cause},
     config::ConfigDir,
     context::Context,
     copies::Copies,
@@ -23,7 +23,6 @@ use crate::{
     failure::{Exit, Failure},
     ssh_config,
     text::clean,
-    websocket,
 };
 
 /// The directory, within that of the configuration, with a key for each API token.
@@ -42,7 +41,7 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
     let known_hosts = pin(directory, &gateways)?;
     let mut ssh = Command::new("ssh");
     let addresses = ssh_config::addresses(&gateways.gateways);
-    let options = if serves_proxy(&client, &space).await {
+    let options = if ssh_config::probe_proxy(&client, &space.id).await.is_ok() {
         ssh.envs(context.given_variables());
         ssh_config::proxy_options(&known_hosts, directory, &space.id, &addresses)
     } else {
@@ -66,12 +65,6 @@ pub(crate) async fn run(context: &Context, name: &str, words: &[String]) -> Resu
     let entry = if words.is_empty() { Entry::Interactive } else { Entry::Command };
     ensure_running(context, &client, space, entry).await?;
     Err(cannot_run("ssh", &ssh.exec()))
-}
-
-/// Whether the server opens the WebSocket that `knot ssh-proxy` needs. An older one does not, nor do some web proxies.
-async fn serves_proxy(client: &Client, space: &Space) -> bool {
-    let target = routes::OPEN_SSH.at([&space.id]);
-    websocket::open(client, &target, &[("resumed", "true")], Liveness::Silent).await.is_ok()
 }
 
 /// Writes the host key to a file of its own, so that commands for several clusters can run at once.

@@ -1,9 +1,15 @@
 //! The terminal that this program runs on.
 
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
 use crossterm::terminal::{disable_raw_mode, enable_raw_mode, size};
 use knot_api::exec::TerminalSize;
+use rustix::termios::{LocalModes, Winsize, tcgetattr, tcgetwinsize, tcsetwinsize};
+use tokio::time::sleep;
+
+/// How long a program gets to notice a size. tmux reacts to four changes in a second.
+const REDRAW_TIME: Duration = Duration::from_millis(500);
 
 /// Escape sequences that undo what a program did not reset before it ended: colours, cursor, mouse,
 /// bracketed paste, insert mode, wrapping, links and keyboard modes.
@@ -37,5 +43,32 @@ impl Drop for RawMode {
     fn drop(&mut self) {
         // This fails only if the terminal has gone.
         let _ = disable_raw_mode();
+    }
+}
+
+/// Makes a full-screen program draw over what knot has printed on the terminal of stderr. Only a change of size does
+/// that for all of them, so a terminal in raw mode loses a row for a moment.
+pub(crate) async fn request_redraw() {
+    /// Gives the row back, unless the user has resized the window meanwhile.
+    struct Shortened(Winsize);
+
+    impl Drop for Shortened {
+        fn drop(&mut self) {
+            let Self(size) = *self;
+            if tcgetwinsize(io::stderr()).is_ok_and(|now| now == size) {
+                tcsetwinsize(io::stderr(), Winsize { ws_row: size.ws_row + 1, ..size }).ok();
+            }
+        }
+    }
+
+    let is_raw =
+        tcgetattr(io::stderr()).is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ISIG));
+    let Some(size) = tcgetwinsize(io::stderr()).ok().filter(|size| is_raw && size.ws_row > 1)
+    else {
+        return;
+    };
+    let shortened = Shortened(Winsize { ws_row: size.ws_row - 1, ..size });
+    if tcsetwinsize(io::stderr(), shortened.0).is_ok() {
+        sleep(REDRAW_TIME).await;
     }
 }

@@ -68,7 +68,7 @@ impl<'a> Streams<'a> {
         self.open.borrow_mut().insert(number, stream.clone());
         stream.over().await;
         self.open.borrow_mut().remove(&number);
-        if matches!(stream.interruption(), Some(Interruption::Lost(_))) {
+        if matches!(stream.interruption(), Some(Interruption::Lost(_) | Interruption::Refused(_))) {
             self.lost.notify_one();
         }
     }

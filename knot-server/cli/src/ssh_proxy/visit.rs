@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use knot_api::routes::{self, SshEvent, SshRequest};
+use knot_lasting::gave_up;
 use knot_protocol::backoff::Backoff;
 use knot_ssh::{Ending, Entry};
 use tokio::{
@@ -187,9 +188,10 @@ impl<'a> Visit<'a> {
             outcome = reconnected => Some(outcome),
             () = expired => None,
         };
-        let seconds = lasting.patience().as_secs();
-        outcome
-            .unwrap_or_else(|| Err(Ending::Closed(format!("no connection for {seconds} s: {why}"))))
+        let why = gave_up(lasting.patience(), &why);
+        outcome.unwrap_or_else(|| {
+            Err(Ending::Closed(format!("{why}; your commands may still be running")))
+        })
     }
 }
 

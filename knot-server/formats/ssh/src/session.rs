@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use knot_lasting::Interruption;
 use knot_protocol::{
     agent::{self, CommandSpec, Exit, FromAgent, MAX_CHUNK, Open, TerminalSize, ToAgent},
     wire::{self, MAX_AGENT_FRAME},
@@ -248,7 +249,14 @@ async fn run_command(
                 Ok(Some(FromAgent::Failed(why))) => return End::Lost(why),
                 Ok(None) => return connection_lost("the agent closed the stream"),
                 Err(wire::Error::Unknown(_)) => continue,
-                Err(wire::Error::Stream(error)) => return connection_lost(&error.to_string()),
+                Err(wire::Error::Stream(error)) => {
+                    return match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                        Some(Interruption::Refused(why) | Interruption::Revoked(why)) => {
+                            End::Broken(why.clone())
+                        }
+                        _ => connection_lost(&error.to_string()),
+                    };
+                }
                 Err(error) => return connection_lost(&error.to_string()),
             };
             if let Err(error) = sent {

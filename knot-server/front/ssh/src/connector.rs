@@ -198,6 +198,13 @@ impl SpaceConnector {
                     before_request = Some(status);
                     continue;
                 }
+                Readiness::Stopped
+                    if !access::starts_on_connect(&self.app.replica, &space).await =>
+                {
+                    return Err(format!(
+                        "{name} is not running: start it with `knot space start {name}` or on its page"
+                    ));
+                }
                 Readiness::Stopped if entry == Entry::Program && self.is_reconnection(&status) => {
                     if started.elapsed() >= TERMINAL_PATIENCE {
                         return Err(format!(
@@ -208,11 +215,6 @@ impl SpaceConnector {
                     Some("")
                 }
                 Readiness::Stopped => {
-                    if !access::starts_on_connect(&self.app.replica, &space).await {
-                        return Err(format!(
-                            "{name} is not running: start it with `knot space start {name}` or on its page"
-                        ));
-                    }
                     progress(format!("{name} is stopped: starting it"));
                     self.request_start().await?;
                     before_request = Some(status);
