@@ -196,7 +196,9 @@ impl Frames {
         match (self.history.space_end(), self.stream.interruption()) {
             (_, Some(Interruption::Revoked(why))) => Event::Failed(why),
             (Some(why), _) => Event::Failed(why.to_owned()),
-            (None, Some(Interruption::Refused(why))) => Event::Failed(why),
+            (None, Some(Interruption::Refused(why))) => {
+                Event::Failed(format!("cannot reconnect: {why}"))
+            }
             (None, Some(why)) => Event::Lost(why.to_string()),
             (None, None) => agent_lost("the agent closed the stream"),
         }

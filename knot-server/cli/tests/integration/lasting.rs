@@ -166,8 +166,8 @@ fn a_command_that_cannot_continue_says_why() {
     let stopped = Step::Problem(StatusCode::CONFLICT, "not_running");
     let refused = Step::Refuse("it was away for too long");
     let cases: [(&[Step], &[&str], &str); 5] = [
-        (&[Step::Break, forbidden, forbidden], &[], "forbidden; the command may still be running"),
-        (&[Step::Break, refused, refused], &[], "was lost: it was away for too long"),
+        (&[Step::Break, forbidden, forbidden], &[], "knot: cannot reconnect: forbidden\n"),
+        (&[Step::Break, refused, refused], &[], "cannot reconnect: it was away for too long"),
         (&[Step::Break, stopped, stopped], &[], "knot: the space is no longer running\n"),
         (&[Step::BreakWith("the space was stopped")], &[], "knot: the space was stopped\n"),
         (&[Step::Break], &["--reconnect-timeout", "0"], "may still be running in dev"),

@@ -251,9 +251,10 @@ async fn run_command(
                 Err(wire::Error::Unknown(_)) => continue,
                 Err(wire::Error::Stream(error)) => {
                     return match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                        Some(Interruption::Refused(why) | Interruption::Revoked(why)) => {
-                            End::Broken(why.clone())
+                        Some(Interruption::Refused(why)) => {
+                            End::Broken(format!("cannot reconnect: {why}"))
                         }
+                        Some(Interruption::Revoked(why)) => End::Broken(why.clone()),
                         _ => connection_lost(&error.to_string()),
                     };
                 }
