@@ -14,7 +14,7 @@ const PATIENCE = 5_000;
 const KEY_ATTEMPTS = 10;
 const NO_ACCESS = {
   title: "The editor has lost its access",
-  detail: "Your session or your right to this space has ended, or the space has been renamed or deleted.",
+  detail: "Your session or your right to this space has ended, or the space has been renamed or deleted. Your last edits may not be saved.",
 };
 
 const sockets = new Set();
@@ -76,7 +76,8 @@ async function check() {
     show({ ...NO_ACCESS, action: { label: "Reload", run: () => leave(NO_ACCESS, here(), () => keep().then(() => false)) } });
   } else if (isCutOff && status?.notice) {
     const { title, detail, label, url } = status.notice;
-    show({ title, detail, action: { label, run: () => leave({ title, detail }, url ?? here(), keep) } });
+    const action = { label, run: () => leave({ title, detail }, url ?? here(), keep) };
+    show({ title, detail: `${detail} Your unsaved text returns with the editor.`, action });
   } else if (isCutOff && status?.generation && status.generation !== first.generation) {
     const notice = { title: "The space has restarted", detail: "The editor opens again, with your unsaved text." };
     // The waiting page starts no space that has been stopped in the meantime.
