@@ -29,7 +29,7 @@ impl Activity {
         Self { last: Arc::new(Mutex::new(now)), stream: None }
     }
 
-    /// Returns the same record for the session on a stream, which is no use while it waits for its client.
+    /// Returns the same record for the session on a stream. It records nothing while that stream waits.
     pub(crate) fn through(&self, stream: Option<&Stream>) -> Self {
         Self { last: Arc::clone(&self.last), stream: stream.cloned() }
     }

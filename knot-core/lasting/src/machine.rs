@@ -19,7 +19,7 @@ use crate::{
 
 /// A write of up to this many bytes is never split.
 pub const MAX_PIECE: usize = 64 << 10;
-/// What each piece adds to the position besides its bytes, so that tiny ones fill a window too.
+/// Each piece advances the position by this much besides its bytes, so that tiny ones fill a window too.
 const PIECE_WEIGHT: u64 = 64;
 /// The window that needs no budget.
 const MIN_WINDOW: u64 = 256 << 10;
@@ -158,7 +158,7 @@ impl Machine {
         }
     }
 
-    /// Ends the stream at once. What has arrived can still be read.
+    /// Ends the stream at once. Received bytes can still be read.
     pub(crate) fn interrupt(&mut self, why: Interruption) {
         self.interruption.get_or_insert(why);
         self.sending.stop();
@@ -168,7 +168,7 @@ impl Machine {
         self.interruption.as_ref()
     }
 
-    /// Returns whether neither end needs the other any more.
+    /// Returns whether the two ends no longer need each other.
     pub(crate) fn is_over(&self) -> bool {
         let is_complete = || {
             (self.receiving.has_ended() || self.is_stop_known)

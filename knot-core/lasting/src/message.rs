@@ -80,7 +80,7 @@ pub enum Message {
     Revoked(String),
 }
 
-/// What an end says about the pieces that it receives.
+/// An end's report on the pieces that it receives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -89,7 +89,7 @@ pub struct Status {
     pub received: u64,
     /// A piece may begin at any position below this one.
     pub limit: u64,
-    /// Whether nobody reads the pieces any more.
+    /// Whether its program has stopped reading.
     pub is_stopped: bool,
     /// Whether it knows that the other end is stopped.
     pub knows_of_stop: bool,
@@ -109,7 +109,7 @@ impl Message {
     /// Decodes a frame from [`wire::read_raw`]. The result shares its bytes.
     ///
     /// # Errors
-    /// The frame is no message of this version.
+    /// The frame is not a message of this version.
     pub fn from_frame(frame: &Bytes) -> Result<Self, wire::Error> {
         Ok(match wire::decode(frame)? {
             MessageIn::Status(status) => Self::Status(status),

@@ -93,7 +93,7 @@ impl Stream {
         }
     }
 
-    /// Waits until neither end needs the other any more, or the stream is interrupted.
+    /// Waits until the two ends no longer need each other, or the stream is interrupted.
     pub async fn over(&self) {
         self.until(|state| state.machine.is_over().then_some(())).await;
     }
@@ -180,7 +180,7 @@ impl Writer {
     }
 
     /// Completes with `true` once the other end has everything after [`Writer::finish`], and with `false` once it
-    /// takes no more.
+    /// stops reading.
     pub fn delivered(&self) -> impl Future<Output = bool> + Send + use<> {
         let stream = self.0.clone();
         async move {

@@ -61,7 +61,7 @@ pub(crate) struct Frames {
     ended: Option<Ended>,
 }
 
-/// What arrives from a command. Nothing follows any of the last three.
+/// An event of a command. Nothing follows any of the last three.
 pub(crate) enum Event {
     Stdout(Bytes),
     Stderr(Bytes),

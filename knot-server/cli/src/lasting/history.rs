@@ -1,4 +1,4 @@
-//! What has happened to a stream besides its bytes.
+//! The history of a stream: its resumes, and the end of its space.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -42,7 +42,7 @@ pub(super) enum Miss {
 #[derive(Default)]
 pub(super) struct Ways(RefCell<HashMap<String, Weak<Way>>>);
 
-/// What the streams to one space know about the servers.
+/// The knowledge about servers that the streams to one space share.
 pub(super) struct Way {
     /// The scout holds this lock.
     last: Mutex<Option<Finding>>,

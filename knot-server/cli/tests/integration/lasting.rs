@@ -25,7 +25,7 @@ use super::exec::pid;
 use super::server::{Script, TestServer, no_such_path, problem};
 use super::{knot, read};
 
-/// The input at which a link breaks, unless it is [`Step::Carry`].
+/// This input breaks a link, unless it is [`Step::Carry`].
 const INPUT: &[u8] = b"the input";
 
 /// The server's response to one request.

@@ -37,7 +37,7 @@ pub struct Client {
 pub enum Ending {
     /// The user has lost access. No further data passes.
     Revoked(String),
-    /// The connection is of no more use.
+    /// The connection is no longer useful.
     Closed(String),
     /// The endpoint is stopping. Sessions get a few seconds to end.
     Draining(String),

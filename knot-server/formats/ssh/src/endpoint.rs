@@ -47,12 +47,12 @@ pub enum Verdict {
     Reply(Auth),
 }
 
-/// What a client that has signed in can reach.
+/// The space and the rights of a client that has signed in.
 #[derive(Clone)]
 pub struct Login {
     /// The space, or a message why there is none.
     pub space: Result<Arc<dyn Space>, String>,
-    /// What the client may do there.
+    /// The client's permissions there.
     pub permissions: Permissions,
 }
 

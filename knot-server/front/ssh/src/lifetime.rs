@@ -31,7 +31,7 @@ const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(2);
 const STOPPING: &str = "this server is stopping: connect again to reach another one";
 const REMOVED: &str = "this server was removed from its cluster: connect to another one";
 
-/// What a connection holds until its user has signed in.
+/// The slot and the time limit of a connection whose user has not signed in.
 pub(super) struct Probation {
     /// `None` for a jump of a user who has signed in.
     slot: Option<Slot>,

@@ -36,7 +36,7 @@ const BUFFER_SIZE: usize = 256 << 10;
 /// RSA with SHA-1, which is not accepted.
 const WEAK_RSA: Algorithm = Algorithm::Rsa { hash: None };
 
-/// What a connection has in common with those that are nested in it.
+/// The state that a connection shares with those that are nested in it.
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) app: App,
@@ -132,7 +132,7 @@ impl Visitor {
     }
 
     /// An unknown key may still belong to a certificate, which an offer does not contain. So if there is any
-    /// authority, the client is asked for a signature.
+    /// authority, the gateway asks the client for a signature.
     fn judge_offer(&self, offer: PublicKeyOffer<'_>) -> Verdict {
         if *offer.algorithm == WEAK_RSA {
             return Verdict::Reply(Auth::reject());

@@ -48,7 +48,7 @@ pub(super) const ARRIVAL_PATH: &str = "/_knot/arrive";
 const ARRIVAL_POLICY: &str =
     "default-src 'none'; script-src 'unsafe-inline'; frame-ancestors 'none'; base-uri 'none'";
 
-/// What a window knows of its server and its space. Agents of older releases read it too, so it only gains fields.
+/// The state of a window's server and space. Agents of older releases read it too, so it only gains fields.
 #[derive(Serialize)]
 struct Status {
     /// The name of this server.

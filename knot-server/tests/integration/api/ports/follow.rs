@@ -1,4 +1,4 @@
-//! What a window of the editor learns of its space, and how another server receives it.
+//! The status that a window of the editor gets about its space, and how another server receives it.
 
 use knot_core::model::{DesiredState, Notice, NoticeKind, ObservedState, SpaceStatus};
 

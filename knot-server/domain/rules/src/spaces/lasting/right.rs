@@ -1,4 +1,4 @@
-//! What the client of a lasting stream may open.
+//! The sessions that the client of a lasting stream may open.
 
 use std::net::{IpAddr, Ipv4Addr};
 
