@@ -43,7 +43,10 @@ use knot_drivers::{Isolation, IsolationError};
 use knot_engine::{Driver, Owner};
 use knot_facts::freshness::{DataFreshness, Freshness};
 use knot_reconciler::life::desired_changes::HeldDesiredChanges;
-use knot_server_monitoring::{activity, health::Health};
+use knot_server_monitoring::{
+    activity,
+    health::{Health, Probes},
+};
 use knot_server_operations::{
     config::Config,
     data::{self, Database, OpenError, StoreState, rebuild::Cause, removal_marker},
@@ -165,6 +168,7 @@ pub struct Node {
     restored: RestoreGate,
     activity: activity::Log,
     health: Health,
+    probes: Probes,
     drain: Drain,
 }
 
@@ -227,6 +231,7 @@ impl Node {
             net,
             freshness,
             health,
+            probes: Probes::default(),
         })
     }
 

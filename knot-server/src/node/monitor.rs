@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use knot_core::{id::ServerId, net::SecondRun};
+use knot_core::{id::ServerId, model::Outage, net::SecondRun};
 use knot_facts::freshness::Freshness;
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
     Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
-    publish_second_runs, publish_unknown_callers,
+    publish_faults, publish_second_runs, publish_unknown_callers,
 };
 use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
@@ -29,12 +29,13 @@ struct Monitor {
     published: Option<(Vitals, Instant)>,
     second_runs: Vec<SecondRun>,
     has_unknown_callers: bool,
+    faults: Vec<Outage>,
 }
 
 /// Runs the checks once, and then until the result is dropped.
 pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut phases = node.drain.phase.subscribe();
-    let (store, disk, cpu, second_runs, has_unknown_callers) = Default::default();
+    let (store, disk, cpu, second_runs, has_unknown_callers, faults) = Default::default();
     let mut monitor = Monitor {
         node,
         began: Instant::now(),
@@ -44,6 +45,7 @@ pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
         published: None,
         second_runs,
         has_unknown_callers,
+        faults,
     };
     monitor.check().await;
     AbortOnDropHandle::new(tokio::spawn(async move {
@@ -83,6 +85,10 @@ impl Monitor {
             && publish_unknown_callers(replica, are_calling).await.is_ok()
         {
             self.has_unknown_callers = are_calling;
+        }
+        let faults = self.node.probes.faults();
+        if faults != self.faults && publish_faults(replica, &faults).await.is_ok() {
+            self.faults = faults;
         }
     }
 

@@ -7,8 +7,8 @@ use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
     model::{
-        DesiredState, NetworkStatus, ObservedState, Server, ServerStatus, Space, SpaceStatus,
-        Template,
+        DesiredState, NetworkStatus, ObservedState, Outage, Server, ServerStatus, Space,
+        SpaceStatus, Template,
     },
     net::AgentPresence,
     replica::{Doc, Replica},
@@ -177,6 +177,13 @@ impl Overview {
         for (id, run) in second_runs::rejected(replica) {
             servers.entry(id).and_modify(|server| {
                 server.status.outages.push(second_runs::outage(&server.name, run));
+            });
+        }
+        for (id, faults) in probes::published(replica) {
+            servers.entry(id).and_modify(|server| {
+                let prefix = server.key_prefix();
+                let named = |fault: Outage| Outage { key: prefix.clone() + &fault.key, ..fault };
+                server.status.outages.extend(faults.into_iter().map(named));
             });
         }
         for id in unknown_callers::called(replica) {
