@@ -92,8 +92,9 @@ pub mod checks {
     pub use super::{
         entity::{allows, allows_default, count, is_valid_key, version_of},
         field_types::{
-            AnyType, Check, Checked, Declaration, IsNoField, ItemOf, KeyField, KeyedItem,
-            NeedsNoStruct, Passed, Verdict, check_key_member, check_keyed_item, misplaced,
+            Advice, AnyType, Check, Checked, Declaration, IsNoField, ItemOf, KeyField, KeyedItem,
+            NeedsNoStruct, NoAdvice, Passed, Verdict, check_key_member, check_keyed_item,
+            misplaced,
         },
         joined_keys::JoinedKeys,
         knowledge::Knowledge,

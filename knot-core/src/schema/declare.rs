@@ -116,10 +116,17 @@ macro_rules! __declare {
         // A name that the program lacks leads to a warning with the remedy, next to the compiler's error.
         #[allow(unused_imports)]
         const _: () = {
-            use $crate::schema::checks::misplaced::*;
+            type __Declared = $name;
             {
-                use self::*;
-                $( $(#[cfg $cfg])* { $($( let _ = ::std::marker::PhantomData::<$part>; )+)? } )+
+                use $crate::schema::checks::{NoAdvice as _, misplaced::{*, Field as $name}};
+                {
+                    use self::*;
+                    type __Advice<T> = $crate::schema::checks::Advice<__Declared, $name, T>;
+                    $( $(#[cfg $cfg])* {
+                        use __Declared as $name;
+                        $($( let _ = <__Advice<$part>>::check; )+)?
+                    } )+
+                }
             }
         };
 

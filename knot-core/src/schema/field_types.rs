@@ -6,7 +6,7 @@
 //!
 //! The check can judge `Map<String, Counter>` only if `Counter` names a type. So each field type has a default for its last
 //! parameter. The prelude lacks these common names, because they would collide with a program's other globs. Without an
-//! import, the only error is that the compiler cannot find the type.
+//! import, the only error is that the compiler cannot find the type, and a warning from [`Advice`] names the remedy.
 
 use std::{fmt, marker::PhantomData};
 
@@ -216,16 +216,44 @@ field_types!(
 /// collide with those of a program.
 ///
 /// They also stand in for a type of the same name inside a function, which no import can reach. So their parameters are optional.
-#[allow(missing_docs, reason = "their notes describe them")]
+#[allow(missing_docs, reason = "`Advice` describes them")]
 pub mod misplaced {
-    #[deprecated = "a counter is not a value: make it a member of a struct from `nested!`"]
-    pub type Counter = ();
-    #[deprecated = "a list is not a value: make it a member of a struct from `nested!`"]
-    pub type List<T = ()> = T;
-    #[deprecated = "a map is not a value: make it a member of a struct from `nested!`"]
-    pub type Map<K = (), V = ()> = (K, V);
-    #[deprecated = "a set is not a value: make it a member of a struct from `nested!`"]
-    pub type Set<T = ()> = T;
-    #[deprecated = "a field is not a value: remove the word `Field`"]
-    pub type Field<T = ()> = T;
+    use std::marker::PhantomData;
+
+    pub struct Counter<T = ()>(PhantomData<T>);
+    pub struct List<T = ()>(PhantomData<T>);
+    pub struct Map<K = (), V = ()>(PhantomData<(K, V)>);
+    pub struct Set<T = ()>(PhantomData<T>);
+    pub struct Field<T = ()>(PhantomData<T>);
+}
+
+/// Warns if `T` is from [`misplaced`], and the declaration `D` is the one that its module exports as `Exported`.
+///
+/// Otherwise `D` is inside a function, whose own types [`misplaced`] has hidden.
+pub struct Advice<D, Exported, T: ?Sized>(PhantomData<(D, Exported)>, PhantomData<T>);
+
+/// The silence about all other types.
+pub trait NoAdvice {
+    /// Does nothing.
+    fn check() {}
+}
+
+impl<D, Exported, T: ?Sized> NoAdvice for Advice<D, Exported, T> {}
+
+macro_rules! advice {
+    ($($shape:ident<$($part:ident),+>: $note:literal,)+) => {$(
+        impl<D, $($part),+> Advice<D, D, misplaced::$shape<$($part),+>> {
+            /// Names the remedy.
+            #[deprecated = $note]
+            pub fn check() {}
+        }
+    )+};
+}
+
+advice! {
+    Counter<T>: "a counter is not a value: make it a member of a struct from `nested!`",
+    List<T>: "a list is not a value: make it a member of a struct from `nested!`",
+    Map<K, V>: "a map is not a value: make it a member of a struct from `nested!`",
+    Set<T>: "a set is not a value: make it a member of a struct from `nested!`",
+    Field<T>: "a field is not a value: remove the word `Field`",
 }

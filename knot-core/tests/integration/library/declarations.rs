@@ -19,8 +19,14 @@ const VALID: &str = r#"
     pub type All = (Field, List, Map, Set);
     entity! { pub struct Task("task") { all: Counter, kinds: Map<Counter, Counter>, next: List<Id<Task>> } }
     // So can a type inside a function.
-    #[allow(warnings)]
-    fn local() { entity! { struct List("list") { above: Field<Option<Id<List>>> } } }
+    pub mod bare {
+        use knot_core::prelude::*;
+        pub fn local() {
+            knot_core::field_enum! { enum Counter { #[default] Calls } }
+            entity! { struct List("list") { above: Field<Option<Id<List>>>, kinds: Map<u8, Counter> } }
+            let _ = Node::at("data").with::<List>();
+        }
+    }
 "#;
 
 /// Compiles a library that uses the prelude, and returns the errors.

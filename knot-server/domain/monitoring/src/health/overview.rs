@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AddressState, BackupHealth, Disk, Fault, Service, Vitals, keepers, old_archives, outages,
-    second_runs, unknown_callers, was_drained,
+    probes, second_runs, unknown_callers, was_drained,
 };
 
 /// The members of a cluster.
