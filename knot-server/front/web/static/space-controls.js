@@ -19,7 +19,9 @@ export function setCurrent(space) {
   if (!space) return;
   for (const item of document.querySelectorAll(".menu [data-needs]")) item.hidden = !offers(space, item.dataset.needs);
   for (const link of document.querySelectorAll(".menu [data-href]")) {
-    link.href = link.dataset.href.replace(/\{(\w+)\}/, (_, name) => space.dataset[name]);
+    const address = link.dataset.href.replace(/\{(\w+)\}/, (_, name) => space.dataset[name] ?? "");
+    if (address) link.href = address;
+    else link.removeAttribute("href");
   }
   for (const item of document.querySelectorAll("#open-in > :not(p)")) {
     item.hidden = !(item.dataset.href === "{editor}" ? space.dataset.editor : space.dataset.ssh);
