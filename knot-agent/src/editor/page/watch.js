@@ -93,7 +93,7 @@ async function offerMove() {
   const arrival = await Promise.any((latest?.servers ?? []).map(findArrival)).catch(() => null);
   // The user's own network may have just returned.
   if (!arrival || (await ask())?.is_ready || silentSince === null) return false;
-  const notice = { title: `${latest.server} does not answer`, detail: "The editor continues through another server." };
+  const notice = { title: `${latest.server} does not answer`, detail: "The editor continues through another server, where you may have to sign in." };
   const url = new URL(arrival + location.search);
   const prepare = async () => {
     const { fragment, isComplete } = await pack(latest.key);
