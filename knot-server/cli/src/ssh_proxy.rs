@@ -5,11 +5,13 @@
 //! itself by a jump through a gateway.
 
 mod host_key;
+mod jumps;
 mod remote_space;
 mod streams;
 mod visit;
 
 use std::{
+    cell::Cell,
     io,
     net::{Ipv4Addr, SocketAddr},
     os::{
@@ -17,25 +19,25 @@ use std::{
         unix::process::CommandExt as _,
     },
     path::PathBuf,
-    process::Command,
     sync::Arc,
     time::Duration,
 };
 
 use clap::Args;
-use knot_ssh::{
-    Attempt, Ending, Endpoint, HostKey, KEYLESS_JUMP, Login, Permissions, SERVER_ID, Space, Verdict,
-};
+use futures_util::future::BoxFuture;
+use knot_ssh::{Attempt, Ending, Endpoint, HostKey, Login, Permissions, SERVER_ID, Space, Verdict};
 use tokio::{
-    io::Join,
+    io::{DuplexStream, Join},
     net::unix::pipe,
     signal::unix::{Signal, SignalKind, signal},
+    sync::{mpsc, oneshot},
     time::{Instant, timeout},
 };
 use tokio_util::task::TaskTracker;
 
 use self::{
-    remote_space::RemoteSpace,
+    jumps::{Jump, Jumps},
+    remote_space::{QUEUE_CAPACITY, RemoteSpace},
     streams::Streams,
     visit::{Greeting, Visit},
 };
@@ -63,23 +65,40 @@ pub(crate) struct Proxy {
     own_key: PathBuf,
     /// SPACE or USER+SPACE, with or without `.knot`
     space: String,
-    /// SSH gateways, for use without a login
+    /// SSH gateways, for jumps and for use without a login
     #[arg(required = true, value_name = "HOST:PORT")]
     gateways: Vec<String>,
 }
 
 /// Accepts every client: only the user's own `ssh` has the other ends of the pipes.
-struct Local(Login);
+struct Local {
+    login: Login,
+    jumps: mpsc::Sender<Jump>,
+}
 
 impl Endpoint for Local {
     fn authenticate(&self, _: &str, _: Attempt<'_>) -> Verdict {
-        Verdict::SignedIn(self.0.clone())
+        Verdict::SignedIn(self.login.clone())
+    }
+
+    fn jump<'a>(&'a self, host: &'a str) -> BoxFuture<'a, Option<DuplexStream>> {
+        Box::pin(async move {
+            let (reply, replied) = oneshot::channel();
+            self.jumps.send(Jump { host: host.to_owned(), reply }).await.ok()?;
+            replied.await.ok()
+        })
     }
 }
 
 /// Serves one SSH connection, or passes it to a gateway.
 pub(crate) async fn run(context: &Context, options: Proxy) -> Result<(), Failure> {
-    let Ok(client) = context.client() else { return Err(jump(&options)) };
+    let jumps = &Jumps {
+        known_hosts: &options.known_hosts,
+        gateways: &options.gateways,
+        has_jumped: Cell::new(false),
+    };
+    let hand_over = || cannot_run("ssh", &jumps.command(&options.space).exec());
+    let Ok(client) = context.client() else { return Err(hand_over()) };
     let began = Instant::now();
     let (key, greeting) = match prepare(&client, &options).await {
         Ok(prepared) => prepared,
@@ -88,14 +107,16 @@ pub(crate) async fn run(context: &Context, options: Proxy) -> Result<(), Failure
             if failure.exit() == Exit::NotAllowed || failure.has_code("local") {
                 eprintln!("knot: {failure}; trying your SSH keys at a gateway");
             }
-            return Err(jump(&options));
+            return Err(hand_over());
         }
     };
+    let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
     let (socket, space) = match greeting {
         Greeting::Found(socket, space) => (socket, space),
         // As at a gateway, the login succeeds, and each session explains the problem.
         Greeting::NotFound(why) => {
-            return serve(&key, Err(why), |_| std::future::pending::<Ending>()).await;
+            let ending = move |_: Box<dyn Fn(String)>| jumps.serve::<Ending>(requests, None);
+            return serve(&key, Err(why), sender, ending).await;
         }
     };
     let lasting = Lasting::new(&client)?;
@@ -103,14 +124,15 @@ pub(crate) async fn run(context: &Context, options: Proxy) -> Result<(), Failure
     let streams = Streams::new(&lasting, &space);
     let (lasting, space, streams) = (&lasting, space.as_str(), &streams);
     let ending = move |notify: Box<dyn Fn(String)>| async move {
-        let visit = Visit::new(lasting, space, streams, entries, notify);
+        let visit = Visit::new(lasting, space, streams, &jumps.has_jumped, entries, notify);
         tokio::select! {
             ending = visit.follow(socket) => ending,
             never = streams.serve(openings) => match never {},
+            never = jumps.serve(requests, Some(lasting)) => never,
             never = lasting.report_waiting() => never,
         }
     };
-    let served = serve(&key, Ok(Arc::new(remote)), ending).await;
+    let served = serve(&key, Ok(Arc::new(remote)), sender, ending).await;
     lasting.close().await;
     served
 }
@@ -130,6 +152,7 @@ async fn prepare(client: &Client, options: &Proxy) -> Result<(HostKey, Greeting)
 async fn serve<F: Future<Output = Ending>>(
     key: &HostKey,
     space: Result<Arc<dyn Space>, String>,
+    jumps: mpsc::Sender<Jump>,
     ending: impl FnOnce(Box<dyn Fn(String)>) -> F,
 ) -> Result<(), Failure> {
     let unusable = |error: io::Error| {
@@ -140,7 +163,7 @@ async fn serve<F: Future<Output = Ending>>(
     };
     let (pipes, mut terminated) = (pipes().map_err(unusable)?, termination().map_err(unusable)?);
     let config = Arc::new(knot_ssh::config(key, SERVER_ID));
-    let endpoint = Arc::new(Local(Login { space, permissions: Permissions::ALL }));
+    let endpoint = Arc::new(Local { login: Login { space, permissions: Permissions::ALL }, jumps });
     // The server tells programs in the space the real address.
     let (from, tasks) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), TaskTracker::new());
     let served = async {
@@ -184,18 +207,4 @@ fn termination() -> io::Result<Signal> {
         drop(signal(ignored)?);
     }
     signal(SignalKind::terminate())
-}
-
-/// Replaces this process by an `ssh` that jumps to the space, as for `ProxyJump`. So it returns only a failure.
-///
-/// The jump needs no key, because it would not get those of `ssh -i`. An older gateway asks for the usual ones.
-fn jump(options: &Proxy) -> Failure {
-    let mut ssh = Command::new("ssh");
-    for option in ssh_config::gateway_options(&options.known_hosts, &options.gateways) {
-        ssh.args(["-o", &option]);
-    }
-    // Such a connection makes only one jump, so it cannot be shared.
-    ssh.args(["-o", "ControlPath=none", "-l", KEYLESS_JUMP]);
-    ssh.args(["-W", &format!("[{}]:22", options.space), ssh_config::ANY_SERVER]);
-    cannot_run("ssh", &ssh.exec())
 }

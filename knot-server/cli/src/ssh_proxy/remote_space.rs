@@ -22,7 +22,7 @@ use crate::{failure::Failure, lasting::is_older_server};
 /// The delays between attempts to reach a server.
 pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// How many requests of each kind may wait to be read, and how many messages about one.
-const QUEUE_CAPACITY: usize = 16;
+pub(super) const QUEUE_CAPACITY: usize = 16;
 /// The most that a slow network adds to the time for which a request blocks all channels.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
 const ENDED: &str = "the connection has ended";

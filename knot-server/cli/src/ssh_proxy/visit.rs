@@ -2,7 +2,7 @@
 //!
 //! Channels do not depend on it. If it is lost, it is opened again through any server.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, future::pending, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use knot_api::routes::{self, SshEvent, SshRequest};
@@ -61,6 +61,8 @@ pub(super) struct Visit<'a> {
     /// The id of the space.
     space: &'a str,
     streams: &'a Streams<'a>,
+    /// Whether the connection leads to other spaces too. As at a gateway, it then outlasts its own.
+    has_jumped: &'a Cell<bool>,
     requests: mpsc::Receiver<Entering>,
     /// The requests without a reply, by their numbers.
     waiting: BTreeMap<u64, Entering>,
@@ -77,6 +79,7 @@ impl<'a> Visit<'a> {
         lasting: &'a Lasting,
         space: &'a str,
         streams: &'a Streams<'a>,
+        has_jumped: &'a Cell<bool>,
         requests: mpsc::Receiver<Entering>,
         notify: Box<dyn Fn(String)>,
     ) -> Self {
@@ -84,6 +87,7 @@ impl<'a> Visit<'a> {
             lasting,
             space,
             streams,
+            has_jumped,
             requests,
             waiting: BTreeMap::new(),
             last_id: 0,
@@ -111,10 +115,15 @@ impl<'a> Visit<'a> {
                 self.backoff.reset();
             }
             socket = match self.reconnect().await {
-                Ok(socket) => socket,
+                Ok(Some(socket)) => socket,
+                Ok(None) if self.has_jumped.get() => break,
+                Ok(None) => return Ending::Revoked(GONE.to_owned()),
                 Err(ending) => return ending,
             };
         }
+        // This fails all requests to enter.
+        drop(self);
+        pending().await
     }
 
     /// Uses one WebSocket. Returns `None` once it is lost.
@@ -152,6 +161,7 @@ impl<'a> Visit<'a> {
                 self.waiting.remove(&id)?.reply.send(failure.map_or(Ok(()), Err)).ok();
             }
             SshEvent::Ending { message } => self.notify.take()?(message),
+            SshEvent::Ended { .. } if self.has_jumped.get() => self.generation = None,
             SshEvent::Ended { message } => return Some(Ending::Closed(message)),
             SshEvent::Revoked { message } => return Some(Ending::Revoked(message)),
             _ => {}
@@ -159,8 +169,10 @@ impl<'a> Visit<'a> {
         None
     }
 
-    /// Returns the next WebSocket. Gives up after the patience of streams, but not while one of them works.
-    async fn reconnect(&mut self) -> Result<Box<WebSocket>, Ending> {
+    /// Returns the next WebSocket, or `None` if the space is gone.
+    ///
+    /// Gives up after the patience of streams, but not while one of them works.
+    async fn reconnect(&mut self) -> Result<Option<Box<WebSocket>>, Ending> {
         let (lasting, streams, space) = (self.lasting, self.streams, self.space);
         let mut query = vec![("resumed", "true")];
         query.extend(self.generation.as_deref().map(|generation| ("generation", generation)));
@@ -169,8 +181,8 @@ impl<'a> Visit<'a> {
             loop {
                 sleep(backoff.next_delay()).await;
                 match greet(lasting.client(), space, &query).await {
-                    Ok(Greeting::Found(socket, _)) => return Ok(socket),
-                    Ok(Greeting::NotFound(_)) => return Err(Ending::Revoked(GONE.to_owned())),
+                    Ok(Greeting::Found(socket, _)) => return Ok(Some(socket)),
+                    Ok(Greeting::NotFound(_)) => return Ok(None),
                     Err(failure) if failure.exit() == Exit::NotAllowed => {
                         return Err(Ending::Revoked(failure.to_string()));
                     }

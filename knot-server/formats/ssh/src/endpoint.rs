@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use russh::{
     keys::Certificate,
     server::{Auth, PublicKeyOffer, VerifiedPublicKey},
@@ -13,15 +14,15 @@ use super::space::Space;
 /// The user name with which a gateway lets a client in without a key, for one jump. No space can have this login name.
 pub const KEYLESS_JUMP: &str = "+jump";
 
-/// The decisions about one connection. Each call blocks the connection, so it must return at once.
+/// The decisions about one connection.
 pub trait Endpoint: Send + Sync {
     /// Judges an attempt to sign in. `name` is the user name that the client has sent.
+    ///
+    /// The call blocks the connection, so it must return at once.
     fn authenticate(&self, name: &str, attempt: Attempt<'_>) -> Verdict;
 
-    /// Returns a nested connection to this endpoint, if the SSH port of `host` leads there and not into the space.
-    fn jump(&self, _host: &str) -> Option<DuplexStream> {
-        None
-    }
+    /// Returns a nested connection to a gateway, if the SSH port of `host` leads there and not into the space.
+    fn jump<'a>(&'a self, host: &'a str) -> BoxFuture<'a, Option<DuplexStream>>;
 }
 
 /// An attempt of a client to sign in.

@@ -67,7 +67,7 @@ async fn open(
         return Err(ChannelOpenFailure::AdministrativelyProhibited);
     }
     if let Target::Tcp { host, port: SSH_PORT } = &to
-        && let Some(nested) = connection.endpoint.jump(host)
+        && let Some(nested) = connection.endpoint.jump(host).await
     {
         let (reader, writer) = split(nested);
         return Ok((Box::new(reader), Box::new(writer), Leads::ToEndpoint));

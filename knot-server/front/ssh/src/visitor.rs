@@ -11,6 +11,7 @@ use std::{
     },
 };
 
+use futures_util::future::BoxFuture;
 use knot_api::ActivityEntry;
 use knot_core::clock::Timestamp;
 use knot_lasting::Budget;
@@ -91,26 +92,8 @@ impl Endpoint for Visitor {
         }
     }
 
-    /// A login with a space jumps only to spaces that the user may use. One without has no other hosts, so there the
-    /// nested connection explains an unknown name. A client without a login gets one jump, whatever the name.
-    fn jump(&self, host: &str) -> Option<DuplexStream> {
-        if self.peer.depth >= MAX_JUMPS {
-            return None;
-        }
-        let name = host.strip_suffix(".knot").unwrap_or(host);
-        match self.signed_in() {
-            Some(SignedIn { caller, connector: Some(_) }) => {
-                login::find_space(&self.shared.app, &caller, name).ok()?;
-            }
-            Some(_) => {}
-            None if self.has_jumps.swap(true, Relaxed) => return None,
-            None => {}
-        }
-        self.has_jumps.store(true, Relaxed);
-        let (ours, theirs) = tokio::io::duplex(BUFFER_SIZE);
-        let peer = Peer { jumped: Some(name.to_owned()), depth: self.peer.depth + 1, ..self.peer };
-        self.jumps.try_send((theirs, peer)).ok()?;
-        Some(ours)
+    fn jump<'a>(&'a self, host: &'a str) -> BoxFuture<'a, Option<DuplexStream>> {
+        Box::pin(async move { self.nest(host) })
     }
 }
 
@@ -129,6 +112,28 @@ impl Visitor {
     /// Whether other connections are nested in this one.
     pub(super) fn has_jumps(&self) -> bool {
         self.has_jumps.load(Relaxed)
+    }
+
+    /// A login with a space jumps only to spaces that the user may use. One without has no other hosts, so there the
+    /// nested connection explains an unknown name. A client without a login gets one jump, whatever the name.
+    fn nest(&self, host: &str) -> Option<DuplexStream> {
+        if self.peer.depth >= MAX_JUMPS {
+            return None;
+        }
+        let name = host.strip_suffix(".knot").unwrap_or(host);
+        match self.signed_in() {
+            Some(SignedIn { caller, connector: Some(_) }) => {
+                login::find_space(&self.shared.app, &caller, name).ok()?;
+            }
+            Some(_) => {}
+            None if self.has_jumps.swap(true, Relaxed) => return None,
+            None => {}
+        }
+        self.has_jumps.store(true, Relaxed);
+        let (ours, theirs) = tokio::io::duplex(BUFFER_SIZE);
+        let peer = Peer { jumped: Some(name.to_owned()), depth: self.peer.depth + 1, ..self.peer };
+        self.jumps.try_send((theirs, peer)).ok()?;
+        Some(ours)
     }
 
     /// An unknown key may still belong to a certificate, which an offer does not contain. So if there is any

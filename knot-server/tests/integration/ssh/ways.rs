@@ -60,6 +60,48 @@ fn the_token_signs_in_and_a_key_takes_over_if_it_cannot() {
 }
 
 #[test]
+fn a_jump_from_a_login_leads_to_a_gateway_and_outlasts_its_space() {
+    let Some(client) = Client::start() else { return };
+    client.write_knot_config();
+    client.cluster.json(1, "space create other --template shell --start");
+    let key = client.directory.join("key");
+    // The jump does not get this key, so only the token can sign it in.
+    let through = |jump: &str, line: &str| {
+        client.with_login(&["-i", key.to_str().unwrap(), "-J", jump, "other.knot", line])
+    };
+    let from_nowhere = output(&mut through("nothing.knot", "echo $KNOT_SPACE"));
+    assert_eq!(stdout(&from_nowhere, "a jump"), "other\n");
+
+    let mut chain = client.program(
+        "ssh",
+        "written",
+        &["-J", "dev.knot,other.knot", "dev.knot", "echo $KNOT_SPACE"],
+    );
+    chain.env("KNOT_URL", client.cluster.url(1)).env("KNOT_TOKEN", client.cluster.token());
+    assert_eq!(stdout(&output(&mut chain), "a chain"), "dev\n");
+
+    // Others may reach a forwarded port, so the token must not sign them in.
+    let local = port();
+    let forward = format!("-L{local}:other.knot:22");
+    let _forwarding = Piped::start(&mut client.with_login(&["-N", &forward, "dev.knot"]));
+    drop(connect(local));
+    let (local, pin) = (format!("-p{local}"), client.home().join(".ssh/knot_known_hosts"));
+    let pin = format!("-oUserKnownHostsFile={}", pin.display());
+    let stranger =
+        [local.as_str(), pin.as_str(), "-oHostKeyAlias=knot-cluster", "127.0.0.1", "true"];
+    let stderr = refusal(output(&mut client.with_login(&stranger)));
+    assert!(stderr.contains("Permission denied"), "{stderr}");
+
+    let mut jumped = Piped::start(&mut through("dev.knot", "echo $KNOT_SPACE; exec cat"));
+    assert_eq!(jumped.line(), "other");
+    for verb in ["stop", "delete"] {
+        client.cluster.knot(1, &["space", verb, "dev"]);
+        jumped.types("still here\n");
+        assert_eq!(jumped.line(), "still here", "{verb}");
+    }
+}
+
+#[test]
 fn a_client_without_a_key_gets_one_jump_and_nothing_else() {
     let Some(client) = Client::shared("shell") else { return };
     client.keygen("unknown", &["-t", "ed25519"]);
