@@ -69,8 +69,10 @@ pub(super) struct Visit<'a> {
     last_id: u64,
     /// The generation with which the connection ends.
     generation: Option<String>,
-    /// Shows a notice in all sessions. Each server repeats the notice, so only the first one is shown.
-    notify: Option<Box<dyn Fn(String)>>,
+    /// Shows a notice in all sessions.
+    notify: Box<dyn Fn(String)>,
+    /// The last notice. Each server repeats it.
+    notice: String,
     backoff: Backoff,
 }
 
@@ -92,7 +94,8 @@ impl<'a> Visit<'a> {
             waiting: BTreeMap::new(),
             last_id: 0,
             generation: None,
-            notify: Some(notify),
+            notify,
+            notice: String::new(),
             backoff: BACKOFF,
         }
     }
@@ -160,7 +163,10 @@ impl<'a> Visit<'a> {
             SshEvent::Entered { id, failure } => {
                 self.waiting.remove(&id)?.reply.send(failure.map_or(Ok(()), Err)).ok();
             }
-            SshEvent::Ending { message } => self.notify.take()?(message),
+            SshEvent::Ending { message } if message != self.notice => {
+                self.notice.clone_from(&message);
+                (self.notify)(message);
+            }
             SshEvent::Ended { .. } if self.has_jumped.get() => self.generation = None,
             SshEvent::Ended { message } => return Some(Ending::Closed(message)),
             SshEvent::Revoked { message } => return Some(Ending::Revoked(message)),

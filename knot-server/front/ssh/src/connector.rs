@@ -122,10 +122,10 @@ impl SpaceConnector {
     }
 
     /// Waits until the space is running, and then until this generation has ended. Returns what
-    /// happened to it. Reports each kind of change at most once.
+    /// happened to it. Reports no change twice in a row.
     pub async fn run_ended(&self, report: impl Fn(RunChange)) -> String {
         let mut changes = self.watch();
-        let (mut current, mut notified) = (None, false);
+        let (mut current, mut notified) = (None, String::new());
         loop {
             let space = self.app.replica.get(self.space);
             let status = space
@@ -147,8 +147,10 @@ impl SpaceConnector {
                     }
                 }
                 RunStatus::Ending(message) => {
-                    if !std::mem::replace(&mut notified, true) {
+                    // The home records the reason of a stop a moment after its request.
+                    if notified != message {
                         report(RunChange::Ending(format!("{} {message}", self.name)));
+                        notified = message;
                     }
                 }
                 RunStatus::Ended(message) => return format!("{} {message}", self.name),
@@ -221,14 +223,16 @@ impl SpaceConnector {
                     if !access::starts_on_connect(&self.app.replica, &space).await =>
                 {
                     return Err(format!(
-                        "{name} is not running: start it with `knot space start {name}` or on its page"
+                        "{name} is not running{}: start it with `knot space start {name}` or on its page",
+                        reason(&status)
                     ));
                 }
                 Readiness::Stopped if entry == Entry::Program && self.is_reconnection(&status) => {
                     if started.elapsed() >= TERMINAL_PATIENCE {
                         return Err(format!(
-                            "{name} was stopped while you were connected, so a reconnection does not start it: \
-                             start it with `knot space start {name}` or on its page"
+                            "{name} was stopped while you were connected{}, so a reconnection does not start it: \
+                             start it with `knot space start {name}` or on its page",
+                            reason(&status)
                         ));
                     }
                     Some("")
@@ -319,20 +323,28 @@ fn run_status(space: Option<&Space>, status: &SpaceStatus, known: Option<Generat
         return ended("was restarted: connect again");
     }
     match (status.state, should_run) {
-        (ObservedState::Stopped, _) => ended("was stopped"),
+        (ObservedState::Stopped, true) => ended("was stopped"),
+        (ObservedState::Stopped, false) => ended(&format!("was stopped{}", reason(status))),
         (ObservedState::Deleting | ObservedState::Gone, _) => ended("was deleted"),
         // Perhaps only the attempt to stop the space has failed.
         (ObservedState::Failed, _) if !status.is_usable() => {
             ending(&format!("failed: {}", status.cause.as_deref().unwrap_or("see its page")))
         }
-        (_, false) => ending("is being stopped"),
+        (_, false) => ending(&format!("is being stopped{}", reason(status))),
         (ObservedState::Stopping, true) => ending("is being restarted"),
         (_, true) => RunStatus::Running(known),
     }
 }
 
+/// Returns why the home has stopped a space by itself, in brackets, or an empty string.
+fn reason(status: &SpaceStatus) -> String {
+    start::why_stopped(status.clone()).map(|why| format!(" ({why})")).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
+    use knot_core::model::{Notice, NoticeKind};
+
     use super::*;
 
     #[test]
@@ -354,6 +366,10 @@ mod tests {
         status.state = ObservedState::Stopped;
         let ended = |message: &str| RunStatus::Ended(message.to_owned());
         assert_eq!(run_status(Some(&space), &status, known), ended("was stopped"));
+        let notice = Some(Notice::new(NoticeKind::Automatic, "stopped by its schedule"));
+        let automatic = SpaceStatus { notice, ..status.clone() };
+        let explained = ended("was stopped (stopped by its schedule)");
+        assert_eq!(run_status(Some(&space), &automatic, known), explained);
         assert_eq!(run_status(Some(&space), &status, None), RunStatus::NotStarted);
         let later = Generation { term: 1, n: 4 };
         assert_eq!(run_status(Some(&space), &status, Some(later)), RunStatus::Running(later));

@@ -7,8 +7,8 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     id::{Author, ChangeHash, Id, ServerId},
     model::{
-        DesiredState, ObservedState, Persist, Repository, Space, SpaceStatus, Template, Volume,
-        VolumeStatus,
+        DesiredState, NoticeTopic, ObservedState, Persist, Repository, Space, SpaceStatus,
+        Template, Volume, VolumeStatus,
     },
     replica::{CausalityToken, Committed, Doc},
 };
@@ -16,6 +16,7 @@ use knot_engine::Platform;
 use knot_facts::{
     current::{NoValidRevision, current},
     indexes::volumes_of,
+    notices::compat::upgrade,
     resolved_template,
 };
 use knot_server_state::{
@@ -45,6 +46,13 @@ pub async fn request(app: &App, caller: &Caller, space: Id<Space>) -> Result<(),
 /// the caller has checked that the template allows it. The history names this server as the author.
 pub async fn request_for_visitor(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
     set_running(app, None, space, failed_status(app, space), Write::IfChanged).await.map(drop)
+}
+
+/// Returns why the home has stopped a space by itself, such as `stopped by its schedule`. The space must not be
+/// requested to run.
+pub fn why_stopped(status: SpaceStatus) -> Option<String> {
+    let mut notices = upgrade(status).notices.into_iter();
+    notices.find(|notice| notice.topic == NoticeTopic::Automatic).map(|notice| notice.message)
 }
 
 /// Returns the status of a space if its last start failed. The home leaves a failed generation

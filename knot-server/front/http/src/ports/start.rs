@@ -14,10 +14,9 @@ use axum::{
 };
 use knot_core::{
     clock::Timestamp,
-    model::{DesiredState, NoticeTopic, ObservedState, Space, SpaceStatus},
+    model::{DesiredState, ObservedState, Space, SpaceStatus},
     replica::Doc,
 };
-use knot_facts::notices::compat::upgrade;
 use knot_server_rules::spaces::start;
 use knot_server_state::{
     access::{self, Caller, Lookup, may_enter},
@@ -185,9 +184,7 @@ fn by_hand() -> String {
 
 /// Returns why the home has stopped a space by itself, as a sentence.
 pub(super) fn why_stopped(app: &App, space: &Doc<Space>) -> Option<String> {
-    let notices = upgrade(status(app, space)).notices;
-    let notice = notices.iter().find(|notice| notice.topic == NoticeTopic::Automatic)?;
-    Some(sentence(&notice.message))
+    start::why_stopped(status(app, space)).map(|why| sentence(&why))
 }
 
 /// Shows the reason to the space's users only.
