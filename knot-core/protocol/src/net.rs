@@ -43,3 +43,7 @@ pub use keys::{Authority, KeyPair};
 pub use public_key::KeyFingerprint;
 #[cfg(feature = "net")]
 pub use udp::{dial_socket, udp};
+
+/// The value of `liveness::MAX_PAUSE`, for knot's crates that are built without the feature `net`.
+#[doc(hidden)]
+pub const MAX_PAUSE: std::time::Duration = std::time::Duration::from_secs(30);

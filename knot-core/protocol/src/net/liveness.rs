@@ -20,7 +20,7 @@ use super::congestion;
 
 /// Time without incoming packets after which a connection is closed: QUIC's idle timeout. If the
 /// other end states a shorter one, that applies.
-pub const MAX_PAUSE: Duration = Duration::from_secs(30);
+pub const MAX_PAUSE: Duration = super::MAX_PAUSE;
 
 /// The longest pause, and the time to link again after it. No wait for the other end of a session
 /// may be shorter, or it would end a session that the connection has kept.

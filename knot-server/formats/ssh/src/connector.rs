@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use knot_protocol::agent::Open;
+use knot_protocol::{agent::Open, net::MAX_PAUSE};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::space::{Entry, OpenError, ProgressFn, Session, Space};
 
-/// How long an agent may take to reconnect: the longest pause of the network that servers wait for.
-const RELINK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delay before each attempt during that time.
+/// Delay before each attempt to reach an agent that reconnects.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a space may take to open a connection whose progress nobody sees.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,7 +23,7 @@ pub(super) async fn ready(
         space.enter(Entry::Program, progress).await.map_err(OpenError::failed)?;
         match space.open(open, progress).await {
             Err(OpenError::NotRunning(_) | OpenError::NoAgent(_))
-                if first_failure.get_or_insert_with(Instant::now).elapsed() < RELINK_TIMEOUT => {}
+                if first_failure.get_or_insert_with(Instant::now).elapsed() < MAX_PAUSE => {}
             other => return other,
         }
         sleep(RETRY_DELAY).await;
@@ -48,7 +46,7 @@ pub(super) async fn reopen(space: &dyn Space, open: &Open) -> Result<Session, Op
         match space.open(open, &|_| {}).await {
             Err(error @ OpenError::NotRunning(_)) => return Err(error),
             // For some seconds, an older agent may hold on to what it opened over the broken route.
-            Err(_) if started.elapsed() < RELINK_TIMEOUT => {}
+            Err(_) if started.elapsed() < MAX_PAUSE => {}
             other => return other,
         }
     }

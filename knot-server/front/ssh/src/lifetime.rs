@@ -15,6 +15,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep, timeout, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     connector::RunChange,
@@ -43,9 +44,26 @@ impl Probation {
         Self { slot, deadline: Instant::now() + SIGN_IN_TIMEOUT }
     }
 
+    /// Waits until a client is greeted and accepted. Returns the cause if it is not.
+    async fn admit(
+        &self,
+        drain: &CancellationToken,
+        greeted: impl Future<Output = Result<Client, russh::Error>>,
+    ) -> Result<Client, String> {
+        let greeted = timeout(GREETING_TIMEOUT, greeted).await;
+        let greeted = greeted.map_err(|_| "the handshake timed out".to_owned())?;
+        let client = greeted.map_err(|error| format!("the handshake failed: {error}"))?;
+        let accepted = self.bound(drain, client.accepted()).await;
+        accepted.ok_or_else(|| "it has left, or its time is up".to_owned())
+    }
+
     /// Runs a step of the sign-in. Returns `None` if time runs out, or if the server stops first.
-    async fn bound<T>(&self, app: &App, step: impl Future<Output = Option<T>>) -> Option<T> {
-        app.drain.run_until_cancelled(timeout_at(self.deadline, step)).await?.ok()?
+    async fn bound<T>(
+        &self,
+        drain: &CancellationToken,
+        step: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        drain.run_until_cancelled(timeout_at(self.deadline, step)).await?.ok()?
     }
 }
 
@@ -64,13 +82,9 @@ where
         let (visitor, jumps) = Visitor::new(shared.clone(), peer);
         let (config, tasks) = (Arc::clone(&shared.config), shared.tasks.clone());
         let greeted = Client::greet(config, stream, from, visitor.clone(), tasks);
-        let client = match timeout(GREETING_TIMEOUT, greeted).await {
-            Ok(Ok(client)) => client,
-            Ok(Err(error)) => return tracing::debug!(%from, %error, "SSH handshake failed"),
-            Err(_) => return tracing::debug!(%from, "SSH handshake timed out"),
-        };
-        let Some(client) = probation.bound(&shared.app, client.accepted()).await else {
-            return tracing::debug!(%from, "SSH client has not signed in");
+        let client = match probation.admit(&shared.app.drain, greeted).await {
+            Ok(client) => client,
+            Err(why) => return tracing::debug!(%from, why, "SSH client has not signed in"),
         };
         match visitor.signed_in() {
             Some(user) => {
@@ -85,7 +99,7 @@ where
 /// Serves a client without a login for as long as its only jump lasts.
 async fn carry_jump(shared: &Shared, client: Client, mut jumps: Jumps, probation: Probation) {
     let ending = async {
-        let jump = probation.bound(&shared.app, jumps.recv()).await;
+        let jump = probation.bound(&shared.app.drain, jumps.recv()).await;
         if let Some((stream, peer)) = jump {
             shared.tasks.spawn(serve(shared.clone(), stream, peer, probation)).await.ok();
             sleep(LAST_BYTES_TIMEOUT).await;
@@ -144,6 +158,50 @@ async fn access_lost(app: &App, SignedIn { caller, connector }: &SignedIn) -> St
         None => {
             caller.credential_revoked(app).await;
             caller.why_invalid(app).to_owned()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use knot_ssh::{Attempt, Endpoint, SERVER_ID, Verdict};
+    use russh::server::Auth;
+    use tokio::io::{AsyncWriteExt as _, DuplexStream, duplex};
+    use tokio_util::task::TaskTracker;
+
+    use super::*;
+
+    struct Closed;
+
+    impl Endpoint for Closed {
+        fn authenticate(&self, _: &str, _: Attempt<'_>) -> Verdict {
+            Verdict::Reply(Auth::reject())
+        }
+
+        fn jump<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<DuplexStream>> {
+            Box::pin(async { None })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_gets_two_minutes_once_the_key_exchange_has_begun() {
+        let config = Arc::new(knot_ssh::config(&knot_ssh::host_key(&[1; 32]).unwrap(), SERVER_ID));
+        let (from, drain) = (SocketAddr::from(([127, 0, 0, 1], 1)), CancellationToken::new());
+        for (sent, seconds) in [("", 20), ("SSH-2.0-test\r\n", 120)] {
+            let (mut client, stream) = duplex(64 << 10);
+            client.write_all(sent.as_bytes()).await.unwrap();
+            let (began, probation) = (Instant::now(), Probation::begin(None));
+            let greeted = Client::greet(
+                Arc::clone(&config),
+                stream,
+                from,
+                Arc::new(Closed),
+                TaskTracker::new(),
+            );
+            assert!(probation.admit(&drain, greeted).await.is_err());
+            assert_eq!(began.elapsed().as_secs(), seconds, "{sent:?}");
         }
     }
 }
