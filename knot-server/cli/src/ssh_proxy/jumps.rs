@@ -119,13 +119,10 @@ async fn is_space(lasting: &Lasting, host: &str) -> Result<bool, Failure> {
     let (began, mut backoff) = (Instant::now(), BACKOFF);
     loop {
         match greet(lasting.client(), name, &[("resumed", "true")]).await {
-            Err(failure) if failure.is_transient() => {
-                if began.elapsed() >= lasting.patience() {
-                    return Err(failure);
-                }
-            }
-            greeting => return Ok(matches!(greeting, Ok(Greeting::Found(..)))),
+            Err(failure) if !failure.is_transient() => return Ok(false),
+            Err(failure) if began.elapsed() >= lasting.patience() => return Err(failure),
+            Err(_) => sleep(backoff.next_delay()).await,
+            Ok(greeting) => return Ok(matches!(greeting, Greeting::Found(..))),
         }
-        sleep(backoff.next_delay()).await;
     }
 }

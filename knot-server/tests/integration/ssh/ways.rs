@@ -138,27 +138,36 @@ fn a_client_without_a_key_gets_one_jump_and_nothing_else() {
 #[test]
 fn a_reconnection_without_a_terminal_undoes_no_stop() {
     let template = "name: lazy\nplatform: local\nstart_on_connect: true\n";
-    let Some(client) = Client::with_servers(2, template, true) else { return };
+    let Some(mut client) = Client::with_servers(2, template, true) else { return };
     client.write_knot_config();
     client.cluster.wait_for_space("dev");
-    let way = |lasts: bool, option: &str, line: &str| match lasts {
+    let way = |client: &Client, lasts: bool, option: &str, line: &str| match lasts {
         true => client.with_login(&[option, "dev.knot", line]),
         false => client.ssh(&[option, "dev@gate2", line]),
     };
     // The two ways use different servers.
     for lasts in [true, false] {
-        let mut editor = Piped::start(&mut way(lasts, "-T", "echo up; exec cat"));
+        let mut editor = Piped::start(&mut way(&client, lasts, "-T", "echo up; exec cat"));
         assert_eq!(editor.line(), "up");
         client.cluster.knot(1, "space stop dev");
         assert_eq!(editor.line(), "");
-        let stderr = refusal(output(&mut way(!lasts, "-T", "true")));
-        assert!(
-            stderr.contains("reconnection") && stderr.contains("knot space start dev"),
-            "{stderr}"
-        );
-        stdout(&output(&mut way(!lasts, "-tt", "true")), "a terminal");
+        let is_refused = |client: &Client| {
+            let stderr = refusal(output(&mut way(client, !lasts, "-T", "true")));
+            assert!(
+                stderr.contains("reconnection") && stderr.contains("knot space start dev"),
+                "{stderr}"
+            );
+        };
+        is_refused(&client);
+        if !lasts {
+            // The memory outlasts the server that has carried the connection.
+            client.cluster_mut().kill(2);
+            client.cluster_mut().restart(2);
+            is_refused(&client);
+        }
+        stdout(&output(&mut way(&client, !lasts, "-tt", "true")), "a terminal");
     }
     // This stop ends no connection.
     client.cluster.knot(1, "space stop dev");
-    assert_eq!(stdout(&output(&mut way(true, "-T", "echo in")), "a script"), "in\n");
+    assert_eq!(stdout(&output(&mut way(&client, true, "-T", "echo in")), "a script"), "in\n");
 }
