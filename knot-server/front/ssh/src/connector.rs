@@ -19,7 +19,7 @@ use knot_server_state::{
 };
 use knot_ssh::{Entry, ProgressFn};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{
     login,
@@ -100,25 +100,6 @@ impl SpaceConnector {
     fn watch(&self) -> Watch {
         let space = DocId::from(self.space);
         self.app.replica.watch_where(move |changed| changed.subject() == space)
-    }
-
-    /// Waits until the caller loses access, or the template disables SSH. Returns the cause.
-    pub async fn access_lost(&self) -> String {
-        let turned_off = async {
-            loop {
-                let off =
-                    access::until_turned_off(&self.app.replica, self.space, Feature::Ssh).await;
-                // Before that, each channel explains the refusal, and jumps to other spaces work.
-                if self.entered().is_some() {
-                    return off.to_string();
-                }
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            why = self.caller.access_lost(&self.app, self.space) => why.to_owned(),
-            why = turned_off => why,
-        }
     }
 
     /// Waits until the space is running, and then until this generation has ended. Returns what

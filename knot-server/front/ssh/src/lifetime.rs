@@ -142,7 +142,7 @@ async fn supervise(
                 DrainReason::Stopping => Ending::Draining(STOPPING.to_owned()),
                 DrainReason::Removed => Ending::Closed(REMOVED.to_owned()),
             },
-            why = access_lost(&shared.app, user) => Ending::Revoked(why),
+            why = access_lost(&shared.app, user) => Ending::Revoked(why.to_owned()),
             why = space_ended => Ending::Closed(why),
             () = silence => Ending::Closed("the client does not respond".to_owned()),
             never = serve_jumps => never,
@@ -152,12 +152,12 @@ async fn supervise(
 }
 
 /// Waits until the user loses access, and returns the cause.
-async fn access_lost(app: &App, SignedIn { caller, connector }: &SignedIn) -> String {
+async fn access_lost(app: &App, SignedIn { caller, connector }: &SignedIn) -> &'static str {
     match connector {
-        Some(connector) => connector.access_lost().await,
+        Some(connector) => caller.access_lost(app, connector.space()).await,
         None => {
             caller.credential_revoked(app).await;
-            caller.why_invalid(app).to_owned()
+            caller.why_invalid(app)
         }
     }
 }

@@ -2,10 +2,8 @@
 //! space.
 
 use knot_core::{
-    id::{DocId, Id},
     model::{Space, Template},
-    replica::{Changed, Replica},
-    schema::Entity as _,
+    replica::Replica,
 };
 use knot_facts::current;
 
@@ -50,23 +48,6 @@ pub async fn check_feature(
     let off =
         template.is_some_and(|template| template.disabled_features.contains(feature.as_str()));
     if off { Err(TurnedOff(feature)) } else { Ok(()) }
-}
-
-/// Waits until the template of a space disables a feature.
-pub async fn until_turned_off(replica: &Replica, space: Id<Space>, feature: Feature) -> TurnedOff {
-    let subject = DocId::from(space);
-    let mut changes = replica.watch_where(move |changed| {
-        matches!(changed, Changed::Document(doc) if doc.kind == Template::KIND || doc == subject)
-    });
-    loop {
-        if let Some(space) = replica.get(space)
-            && let Err(off) = check_feature(replica, &space, feature).await
-        {
-            return off;
-        }
-        let _ = changes.next().await;
-        while changes.try_next().is_some() {}
-    }
 }
 
 /// Returns the current revision of a space's template. If the template was deleted on another
