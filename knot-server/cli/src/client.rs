@@ -91,21 +91,26 @@ pub(crate) type LastSpace = Rc<Cell<Option<String>>>;
 #[derive(Clone)]
 pub(crate) struct Client {
     http: Connections,
-    endpoints: Rc<RefCell<Endpoints>>,
     silent: SilentServers,
-    watchdogs: Rc<Watchdogs>,
-    /// Whether another server has responded since the last [`Self::take_failover`].
-    failed_over: Rc<Cell<bool>>,
-    /// The IP address from which the last response came.
-    last_peer: Rc<Cell<Option<IpAddr>>>,
-    /// The probed URL and the end of the last failed search for a route.
-    failed_search: Rc<RefCell<Option<(Url, Instant)>>>,
+    shared: Rc<Shared>,
     copies: Rc<Copies>,
     last_space: LastSpace,
     token: Option<String>,
     /// The option or variable that has supplied the token, unless it is the stored one.
     token_source: Option<&'static str>,
-    causality: Rc<RefCell<CausalityStore>>,
+}
+
+/// What a client and its clones have learnt.
+struct Shared {
+    endpoints: RefCell<Endpoints>,
+    watchdogs: Watchdogs,
+    /// Whether another server has responded since the last [`Client::take_failover`].
+    failed_over: Cell<bool>,
+    /// The IP address from which the last response came.
+    last_peer: Cell<Option<IpAddr>>,
+    /// The probed URL and the end of the last failed search for a route.
+    failed_search: RefCell<Option<(Url, Instant)>>,
+    causality: RefCell<CausalityStore>,
 }
 
 impl Client {
@@ -128,19 +133,22 @@ impl Client {
         let silent = SilentServers::new(config_dir.clone());
         let watchdogs = Watchdogs::new(http.clone(), endpoints.order(), silent.clone());
         let causality = CausalityStore::load(config_dir, token.as_deref().unwrap_or_default());
+        let shared = Shared {
+            endpoints: RefCell::new(endpoints),
+            watchdogs,
+            failed_over: Cell::default(),
+            last_peer: Cell::default(),
+            failed_search: RefCell::default(),
+            causality: RefCell::new(causality),
+        };
         Ok(Self {
             http,
-            endpoints: Rc::new(RefCell::new(endpoints)),
             silent,
-            watchdogs: Rc::new(watchdogs),
-            failed_over: Rc::default(),
-            last_peer: Rc::default(),
-            failed_search: Rc::default(),
+            shared: Rc::new(shared),
             copies: Rc::default(),
             last_space: LastSpace::default(),
             token,
             token_source: None,
-            causality: Rc::new(RefCell::new(causality)),
         })
     }
 
@@ -166,12 +174,12 @@ impl Client {
 
     /// Returns the address of the server that responded last, or will be tried first.
     pub(crate) fn address(&self) -> String {
-        self.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()
+        self.shared.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()
     }
 
     /// Returns whether another server has responded since the last call.
     pub(crate) fn take_failover(&self) -> bool {
-        self.failed_over.replace(false)
+        self.shared.failed_over.replace(false)
     }
 
     /// Requests the addresses of the cluster's servers, for failover. Ignores errors.
@@ -191,19 +199,19 @@ impl Client {
 
     /// Like [`Client::discover_servers_later`], unless the stored addresses are recent.
     pub(crate) fn discover_servers_if_due(&self) {
-        if self.endpoints.borrow_mut().take_refresh_due() {
+        if self.shared.endpoints.borrow_mut().take_refresh_due() {
             self.discover_servers_later();
         }
     }
 
     /// Stores the addresses of the cluster's servers for failover, reachable ones first.
     pub(crate) fn store_servers(&self, list: &Servers) {
-        let mut endpoints = self.endpoints.borrow_mut();
+        let mut endpoints = self.shared.endpoints.borrow_mut();
         let Some(from) = endpoints.current().cloned() else { return };
         let in_state = |state| list.servers.iter().filter(move |server| server.state == state);
         let all = in_state(ServerState::Live).chain(in_state(ServerState::Unreachable));
         endpoints.update(&from, all.filter_map(|server| server.http.as_ref()));
-        self.watchdogs.set_servers(endpoints.order());
+        self.shared.watchdogs.set_servers(endpoints.order());
     }
 
     /// Reads a resource.
@@ -310,7 +318,7 @@ impl Client {
         let value = serde_json::from_value(raw.clone()).map_err(|error| {
             self.not_knot(&format!("the response does not fit this version: {error}"))
         })?;
-        let is_due = self.endpoints.borrow_mut().take_refresh_due();
+        let is_due = self.shared.endpoints.borrow_mut().take_refresh_due();
         if is_due {
             Box::pin(self.discover_servers()).await;
         }
@@ -417,7 +425,7 @@ impl Client {
     }
 
     fn request_with(&self, method: Method, target: &Target) -> Result<RequestBuilder, Failure> {
-        let url = match self.endpoints.borrow().current() {
+        let url = match self.shared.endpoints.borrow().current() {
             Some(address) => address.api(target)?,
             None => return Err(Failure::usage("no server address given")),
         };
@@ -431,7 +439,7 @@ impl Client {
             value.set_sensitive(true);
             request = request.header(header::AUTHORIZATION, value);
         }
-        if let Some(causality) = self.causality.borrow().token() {
+        if let Some(causality) = self.shared.causality.borrow().token() {
             request = request.header(CAUSALITY_HEADER, causality);
         }
         Ok(request.header("prefer", PREFER_AVAILABLE).header("prefer", PREFER_CURRENT_NAMES))
@@ -443,7 +451,7 @@ impl Client {
     }
 
     async fn check_status(&self, response: Response) -> Result<Response, Failure> {
-        self.causality.borrow_mut().read(response.headers());
+        self.shared.causality.borrow_mut().read(response.headers());
         let status = response.status();
         if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
@@ -488,7 +496,7 @@ impl Client {
             };
         };
         if problem.code == CODE_BEHIND {
-            self.causality.borrow_mut().refused();
+            self.shared.causality.borrow_mut().refused();
         }
         let source = self.token_source.filter(|_| problem.code == "unauthenticated");
         let first =

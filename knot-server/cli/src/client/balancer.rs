@@ -41,11 +41,12 @@ impl Client {
     ) -> bool {
         let Some(question) = question(address, need, request) else { return false };
         let has_just_failed = self
+            .shared
             .failed_search
             .borrow()
             .as_ref()
             .is_some_and(|(url, at)| url == question.url() && at.elapsed() < SEARCH_PAUSE);
-        if has_just_failed || !self.endpoints.borrow().may_reroute(address) {
+        if has_just_failed || !self.shared.endpoints.borrow().may_reroute(address) {
             return false;
         }
         let probes =
@@ -53,12 +54,13 @@ impl Client {
         let mut useful =
             pin!(probes.buffer_unordered(CONCURRENT_PROBES).filter_map(std::future::ready));
         let Ok(Some(route)) = timeout(DISCOVERY_TIMEOUT, useful.next()).await else {
-            *self.failed_search.borrow_mut() = Some((question.url().clone(), Instant::now()));
+            *self.shared.failed_search.borrow_mut() =
+                Some((question.url().clone(), Instant::now()));
             return false;
         };
         self.http.set_route(route);
-        self.endpoints.borrow_mut().prefer(address);
-        self.failed_over.set(true);
+        self.shared.endpoints.borrow_mut().prefer(address);
+        self.shared.failed_over.set(true);
         true
     }
 
@@ -83,7 +85,7 @@ impl Client {
     /// Sends a question. Ignores the causality token of the response, since the user sees none of it.
     async fn meets_need(&self, server: &Address, need: Need, question: Request) -> Option<bool> {
         let mut response = self.http.execute(server, question).await.ok()?;
-        response.extensions_mut().insert(self.watchdogs.watch(server));
+        response.extensions_mut().insert(self.shared.watchdogs.watch(server));
         let is_success = response.status().is_success();
         let body = self.body(response).await.ok()?;
         match need {

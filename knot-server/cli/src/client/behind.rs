@@ -28,12 +28,12 @@ impl Client {
     ) -> Result<T, Failure> {
         let finish = async |response: Response| {
             if let Some(mark) = Mark::of(response.headers()) {
-                self.causality.borrow_mut().print_once(&mark);
+                self.shared.causality.borrow_mut().print_once(&mark);
             }
             finish(response).await
         };
         let copy = request.try_clone().and_then(|copy| copy.build().ok());
-        let first = self.endpoints.borrow().current().cloned();
+        let first = self.shared.endpoints.borrow().current().cloned();
         let Some((copy, first)) = copy.zip(first) else {
             return self.send_with_failover(request, finish).await;
         };
@@ -53,7 +53,7 @@ impl Client {
 
     /// Returns whether the server of the last response lacked the user's latest changes.
     pub(crate) fn was_behind(&self) -> bool {
-        self.causality.borrow().mark().is_some()
+        self.shared.causality.borrow().mark().is_some()
     }
 
     /// Returns the holder's response to a read, or else the older one. A write is already done.
@@ -71,14 +71,14 @@ impl Client {
         let Some(attempt) = readdressed(request, first, &holder) else { return older };
         match tokio::time::timeout(HOLDER_TIMEOUT, self.http.execute(&holder, attempt)).await {
             Ok(Ok(mut response)) if response.status().is_success() => {
-                response.extensions_mut().insert(self.watchdogs.watch(&holder));
-                self.endpoints.borrow_mut().prefer(&holder);
-                self.causality.borrow_mut().read(response.headers());
+                response.extensions_mut().insert(self.shared.watchdogs.watch(&holder));
+                self.shared.endpoints.borrow_mut().prefer(&holder);
+                self.shared.causality.borrow_mut().read(response.headers());
                 response
             }
             Ok(Ok(_)) => older,
             Ok(Err(_)) | Err(_) => {
-                self.causality.borrow_mut().avoid(&holder);
+                self.shared.causality.borrow_mut().avoid(&holder);
                 older
             }
         }
@@ -96,11 +96,11 @@ impl Client {
         if !self.is_worth_repeating(&failure) {
             return Err(failure);
         }
-        let mark = self.causality.borrow().mark().cloned();
+        let mark = self.shared.causality.borrow().mark().cloned();
         let mut targets = mark.map(|mark| self.holders(&mark)).unwrap_or_default();
-        let all = self.endpoints.borrow().order();
+        let all = self.shared.endpoints.borrow().order();
         for address in all.iter().skip(1) {
-            if !targets.contains(address) && !self.causality.borrow().avoids(address) {
+            if !targets.contains(address) && !self.shared.causality.borrow().avoids(address) {
                 targets.push(address.clone());
             }
         }
@@ -112,7 +112,7 @@ impl Client {
                 Err((_, next)) if self.is_worth_repeating(&next) => failure = next,
                 Err((Fate::Declined, next)) => failure = next,
                 Err((fate, _)) if fate.allows_failover(request) && !fate.leaves_doubt(request) => {
-                    self.causality.borrow_mut().avoid(address);
+                    self.shared.causality.borrow_mut().avoid(address);
                 }
                 Err((fate, next)) => return Err(fate.explain(request, next)),
             }
@@ -130,7 +130,7 @@ impl Client {
     /// Whether another server may succeed where the last one was behind. Not if that one has waited
     /// until its timeout: the next one would make the user wait again.
     fn is_worth_repeating(&self, failure: &Failure) -> bool {
-        let causality = self.causality.borrow();
+        let causality = self.shared.causality.borrow();
         failure.has_code(CODE_BEHIND)
             && causality.knows_holders()
             && causality.mark().is_none_or(|mark| mark.reason == BehindReason::Unreachable)
@@ -138,9 +138,9 @@ impl Client {
 
     /// Returns the holders that a mark names, if the API token may be sent to their addresses.
     fn holders(&self, mark: &Mark) -> Vec<Address> {
-        let others = self.endpoints.borrow().order().into_iter().skip(1);
+        let others = self.shared.endpoints.borrow().order().into_iter().skip(1);
         let others = others.filter(|address| !self.silent.contains(address));
-        let causality = self.causality.borrow();
+        let causality = self.shared.causality.borrow();
         let is_named =
             |address: &Address| mark.reason != BehindReason::Lost && mark.urls.contains(address);
         others.filter(|address| is_named(address) && !causality.avoids(address)).collect()

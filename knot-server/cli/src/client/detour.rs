@@ -44,7 +44,7 @@ impl Client {
     /// Tries the next address and another route from now on. Returns whether that may be another server.
     pub(crate) async fn leave(&self) -> bool {
         let Some(current) = self.current_server() else { return false };
-        let may_reroute = self.endpoints.borrow().may_reroute(&current);
+        let may_reroute = self.shared.endpoints.borrow().may_reroute(&current);
         if may_reroute {
             self.http.set_route(random_route());
         }
@@ -52,17 +52,18 @@ impl Client {
     }
 
     fn current_server(&self) -> Option<Address> {
-        self.endpoints.borrow().current().cloned()
+        self.shared.endpoints.borrow().current().cloned()
     }
 
     /// Tries the next address first from now on. Returns whether there is one.
     async fn leave_address(&self, current: &Address) -> bool {
-        self.discover_records(current, self.last_peer.get()).await;
-        let mut others: Vec<_> = self.endpoints.borrow().order().into_iter().skip(1).collect();
+        self.discover_records(current, self.shared.last_peer.get()).await;
+        let mut others: Vec<_> =
+            self.shared.endpoints.borrow().order().into_iter().skip(1).collect();
         self.silent.put_last(&mut others);
         let Some(next) = others.first() else { return false };
-        self.endpoints.borrow_mut().prefer(next);
-        self.failed_over.set(true);
+        self.shared.endpoints.borrow_mut().prefer(next);
+        self.shared.failed_over.set(true);
         true
     }
 
@@ -75,6 +76,6 @@ impl Client {
         let (name, peer) = address.name().zip(peer).filter(|_| address.record().is_none())?;
         let found = timeout(LOOKUP_TIMEOUT, lookup_host((name, 0))).await.ok()?.ok()?;
         let records: Vec<_> = found.map(|socket| socket.ip()).collect();
-        self.endpoints.borrow_mut().add_records(address, peer, &records)
+        self.shared.endpoints.borrow_mut().add_records(address, peer, &records)
     }
 }

@@ -37,7 +37,7 @@ impl Client {
     ) -> Result<T, Failure> {
         let request = request.build().map_err(|error| self.connection_failure(&error))?;
         let no_address = || Failure::usage("no server address given");
-        let from = self.endpoints.borrow().current().cloned().ok_or_else(no_address)?;
+        let from = self.shared.endpoints.borrow().current().cloned().ok_or_else(no_address)?;
         let (mut tried, mut next) = (Vec::new(), self.first_untried(&[]));
         let mut reported: Option<(Fate, Failure)> = None;
         // The last refusal at an address that may be a load balancer.
@@ -59,7 +59,7 @@ impl Client {
             if next.is_some() && failure.has_code(REMOVED) {
                 note_removal(&address);
             }
-            if self.endpoints.borrow().may_reroute(&address) {
+            if self.shared.endpoints.borrow().may_reroute(&address) {
                 refusal = Need::after(&request, &failure).map(|need| (address, need)).or(refusal);
             }
             if next.is_none()
@@ -91,14 +91,16 @@ impl Client {
         if failed.record().is_none() {
             // The record that has responded for this name.
             tried.extend(
-                self.endpoints
+                self.shared
+                    .endpoints
                     .borrow()
                     .current()
                     .filter(|one| one.base() == failed.base())
                     .cloned(),
             );
         }
-        let is_due = fate == Fate::Declined && self.endpoints.borrow_mut().take_refresh_due();
+        let is_due =
+            fate == Fate::Declined && self.shared.endpoints.borrow_mut().take_refresh_due();
         if is_due {
             Box::pin(self.discover_servers()).await;
         }
@@ -107,7 +109,7 @@ impl Client {
 
     /// Each attempt may find further servers, or find some silent.
     fn first_untried(&self, tried: &[Address]) -> Option<Address> {
-        let mut untried = self.endpoints.borrow().order();
+        let mut untried = self.shared.endpoints.borrow().order();
         untried.retain(|address| !tried.contains(address));
         self.silent.put_last(&mut untried);
         untried.into_iter().next()
@@ -120,8 +122,8 @@ impl Client {
         mut request: Request,
         finish: &impl AsyncFn(Response) -> Result<T, Failure>,
     ) -> Result<T, (Fate, Failure)> {
-        let (watchdog, began) = (self.watchdogs.watch(address), Instant::now());
-        let has_others = self.endpoints.borrow().has_others();
+        let (watchdog, began) = (self.shared.watchdogs.watch(address), Instant::now());
+        let has_others = self.shared.endpoints.borrow().has_others();
         // `head` keeps this route, even if a concurrent request finds another one.
         request.headers_mut().extend(self.http.route());
         let method = request.method().clone();
@@ -161,10 +163,10 @@ impl Client {
         watchdog.heard();
         response.extensions_mut().insert::<Watchdog>(watchdog);
         let peer = response.remote_addr().map(|peer| peer.ip());
-        self.last_peer.set(peer);
+        self.shared.last_peer.set(peer);
         self.silent.forget(address);
-        let failed_over = self.endpoints.borrow_mut().prefer(address);
-        self.failed_over.set(failed_over || self.failed_over.get());
+        let failed_over = self.shared.endpoints.borrow_mut().prefer(address);
+        self.shared.failed_over.set(failed_over || self.shared.failed_over.get());
         let finished = async {
             let response = self.check_status(response).await?;
             self.copies.check(&method, response.headers());

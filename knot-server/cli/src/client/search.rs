@@ -25,12 +25,12 @@ impl Client {
     /// Uses new connections from now on, and the server that responds first, if any does.
     pub(crate) async fn find_responding(&self) {
         self.http.renew();
-        let current = self.endpoints.borrow().current().cloned();
+        let current = self.shared.endpoints.borrow().current().cloned();
         if let Some(current) = current {
-            self.discover_records(&current, self.last_peer.get()).await;
+            self.discover_records(&current, self.shared.last_peer.get()).await;
         }
-        let addresses = self.endpoints.borrow().order();
-        let shared = addresses.iter().find(|one| self.endpoints.borrow().may_reroute(one));
+        let addresses = self.shared.endpoints.borrow().order();
+        let shared = addresses.iter().find(|one| self.shared.endpoints.borrow().may_reroute(one));
         let mut ways = Vec::from_iter(addresses.iter().map(|one| (one, self.http.route())));
         ways.extend(shared.into_iter().flat_map(|one| [(); ROUTES].map(|()| (one, new_route()))));
         let probes: FuturesUnordered<_> =
@@ -40,8 +40,8 @@ impl Client {
             self.http.set_route(route.clone());
         }
         self.silent.forget(&address);
-        if self.endpoints.borrow_mut().prefer(&address) {
-            self.failed_over.set(true);
+        if self.shared.endpoints.borrow_mut().prefer(&address) {
+            self.shared.failed_over.set(true);
         }
     }
 
