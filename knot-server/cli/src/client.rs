@@ -5,6 +5,7 @@ mod behind;
 mod connections;
 mod detour;
 mod failover;
+mod response;
 mod retry;
 mod route;
 mod search;
@@ -16,7 +17,6 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use reqwest::header::{self, HeaderMap, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Serialize;
@@ -37,8 +37,7 @@ use super::silent::SilentServers;
 use super::time::parse_http_date;
 use knot_api::routes::{self, Target};
 use knot_api::{
-    CAUSALITY_HEADER, CODE_BEHIND, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES,
-    Problem, ServerState, Servers,
+    CAUSALITY_HEADER, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES, ServerState, Servers,
 };
 
 /// Time limit for connecting if only one server is known.
@@ -55,9 +54,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The same for a request that moves a large file.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1_800);
-
-/// Maximum size of a response body, in bytes.
-const MAX_BODY_LEN: usize = 64 * 1024 * 1024;
 
 /// Request body.
 pub(crate) enum Body<'a, T: Serialize> {
@@ -388,28 +384,6 @@ impl Client {
         }
     }
 
-    /// Returns the next part of a response, or `None` at its end. Fails if the server falls silent.
-    pub(crate) async fn chunk(&self, response: &mut Response) -> Result<Option<Bytes>, Failure> {
-        let watchdog = self.watchdog_of(response)?;
-        let address = watchdog.address();
-        let chunk =
-            watchdog.unless_silent(response.chunk()).await.ok_or_else(|| silence_of(address))?;
-        let chunk = chunk.map_err(|error| connection_failure_of(&address.to_string(), &error))?;
-        watchdog.heard();
-        Ok(chunk)
-    }
-
-    /// Returns the watchdog of the server that has sent a response.
-    pub(crate) fn watchdog_of(&self, response: &Response) -> Result<Watchdog, Failure> {
-        let watchdog = response.extensions().get::<Watchdog>().cloned();
-        watchdog.ok_or_else(|| Failure::local("cannot tell which server has responded"))
-    }
-
-    /// Returns the failure for a request without a complete response.
-    pub(crate) fn connection_failure(&self, error: &reqwest::Error) -> Failure {
-        connection_failure_of(&self.address(), error)
-    }
-
     fn request(&self, target: &Target) -> Result<RequestBuilder, Failure> {
         if let Some(space) = target.value("space") {
             self.last_space.set(Some(space.to_owned()));
@@ -449,123 +423,6 @@ impl Client {
     async fn open_stream(&self, request: RequestBuilder) -> Result<Response, Failure> {
         self.send_for_latest(request, async |response| Ok(response)).await
     }
-
-    async fn check_status(&self, response: Response) -> Result<Response, Failure> {
-        self.shared.causality.borrow_mut().read(response.headers());
-        let status = response.status();
-        if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(response);
-        }
-        if status.is_redirection() {
-            let location =
-                response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
-            let address = self.address();
-            return Err(Failure::not_knot(match location {
-                Some(to) => format!(
-                    "{address} redirects to {to}: use the address of the knot server itself"
-                ),
-                None => format!("{address} redirects without a target: check the address"),
-            }));
-        }
-        Err(self.read_problem(response).await)
-    }
-
-    async fn read_problem(&self, response: Response) -> Failure {
-        let status = response.status();
-        let advice = knot_input::outbound::current()
-            .advice_on_status(response.url().as_str(), status.as_u16());
-        let body = match self.body(response).await {
-            Ok(body) => body,
-            Err(failure) => return failure,
-        };
-        let raw: Option<Value> = serde_json::from_slice(&body).ok();
-        let problem: Option<Problem> = raw.clone().and_then(|raw| serde_json::from_value(raw).ok());
-        let (Some(raw), Some(problem)) = (raw, problem) else {
-            if let Some(advice) = advice {
-                return Failure::unreachable(format!(
-                    "cannot reach {}: the response was {status}; {advice}",
-                    self.address()
-                ));
-            }
-            return match status.as_u16() {
-                502..=504 => Failure::unreachable(format!(
-                    "the proxy at {} cannot reach the server ({status}): try again later",
-                    self.address()
-                )),
-                _ => self.not_knot(&format!("it returned {status} without a problem description")),
-            };
-        };
-        if problem.code == CODE_BEHIND {
-            self.shared.causality.borrow_mut().refused();
-        }
-        let source = self.token_source.filter(|_| problem.code == "unauthenticated");
-        let first =
-            source.map(|source| format!("correct {source}, or remove it and ")).unwrap_or_default();
-        let hint = format!("{first}sign in with `knot login {}`", self.address());
-        Failure::refused(
-            &problem,
-            raw,
-            (problem.status == 401 && problem.code != "invalid_link").then_some(&hint),
-        )
-    }
-
-    async fn body(&self, mut response: Response) -> Result<Vec<u8>, Failure> {
-        let mut body = Vec::new();
-        while let Some(chunk) = self.chunk(&mut response).await? {
-            if body.len() + chunk.len() > MAX_BODY_LEN {
-                return Err(self.not_knot("the response is too large"));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        Ok(body)
-    }
-
-    fn not_knot(&self, why: &str) -> Failure {
-        Failure::not_knot(format!(
-            "{} is not a knot server of this version: {why}; check the address",
-            self.address()
-        ))
-    }
-}
-
-/// Returns the failure for a request to `address` without a complete response.
-fn connection_failure_of(address: &str, error: &reqwest::Error) -> Failure {
-    let why = cause(error);
-    if let Some(failure) = route::failure(address, error, &why) {
-        return failure;
-    }
-    if error.is_timeout() {
-        return Failure::unreachable(format!(
-            "{address} did not respond in time; the server may be overloaded"
-        ));
-    }
-    if why.contains("CaUsedAsEndEntity") {
-        return Failure::unreachable(format!(
-            "cannot trust {address}: this is a CA certificate, not that of a server; its admin must \
-             replace it, for example by one from `openssl req -x509 -addext basicConstraints=CA:FALSE`"
-        ));
-    }
-    if let Some(rest) = address.strip_prefix("http://")
-        && why.contains("invalid HTTP version")
-    {
-        return Failure::unreachable(format!(
-            "cannot use {address}: this port expects https://, or is not a web server; try https://{rest}"
-        ));
-    }
-    if why.contains("InvalidContentType") || why.contains("corrupt message") {
-        return Failure::unreachable(format!(
-            "{address} does not use TLS; try http:// instead of https://"
-        ));
-    }
-    let why = why.strip_prefix("failed to lookup address information: ").unwrap_or(&why);
-    Failure::unreachable(format!(
-        "cannot reach {address}: {why}; check the address, and that the server is running"
-    ))
-}
-
-/// Returns the failure for a server that sends nothing.
-fn silence_of(address: &Address) -> Failure {
-    Failure::unreachable(format!("{address} does not respond"))
 }
 
 fn with_body<B: Serialize>(request: RequestBuilder, body: Body<'_, B>) -> RequestBuilder {

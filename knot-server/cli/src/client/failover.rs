@@ -8,9 +8,10 @@ use knot_api::CODE_BEHIND;
 use reqwest::{Request, RequestBuilder, Response};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::response::{connection_failure_of, silence_of};
 use super::retry::{Fate, Need, REMOVED, is_repeatable, may_be_cut_off, readdressed};
 use super::watchdog::{Watchdog, ask_livez};
-use super::{Client, RESPONSE_TIMEOUT, cause, connection_failure_of, silence_of};
+use super::{Client, RESPONSE_TIMEOUT, cause};
 use crate::address::Address;
 use crate::failure::Failure;
 
