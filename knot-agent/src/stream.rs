@@ -26,16 +26,6 @@ pub(crate) enum Receiver {
     Lasting(Reader),
 }
 
-/// Why a [`Sender`] has nothing more to do.
-pub(crate) enum Stopped {
-    /// The other end has everything, including the end.
-    Delivered,
-    /// The other end no longer reads.
-    Refused,
-    /// The connection is lost, which the receiver reports too.
-    Lost,
-}
-
 /// Returns the halves of a plain stream.
 pub(crate) fn plain(streams: Streams) -> (Sender, Receiver) {
     let (send, receive) = lanes::wrap(streams);
@@ -68,23 +58,17 @@ impl Sender {
         Ok(())
     }
 
-    pub(crate) fn stopped(&self) -> impl Future<Output = Stopped> + Send + use<> {
+    /// Completes once this half has nothing more to do. Returns whether that is because the other end no longer reads.
+    pub(crate) fn stopped(&self) -> impl Future<Output = bool> + Send + use<> {
         match self {
             Self::Plain(send) => {
                 let stopped = send.stopped();
-                Either::Left(async move {
-                    match stopped.await {
-                        Ok(None) => Stopped::Delivered,
-                        Ok(Some(_)) => Stopped::Refused,
-                        Err(_) => Stopped::Lost,
-                    }
-                })
+                // The receiver reports a lost connection.
+                Either::Left(async move { matches!(stopped.await, Ok(Some(_))) })
             }
             Self::Lasting(writer) => {
                 let delivered = writer.delivered();
-                Either::Right(async move {
-                    if delivered.await { Stopped::Delivered } else { Stopped::Refused }
-                })
+                Either::Right(async move { !delivered.await })
             }
         }
     }

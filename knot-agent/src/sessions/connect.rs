@@ -24,7 +24,7 @@ use crate::{
     dns,
     listeners::Listeners,
     neighbours,
-    stream::{Receiver, Sender, Stopped},
+    stream::{Receiver, Sender},
 };
 
 /// How long a connection may take to be established.
@@ -173,7 +173,7 @@ impl Shared {
         mut receive: Receiver,
         on_use: impl Fn(),
     ) -> Result<(), Disconnected> {
-        let stopped = send.stopped();
+        let is_refused = send.stopped();
         let closed = CancellationToken::new();
         // Errors of the stream to the server do not come from the system.
         let unless_closed = |copied: io::Result<()>| match copied {
@@ -196,7 +196,7 @@ impl Shared {
         tokio::select! {
             ended = async { tokio::try_join!(forth, back) } => { ended?; }
             () = lingered => return Err(Disconnected),
-            Stopped::Refused = stopped => return Err(Disconnected),
+            true = is_refused => return Err(Disconnected),
             () = self.shutdown.cancelled() => return Err(Disconnected),
         }
         Ok(())
