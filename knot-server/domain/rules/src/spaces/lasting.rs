@@ -3,28 +3,15 @@
 mod right;
 mod stand_in;
 
-use std::time::Duration;
-
-use knot_core::{
-    id::Id,
-    model::Space,
-    wire::{self, MAX_AGENT_FRAME},
-};
+use knot_core::{id::Id, model::Space};
 use knot_lasting::{Reply, Request};
 use knot_server_state::app::{
     App, ReachError,
-    agent_stream::{ROUTE_LOST, Session},
+    agent_stream::{Session, ask, ask_once},
 };
-use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 pub use self::{right::Right, stand_in::stand_in};
-
-/// How long it may take to reach an agent, and to get its reply.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long to look for another route. A relay may have failed, and servers need a moment to notice that.
-const REROUTE_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The outcome of a request to an agent.
 pub enum Attachment {
@@ -42,35 +29,14 @@ pub async fn attach(
     space: Id<Space>,
     request: &Request,
 ) -> Result<Attachment, ReachError> {
-    // The client repeats a resume itself, with the next number.
-    let may_repeat = matches!(request, Request::Begin { .. });
-    let began = Instant::now();
-    loop {
-        let late = |_| ReachError::Failed("it did not respond in time".to_owned());
-        match timeout(REPLY_TIMEOUT, ask(app, space, request)).await.map_err(late)? {
-            Err(ReachError::Failed(_)) if may_repeat && began.elapsed() < REROUTE_TIMEOUT => {
-                sleep(RETRY_DELAY).await;
-            }
-            other => return other,
-        }
-    }
-}
-
-async fn ask(app: &App, space: Id<Space>, request: &Request) -> Result<Attachment, ReachError> {
-    let (mut reader, mut writer, lost) = app.reach.open_routed(space).await?;
-    let reply = lost.run_until_cancelled(async {
-        wire::write_frame(&mut writer, request, MAX_AGENT_FRAME).await?;
-        wire::read_frame(&mut reader, MAX_AGENT_FRAME).await
-    });
-    let failed = |why: &str| Err(ReachError::Failed(why.to_owned()));
-    match reply.await {
-        Some(Ok(Some(Reply::Attached(id)))) => {
-            Ok(Attachment::Linked(id, Session { reader, writer, bound: None, lost }))
-        }
-        Some(Ok(Some(Reply::Refused(why)))) => Ok(Attachment::Refused(why)),
-        Some(Ok(Some(_))) => Ok(Attachment::OlderAgent),
-        Some(Ok(None)) => failed("the agent closed the stream"),
-        Some(Err(error)) => failed(&error.to_string()),
-        None => failed(ROUTE_LOST),
-    }
+    let (reply, session): (Reply, Session) = match request {
+        Request::Begin { .. } => ask(&*app.reach, space, request).await?,
+        // The client repeats a resume itself, with the next number.
+        _ => ask_once(&*app.reach, space, request).await?,
+    };
+    Ok(match reply {
+        Reply::Attached(id) => Attachment::Linked(id, session),
+        Reply::Refused(why) => Attachment::Refused(why),
+        _ => Attachment::OlderAgent,
+    })
 }

@@ -12,6 +12,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_facts::home_queries::HomeQuery;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep, timeout},
@@ -152,13 +153,7 @@ pub async fn open(
     space: Id<Space>,
     open: &Open,
 ) -> Result<Session, ReachError> {
-    let opened = timeout(OPEN_TIMEOUT, async {
-        let (reader, mut writer, lost) = reach.open_routed(space).await?;
-        let sent = wire::write_frame(&mut writer, open, MAX_AGENT_FRAME).await;
-        sent.map_err(|error| ReachError::Failed(error.to_string()))?;
-        Ok(Session { reader, writer, bound: None, lost })
-    });
-    opened.await.unwrap_or_else(|_| Err(response_timeout()))
+    send_first(reach, space, open).await
 }
 
 /// Opens a stream to the agent and waits until the agent is ready for what `open` requests.
@@ -167,16 +162,47 @@ pub async fn open_ready(
     space: Id<Space>,
     open: &Open,
 ) -> Result<Session, Error> {
+    match ask(reach, space, open).await? {
+        (Answer::Ready, session) => Ok(session),
+        (Answer::Listening(at), session) => Ok(Session { bound: Some(at), ..session }),
+        (Answer::Refused { refusal, why }, _) => Err(Error::Refused { refusal, why }),
+    }
+}
+
+/// Like [`ask_once`], and repeats the request for a moment if its stream breaks.
+pub async fn ask<R: DeserializeOwned + Send>(
+    reach: &dyn AgentConnector,
+    space: Id<Space>,
+    request: &(impl Serialize + Sync),
+) -> Result<(R, Session), ReachError> {
     let started = Instant::now();
     loop {
-        match open_once(reach, space, open).await {
-            Err(Error::Reach(ReachError::Failed(why))) if started.elapsed() < REOPEN_TIMEOUT => {
+        match ask_once(reach, space, request).await {
+            Err(ReachError::Failed(why)) if started.elapsed() < REOPEN_TIMEOUT => {
                 tracing::debug!(%space, why, "stream to an agent broke, reopening");
                 sleep(RETRY_DELAY).await;
             }
             other => return other,
         }
     }
+}
+
+/// Opens a stream with `request` as its first frame. Returns the agent's first frame, and the rest of the stream.
+pub async fn ask_once<R: DeserializeOwned + Send>(
+    reach: &dyn AgentConnector,
+    space: Id<Space>,
+    request: &(impl Serialize + Sync),
+) -> Result<(R, Session), ReachError> {
+    let mut session = send_first(reach, space, request).await?;
+    let reply = wire::read_frame::<_, R>(&mut session.reader, MAX_AGENT_FRAME);
+    let reply = timeout(OPEN_TIMEOUT, session.lost.run_until_cancelled(reply)).await;
+    let why = match reply.map_err(|_| response_timeout())? {
+        Some(Ok(Some(reply))) => return Ok((reply, session)),
+        Some(Ok(None)) => "the agent closed the stream".to_owned(),
+        Some(Err(error)) => error.to_string(),
+        None => ROUTE_LOST.to_owned(),
+    };
+    Err(ReachError::Failed(why))
 }
 
 /// Opens an SFTP session with the files of a space that does not run. Only its owner gets one.
@@ -206,23 +232,18 @@ pub async fn open_stopped(
     opened.await.unwrap_or_else(|_| Err(failed(late)))
 }
 
-async fn open_once(
+async fn send_first(
     reach: &dyn AgentConnector,
     space: Id<Space>,
-    request: &Open,
-) -> Result<Session, Error> {
-    let mut session = open(reach, space, request).await?;
-    let reply = wire::read_frame(&mut session.reader, MAX_AGENT_FRAME);
-    let reply = timeout(OPEN_TIMEOUT, session.lost.run_until_cancelled(reply)).await;
-    let failed = |why: String| Error::Reach(ReachError::Failed(why));
-    let reply = reply.map_err(|_| response_timeout())?;
-    match reply.ok_or_else(|| failed(ROUTE_LOST.to_owned()))? {
-        Ok(Some(Answer::Ready)) => Ok(session),
-        Ok(Some(Answer::Listening(at))) => Ok(Session { bound: Some(at), ..session }),
-        Ok(Some(Answer::Refused { refusal, why })) => Err(Error::Refused { refusal, why }),
-        Ok(None) => Err(failed("the agent closed the stream".to_owned())),
-        Err(error) => Err(failed(error.to_string())),
-    }
+    first: &(impl Serialize + Sync),
+) -> Result<Session, ReachError> {
+    let opened = timeout(OPEN_TIMEOUT, async {
+        let (reader, mut writer, lost) = reach.open_routed(space).await?;
+        let sent = wire::write_frame(&mut writer, first, MAX_AGENT_FRAME).await;
+        sent.map_err(|error| ReachError::Failed(error.to_string()))?;
+        Ok(Session { reader, writer, bound: None, lost })
+    });
+    opened.await.unwrap_or_else(|_| Err(response_timeout()))
 }
 
 fn response_timeout() -> ReachError {
