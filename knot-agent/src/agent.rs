@@ -47,6 +47,7 @@ use crate::{
     output::{Sink, Tail},
     processes, profile,
     program::CommandContext,
+    revocation,
     script::Shell,
     sessions::{Sessions, queries::Sources},
     startup::{Notice, Progress},
@@ -206,6 +207,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         server_links: server_links.clone(),
         activity: activity.clone(),
     };
+    let revocations = revocation::follow(&sessions, server_links.clone());
     let links = async {
         let key = enrol::enrol(&secret, launch.generation, &launch.servers, &endpoint).await?;
         let dialler = Dialler {
@@ -261,6 +263,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
         never = forwards.run() => match never {},
         never = inside.serve(socket) => match never {},
         never = stop_warnings => match never {},
+        never = revocations => match never {},
         never = Workspace::serve(workspace.as_ref()) => match never {},
     };
     endpoint.close(quinn::VarInt::from_u32(0), b"the space is stopping");

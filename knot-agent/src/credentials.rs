@@ -31,8 +31,8 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::asking::{Contact, Servers};
-use self::{asking::Asker, directory::Directory};
+pub(crate) use self::asking::{Asker, Contact, Servers};
+use self::directory::Directory;
 use crate::{accepting, program::Environment};
 
 /// Maximum number of connections that are served at once, apart from those of the git gate. Further ones wait to be accepted.

@@ -94,6 +94,7 @@ pub mod program;
 pub mod pty;
 mod pulse;
 mod reception;
+mod revocation;
 pub mod script;
 mod server_links;
 pub mod session_leader;

@@ -41,7 +41,7 @@ pub(crate) enum Servers {
 
 /// Sends requests to servers.
 #[derive(Debug)]
-pub(super) struct Asker {
+pub(crate) struct Asker {
     servers: Servers,
     pub(super) is_cloning: AtomicBool,
     first_denial: OnceLock<Instant>,
@@ -65,13 +65,19 @@ enum Failure {
 }
 
 impl Asker {
-    pub(super) fn new(servers: Servers) -> Self {
+    pub(crate) fn new(servers: Servers) -> Self {
         Self { servers, is_cloning: AtomicBool::new(false), first_denial: OnceLock::new() }
     }
 
     /// Returns a credential, or why there is none.
     pub(super) async fn ask(&self, wanted: Wanted) -> Reply {
         self.open(wanted).await.map_or_else(|why| Reply::Denied { why }, |granted| granted.reply)
+    }
+
+    /// Asks each server once. Returns the reply of the first one that accepts the request.
+    pub(crate) async fn ask_once(&self, wanted: Wanted) -> Option<Reply> {
+        let granted = self.ask_each(&Request { wanted, for_clone: false }).await;
+        granted.ok().map(|granted| granted.reply)
     }
 
     /// Returns the stream of the first server that accepts a request, or why none does.

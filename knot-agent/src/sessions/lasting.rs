@@ -1,6 +1,10 @@
 //! Keeps the lasting streams of sessions, while their links come and go.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use knot_lasting::{Budget, Holder, Interruption, Link, MAX_PATIENCE, Reply, Request, Stream};
 use knot_protocol::{
@@ -12,7 +16,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Disconnected, FINAL_FRAME_TIMEOUT, Shared, finish};
+use super::{Disconnected, FINAL_FRAME_TIMEOUT, Sessions, Shared, finish};
 use crate::stream::{Receiver, Sender};
 
 /// The memory for the large windows of all streams, in bytes.
@@ -64,14 +68,17 @@ impl Kept {
 
     /// Returns the stream that a link may continue, or the message for its user.
     fn resume(&self, holder: &Holder, id: Uuid, attempt: u64) -> Result<Stream, &'static str> {
-        match self.streams.lock().get_mut(&id).filter(|entry| entry.holder == *holder) {
+        let is_held = |held: &Holder| held.user == holder.user && held.right == holder.right;
+        match self.streams.lock().get_mut(&id).filter(|entry| is_held(&entry.holder)) {
             Some(entry) if attempt > entry.attempt => {
                 entry.attempt = attempt;
                 Ok(entry.stream.clone())
             }
             Some(_) => Err("the connection has continued through another server"),
             None if id.as_u64_pair().0 != self.process => Err("the space was restarted"),
-            None => Err("the space has given the connection up, because it was away for too long"),
+            None => Err(
+                "the space has given the connection up: it was away for too long, or you had lost access",
+            ),
         }
     }
 
@@ -92,6 +99,24 @@ impl Kept {
                 (kept, *own) = (kept + 1, *own + 1);
             } else {
                 stream.interrupt(Interruption::Lost("too many streams are waiting".to_owned()));
+            }
+        }
+    }
+}
+
+impl Sessions {
+    /// Returns the receipts of the lasting streams that wait for their clients.
+    pub(crate) fn waiting_receipts(&self) -> BTreeSet<String> {
+        let all = self.0.kept.streams.lock();
+        let waiting = all.values().filter(|entry| entry.stream.waited().is_some());
+        waiting.filter_map(|entry| entry.holder.receipt.clone()).collect()
+    }
+
+    /// Ends the lasting streams with this receipt.
+    pub(crate) fn revoke(&self, receipt: &str, why: &str) {
+        for Entry { stream, holder, .. } in self.0.kept.streams.lock().values() {
+            if holder.receipt.as_deref() == Some(receipt) {
+                stream.interrupt(Interruption::Revoked(why.to_owned()));
             }
         }
     }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use knot_lasting::{Budget, Holder, Message, Reader, Reply, Request, Stream, Writer};
 use knot_protocol::{
-    agent::{CommandSpec, Exit, FromAgent, Job, MonitorConfig, Open, ToAgent},
+    agent::{
+        CommandSpec, Exit, FromAgent, Job, MonitorConfig, Open, Outgoing, ToAgent, credentials,
+    },
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
@@ -14,6 +16,7 @@ use uuid::Uuid;
 use crate::fixture::{Link, connected_agent, runs, shell, until, within};
 
 const PATIENCE: Duration = Duration::from_secs(600);
+const RECEIPT: &str = "the receipt";
 
 fn holder() -> Holder {
     Holder::new(Uuid::from_u128(1), "exec".to_owned())
@@ -38,7 +41,9 @@ struct Client {
 
 impl Client {
     async fn begin(link: &Link, run: CommandSpec, patience: Duration) -> Self {
-        let begin = Request::Begin { holder: holder(), patience: patience.as_secs() };
+        let mut holder = holder();
+        holder.receipt = Some(RECEIPT.to_owned());
+        let begin = Request::Begin { holder, patience: patience.as_secs() };
         let (Reply::Attached(id), send, receive) = request(link, begin).await else { panic!() };
         let (stream, reader, writer) = Stream::client(Open::Exec(run), &Budget::new(0));
         let watched = stream.clone();
@@ -135,4 +140,21 @@ async fn a_revoked_stream_kills_the_job_of_a_confined_token() {
     let (_, mut send, _receive) = client.resume(&link, 1).await;
     write_frame(&mut send, &Message::Revoked("no".to_owned()), MAX_AGENT_FRAME).await.unwrap();
     until("the job to be killed", || !runs(process)).await;
+}
+
+#[tokio::test]
+async fn a_waiting_stream_ends_when_a_server_says_that_its_right_has() {
+    let (_server, _agent, link) = connected_agent().await;
+    let mut client = Client::begin(&link, shell("echo $$; exec cat"), PATIENCE).await;
+    let process = client.process().await;
+    client.carried = None;
+    let (mut send, mut receive) = within("a question", link.connection.accept_bi()).await.unwrap();
+    read_frame::<_, Outgoing>(&mut receive, MAX_AGENT_FRAME).await.unwrap();
+    let asked = read_frame::<_, credentials::Request>(&mut receive, MAX_AGENT_FRAME).await;
+    let wanted = credentials::Wanted::Revocation { receipt: RECEIPT.to_owned() };
+    assert_eq!(asked.unwrap().unwrap().wanted, wanted);
+    assert!(runs(process));
+    let revoked = credentials::Reply::Revoked { why: "no".to_owned() };
+    write_frame(&mut send, &revoked, MAX_AGENT_FRAME).await.unwrap();
+    until("the command to end", || !runs(process)).await;
 }

@@ -28,7 +28,7 @@ pub enum Request {
     },
     /// Continue a stream on this link, and close its earlier one.
     Resume {
-        /// Must be equal to that of [`Request::Begin`].
+        /// Must have the user and the right of [`Request::Begin`].
         holder: Holder,
         /// The id of the stream.
         stream: Uuid,
@@ -45,12 +45,16 @@ pub struct Holder {
     pub user: Uuid,
     /// A text that agents only compare.
     pub right: String,
+    /// A text with which the agent asks servers whether the right has ended, while the stream waits. A gateway sends
+    /// none: it watches the right itself, and its streams wait only briefly.
+    #[serde(default)]
+    pub receipt: Option<String>,
 }
 
 impl Holder {
-    /// Returns the holder with these fields.
+    /// Returns the holder with these fields, and without a receipt.
     pub fn new(user: Uuid, right: String) -> Self {
-        Self { user, right }
+        Self { user, right, receipt: None }
     }
 }
 

@@ -12,6 +12,7 @@ mod search;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::error::Error;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -37,7 +38,8 @@ use super::silent::SilentServers;
 use super::time::parse_http_date;
 use knot_api::routes::{self, Target};
 use knot_api::{
-    CAUSALITY_HEADER, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES, ServerState, Servers,
+    CAUSALITY_HEADER, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES, RECEIPT_HEADER,
+    ServerState, Servers,
 };
 
 /// Time limit for connecting if only one server is known.
@@ -107,6 +109,8 @@ struct Shared {
     /// The probed URL and the end of the last failed search for a route.
     failed_search: RefCell<Option<(Url, Instant)>>,
     causality: RefCell<CausalityStore>,
+    /// The receipt of the last lasting stream to each space, by the space's id.
+    receipts: RefCell<HashMap<String, HeaderValue>>,
 }
 
 impl Client {
@@ -136,6 +140,7 @@ impl Client {
             last_peer: Cell::default(),
             failed_search: RefCell::default(),
             causality: RefCell::new(causality),
+            receipts: RefCell::default(),
         };
         Ok(Self {
             http,
@@ -363,6 +368,15 @@ impl Client {
         }
     }
 
+    /// Keeps the receipt in a response, and returns the id of its space. Requests for WebSockets to that id carry the
+    /// receipt from now on, so that a server can say why a right has ended.
+    pub(crate) fn keep_receipt(&self, headers: &HeaderMap) -> Option<String> {
+        let receipt = headers.get(RECEIPT_HEADER)?;
+        let (space, _) = receipt.to_str().ok()?.split_once('.')?;
+        self.shared.receipts.borrow_mut().insert(space.to_owned(), receipt.clone());
+        Some(space.to_owned())
+    }
+
     /// Requests a WebSocket with this `Sec-WebSocket-Key`. The response switches protocols.
     pub(crate) async fn upgrade(
         &self,
@@ -370,13 +384,17 @@ impl Client {
         query: &[(&str, &str)],
         key: &str,
     ) -> Result<Response, Failure> {
-        let request = self
+        let mut request = self
             .request(target)?
             .query(query)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
             .header(header::SEC_WEBSOCKET_VERSION, "13")
             .header(header::SEC_WEBSOCKET_KEY, key);
+        let receipt_of = |space: &str| self.shared.receipts.borrow().get(space).cloned();
+        if let Some(receipt) = target.value("space").and_then(receipt_of) {
+            request = request.header(RECEIPT_HEADER, receipt);
+        }
         let response = self.open_stream(request).await?;
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => Ok(response),

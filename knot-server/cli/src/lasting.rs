@@ -29,6 +29,7 @@ use uuid::Uuid;
 
 use self::dialer::Dialer;
 pub(crate) use self::history::History;
+use self::link::Linked;
 pub(crate) use self::patience::Reconnect;
 use self::way::Ways;
 use crate::client::Client;
@@ -106,8 +107,6 @@ impl Lasting {
     }
 
     /// Begins a stream with the purpose `open`. Nothing has run if this fails.
-    ///
-    /// `space` should be an id. If it is a name, the stream looks up the id once it has lasted a moment.
     pub(crate) async fn open(
         &self,
         entry: Entry<1>,
@@ -119,7 +118,9 @@ impl Lasting {
         let (target, seconds) = (entry.at([space]), seconds.to_string());
         let beginning = [query, &[("patience", seconds.as_str())]].concat();
         let opened = Box::pin(link::open(self.client(), &target, &beginning, &history)).await?;
-        let (id, link) = opened.map_err(Failure::operation)?;
+        let Linked { link, id, space_id } = opened.map_err(Failure::operation)?;
+        // A name can change before a resume.
+        let space = space_id.as_deref().unwrap_or(space);
         self.client().discover_servers_if_due();
         let (stream, reader, writer) = Stream::client(open, &self.0.budget);
         let key = Uuid::new_v4();
@@ -131,10 +132,7 @@ impl Lasting {
             if id == ONE_LINK {
                 keep_once(&kept, link).await;
             } else {
-                tokio::select! {
-                    () = keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))) => {}
-                    never = Box::pin(dialer.learn_id()) => match never {},
-                }
+                keep(&kept, link, shared.patience, |attempt| Box::pin(dialer.dial(attempt))).await;
             }
             shared.streams.borrow_mut().remove(&key);
         });

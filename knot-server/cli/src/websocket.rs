@@ -6,7 +6,7 @@ mod watched;
 use std::time::Duration;
 
 use knot_api::routes::Target;
-use reqwest::header::SEC_WEBSOCKET_ACCEPT;
+use reqwest::header::{HeaderMap, SEC_WEBSOCKET_ACCEPT};
 use serde::Serialize;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -43,6 +43,16 @@ pub(crate) async fn open(
     query: &[(&str, &str)],
     limit: Liveness,
 ) -> Result<WebSocket, Failure> {
+    Ok(open_with_headers(client, target, query, limit).await?.0)
+}
+
+/// Like [`open`], and also returns the headers of the response.
+pub(crate) async fn open_with_headers(
+    client: &Client,
+    target: &Target,
+    query: &[(&str, &str)],
+    limit: Liveness,
+) -> Result<(WebSocket, HeaderMap), Failure> {
     let key = generate_key();
     let response = client.upgrade(target, query, &key).await?;
     let accepted = response.headers().get(SEC_WEBSOCKET_ACCEPT).map(|value| value.as_bytes());
@@ -52,11 +62,11 @@ pub(crate) async fn open(
             client.address()
         )));
     }
-    let watchdog = client.watchdog_of(&response)?;
+    let (watchdog, headers) = (client.watchdog_of(&response)?, response.headers().clone());
     let connection = response.upgrade().await.map_err(|error| client.connection_failure(&error))?;
     let connection = Watched::new(connection, watchdog, limit);
     let limits = WebSocketConfig::default()
         .max_message_size(Some(MAX_MESSAGE_LEN))
         .max_frame_size(Some(MAX_MESSAGE_LEN));
-    Ok(WebSocketStream::from_raw_socket(connection, Role::Client, Some(limits)).await)
+    Ok((WebSocketStream::from_raw_socket(connection, Role::Client, Some(limits)).await, headers))
 }

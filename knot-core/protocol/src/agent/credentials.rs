@@ -55,6 +55,11 @@ pub enum Wanted {
     },
     /// A [`Reply::GitGate`]. An older server ends the stream without a reply.
     GitGate {},
+    /// A [`Reply::Revoked`]; [`Reply::Denied`] if the server knows of no end. An older one ends the stream.
+    Revocation {
+        /// The receipt for the right of a lasting stream that waits.
+        receipt: String,
+    },
 }
 
 /// The reply to a [`Request`].
@@ -96,6 +101,11 @@ pub enum Reply {
     /// The rest of the stream is an HTTP/1.1 connection to the git gate, which adds the owner's token.
     /// The repository `SCHEME://HOST/PATH` has the path `/SCHEME/HOST/PATH` there.
     GitGate {},
+    /// The right has ended.
+    Revoked {
+        /// The cause and the remedy, for users.
+        why: String,
+    },
 }
 
 /// A token for git. `Debug` does not show it.

@@ -3,9 +3,7 @@
 //! A refusal counts only when it is repeated, through another server if there is one. A server that is cut off may not
 //! know the token, the share or the last start. And an agent refuses an attempt that failover has delivered twice.
 
-use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
-use std::future::pending;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +11,7 @@ use std::time::Duration;
 use knot_api::routes::{self, Entry};
 use knot_api::{Desired, Space};
 use knot_lasting::{Link, Redial};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::history::History;
@@ -23,8 +21,6 @@ use crate::client::Client;
 use crate::compat;
 use crate::failure::{Exit, Failure};
 
-/// How long a stream must last before it asks for the id of its space. Most commands have ended by then.
-const LEARN_ID_AFTER: Duration = Duration::from_secs(1);
 /// How long a question about the space may take.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,8 +29,7 @@ pub(super) struct Dialer {
     client: Client,
     way: Rc<Way>,
     entry: Entry<1>,
-    /// The id of the space, or its name until the id is known. The agent of another space would refuse the stream.
-    space: RefCell<String>,
+    space: String,
     /// The parameters of each attempt, except for its number.
     query: Vec<(String, String)>,
     history: Arc<History>,
@@ -56,21 +51,8 @@ impl Dialer {
     ) -> Self {
         let query = query.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         let query = query.chain([("stream".to_owned(), stream.to_string())]).collect();
-        let (space, silences, is_in_doubt) =
-            (RefCell::new(space.to_owned()), Cell::new(0), Cell::new(false));
+        let (space, silences, is_in_doubt) = (space.to_owned(), Cell::new(0), Cell::new(false));
         Self { client, way, entry, space, query, history, silences, is_in_doubt }
-    }
-
-    /// Replaces the name of the space by its id, because the name can change.
-    pub(super) async fn learn_id(&self) -> Infallible {
-        let is_name = Uuid::parse_str(&self.space.borrow()).is_err();
-        if is_name {
-            sleep(LEARN_ID_AFTER).await;
-            if let Some(space) = self.read_space().await {
-                *self.space.borrow_mut() = space.id;
-            }
-        }
-        pending().await
     }
 
     /// Makes the attempt with this number.
@@ -94,7 +76,7 @@ impl Dialer {
         let query = self.query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let query = Vec::from_iter(query.chain([("attempt", number.as_str())]));
         match link::open(&self.client, &target, &query, &self.history).await {
-            Ok(Ok((_, link))) => Ok(link),
+            Ok(Ok(linked)) => Ok(linked.link),
             Ok(Err(why)) => Err(Miss::Refused(why)),
             Err(failure) if is_denial(&failure) => Err(Miss::Denied(failure)),
             Err(failure) if compat::lacks_route(&failure) => Err(Miss::Later(format!(
@@ -143,7 +125,7 @@ impl Dialer {
     }
 
     fn target(&self, entry: Entry<1>) -> routes::Target {
-        entry.at([self.space.borrow().as_str()])
+        entry.at([self.space.as_str()])
     }
 }
 

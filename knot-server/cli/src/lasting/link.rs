@@ -23,14 +23,25 @@ use crate::websocket::{self, ByteWriter};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSED: &str = "the server closed the connection";
 
-/// Opens a link through any server. Returns it with the id of its stream, or else the agent's refusal.
+/// A link that an agent has accepted.
+pub(super) struct Linked {
+    pub(super) link: Link,
+    /// The id of the stream.
+    pub(super) id: Uuid,
+    /// The id of the space. A server names it only for a new stream.
+    pub(super) space_id: Option<String>,
+}
+
+/// Opens a link through any server. Returns it, or else the reason for its refusal.
 pub(super) async fn open(
     client: &Client,
     target: &Target,
     query: &[(&str, &str)],
     history: &Arc<History>,
-) -> Result<Result<(Uuid, Link), String>, Failure> {
-    let (sink, messages) = websocket::open(client, target, query, Liveness::Silent).await?.split();
+) -> Result<Result<Linked, String>, Failure> {
+    let (socket, headers) =
+        websocket::open_with_headers(client, target, query, Liveness::Silent).await?;
+    let (sink, messages) = socket.split();
     let history = Arc::clone(history);
     let mut reader = StreamReader::new(messages.filter_map(move |message| {
         ready(match message {
@@ -48,7 +59,8 @@ pub(super) async fn open(
     let reply = timeout(REPLY_TIMEOUT, reply).await;
     let why = match reply {
         Ok(Ok(Some(Reply::Attached(id)))) => {
-            return Ok(Ok((id, Link::new(reader, ByteWriter::new(sink, Message::Close(None))))));
+            let link = Link::new(reader, ByteWriter::new(sink, Message::Close(None)));
+            return Ok(Ok(Linked { link, id, space_id: client.keep_receipt(&headers) }));
         }
         Ok(Ok(Some(Reply::Refused(why) | Reply::Failed(why)))) => return Ok(Err(why)),
         Ok(Ok(Some(_))) => "the server sent a message that this version does not know".to_owned(),

@@ -8,6 +8,7 @@ mod features;
 mod isolation;
 pub mod lookup;
 pub mod permissions;
+mod receipt;
 mod revocation;
 
 pub use caller::{Caller, settled};
@@ -17,3 +18,4 @@ pub use knot_rights::{Rights, groups_of, rights};
 pub use lookup::Lookup;
 pub use permissions::check_acts_in_spaces;
 pub use permissions::may_see;
+pub use receipt::Receipt;

@@ -32,6 +32,7 @@ use knot_core::{
     replica::{Doc, Replica},
     schema::Entity,
 };
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use self::roles::{ALL_SCOPES, Permission};
@@ -64,7 +65,7 @@ const LEEWAY: Duration = Duration::from_secs(5 * 60);
 const UNKNOWN_TOKEN_LIFETIME: Duration = Duration::from_secs(60 * 60);
 
 /// Proof of who sent a request. Its signature has been checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
     /// A sign-in session, from a cookie.
     Session {

@@ -85,6 +85,11 @@ mod write_policy;
 /// that the client has seen, or responds that it is behind.
 pub const CAUSALITY_HEADER: &str = "knot-causality-token";
 
+/// The header with the receipt of a new lasting stream, which begins with the id of its space and a dot. A request
+/// with this header learns why the right to that space has ended.
+#[doc(hidden)]
+pub const RECEIPT_HEADER: &str = "knot-receipt";
+
 /// The code of the problem that a server returns if it does not hold the data of a causality token
 /// yet.
 pub const CODE_BEHIND: &str = "behind";

@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
+use knot_api::RECEIPT_HEADER;
 use knot_core::{
-    agent::{Command, CommandSpec, Exit, FromAgent, Open, ToAgent},
+    agent::{Command, CommandSpec, Exit, FromAgent, Open, ToAgent, credentials},
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_facts::journal::Journals;
 use knot_lasting::{Message, Reply, Request, Status};
+use knot_server_rules::spaces::inside;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use tokio::{io::DuplexStream, net::TcpStream};
@@ -17,7 +19,7 @@ use tokio_tungstenite::{
 };
 use uuid::Uuid;
 
-use crate::api::fixture::{Client, Server, start_server, within};
+use crate::api::fixture::{Client, Server, fetch, start_server, within};
 
 type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
@@ -117,7 +119,8 @@ async fn a_lost_right_ends_a_stream_and_a_drain_only_its_link() {
     let anna = server.create_user("anna").await;
     root.post("/spaces/web/shares", json!({"user": "anna"})).await.ok();
     let mut annas = Link::attached(&server, &anna, "exec?patience=5").await;
-    let Request::Begin { holder, patience: 5 } = annas.request.clone() else { panic!() };
+    let Request::Begin { mut holder, patience: 5 } = annas.request.clone() else { panic!() };
+    holder.receipt = None;
     let again = Link::attached(&server, &anna, &resume(1)).await;
     assert_eq!(again.request, Request::Resume { holder, stream: STREAM, attempt: 1 });
     let mut roots = Link::attached(&server, &root, &resume(1)).await;
@@ -132,6 +135,42 @@ async fn a_lost_right_ends_a_stream_and_a_drain_only_its_link() {
     server.app.drain.cancel();
     assert_eq!(roots.receive::<Message>().await, None);
     assert_eq!(read::<Message>(&mut roots.agent).await, None);
+}
+
+/// Returns the reason that the agent gets for a receipt, and checks that a returning client gets the same.
+async fn loss(server: &Server, client: &Client, receipt: &str) -> Option<String> {
+    let (space, _) = receipt.split_once('.').unwrap();
+    let wanted = credentials::Wanted::Revocation { receipt: receipt.to_owned() };
+    let why = match inside::answer(&server.app, space.parse().unwrap(), &wanted).await {
+        Some(credentials::Reply::Revoked { why }) => Some(why),
+        _ => None,
+    };
+    let url = format!("http://{}/api/v1/spaces/{space}/lasting/{}", server.address, resume(1));
+    let request = client.http.get(url).bearer_auth(client.token.as_deref().unwrap());
+    let response = fetch(request.header(RECEIPT_HEADER, receipt)).await;
+    let problem: serde_json::Value = serde_json::from_str(&response.text).unwrap();
+    let detail = problem["detail"].as_str().filter(|_| problem["code"] == "forbidden");
+    assert_eq!(detail, why.as_deref());
+    why
+}
+
+#[tokio::test]
+async fn a_waiting_stream_ends_with_the_reason_of_an_attached_one() {
+    let (server, root) = server_with_space().await;
+    let anna = server.create_user("anna").await;
+    root.post("/spaces/web/shares", json!({"user": "anna"})).await.ok();
+    let mut link = Link::attached(&server, &anna, "ssh").await;
+    let Request::Begin { holder, .. } = link.request.clone() else { panic!() };
+    let receipt = holder.receipt.unwrap();
+    assert_eq!(loss(&server, &anna, &receipt).await, None);
+
+    root.post("/spaces/web/unshare", json!({"user": "anna"})).await.ok();
+    assert_eq!(loss(&server, &anna, &receipt).await, Some(link.revoked().await));
+    let altered = receipt.replacen('.', ".A", 1);
+    assert_eq!(loss(&server, &anna, &altered).await, None);
+
+    root.delete("/users/anna").await.ok();
+    assert!(loss(&server, &anna, &receipt).await.unwrap().contains("account was deleted"));
 }
 
 #[tokio::test]

@@ -1,6 +1,9 @@
 //! The causes that end a lasting stream, and the way in for a laptop without a login.
 
-use std::process::{Command, Stdio};
+use std::{
+    fs::File,
+    process::{Command, Stdio},
+};
 
 use knot_test_support::{
     commands::{describe, output, stdout},
@@ -15,22 +18,21 @@ use crate::{
     ssh::client::Piped,
 };
 
-/// The admin's commands that end the streams of the guest `USER`, each with words for the reason. An attached stream
-/// gives the first one. A waiting stream may give any: a server tells less to a caller that it no longer admits.
-const ENDINGS: [(&str, &[&str]); 4] = [
-    ("token delete laptop --user USER", &["token"]),
-    ("space unshare dev USER", &["shared", "access", "no space"]),
-    ("user disable USER", &["disabled", "revoked"]),
-    ("space restart dev", &["restart"]),
+/// The admin's commands that end the streams of the guest `USER`, each with the reason that clients must give.
+const ENDINGS: [(&str, &str); 4] = [
+    ("token delete laptop --user USER", "your API token was deleted: sign in again"),
+    ("space unshare dev USER", "the space is no longer shared with you: ask its owner"),
+    ("user disable USER", "your account was disabled: ask an admin"),
+    ("space restart dev", "restart"),
 ];
 
 #[test]
 #[ignore = "slow"]
 fn streams_end_with_their_reason_and_a_key_needs_no_login() {
-    let Some(site) = Site::start(1, &[], "true") else { return };
-    for (n, (command, reasons)) in ENDINGS.into_iter().enumerate() {
-        an_attached_stream_ends(&site, &format!("attached{n}"), command, reasons[0]);
-        a_waiting_stream_ends(&site, &format!("waiting{n}"), command, reasons);
+    let Some(site) = Site::start(1, &["flock"], "true") else { return };
+    for (n, (command, reason)) in ENDINGS.into_iter().enumerate() {
+        an_attached_stream_ends(&site, &format!("attached{n}"), command, reason);
+        a_waiting_stream_ends(&site, &format!("waiting{n}"), command, reason);
     }
     a_short_timeout_gives_up_at_both_ends(&site);
     a_named_key_works_without_a_login(&site);
@@ -38,25 +40,42 @@ fn streams_end_with_their_reason_and_a_key_needs_no_login() {
 }
 
 fn an_attached_stream_ends(site: &Site, user: &str, command: &str, reason: &str) {
-    let sessions = clients(&guest(site, user), "cat").map(Session::open);
-    site.cluster.knot(0, &command.replace("USER", user));
+    let sessions = locking_sessions(site, user);
+    end_sessions(site, user, command);
     for errors in sessions.map(Session::failure) {
         assert!(errors.contains(reason), "{command}, while attached: {errors}");
     }
 }
 
-fn a_waiting_stream_ends(site: &Site, user: &str, command: &str, reasons: &[&str]) {
-    let mut sessions = clients(&guest(site, user), "cat").map(Session::open);
+fn a_waiting_stream_ends(site: &Site, user: &str, command: &str, reason: &str) {
+    let mut sessions = locking_sessions(site, user);
     site.uplink.disconnect();
     for session in &mut sessions {
         session.0.types("this must not come back\n");
     }
-    site.cluster.knot(0, &command.replace("USER", user));
+    end_sessions(site, user, command);
     site.uplink.enter_new_network();
     for errors in sessions.map(Session::failure) {
-        let has_reason = reasons.iter().any(|reason| errors.contains(reason));
-        assert!(has_reason, "{command}, while waiting: {errors}");
+        assert!(errors.contains(reason), "{command}, while waiting: {errors}");
     }
+}
+
+/// Returns the sessions of a new guest. Their processes lock a file with the guest's name, for as long as they run.
+fn locking_sessions(site: &Site, user: &str) -> [Session; 2] {
+    let script = format!("exec flock -s {user} sh -c 'echo locked; exec cat'");
+    clients(&guest(site, user), &script).map(|client| {
+        let mut session = Session::open(client);
+        assert_eq!(session.0.line(), "locked");
+        session
+    })
+}
+
+/// Runs one of the [`ENDINGS`], and waits until the processes of [`locking_sessions`] are gone.
+fn end_sessions(site: &Site, user: &str, command: &str) {
+    let file = File::open(site.files.join(user)).unwrap();
+    assert!(file.try_lock().is_err(), "the processes have ended too early");
+    site.cluster.knot(0, &command.replace("USER", user));
+    eventually("the processes in the space to end", || file.try_lock().ok());
 }
 
 fn a_short_timeout_gives_up_at_both_ends(site: &Site) {

@@ -9,7 +9,7 @@ use knot_core::{
 };
 use knot_facts::port_variables::PortUrls as _;
 use knot_server_state::{
-    access::{Lookup, lookup::user_name},
+    access::{Lookup, Receipt, lookup::user_name},
     app::App,
 };
 
@@ -32,6 +32,16 @@ pub async fn answer(app: &App, id: Id<Space>, wanted: &Wanted) -> Option<Reply> 
             Some(match postpone::from_inside(app, &space, by).await {
                 Ok(to) => Reply::Postponed { to },
                 Err(problem) => Reply::Denied { why: problem.detail },
+            })
+        }
+        Wanted::Revocation { receipt } => {
+            let loss = match Receipt::read(app, receipt) {
+                Some(receipt) => receipt.loss(app).await,
+                None => None,
+            };
+            Some(match loss {
+                Some(why) => Reply::Revoked { why: why.to_owned() },
+                None => Reply::Denied { why: "this server knows of no revocation".to_owned() },
             })
         }
         _ => None,

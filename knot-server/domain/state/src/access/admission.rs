@@ -8,9 +8,10 @@ use axum::{
     http::{HeaderMap, header, request::Parts},
     response::{IntoResponse, Response},
 };
+use knot_api::RECEIPT_HEADER;
 
 use crate::{
-    access::{Caller, confinement},
+    access::{Caller, Receipt, confinement},
     app::{App, causality},
     auth::{Claims, Credential, client_address, roles::Permissions},
     problem::{Code, Problem},
@@ -31,12 +32,20 @@ impl Caller {
     }
 }
 
-/// As a handler's argument, a [`Caller`] rejects requests without a valid credential.
+/// As a handler's argument, a [`Caller`] rejects requests without a valid credential, and those with the [`Receipt`]
+/// of a right that has ended. Those learn why it has.
 impl FromRequestParts<App> for Caller {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Response> {
-        let caller = Self::admit(parts, app).await.map_err(Problem::into_response)?;
+        let admitted = Self::admit(parts, app).await;
+        let receipt = parts.headers.get(RECEIPT_HEADER);
+        if let Some(receipt) = receipt.and_then(|value| Receipt::read(app, value.to_str().ok()?))
+            && let Some(why) = Box::pin(receipt.loss_of(app, admitted.as_ref().ok())).await
+        {
+            return Err(Problem::new(Code::Forbidden, why).into_response());
+        }
+        let caller = admitted.map_err(Problem::into_response)?;
         let Self { credential, claims, permissions, .. } = caller;
         parts.extensions.insert(Admitted { credential, claims, permissions });
         Ok(caller)

@@ -8,6 +8,7 @@ use knot_core::{
     replica::Changed,
     schema::Entity as _,
 };
+use serde::{Deserialize, Serialize};
 
 use super::{caller::Caller, isolation::may_enter, permissions};
 use crate::{app::App, auth::Credential};
@@ -40,40 +41,12 @@ impl Caller {
         if self.now(app).is_none() {
             return self.why_invalid(app);
         }
-        let is_guest = |space: &Space| space.shared_with().any(|user| user == self.user);
-        match (before.as_deref(), app.replica.get(space).as_deref()) {
-            (_, None) => "the space was deleted",
-            (Some(before), Some(now)) if before.owner() != now.owner() => {
-                "the space was given to another user: ask its new owner to share it"
-            }
-            (Some(before), Some(now)) if is_guest(before) && !is_guest(now) => {
-                "the space is no longer shared with you: ask its owner"
-            }
-            _ => "you no longer have access to the space: ask its owner or an admin",
-        }
+        why_excluded(app, self.user, space, before.map(|space| Tie::of(self.user, &space)))
     }
 
     /// Returns why the credential is no longer valid.
     pub fn why_invalid(&self, app: &App) -> &'static str {
-        match (app.replica.get(self.user), self.credential) {
-            (None, _) => "your account was deleted: ask an admin",
-            (Some(user), _) if !user.disabled.is_empty() => {
-                "your account was disabled: ask an admin"
-            }
-            (_, Credential::Token { token, .. }) if app.replica.get(token).is_none() => {
-                "your API token was deleted: sign in again"
-            }
-            (_, Credential::Token { .. }) => {
-                "your API token has expired or was revoked: sign in again"
-            }
-            (_, Credential::Key { .. }) => {
-                "your key was removed or has expired, or its API token has ended: add a key, or sign in again"
-            }
-            (_, Credential::Certificate { .. }) => {
-                "your certificate is no longer accepted: ask an admin"
-            }
-            _ => "your session has ended: sign in again",
-        }
+        why_invalid(app, self.credential)
     }
 
     /// Returns whether the credential is still valid, and the user may still enter a space.
@@ -114,5 +87,56 @@ impl Caller {
                 _ = changes.next() => while changes.try_next().is_some() {},
             }
         }
+    }
+}
+
+/// A user's relation to a space at one time.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Tie {
+    owner: Id<User>,
+    is_guest: bool,
+}
+
+impl Tie {
+    pub(super) fn of(user: Id<User>, space: &Space) -> Self {
+        Self { owner: space.owner(), is_guest: space.is_shared_with(user) }
+    }
+}
+
+/// Returns why a user with a valid credential may no longer enter a space.
+pub(super) fn why_excluded(
+    app: &App,
+    user: Id<User>,
+    space: Id<Space>,
+    before: Option<Tie>,
+) -> &'static str {
+    match (before, app.replica.get(space).map(|space| Tie::of(user, &space))) {
+        (_, None) => "the space was deleted",
+        (Some(before), Some(now)) if before.owner != now.owner => {
+            "the space was given to another user: ask its new owner to share it"
+        }
+        (Some(before), Some(now)) if before.is_guest && !now.is_guest => {
+            "the space is no longer shared with you: ask its owner"
+        }
+        _ => "you no longer have access to the space: ask its owner or an admin",
+    }
+}
+
+/// Returns why a credential is no longer valid.
+pub(super) fn why_invalid(app: &App, credential: Credential) -> &'static str {
+    match (app.replica.get(credential.user()), credential) {
+        (None, _) => "your account was deleted: ask an admin",
+        (Some(user), _) if !user.disabled.is_empty() => "your account was disabled: ask an admin",
+        (_, Credential::Token { token, .. }) if app.replica.get(token).is_none() => {
+            "your API token was deleted: sign in again"
+        }
+        (_, Credential::Token { .. }) => "your API token has expired or was revoked: sign in again",
+        (_, Credential::Key { .. }) => {
+            "your key was removed or has expired, or its API token has ended: add a key, or sign in again"
+        }
+        (_, Credential::Certificate { .. }) => {
+            "your certificate is no longer accepted: ask an admin"
+        }
+        _ => "your session has ended: sign in again",
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use knot_core::clock::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::{Fields, roles::ALL_SCOPES};
 
@@ -28,7 +29,7 @@ const SCOPES: [&str; 14] = [
 const NEVER: Timestamp = Timestamp(i64::MAX);
 
 /// What an API token says about itself. Its document says the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     scopes: u32,
     pub(super) expires: Option<Timestamp>,

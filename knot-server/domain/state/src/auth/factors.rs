@@ -1,13 +1,14 @@
 //! How well users proved who they are when they signed in.
 
 use knot_core::model::{Passkey, Restriction};
+use serde::{Deserialize, Serialize};
 
 use super::{Fields, short_hash};
 
 /// The strength of the sign-in that began a session.
 ///
 /// It does not name the method, so each new way to sign in only has to choose one of these.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Factors {
     /// One factor, such as a password.
     #[default]

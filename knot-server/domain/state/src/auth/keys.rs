@@ -35,6 +35,7 @@ pub(super) enum Purpose {
     PortPass,
     SignInState,
     EditorKey,
+    Receipt,
 }
 
 impl Purpose {
@@ -50,6 +51,7 @@ impl Purpose {
             Self::SignInState => b"knot sign-in state 1\0",
             Self::PortPass => b"knot port pass 3\0",
             Self::EditorKey => b"knot editor key 1\0",
+            Self::Receipt => b"knot receipt 1\0",
         }
     }
 }
@@ -101,6 +103,17 @@ impl Keys {
     pub fn has_signed_state(&self, state: &str, signature: &str) -> bool {
         let signed = self.verify(Purpose::SignInState, signature);
         signed.is_ok_and(|hash| hash == Sha256::digest(state).as_slice())
+    }
+
+    /// Returns the signature for the content of a receipt, which can have any length.
+    pub(crate) fn sign_receipt(&self, content: &str) -> Result<String, NoKey> {
+        self.sign(Purpose::Receipt, &Sha256::digest(content))
+    }
+
+    /// Returns whether a key has signed the content of a receipt. The key may be retired: a receipt grants nothing.
+    pub(crate) fn has_signed_receipt(&self, content: &str, signature: &str) -> bool {
+        let signed = self.verify_any(Purpose::Receipt, signature);
+        signed.is_ok_and(|(hash, _)| hash == Sha256::digest(content).as_slice())
     }
 
     /// Signs a payload with the newest key. The result consists of the payload, the key's id and

@@ -8,7 +8,8 @@ mod bridge;
 
 use std::net::IpAddr;
 
-use axum::{extract::State, response::Response};
+use axum::{extract::State, http::HeaderValue, response::Response};
+use knot_api::RECEIPT_HEADER;
 use knot_core::{model::Space, replica::Doc};
 use knot_lasting::{MAX_PATIENCE, ONE_LINK, Request};
 use knot_server_http::{
@@ -17,7 +18,7 @@ use knot_server_http::{
 };
 use knot_server_rules::spaces::lasting::{self, Attachment, Right};
 use knot_server_state::{
-    access::{Caller, Feature, admission::ClientAddress, lookup::find_with_feature},
+    access::{Caller, Feature, Receipt, admission::ClientAddress, lookup::find_with_feature},
     app::App,
     problem::Problem,
 };
@@ -140,7 +141,10 @@ async fn link(
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     app.refuse_if_draining()?;
-    let holder = right.holder(&caller);
+    let receipt = stream.is_none().then(|| Receipt::issue(&app, &caller, &space)).transpose()?;
+    let header = receipt.as_deref().and_then(|text| HeaderValue::from_str(text).ok());
+    let mut holder = right.holder(&caller);
+    holder.receipt = receipt;
     let request = match stream {
         Some(stream) => Request::Resume { holder, stream, attempt },
         None => Request::Begin { holder, patience: patience.unwrap_or(MAX_PATIENCE.as_secs()) },
@@ -155,5 +159,10 @@ async fn link(
     let sessions = app.sessions.clone();
     let bridge = Bridge { app, caller, from, space, right };
     let upgrade = upgrade.limited(MAX_MESSAGE);
-    Ok(upgrade.on_upgrade(move |socket| sessions.track_future(bridge.run(socket, linked))))
+    let mut response =
+        upgrade.on_upgrade(move |socket| sessions.track_future(bridge.run(socket, linked)));
+    if let Some(header) = header {
+        response.headers_mut().insert(RECEIPT_HEADER, header);
+    }
+    Ok(response)
 }
