@@ -77,12 +77,12 @@ impl CommandStream {
     /// Starts a command in a space. Nothing has run if this fails.
     pub(crate) async fn open(lasting: &Lasting, space: &str, open: &Open) -> Result<Self, Failure> {
         let request = agent::Open::Exec(specification(open));
-        // Scripts know a command that is too long, or a disabled feature, from the reply of the plain route.
+        // The plain route adds less to a command, so it accepts slightly longer ones.
         if wire::encode_frame(&request, MAX_COMMAND_LEN).is_ok() {
             let query = open.terminal.map(|_| ("terminal", "true"));
             match lasting.open(routes::LASTING_COMMAND, space, query.as_slice(), request).await {
                 Ok(opened) => return Ok(Self::lasting(opened, open)),
-                Err(failure) if is_older_server(&failure) || failure.has_code("forbidden") => {}
+                Err(failure) if is_older_server(&failure) => {}
                 Err(failure) => return Err(failure),
             }
         }

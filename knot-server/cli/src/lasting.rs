@@ -118,7 +118,7 @@ impl Lasting {
         let (target, seconds) = (entry.at([space]), seconds.to_string());
         let beginning = [query, &[("patience", seconds.as_str())]].concat();
         let opened = Box::pin(link::open(self.client(), &target, &beginning, &history)).await?;
-        let Linked { link, id, space_id } = opened.map_err(Failure::operation)?;
+        let Linked { link, id, space_id } = opened.map_err(Failure::could_not_run)?;
         // A name can change before a resume.
         let space = space_id.as_deref().unwrap_or(space);
         self.client().discover_servers_if_due();

@@ -130,7 +130,11 @@ async fn a_lost_right_ends_a_stream_and_a_drain_only_its_link() {
     assert!(annas.revoked().await.contains("no longer shared"));
     assert_eq!(connect(&server, &anna, &resume(2)).await.err(), Some(404));
     root.apply("name: rust\nplatform: docker\nimage: x\nfeatures: {exec: false}\n").await.ok();
-    assert_eq!(connect(&server, &root, &resume(2)).await.err(), Some(403));
+    assert_eq!(connect(&server, &root, "files").await.err(), Some(403));
+    let mut refused = connect(&server, &root, &resume(2)).await.unwrap();
+    let reply = within(refused.next()).await.unwrap().unwrap().into_data();
+    let reply: Reply = wire::decode(&reply[4..]).unwrap();
+    assert!(matches!(reply, Reply::Refused(why) if why.contains("disables exec")));
 
     server.app.drain.cancel();
     assert_eq!(roots.receive::<Message>().await, None);

@@ -18,7 +18,10 @@ use knot_server_http::{
 };
 use knot_server_rules::spaces::lasting::{self, Attachment, Right};
 use knot_server_state::{
-    access::{Caller, Feature, Receipt, admission::ClientAddress, lookup::find_with_feature},
+    access::{
+        Caller, Feature, Lookup, Receipt, admission::ClientAddress, check_feature,
+        lookup::find_with_feature,
+    },
     app::App,
     problem::Problem,
 };
@@ -27,11 +30,7 @@ use utoipa::IntoParams;
 use uuid::Uuid;
 
 use self::bridge::Bridge;
-use super::{
-    bridge::access_problem,
-    ports::PortQuery,
-    websocket::{MAX_MESSAGE, Upgrade},
-};
+use super::{bridge::access_problem, ports::PortQuery, websocket::Upgrade};
 use crate::api::endpoint::handlers;
 
 handlers! {
@@ -91,8 +90,15 @@ async fn command(
         true => (Feature::Terminal, Right::Terminal),
         false => (Feature::Exec, Right::Command),
     };
-    let space = find_with_feature(&app, &caller, &key, feature).await?;
-    link(app, caller, None, space, right, query, upgrade).await
+    let space = Lookup::new(&app).find_to_enter(&caller, &key)?;
+    match check_feature(&app.replica, &space, feature).await {
+        Ok(()) => link(app, caller, None, space, right, query, upgrade).await,
+        // As on the plain route, this counts as a command that could not run.
+        Err(off) => {
+            let bridge = Bridge { app, caller, from: None, space, right };
+            Ok(bridge.accept(upgrade, Err(off.to_string())))
+        }
+    }
 }
 
 async fn files(
@@ -156,11 +162,7 @@ async fn link(
         Attachment::OlderAgent if stream.is_some() => Err("the space was restarted".to_owned()),
         Attachment::OlderAgent => Ok((ONE_LINK, lasting::stand_in(&app, space.id()))),
     };
-    let sessions = app.sessions.clone();
-    let bridge = Bridge { app, caller, from, space, right };
-    let upgrade = upgrade.limited(MAX_MESSAGE);
-    let mut response =
-        upgrade.on_upgrade(move |socket| sessions.track_future(bridge.run(socket, linked)));
+    let mut response = Bridge { app, caller, from, space, right }.accept(upgrade, linked);
     if let Some(header) = header {
         response.headers_mut().insert(RECEIPT_HEADER, header);
     }

@@ -5,7 +5,10 @@
 
 use std::{io, net::IpAddr};
 
-use axum::extract::ws::{self, WebSocket};
+use axum::{
+    extract::ws::{self, WebSocket},
+    response::Response,
+};
 use bytes::Bytes;
 use futures_util::{
     SinkExt as _, StreamExt as _, future,
@@ -30,7 +33,7 @@ use tokio::{
 use tokio_util::io::StreamReader;
 use uuid::Uuid;
 
-use crate::api::websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, ended, space_end};
+use crate::api::websocket::{CLOSE_TIMEOUT, IDLE_TIMEOUT, MAX_MESSAGE, Upgrade, ended, space_end};
 
 const NOT_ALLOWED: &str = "this connection may not open that: upgrade the knot command";
 
@@ -49,7 +52,16 @@ pub(super) struct Bridge {
 
 impl Bridge {
     /// Serves the link of the stream with this id, or tells the client why there is none.
-    pub(super) async fn run(self, socket: WebSocket, linked: Result<(Uuid, Session), String>) {
+    pub(super) fn accept(
+        self,
+        upgrade: Upgrade,
+        linked: Result<(Uuid, Session), String>,
+    ) -> Response {
+        let (sessions, upgrade) = (self.app.sessions.clone(), upgrade.limited(MAX_MESSAGE));
+        upgrade.on_upgrade(move |socket| sessions.track_future(self.run(socket, linked)))
+    }
+
+    async fn run(self, socket: WebSocket, linked: Result<(Uuid, Session), String>) {
         let (mut client, mut from_client) = socket.split();
         let reply = linked
             .as_ref()
