@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_lasting::{Interruption, Stream};
+use knot_lasting::{Interruption, Remark, Stream};
 use knot_protocol::{
     agent::{CommandSpec, Exit, FromAgent, MAX_CHUNK, ToAgent},
     wire::{self, MAX_AGENT_FRAME, read_raw, write_frame},
@@ -205,7 +205,12 @@ impl Shared {
             }
             _ => {}
         }
-        Ok(ended?.map_or_else(|| FromAgent::Failed(SURVIVED.to_owned()), FromAgent::Exit))
+        let exit = ended?;
+        // A lost connection delays the last frame, so the client's clock cannot tell.
+        if limit.is_some() && killing.is_cancelled() && send.lasting().is_some() {
+            write_frame(send, &Remark::Killed {}, MAX_AGENT_FRAME).await?;
+        }
+        Ok(exit.map_or_else(|| FromAgent::Failed(SURVIVED.to_owned()), FromAgent::Exit))
     }
 }
 

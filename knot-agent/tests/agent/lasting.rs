@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use knot_lasting::{Budget, Holder, Message, Reader, Reply, Request, Stream, Writer};
+use knot_lasting::{Budget, Holder, Message, Reader, Remark, Reply, Request, Stream, Writer};
 use knot_protocol::{
     agent::{
         CommandSpec, Exit, FromAgent, Job, MonitorConfig, Open, Outgoing, ToAgent, credentials,
     },
-    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
+    wire::{MAX_AGENT_FRAME, read_frame, read_known_frame, write_frame},
 };
 use quinn::{RecvStream, SendStream};
 use tokio_util::task::AbortOnDropHandle;
@@ -157,4 +157,17 @@ async fn a_waiting_stream_ends_when_a_server_says_that_its_right_has() {
     let revoked = credentials::Reply::Revoked { why: "no".to_owned() };
     write_frame(&mut send, &revoked, MAX_AGENT_FRAME).await.unwrap();
     until("the command to end", || !runs(process)).await;
+}
+
+#[tokio::test]
+async fn only_a_job_that_the_agent_kills_is_reported_as_killed() {
+    let (_server, _agent, link) = connected_agent().await;
+    let job =
+        |script: &str, limit| CommandSpec { job: Some(Job::limited_to(limit)), ..shell(script) };
+    let mut in_time = Client::begin(&link, job("kill -9 $$", 600), PATIENCE).await;
+    assert_eq!(in_time.next().await, FromAgent::Exit(Exit::Signal(9)));
+    let mut late = Client::begin(&link, job("exec sleep 600", 1), PATIENCE).await;
+    let remark = within("a remark", read_known_frame(&mut late.reader, MAX_AGENT_FRAME)).await;
+    assert_eq!(remark.unwrap(), Some(Remark::Killed {}));
+    assert_eq!(late.next().await, FromAgent::Exit(Exit::Signal(9)));
 }

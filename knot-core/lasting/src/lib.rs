@@ -29,7 +29,7 @@ pub use self::{
     link::Link,
     machine::{Interruption, MAX_PIECE},
     message::{
-        Holder, MAX_PATIENCE, Message, ONE_LINK, Reply, Request, Status, with_header,
+        Holder, MAX_PATIENCE, Message, ONE_LINK, Remark, Reply, Request, Status, with_header,
         without_header,
     },
     stream::{Reader, Stream, Writer},

@@ -84,6 +84,14 @@ pub enum Message {
     Revoked(String),
 }
 
+/// A frame among the output of a command. Readers that do not know it skip it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Remark {
+    /// The agent has killed a job with a time limit, at that limit or on signal 9. The last frame follows.
+    Killed {},
+}
+
 /// An end's report on the pieces that it receives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

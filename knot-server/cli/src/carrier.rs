@@ -41,11 +41,6 @@ impl Carrier {
         }
     }
 
-    /// Returns whether the connection was lost, and has continued.
-    pub(crate) fn was_resumed(&self) -> bool {
-        matches!(self, Self::Lasting(_, history) if history.was_resumed())
-    }
-
     /// Sleeps for this long, plus the time for which the connection waits for a resume.
     pub(crate) async fn sleep_while_connected(&self, mut rest: Duration) {
         while !rest.is_zero() {

@@ -10,7 +10,7 @@ use knot_api::exec::{
     ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage, TerminalSize,
 };
 use knot_api::routes;
-use knot_lasting::{Interruption, Reader, Stream, Writer};
+use knot_lasting::{Interruption, Reader, Remark, Stream, Writer};
 use knot_protocol::agent::{self, CommandSpec, Exit, FromAgent, Job, MAX_CHUNK, ToAgent};
 use knot_protocol::wire::{self, MAX_AGENT_FRAME};
 use tokio::time::timeout;
@@ -59,6 +59,7 @@ pub(crate) struct Frames {
     newline: &'static str,
     /// The end of the command, while a note about it is returned first.
     ended: Option<Ended>,
+    was_killed: Option<bool>,
 }
 
 /// An event of a command. Nothing follows any of the last three.
@@ -89,10 +90,13 @@ impl CommandStream {
         Self::plain(lasting.client(), space, open).await
     }
 
-    fn lasting(Opened { stream, reader, writer, history }: Opened, open: &Open) -> Self {
+    fn lasting(opened: Opened, open: &Open) -> Self {
+        let Opened { stream, reader, writer, history, has_older_agent } = opened;
+        let was_killed = (!has_older_agent).then_some(false);
         let carrier = Carrier::Lasting(stream.clone(), Arc::clone(&history));
         let newline = if open.terminal.is_some() { "\r\n" } else { "\n" };
-        let output = Output::Lasting(Frames { reader, stream, history, newline, ended: None });
+        let output =
+            Output::Lasting(Frames { reader, stream, history, newline, ended: None, was_killed });
         Self { input: Input::Lasting(writer), output, carrier }
     }
 
@@ -157,6 +161,14 @@ impl Output {
             Self::Plain(messages) => next_message(messages).await,
         }
     }
+
+    /// Returns whether the agent has killed a command with a time limit; `None` if it is too old to say, or its server is.
+    pub(crate) fn was_killed(&self) -> Option<bool> {
+        match self {
+            Self::Lasting(frames) => frames.was_killed,
+            Self::Plain(_) => None,
+        }
+    }
 }
 
 impl Frames {
@@ -174,7 +186,12 @@ impl Frames {
                 Ok(FromAgent::Exit(Exit::Code(code))) => self.exit(Ended::Code(code)),
                 Ok(FromAgent::Exit(Exit::Signal(number))) => self.exit(Ended::Signal(number)),
                 Ok(FromAgent::Failed(why)) => Event::Failed(why),
-                Err(wire::Error::Unknown(_)) => continue,
+                Err(wire::Error::Unknown(_)) => {
+                    if matches!(wire::decode::<Remark>(&frame), Ok(Remark::Killed {})) {
+                        self.was_killed = Some(true);
+                    }
+                    continue;
+                }
                 Err(error) => agent_lost(&error.to_string()),
             };
         }

@@ -69,6 +69,8 @@ pub(crate) struct Opened {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
     pub(crate) history: Arc<History>,
+    /// Whether a server stands in for an older agent.
+    pub(crate) has_older_agent: bool,
 }
 
 /// Returns whether a failure means that this server has no lasting streams.
@@ -136,7 +138,7 @@ impl Lasting {
             }
             shared.streams.borrow_mut().remove(&key);
         });
-        Ok(Opened { stream, reader, writer, history })
+        Ok(Opened { stream, reader, writer, history, has_older_agent: id == ONE_LINK })
     }
 
     /// Runs the `work` of a command, reports lost connections, and closes the streams afterwards. Each of the

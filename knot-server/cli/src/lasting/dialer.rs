@@ -64,7 +64,6 @@ impl Dialer {
         match self.way.take(&self.client, &self.silences, attempt).await {
             Ok(link) => {
                 self.is_in_doubt.set(false);
-                self.history.note_resume();
                 Ok(link)
             }
             Err(miss) => Err(self.judge(miss).await),

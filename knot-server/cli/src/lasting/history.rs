@@ -1,4 +1,4 @@
-//! The history of a stream: its resumes, and the end of its space.
+//! The history of a stream: its refusal, and the end of its space.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 #[derive(Debug, Default)]
 pub(crate) struct History {
     space_end: OnceLock<String>,
-    was_resumed: AtomicBool,
     was_refused: AtomicBool,
 }
 
@@ -17,11 +16,6 @@ impl History {
         self.space_end.get().map(String::as_str)
     }
 
-    /// Returns whether the stream has had more than one link.
-    pub(crate) fn was_resumed(&self) -> bool {
-        self.was_resumed.load(Relaxed)
-    }
-
     /// Returns whether the space's agent has answered, but cannot continue the stream. A new one may work.
     pub(crate) fn was_refused(&self) -> bool {
         self.was_refused.load(Relaxed)
@@ -29,10 +23,6 @@ impl History {
 
     pub(super) fn note_space_end(&self, message: &str) {
         self.space_end.get_or_init(|| message.to_owned());
-    }
-
-    pub(super) fn note_resume(&self) {
-        self.was_resumed.store(true, Relaxed);
     }
 
     pub(super) fn note_refusal(&self) {

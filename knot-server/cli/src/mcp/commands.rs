@@ -103,10 +103,9 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
             waited = control => waited.map(|()| None),
         }
     };
-    // A lost connection delays the report of an end that was in time.
-    let may_be_delayed = carrier.was_resumed()
-        && matches!(ended, Ok(Some(ended)) if ended != Ended::Signal(SIGKILL));
-    let is_late = began.elapsed() >= limit && !may_be_delayed;
+    // A connection on which the agent does not say so cannot resume either, so its end arrives without a delay.
+    let is_late = matches!(ended, Ok(None))
+        || output.was_killed().unwrap_or_else(|| began.elapsed() >= limit);
     drop(output);
     to_command.close().await;
     let ended = match ended {
