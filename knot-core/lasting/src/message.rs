@@ -28,7 +28,7 @@ pub enum Request {
     },
     /// Continue a stream on this link, and close its earlier one.
     Resume {
-        /// Must be equal to that of [`Request::Begin`].
+        /// Must have the user and the right of [`Request::Begin`].
         holder: Holder,
         /// The id of the stream.
         stream: Uuid,
@@ -45,12 +45,16 @@ pub struct Holder {
     pub user: Uuid,
     /// A text that agents only compare.
     pub right: String,
+    /// A text with which the agent asks servers whether the right has ended, while the stream waits. A gateway sends
+    /// none: it watches the right itself, and its streams wait only briefly.
+    #[serde(default)]
+    pub receipt: Option<String>,
 }
 
 impl Holder {
-    /// Returns the holder with these fields.
+    /// Returns the holder with these fields, and without a receipt.
     pub fn new(user: Uuid, right: String) -> Self {
-        Self { user, right }
+        Self { user, right, receipt: None }
     }
 }
 
@@ -78,6 +82,14 @@ pub enum Message {
     Data(Bytes),
     /// A server ends the stream at both ends, because its user lacks a right, or has lost one. Contains the reason.
     Revoked(String),
+}
+
+/// A frame among the output of a command. Readers that do not know it skip it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Remark {
+    /// The agent has killed a job with a time limit, at that limit or on signal 9. The last frame follows.
+    Killed {},
 }
 
 /// An end's report on the pieces that it receives.

@@ -5,18 +5,19 @@ mod behind;
 mod connections;
 mod detour;
 mod failover;
+mod response;
 mod retry;
 mod route;
 mod search;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::error::Error;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use reqwest::header::{self, HeaderMap, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Serialize;
@@ -37,8 +38,8 @@ use super::silent::SilentServers;
 use super::time::parse_http_date;
 use knot_api::routes::{self, Target};
 use knot_api::{
-    CAUSALITY_HEADER, CODE_BEHIND, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES,
-    Problem, ServerState, Servers,
+    CAUSALITY_HEADER, IDEMPOTENCY_KEY, PREFER_AVAILABLE, PREFER_CURRENT_NAMES, RECEIPT_HEADER,
+    ServerState, Servers,
 };
 
 /// Time limit for connecting if only one server is known.
@@ -55,9 +56,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The same for a request that moves a large file.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1_800);
-
-/// Maximum size of a response body, in bytes.
-const MAX_BODY_LEN: usize = 64 * 1024 * 1024;
 
 /// Request body.
 pub(crate) enum Body<'a, T: Serialize> {
@@ -91,21 +89,28 @@ pub(crate) type LastSpace = Rc<Cell<Option<String>>>;
 #[derive(Clone)]
 pub(crate) struct Client {
     http: Connections,
-    endpoints: Rc<RefCell<Endpoints>>,
     silent: SilentServers,
-    watchdogs: Rc<Watchdogs>,
-    /// Whether another server has responded since the last [`Self::take_failover`].
-    failed_over: Rc<Cell<bool>>,
-    /// The IP address from which the last response came.
-    last_peer: Rc<Cell<Option<IpAddr>>>,
-    /// The probed URL and the end of the last failed search for a route.
-    failed_search: Rc<RefCell<Option<(Url, Instant)>>>,
+    shared: Rc<Shared>,
     copies: Rc<Copies>,
     last_space: LastSpace,
     token: Option<String>,
     /// The option or variable that has supplied the token, unless it is the stored one.
     token_source: Option<&'static str>,
-    causality: Rc<RefCell<CausalityStore>>,
+}
+
+/// What a client and its clones have learnt.
+struct Shared {
+    endpoints: RefCell<Endpoints>,
+    watchdogs: Watchdogs,
+    /// Whether another server has responded since the last [`Client::take_failover`].
+    failed_over: Cell<bool>,
+    /// The IP address from which the last response came.
+    last_peer: Cell<Option<IpAddr>>,
+    /// The probed URL and the end of the last failed search for a route.
+    failed_search: RefCell<Option<(Url, Instant)>>,
+    causality: RefCell<CausalityStore>,
+    /// The receipt of the last lasting stream to each space, by the space's id.
+    receipts: RefCell<HashMap<String, HeaderValue>>,
 }
 
 impl Client {
@@ -128,19 +133,23 @@ impl Client {
         let silent = SilentServers::new(config_dir.clone());
         let watchdogs = Watchdogs::new(http.clone(), endpoints.order(), silent.clone());
         let causality = CausalityStore::load(config_dir, token.as_deref().unwrap_or_default());
+        let shared = Shared {
+            endpoints: RefCell::new(endpoints),
+            watchdogs,
+            failed_over: Cell::default(),
+            last_peer: Cell::default(),
+            failed_search: RefCell::default(),
+            causality: RefCell::new(causality),
+            receipts: RefCell::default(),
+        };
         Ok(Self {
             http,
-            endpoints: Rc::new(RefCell::new(endpoints)),
             silent,
-            watchdogs: Rc::new(watchdogs),
-            failed_over: Rc::default(),
-            last_peer: Rc::default(),
-            failed_search: Rc::default(),
+            shared: Rc::new(shared),
             copies: Rc::default(),
             last_space: LastSpace::default(),
             token,
             token_source: None,
-            causality: Rc::new(RefCell::new(causality)),
         })
     }
 
@@ -166,12 +175,12 @@ impl Client {
 
     /// Returns the address of the server that responded last, or will be tried first.
     pub(crate) fn address(&self) -> String {
-        self.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()
+        self.shared.endpoints.borrow().current().map(Address::base).unwrap_or_default().to_owned()
     }
 
     /// Returns whether another server has responded since the last call.
     pub(crate) fn take_failover(&self) -> bool {
-        self.failed_over.replace(false)
+        self.shared.failed_over.replace(false)
     }
 
     /// Requests the addresses of the cluster's servers, for failover. Ignores errors.
@@ -191,19 +200,19 @@ impl Client {
 
     /// Like [`Client::discover_servers_later`], unless the stored addresses are recent.
     pub(crate) fn discover_servers_if_due(&self) {
-        if self.endpoints.borrow_mut().take_refresh_due() {
+        if self.shared.endpoints.borrow_mut().take_refresh_due() {
             self.discover_servers_later();
         }
     }
 
     /// Stores the addresses of the cluster's servers for failover, reachable ones first.
     pub(crate) fn store_servers(&self, list: &Servers) {
-        let mut endpoints = self.endpoints.borrow_mut();
+        let mut endpoints = self.shared.endpoints.borrow_mut();
         let Some(from) = endpoints.current().cloned() else { return };
         let in_state = |state| list.servers.iter().filter(move |server| server.state == state);
         let all = in_state(ServerState::Live).chain(in_state(ServerState::Unreachable));
         endpoints.update(&from, all.filter_map(|server| server.http.as_ref()));
-        self.watchdogs.set_servers(endpoints.order());
+        self.shared.watchdogs.set_servers(endpoints.order());
     }
 
     /// Reads a resource.
@@ -310,7 +319,7 @@ impl Client {
         let value = serde_json::from_value(raw.clone()).map_err(|error| {
             self.not_knot(&format!("the response does not fit this version: {error}"))
         })?;
-        let is_due = self.endpoints.borrow_mut().take_refresh_due();
+        let is_due = self.shared.endpoints.borrow_mut().take_refresh_due();
         if is_due {
             Box::pin(self.discover_servers()).await;
         }
@@ -359,6 +368,15 @@ impl Client {
         }
     }
 
+    /// Keeps the receipt in a response, and returns the id of its space. Requests for WebSockets to that id carry the
+    /// receipt from now on, so that a server can say why a right has ended.
+    pub(crate) fn keep_receipt(&self, headers: &HeaderMap) -> Option<String> {
+        let receipt = headers.get(RECEIPT_HEADER)?;
+        let (space, _) = receipt.to_str().ok()?.split_once('.')?;
+        self.shared.receipts.borrow_mut().insert(space.to_owned(), receipt.clone());
+        Some(space.to_owned())
+    }
+
     /// Requests a WebSocket with this `Sec-WebSocket-Key`. The response switches protocols.
     pub(crate) async fn upgrade(
         &self,
@@ -366,40 +384,22 @@ impl Client {
         query: &[(&str, &str)],
         key: &str,
     ) -> Result<Response, Failure> {
-        let request = self
+        let mut request = self
             .request(target)?
             .query(query)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
             .header(header::SEC_WEBSOCKET_VERSION, "13")
             .header(header::SEC_WEBSOCKET_KEY, key);
+        let receipt_of = |space: &str| self.shared.receipts.borrow().get(space).cloned();
+        if let Some(receipt) = target.value("space").and_then(receipt_of) {
+            request = request.header(RECEIPT_HEADER, receipt);
+        }
         let response = self.open_stream(request).await?;
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => Ok(response),
             _ => Err(self.not_knot("it opened no WebSocket; a proxy may not forward them")),
         }
-    }
-
-    /// Returns the next part of a response, or `None` at its end. Fails if the server falls silent.
-    pub(crate) async fn chunk(&self, response: &mut Response) -> Result<Option<Bytes>, Failure> {
-        let watchdog = self.watchdog_of(response)?;
-        let address = watchdog.address();
-        let chunk =
-            watchdog.unless_silent(response.chunk()).await.ok_or_else(|| silence_of(address))?;
-        let chunk = chunk.map_err(|error| connection_failure_of(&address.to_string(), &error))?;
-        watchdog.heard();
-        Ok(chunk)
-    }
-
-    /// Returns the watchdog of the server that has sent a response.
-    pub(crate) fn watchdog_of(&self, response: &Response) -> Result<Watchdog, Failure> {
-        let watchdog = response.extensions().get::<Watchdog>().cloned();
-        watchdog.ok_or_else(|| Failure::local("cannot tell which server has responded"))
-    }
-
-    /// Returns the failure for a request without a complete response.
-    pub(crate) fn connection_failure(&self, error: &reqwest::Error) -> Failure {
-        connection_failure_of(&self.address(), error)
     }
 
     fn request(&self, target: &Target) -> Result<RequestBuilder, Failure> {
@@ -417,7 +417,7 @@ impl Client {
     }
 
     fn request_with(&self, method: Method, target: &Target) -> Result<RequestBuilder, Failure> {
-        let url = match self.endpoints.borrow().current() {
+        let url = match self.shared.endpoints.borrow().current() {
             Some(address) => address.api(target)?,
             None => return Err(Failure::usage("no server address given")),
         };
@@ -431,7 +431,7 @@ impl Client {
             value.set_sensitive(true);
             request = request.header(header::AUTHORIZATION, value);
         }
-        if let Some(causality) = self.causality.borrow().token() {
+        if let Some(causality) = self.shared.causality.borrow().token() {
             request = request.header(CAUSALITY_HEADER, causality);
         }
         Ok(request.header("prefer", PREFER_AVAILABLE).header("prefer", PREFER_CURRENT_NAMES))
@@ -441,123 +441,6 @@ impl Client {
     async fn open_stream(&self, request: RequestBuilder) -> Result<Response, Failure> {
         self.send_for_latest(request, async |response| Ok(response)).await
     }
-
-    async fn check_status(&self, response: Response) -> Result<Response, Failure> {
-        self.causality.borrow_mut().read(response.headers());
-        let status = response.status();
-        if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(response);
-        }
-        if status.is_redirection() {
-            let location =
-                response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
-            let address = self.address();
-            return Err(Failure::not_knot(match location {
-                Some(to) => format!(
-                    "{address} redirects to {to}: use the address of the knot server itself"
-                ),
-                None => format!("{address} redirects without a target: check the address"),
-            }));
-        }
-        Err(self.read_problem(response).await)
-    }
-
-    async fn read_problem(&self, response: Response) -> Failure {
-        let status = response.status();
-        let advice = knot_input::outbound::current()
-            .advice_on_status(response.url().as_str(), status.as_u16());
-        let body = match self.body(response).await {
-            Ok(body) => body,
-            Err(failure) => return failure,
-        };
-        let raw: Option<Value> = serde_json::from_slice(&body).ok();
-        let problem: Option<Problem> = raw.clone().and_then(|raw| serde_json::from_value(raw).ok());
-        let (Some(raw), Some(problem)) = (raw, problem) else {
-            if let Some(advice) = advice {
-                return Failure::unreachable(format!(
-                    "cannot reach {}: the response was {status}; {advice}",
-                    self.address()
-                ));
-            }
-            return match status.as_u16() {
-                502..=504 => Failure::unreachable(format!(
-                    "the proxy at {} cannot reach the server ({status}): try again later",
-                    self.address()
-                )),
-                _ => self.not_knot(&format!("it returned {status} without a problem description")),
-            };
-        };
-        if problem.code == CODE_BEHIND {
-            self.causality.borrow_mut().refused();
-        }
-        let source = self.token_source.filter(|_| problem.code == "unauthenticated");
-        let first =
-            source.map(|source| format!("correct {source}, or remove it and ")).unwrap_or_default();
-        let hint = format!("{first}sign in with `knot login {}`", self.address());
-        Failure::refused(
-            &problem,
-            raw,
-            (problem.status == 401 && problem.code != "invalid_link").then_some(&hint),
-        )
-    }
-
-    async fn body(&self, mut response: Response) -> Result<Vec<u8>, Failure> {
-        let mut body = Vec::new();
-        while let Some(chunk) = self.chunk(&mut response).await? {
-            if body.len() + chunk.len() > MAX_BODY_LEN {
-                return Err(self.not_knot("the response is too large"));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        Ok(body)
-    }
-
-    fn not_knot(&self, why: &str) -> Failure {
-        Failure::not_knot(format!(
-            "{} is not a knot server of this version: {why}; check the address",
-            self.address()
-        ))
-    }
-}
-
-/// Returns the failure for a request to `address` without a complete response.
-fn connection_failure_of(address: &str, error: &reqwest::Error) -> Failure {
-    let why = cause(error);
-    if let Some(failure) = route::failure(address, error, &why) {
-        return failure;
-    }
-    if error.is_timeout() {
-        return Failure::unreachable(format!(
-            "{address} did not respond in time; the server may be overloaded"
-        ));
-    }
-    if why.contains("CaUsedAsEndEntity") {
-        return Failure::unreachable(format!(
-            "cannot trust {address}: this is a CA certificate, not that of a server; its admin must \
-             replace it, for example by one from `openssl req -x509 -addext basicConstraints=CA:FALSE`"
-        ));
-    }
-    if let Some(rest) = address.strip_prefix("http://")
-        && why.contains("invalid HTTP version")
-    {
-        return Failure::unreachable(format!(
-            "cannot use {address}: this port expects https://, or is not a web server; try https://{rest}"
-        ));
-    }
-    if why.contains("InvalidContentType") || why.contains("corrupt message") {
-        return Failure::unreachable(format!(
-            "{address} does not use TLS; try http:// instead of https://"
-        ));
-    }
-    let why = why.strip_prefix("failed to lookup address information: ").unwrap_or(&why);
-    Failure::unreachable(format!(
-        "cannot reach {address}: {why}; check the address, and that the server is running"
-    ))
-}
-
-/// Returns the failure for a server that sends nothing.
-fn silence_of(address: &Address) -> Failure {
-    Failure::unreachable(format!("{address} does not respond"))
 }
 
 fn with_body<B: Serialize>(request: RequestBuilder, body: Body<'_, B>) -> RequestBuilder {

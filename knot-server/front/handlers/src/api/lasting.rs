@@ -8,7 +8,8 @@ mod bridge;
 
 use std::net::IpAddr;
 
-use axum::{extract::State, response::Response};
+use axum::{extract::State, http::HeaderValue, response::Response};
+use knot_api::RECEIPT_HEADER;
 use knot_core::{model::Space, replica::Doc};
 use knot_lasting::{MAX_PATIENCE, ONE_LINK, Request};
 use knot_server_http::{
@@ -17,7 +18,10 @@ use knot_server_http::{
 };
 use knot_server_rules::spaces::lasting::{self, Attachment, Right};
 use knot_server_state::{
-    access::{Caller, Feature, admission::ClientAddress, lookup::find_with_feature},
+    access::{
+        Caller, Feature, Lookup, Receipt, admission::ClientAddress, check_feature,
+        lookup::find_with_feature,
+    },
     app::App,
     problem::Problem,
 };
@@ -26,11 +30,7 @@ use utoipa::IntoParams;
 use uuid::Uuid;
 
 use self::bridge::Bridge;
-use super::{
-    bridge::access_problem,
-    ports::PortQuery,
-    websocket::{MAX_MESSAGE, Upgrade},
-};
+use super::{bridge::access_problem, ports::PortQuery, websocket::Upgrade};
 use crate::api::endpoint::handlers;
 
 handlers! {
@@ -90,8 +90,15 @@ async fn command(
         true => (Feature::Terminal, Right::Terminal),
         false => (Feature::Exec, Right::Command),
     };
-    let space = find_with_feature(&app, &caller, &key, feature).await?;
-    link(app, caller, None, space, right, query, upgrade).await
+    let space = Lookup::new(&app).find_to_enter(&caller, &key)?;
+    match check_feature(&app.replica, &space, feature).await {
+        Ok(()) => link(app, caller, None, space, right, query, upgrade).await,
+        // As on the plain route, this counts as a command that could not run.
+        Err(off) => {
+            let bridge = Bridge { app, caller, from: None, space, right };
+            Ok(bridge.accept(upgrade, Err(off.to_string())))
+        }
+    }
 }
 
 async fn files(
@@ -140,7 +147,10 @@ async fn link(
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     app.refuse_if_draining()?;
-    let holder = right.holder(&caller);
+    let receipt = stream.is_none().then(|| Receipt::issue(&app, &caller, &space)).transpose()?;
+    let header = receipt.as_deref().and_then(|text| HeaderValue::from_str(text).ok());
+    let mut holder = right.holder(&caller);
+    holder.receipt = receipt;
     let request = match stream {
         Some(stream) => Request::Resume { holder, stream, attempt },
         None => Request::Begin { holder, patience: patience.unwrap_or(MAX_PATIENCE.as_secs()) },
@@ -152,8 +162,9 @@ async fn link(
         Attachment::OlderAgent if stream.is_some() => Err("the space was restarted".to_owned()),
         Attachment::OlderAgent => Ok((ONE_LINK, lasting::stand_in(&app, space.id()))),
     };
-    let sessions = app.sessions.clone();
-    let bridge = Bridge { app, caller, from, space, right };
-    let upgrade = upgrade.limited(MAX_MESSAGE);
-    Ok(upgrade.on_upgrade(move |socket| sessions.track_future(bridge.run(socket, linked))))
+    let mut response = Bridge { app, caller, from, space, right }.accept(upgrade, linked);
+    if let Some(header) = header {
+        response.headers_mut().insert(RECEIPT_HEADER, header);
+    }
+    Ok(response)
 }
