@@ -27,6 +27,8 @@ use self::faults::Faults;
 
 /// How often to query each engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A query that fails after this time has run into its driver's deadline. An absent engine fails at once.
+const HANG: Duration = Duration::from_secs(20);
 /// How long after a start was dropped its instance may still appear on the engine.
 const DROPPED_START_DELAY: Duration = Duration::from_secs(2);
 /// How long an engine may take to list its instances when the server stops.
@@ -267,6 +269,9 @@ impl Engines {
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let requested_at = Instant::now();
             let Some(answer) = stop.run_until_cancelled(driver.inventory()).await else { return };
+            if answer.is_err() && requested_at.elapsed() >= HANG {
+                self.snapshot.send_modify(|snapshot| snapshot.faults.expect_to_work(platform));
+            }
             match answer {
                 Ok(survey) => {
                     // An engine that responds, but does not return its identity, is queried again.

@@ -23,6 +23,11 @@ impl Faults {
         Self { expected: platforms.into_iter().collect(), errors: BTreeMap::new() }
     }
 
+    /// Expects an engine to work from now on, although no setting names it.
+    pub(super) fn expect_to_work(&mut self, platform: Platform) {
+        self.expected.insert(platform);
+    }
+
     /// Notes an error. Returns whether it is news.
     pub(super) fn note(&mut self, platform: Platform, error: &Error, now: Instant) -> bool {
         let message = error.to_string();
