@@ -19,12 +19,14 @@ mod monitor;
 mod operator;
 mod outside;
 mod peer_queries;
+mod pulses;
 mod rebuild;
 mod recover;
 mod replaced;
 mod samples;
 mod services;
 mod setup;
+mod stalls;
 mod storage;
 mod trials;
 
@@ -46,6 +48,7 @@ use knot_reconciler::life::desired_changes::HeldDesiredChanges;
 use knot_server_monitoring::{
     activity,
     health::{Health, Probes},
+    stalls::Calls,
 };
 use knot_server_operations::{
     config::Config,
@@ -162,6 +165,7 @@ pub struct Node {
     identity: Arc<Identity>,
     replica: Replica,
     store: watch::Receiver<StoreState>,
+    store_calls: Calls,
     net: Net,
     keys: auth::Keys,
     freshness: DataFreshness,
@@ -193,6 +197,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     node.activity.recover(&node.replica).await?;
     let _removal = AbortOnDropHandle::new(removal_marker::watch(&config.data, &node.net));
     let _monitor = monitor::start(node.clone()).await;
+    let _pulses = AbortOnDropHandle::new(tokio::spawn(pulses::run(node.clone())));
     let _exporter = AbortOnDropHandle::new(tokio::spawn(exporter::run(node.clone())));
 
     let ended = CancellationToken::new();
@@ -222,6 +227,7 @@ impl Node {
         Ok(Self {
             config: Arc::new(config.clone()),
             store: database.state.clone(),
+            store_calls: database.calls.clone(),
             keys: auth::Keys::new(SessionKeys::new(net.keyring().clone())),
             restored: RestoreGate::new(freshness.clone()),
             activity,

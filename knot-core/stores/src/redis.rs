@@ -204,7 +204,7 @@ impl From<RedisError> for Failure {
         const DENIALS: [&str; 3] = ["permissions to", "ACL failure", "user executing the script"];
         let message = error.to_string();
         if error.is_timeout() {
-            Self::Transient("no reply in time".to_owned())
+            Self::Transient("the server has waited too long for a reply".to_owned())
         } else if DENIALS.iter().any(|words| message.contains(words)) {
             Self::Refused(format!("{message}; {PERMISSIONS}"))
         } else if error.kind() == ErrorKind::AuthenticationFailed

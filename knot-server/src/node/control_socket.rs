@@ -116,6 +116,10 @@ async fn answer(
                 Err("the server is stopping: run the command again to continue".to_owned())
             });
         }
+        // `doctor` must not wait behind a write that waits for the disk.
+        if matches!(request, Request::Status | Request::Overview) {
+            return node.control(request).await;
+        }
         let _guard = short_requests.lock().await;
         node.control(request).await
     };

@@ -18,9 +18,9 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_server_http::http::serve;
-use knot_server_monitoring::metrics::METRICS;
+use knot_server_monitoring::{metrics::METRICS, stalls::Turns};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, peer_queries::holds};
@@ -28,6 +28,8 @@ use super::{Node, peer_queries::holds};
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// How often to ask peers whether they hold this server's last edit.
 const LAG_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a scrape waits for the sizes of files. After that, it shows the previous ones.
+const FILES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each peer, an edit that it has not confirmed, and since when.
 type Unconfirmed = BTreeMap<ServerId, (CausalityToken, Instant)>;
@@ -42,7 +44,10 @@ pub(super) async fn run(node: Node) {
     let unconfirmed = Arc::<Mutex<Unconfirmed>>::default();
     let scrape = {
         let (node, unconfirmed) = (node.clone(), Arc::clone(&unconfirmed));
+        let turns = Turns::default();
         async move || {
+            let dir = node.config.data.clone();
+            timeout(FILES_TIMEOUT, turns.run(move || sample::files(&dir))).await.ok();
             // The lock also keeps two scrapes from adding to the same gauges.
             let unconfirmed = unconfirmed.lock();
             sample::all(&node, &unconfirmed);

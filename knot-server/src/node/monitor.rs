@@ -6,23 +6,28 @@ use knot_core::{id::ServerId, model::Outage, net::SecondRun};
 use knot_facts::freshness::Freshness;
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
-    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Readiness, ServerOverview, Vitals,
-    publish_faults, publish_second_runs, publish_unknown_callers,
+    Contact, CpuHistory, Debounce, Disk, Fault, Overview, Probes, Pulse, Pulses, Readiness,
+    ServerOverview, Vitals, publish_faults, publish_second_runs, publish_unknown_callers,
 };
 use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Node, drain::Phase};
+use super::{Node, drain::Phase, stalls::Stalls};
 
 /// How often to run the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often to publish the vitals while the faults stay the same.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
+/// The error of a stalled database, for peers that know no pulses.
+const STALLED: &str = "it has waited too long for its database or its disk";
 
 struct Monitor {
     node: Node,
     began: Instant,
+    stalls: Stalls,
+    /// Logs the stalls that begin and end. Peers get them in pulses.
+    logged: Probes,
     store: Debounce,
     disk: Debounce,
     cpu: CpuHistory,
@@ -37,6 +42,8 @@ pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let mut phases = node.drain.phase.subscribe();
     let (store, disk, cpu, second_runs, has_unknown_callers, faults) = Default::default();
     let mut monitor = Monitor {
+        stalls: Stalls::watch(&node.config.data, node.store_calls.clone()),
+        logged: Probes::default(),
         node,
         began: Instant::now(),
         store,
@@ -59,10 +66,12 @@ pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
 
 impl Monitor {
     async fn check(&mut self) {
-        let disk = Disk::of(&self.node.config.data);
-        let vitals = self.sample(disk);
+        let disk = self.stalls.disk();
+        let vitals = self.take_pulse(disk);
         let Node { replica, net, health, .. } = &self.node;
-        let is_last = self.node.healthy_peers().is_empty();
+        // Servers notice a common stall at different moments.
+        let (peers, pulses) = (self.node.healthy_peers(), Pulses::of(replica));
+        let is_last = peers.into_iter().all(|peer| pulses.lock().is_waiting(peer));
         replica.set_restored(self.node.freshness.now() == Freshness::Restored);
         health.set(Readiness { is_last, ..vitals.faults.iter().copied().collect() });
         net.agents().set_draining(vitals.faults.contains(&Fault::Draining));
@@ -92,10 +101,28 @@ impl Monitor {
         }
     }
 
+    /// Updates what this server says without its replica, and returns the vitals in it.
+    fn take_pulse(&mut self, disk: Option<Disk>) -> Vitals {
+        let (store, others) = self.stalls.sample(self.began.elapsed());
+        let vitals = self.sample(disk, store.is_some());
+        let Node { config, replica, health, .. } = &self.node;
+        health.set_stall(store.map(|(what, waited)| what.phrase(waited)));
+        let stalls = store.into_iter().chain(others);
+        let stalls = Vec::from_iter(stalls.map(|(what, waited)| what.outage(&config.name, waited)));
+        self.logged.report("stalls", stalls.clone());
+        let pulse = Pulse { vitals: vitals.clone(), stalls, is_waiting: self.stalls.is_waiting() };
+        Pulses::of(replica).lock().note(replica.me(), pulse);
+        vitals
+    }
+
     /// Returns the vitals whose changes peers must learn at once.
-    fn sample(&mut self, disk: Option<Disk>) -> Vitals {
+    fn sample(&mut self, disk: Option<Disk>, is_stalled: bool) -> Vitals {
+        if is_stalled {
+            self.store.fail();
+        }
         let Node { replica, net, freshness, store, drain, .. } = &self.node;
         let store_error = match store.borrow().clone() {
+            StoreState::Working if is_stalled => STALLED.to_owned(),
             StoreState::Working => String::new(),
             StoreState::Failing(error) | StoreState::Damaged(error) | StoreState::Taken(error) => {
                 error

@@ -26,7 +26,7 @@ use knot_reconciler::home_queries::HomeQueryServer;
 use knot_server_http::html::assets;
 use knot_server_monitoring::{
     activity::{LogQuery, LogReply, Peers},
-    health::Vitals,
+    health::{Pulse, Pulses, Vitals},
     telemetry::query_span,
 };
 use knot_server_state::app::{AgentReader, AgentWriter};
@@ -86,6 +86,8 @@ enum PeerQuery {
     Trial,
     /// Answered with the server's lines in the journal of a space, as a JSON array without a frame.
     Journal { space: Id<Space> },
+    /// Carries the pulse of the sender, and is answered with that of the server.
+    Pulse { pulse: Box<Pulse> },
 }
 
 /// Answers queries from other servers, until the future is dropped.
@@ -165,6 +167,10 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
             }
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
             PeerQuery::Trial => frame_of(knot_reconciler::life::trials::request(&node.replica)),
+            PeerQuery::Pulse { pulse } => {
+                Pulses::of(&node.replica).lock().note(peer, *pulse);
+                frame_of(own_pulse(&node.replica))
+            }
             PeerQuery::Asset { name } => frame_of(assets::asset(&name)),
             PeerQuery::SpaceHeads { space } => {
                 let deleted = node.replica.tombstone(space).map(|_| vec![ChangeHash::TOMBSTONE]);
@@ -266,6 +272,18 @@ async fn exchange<T: DeserializeOwned>(
         reply.ok_or_else(|| io::Error::other("the server closed the stream"))
     };
     timeout(QUERY_TIMEOUT, exchange).await?
+}
+
+/// Sends this server's pulse to a peer, and notes that of the peer. Releases up to 0.3.0 do not answer.
+pub(super) async fn exchange_pulses(node: &Node, peer: ServerId) {
+    let query = PeerQuery::Pulse { pulse: Box::new(own_pulse(&node.replica)) };
+    if let Ok(pulse) = exchange::<Pulse>(&node.net, peer, query).await {
+        Pulses::of(&node.replica).lock().note(peer, pulse);
+    }
+}
+
+fn own_pulse(replica: &Replica) -> Pulse {
+    Pulses::of(replica).lock().get(replica.me()).cloned().unwrap_or_default()
 }
 
 /// Returns whether a peer holds these changes, or receives them soon.

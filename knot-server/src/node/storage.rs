@@ -1,7 +1,10 @@
-//! A server whose disk is full or whose database fails: it refuses changes before it tries them, so
+//! A server whose disk is full or whose database fails or stalls: it refuses changes before it tries them, so
 //! that clients can safely use another server. Sign-ins and removals get the disk's reserve.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
 
 use axum::{
     extract::Request,
@@ -34,18 +37,31 @@ const CHECKS_PER_ROUND: u32 = 20;
 /// No disk fills this many bytes within [`AMPLE_ROOM_TIME`].
 const AMPLE_ROOM: u64 = 1 << 30;
 const AMPLE_ROOM_TIME: Duration = Duration::from_millis(10);
+/// How long a sign-in may take on a stalled server. Some need a write, such as that of a used code.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The answer to a change that was admitted before a stall was known.
+const IN_DOUBT: &str = "this server waits for its database, so the change may or may not be saved: check that, \
+                        then use another server";
 
-/// Until when the disk is known to have room. Asking the system takes a hundredth of a write's time.
+/// What is known about the room on the disk. Asking the system takes a hundredth of a write's time.
 #[derive(Default)]
-pub(super) struct Room(Mutex<Option<Instant>>);
+pub(super) struct Room {
+    /// Until when there is ample room. Locked while a thread asks, so that a disk that hangs blocks only one.
+    ample_until: Mutex<Option<Instant>>,
+    was_full: AtomicBool,
+}
 
 impl Room {
     fn is_exhausted(&self, now: Instant, disk: impl FnOnce() -> Option<Disk>) -> bool {
-        if self.0.lock().is_some_and(|until| now < until) {
+        let Some(mut ample_until) = self.ample_until.try_lock() else {
+            return self.was_full.load(Relaxed);
+        };
+        if ample_until.is_some_and(|until| now < until) {
             return false;
         }
         let Some(disk) = disk() else { return false };
-        *self.0.lock() = (disk.free >= AMPLE_ROOM).then(|| now + AMPLE_ROOM_TIME);
+        *ample_until = (disk.free >= AMPLE_ROOM).then(|| now + AMPLE_ROOM_TIME);
+        self.was_full.store(disk.is_full(), Relaxed);
         disk.is_full()
     }
 }
@@ -63,26 +79,48 @@ pub(super) async fn admit(
         return Problem::new(Code::ServerRemoved, super::api_backend::REMOVED).into_response();
     }
     let need = routes::need(request.method().as_str(), request.uri().path());
-    let fault = if need == Need::Nothing { None } else { node.storage_fault(room) };
-    let Some(fault) = fault else { return next.run(request).await };
-    let reserve = Reserve::of(&node.config.data);
-    let is_admitted = match need {
-        Need::Nothing | Need::Session => {
-            reserve.make_room(Purpose::SignIn);
-            true
-        }
-        Need::Removal if fault == Fault::DiskFull => {
-            // Otherwise a stranger could use up the reserve.
-            let is_user = Box::pin(Caller::identify(app, request.headers())).await.is_ok();
-            let has_room = is_user && reserve.make_room(Purpose::Removal);
-            node.store_works() || has_room && node.config.store == StoreLocation::Sqlite
-        }
-        Need::Removal | Need::Change => false,
+    let is_stalled = need != Need::Nothing && node.health.stall().is_some();
+    let fault = match need {
+        Need::Nothing => None,
+        // A sign-in works without the database, and the reserve is on the disk that may hang.
+        Need::Session if is_stalled => None,
+        _ if is_stalled => Some(Fault::StoreFailing),
+        _ => node.storage_fault(room),
     };
-    if is_admitted {
-        return next.run(request).await;
+    if let Some(fault) = fault {
+        let reserve = Reserve::of(&node.config.data);
+        let is_admitted = match need {
+            Need::Nothing | Need::Session => {
+                reserve.make_room(Purpose::SignIn);
+                true
+            }
+            Need::Removal if fault == Fault::DiskFull => {
+                // Otherwise a stranger could use up the reserve.
+                let is_user = Box::pin(Caller::identify(app, request.headers())).await.is_ok();
+                let has_room = is_user && reserve.make_room(Purpose::Removal);
+                node.store_works() || has_room && node.config.store == StoreLocation::Sqlite
+            }
+            Need::Removal | Need::Change => false,
+        };
+        if !is_admitted {
+            body::discard(request).await;
+            return refusal(fault, need);
+        }
     }
-    body::discard(request).await;
+    let stall = async {
+        if is_stalled {
+            sleep(SESSION_TIMEOUT).await;
+        }
+        node.health.stalled().await;
+    };
+    tokio::select! {
+        biased;
+        response = next.run(request) => response,
+        () = stall, if need != Need::Nothing => Problem::new(Code::StorageFailed, IN_DOUBT).into_response(),
+    }
+}
+
+fn refusal(fault: Fault, need: Need) -> Response {
     let remedy = match (fault, need) {
         (Fault::DiskFull, Need::Change) => "delete spaces or volumes to make room",
         _ => "ask an operator to run `knot-server doctor`",

@@ -3,11 +3,11 @@
 use std::{net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
-use knot_core::id::ServerId;
+use knot_core::{id::ServerId, model::ServerStatus};
 use knot_facts::trials::Report;
 use knot_input::keyword::boolean;
 use knot_reconciler::{Engines, life::trials};
-use knot_server_monitoring::health::ServerOverview;
+use knot_server_monitoring::health::{Fault, ServerOverview, Vitals};
 use knot_server_operations::control::trials::{EngineTrial, TRIAL_TIMEOUT, TrialState};
 use tokio::time::{sleep, timeout};
 
@@ -45,7 +45,11 @@ impl Node {
         let id = ServerId(server.id.uuid());
         let is_asked = is_forced || Report::of(&self.replica, id).invites_trial();
         let report = match is_asked {
-            true => timeout(TRIAL_TIMEOUT, self.new_trial_report(id)).await.ok().flatten(),
+            true => tokio::select! {
+                biased;
+                () = self.trial_is_stuck(server) => None,
+                report = timeout(TRIAL_TIMEOUT, self.new_trial_report(id)) => report.ok().flatten(),
+            },
             false => None,
         };
         let engine = |platform: &str| EngineTrial {
@@ -59,6 +63,23 @@ impl Node {
             },
         };
         server.engines().into_iter().map(engine).collect()
+    }
+
+    /// Returns once a server cannot store the results of a trial, or one of its engines no longer responds. A stalled
+    /// server receives no results either.
+    async fn trial_is_stuck(&self, server: &ServerOverview) {
+        let (replica, id) = (&self.replica, ServerId(server.id.uuid()));
+        let is_stuck = || {
+            let status = replica.shared_record::<ServerStatus>(server.id, id).unwrap_or_default();
+            let is_gone = |platform: &&str| status.platforms.iter().all(|one| one != platform);
+            self.health.stall().is_some()
+                || Vitals::of(replica, id)
+                    .is_some_and(|one| one.faults.contains(&Fault::StoreFailing))
+                || server.engines().iter().any(is_gone)
+        };
+        while !is_stuck() {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Requests a trial, and waits for its results while the server stays linked.

@@ -87,7 +87,7 @@ async fn within<T>(
 /// An error of a connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    #[error("no reply within {} s", .0.as_secs())]
+    #[error("the server has waited {} s for a reply", .0.as_secs())]
     Timeout(Duration),
     #[error(transparent)]
     Client(#[from] mysql_async::Error),

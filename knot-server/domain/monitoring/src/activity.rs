@@ -35,6 +35,7 @@ use store::Store;
 pub use store::{Error, Page, Position};
 
 use self::{notes::object, repeats::Repeats, writer::Writer};
+use crate::stalls::Turns;
 
 /// Name of the database in the data directory.
 pub const DATABASE: &str = "activity.db";
@@ -49,6 +50,7 @@ struct Inner {
     /// This server, as its entries name it.
     server: ActivityObject,
     store: Mutex<Store>,
+    turns: Turns,
     writer: Writer,
     repeats: Mutex<Repeats>,
     /// The chains whose faults have been reported.
@@ -79,6 +81,7 @@ impl Log {
         Ok(Self(Arc::new(Inner {
             server,
             store: store.into(),
+            turns: Turns::default(),
             writer: Writer::default(),
             repeats: Mutex::default(),
             reported: Mutex::default(),
@@ -112,7 +115,7 @@ impl Log {
 
     /// Adds an entry, with the current time. Refused requests that repeat are only counted at first.
     ///
-    /// If the database fails, the entry goes to the server's log, since the request is done already. It
+    /// If the database fails or stalls, the entry goes to the server's log, since the request is done already. It
     /// also waits in memory until the database works again.
     #[doc(hidden)]
     pub async fn record(&self, entry: ActivityEntry) {
@@ -194,7 +197,7 @@ impl Log {
         work: impl FnOnce(&mut Store) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let inner = Arc::clone(&self.0);
-        let done = tokio::task::spawn_blocking(move || work(&mut inner.store.lock())).await;
+        let done = self.0.turns.run(move || work(&mut inner.store.lock())).await;
         done.unwrap_or(Err(Error::Interrupted))
     }
 }

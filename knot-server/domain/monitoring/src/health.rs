@@ -38,7 +38,7 @@ pub use probes::{Probes, publish_faults};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};
 pub use second_runs::publish_second_runs;
 pub use unknown_callers::publish_unknown_callers;
-pub use vitals::{Disk, Vitals, set_drained, was_drained};
+pub use vitals::{Awaited, Disk, Pulse, Pulses, Vitals, set_drained, was_drained};
 
 /// Formats a time to the minute, such as `2026-11-22 14:25 UTC`.
 pub fn minute(time: Timestamp) -> String {

@@ -8,4 +8,5 @@ pub mod health;
 pub mod metrics;
 pub mod notifications;
 pub mod outbound;
+pub mod stalls;
 pub mod telemetry;

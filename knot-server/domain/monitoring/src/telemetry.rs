@@ -2,6 +2,7 @@
 
 mod collector;
 mod former_targets;
+mod queue;
 mod spans;
 mod variables;
 
@@ -22,17 +23,21 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::{
     EnvFilter, Layer as _,
     filter::filter_fn,
-    fmt::{self, writer::WithFilter},
+    fmt::{
+        self,
+        writer::{BoxMakeWriter, WithFilter},
+    },
     layer::SubscriberExt as _,
     util::SubscriberInitExt as _,
 };
 
-use self::{collector::Collector, variables::Variables};
+use self::{collector::Collector, queue::QUEUE, variables::Variables};
 
 /// Filter of the log on stderr, such as `debug` or `knot_core=debug,info`. [default: info]
 const FILTER_VARIABLE: &str = "KNOT_LOG";
 
 pub use collector::failure;
+pub use queue::log_call;
 pub use spans::{HttpSpan, TRACEPARENT, query_span, send_test_span};
 
 /// The form of log lines.
@@ -44,7 +49,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Sends the remaining spans when it is dropped.
+/// Sends the remaining spans and log lines when it is dropped.
 #[derive(Debug)]
 pub struct Telemetry(Option<SdkTracerProvider>);
 
@@ -58,7 +63,7 @@ impl Telemetry {
         Self::start_as(None, format, level)
     }
 
-    /// Like [`Telemetry::start`], with the server's name for its traces.
+    /// Like [`Telemetry::start`], with the server's name for its traces. A server never waits for its stderr.
     ///
     /// # Errors
     /// The settings for traces are invalid.
@@ -88,7 +93,12 @@ impl Telemetry {
         .into_iter()
         .flat_map(str::parse);
         let filter = quiet.fold(filter, EnvFilter::add_directive);
-        let writer = WithFilter::new(io::stderr, is_logged);
+        // The log of a command stays in order with what the command prints.
+        let writer = match server.is_some() && queue::start() {
+            true => BoxMakeWriter::new(|| &*QUEUE),
+            false => BoxMakeWriter::new(io::stderr),
+        };
+        let writer = WithFilter::new(writer, is_logged);
         let logs = fmt::layer().with_writer(writer).log_internal_errors(false);
         let logs = match format {
             LogFormat::Text => logs.with_ansi(io::stderr().is_terminal()).boxed(),
@@ -120,6 +130,7 @@ impl Drop for Telemetry {
         if let Some(Err(error)) = self.0.as_ref().map(SdkTracerProvider::shutdown) {
             tracing::warn!(%error, "the last traces were not sent");
         }
+        QUEUE.wait_until_written();
     }
 }
 

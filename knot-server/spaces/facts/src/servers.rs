@@ -1,10 +1,26 @@
-//! Tells whether a server is still a member, and whose engines it shares.
+//! Tells whether a server is still a member, whether it has stalled, and whose engines it shares.
+
+use std::collections::BTreeSet;
 
 use knot_core::{
     id::{Id, ServerId},
     model::{Server, ServerStatus},
     replica::Replica,
 };
+use parking_lot::Mutex;
+
+#[derive(Default)]
+struct StalledKeepers(Mutex<BTreeSet<ServerId>>);
+
+/// Notes the servers whose disk or database has stalled, as this server sees them.
+pub fn set_stalled_keepers(replica: &Replica, servers: BTreeSet<ServerId>) {
+    *replica.shared(StalledKeepers::default).0.lock() = servers;
+}
+
+/// Returns whether a stall keeps a linked server from storing copies of spaces.
+pub fn is_stalled_keeper(replica: &Replica, server: ServerId) -> bool {
+    replica.shared(StalledKeepers::default).0.lock().contains(&server)
+}
 
 /// Returns whether a server is known to be no longer a member.
 pub fn is_removed(replica: &Replica, server: ServerId) -> bool {

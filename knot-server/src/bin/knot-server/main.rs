@@ -317,7 +317,7 @@ fn main() -> ExitCode {
         }
         _ => None,
     };
-    let _telemetry = match Telemetry::start_as(server.as_deref(), arguments.log_format, level) {
+    let telemetry = match Telemetry::start_as(server.as_deref(), arguments.log_format, level) {
         Ok(telemetry) => telemetry,
         Err(error) => {
             return fail(&format!("cannot set up traces: {error}; check the variables OTEL_*"));
@@ -326,6 +326,8 @@ fn main() -> ExitCode {
     let done = Runtime::new()
         .map_err(Failure::from)
         .and_then(|runtime| runtime.block_on(run(arguments.command)));
+    // This writes the rest of the log, before any error.
+    drop(telemetry);
     match (done, knot_cli::printing::stdout_error()) {
         (Err(error), _) => fail(&error.0),
         (Ok(code), Some(error)) if code == ExitCode::SUCCESS => match error.kind() {

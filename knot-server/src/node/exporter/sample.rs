@@ -1,6 +1,6 @@
 //! Sets the metrics that describe a current state, right before a scrape.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use knot_backups::keepers;
 use knot_core::{
@@ -24,7 +24,7 @@ use crate::node::Node;
 pub(super) fn all(node: &Node, unconfirmed: &Unconfirmed) {
     let (overview, statistics) = (node.overview(), node.replica.statistics());
     server(node);
-    data(node, &statistics);
+    data(&statistics);
     peers(node, &overview, &statistics, unconfirmed);
     spare_memory(&overview);
     copies(&node.replica);
@@ -51,8 +51,8 @@ fn server(node: &Node) {
     METRICS.ssh_connections.add([], 0.0);
 }
 
-fn data(node: &Node, statistics: &Statistics) {
-    let dir = &node.config.data;
+/// Measures the data directory. This blocks while its disk hangs.
+pub(super) fn files(dir: &Path) {
     if let Some(Disk { used, free }) = Disk::of(dir) {
         METRICS.disk_free_bytes.set([], free as f64);
         METRICS.disk_size_bytes.set([], used as f64 + free as f64);
@@ -60,6 +60,9 @@ fn data(node: &Node, statistics: &Statistics) {
     for (gauge, file) in [&METRICS.store_bytes, &METRICS.store_wal_bytes].into_iter().zip(FILES) {
         gauge.set([], dir.join(file).metadata().map_or(0, |file| file.len()) as f64);
     }
+}
+
+fn data(statistics: &Statistics) {
     METRICS.documents.clear();
     for (kind, count) in &statistics.documents {
         METRICS.documents.set([kind.as_str()], *count as f64);

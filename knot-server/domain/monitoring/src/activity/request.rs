@@ -175,7 +175,7 @@ impl Log {
         // By its time, a start recognises that the memo has an entry.
         self.defer(Body::new(time, &self.as_own(entry)), memo).await;
         if !is_rebuildable {
-            self.flush().await;
+            self.flush_unless_stalled().await;
         }
     }
 

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
 use super::{Log, entry::Body};
+use crate::stalls::PATIENCE;
 
 /// How long an entry that a memo keeps safe waits for others, unless a query needs it earlier.
 const DELAY: Duration = Duration::from_secs(1);
@@ -15,7 +16,7 @@ const DELAY: Duration = Duration::from_secs(1);
 const FULL_BATCH: usize = 1_024;
 /// The number of queued entries from which each request waits for the commit.
 const MAX_DEFERRED: usize = 4_096;
-/// Maximum number of entries that wait in memory while the database fails.
+/// Maximum number of entries that wait in memory while the database fails or stalls.
 const MAX_UNWRITTEN: usize = 10_000;
 
 /// An entry, with the memo that must stay stored until the entry is.
@@ -37,6 +38,8 @@ struct Queue {
     entries: Vec<Queued>,
     /// The number of entries that have ever been queued.
     total: u64,
+    /// Whether a request has given up on the running commit.
+    is_stalled: bool,
 }
 
 #[derive(Default)]
@@ -48,25 +51,32 @@ struct Progress {
 }
 
 impl Log {
-    /// Writes entries with the current time, and returns once they are on disk.
+    /// Writes entries with the current time, and returns once they are on disk, or in the server's log.
     pub(super) async fn write(&self, entries: Vec<ActivityEntry>) {
         let now = Timestamp::now();
         for entry in &entries {
             self.queue(Body::new(now, entry), None);
         }
-        self.flush().await;
+        if !self.flush_unless_stalled().await {
+            for Body { text, .. } in entries.iter().map(|entry| Body::new(now, entry)) {
+                tracing::error!(entry = text, "the activity log waits for its disk");
+            }
+        }
     }
 
     /// Queues an entry that its memo can rebuild. Waits only if the queue is full.
     pub(super) async fn defer(&self, body: Body, memo: Memo) {
         if self.queue(body, Some(memo)) >= MAX_DEFERRED {
-            self.flush().await;
+            self.flush_unless_stalled().await;
         }
     }
 
     /// Queues an entry for the next commit. Returns the length of the queue.
     pub(super) fn queue(&self, body: Body, memo: Option<Memo>) -> usize {
         let mut queue = self.0.writer.queue.lock();
+        if queue.is_stalled && queue.entries.len() >= MAX_UNWRITTEN {
+            return queue.entries.len();
+        }
         if queue.entries.is_empty() {
             self.0.writer.deferred.notify_one();
         }
@@ -85,6 +95,18 @@ impl Log {
             timeout(DELAY, self.0.writer.filled.notified()).await.ok();
             self.flush().await;
         }
+    }
+
+    /// Like [`Log::flush`], but returns `false` if the disk has stalled, so that reads and sessions continue.
+    pub(super) async fn flush_unless_stalled(&self) -> bool {
+        if self.0.writer.queue.lock().is_stalled {
+            return false;
+        }
+        let is_flushed = timeout(PATIENCE, self.flush()).await.is_ok();
+        if !is_flushed {
+            self.0.writer.queue.lock().is_stalled = true;
+        }
+        is_flushed
     }
 
     /// Returns once all entries that are queued now are on disk, or their commit has failed.
@@ -110,6 +132,7 @@ impl Log {
                 }
                 progress.unwritten = bodies.into_iter().zip(memos).take(MAX_UNWRITTEN).collect();
             }
+            inner.writer.queue.lock().is_stalled = false;
         };
         if tokio::task::spawn_blocking(commit).await.is_err() {
             tracing::error!("writing to the activity log was interrupted");

@@ -100,6 +100,8 @@ impl ServerOverview {
                 "Check that UDP passes between the two servers in both directions.",
             )],
         };
+        // A stall says more than the check that it makes fail.
+        findings.retain(|finding| self.status.outages.iter().all(|one| one.key != finding.key));
         if let Contact::Online { skew: Some(skew) } = self.contact {
             let side = if skew > 0 { "ahead" } else { "behind" };
             findings.push(warning(

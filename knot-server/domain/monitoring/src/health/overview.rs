@@ -24,8 +24,8 @@ use knot_facts::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddressState, BackupHealth, Disk, Fault, Service, Vitals, keepers, old_archives, outages,
-    second_runs, unknown_callers, was_drained,
+    AddressState, BackupHealth, Disk, Fault, Pulses, Service, Vitals, keepers, old_archives,
+    outages, probes, second_runs, unknown_callers, was_drained,
 };
 
 /// The members of a cluster.
@@ -179,7 +179,10 @@ impl Overview {
                 server.status.outages.push(second_runs::outage(&server.name, run));
             });
         }
-        for (id, faults) in probes::published(replica) {
+        let (mut reported, pulses) = (probes::published(replica), Pulses::of(replica));
+        let linked = servers.iter().filter(|(_, server)| server.vitals.is_some());
+        reported.extend(linked.map(|(id, server)| (*id, pulses.lock().stalls(*id, &server.name))));
+        for (id, faults) in reported {
             servers.entry(id).and_modify(|server| {
                 let prefix = server.key_prefix();
                 let named = |fault: Outage| Outage { key: prefix.clone() + &fault.key, ..fault };

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 /// How long a fault must last before its check fails.
 const FAIL_AFTER: Duration = Duration::from_secs(2);
@@ -143,29 +144,52 @@ impl Readiness {
 
 /// The current [`Readiness`] of a server; clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Health(Arc<Mutex<Readiness>>);
+pub struct Health {
+    readiness: Arc<Mutex<Readiness>>,
+    stall: watch::Sender<Option<String>>,
+}
 
 impl From<Fault> for Health {
     fn from(fault: Fault) -> Self {
-        Self(Arc::new(Readiness::from_iter([fault]).into()))
+        Self { readiness: Arc::new(Readiness::from_iter([fault]).into()), ..Self::default() }
     }
 }
 
 impl Health {
     #[doc(hidden)]
     pub fn readiness(&self) -> Readiness {
-        self.0.lock().clone()
+        self.readiness.lock().clone()
     }
 
     #[doc(hidden)]
     pub fn is_draining(&self) -> bool {
-        self.0.lock().faults.contains_key(&Check::Draining)
+        self.readiness.lock().faults.contains_key(&Check::Draining)
+    }
+
+    /// Returns the wait that prevents writes, as a sentence without its subject, the server.
+    #[doc(hidden)]
+    pub fn stall(&self) -> Option<String> {
+        self.stall.borrow().clone()
+    }
+
+    #[doc(hidden)]
+    pub fn set_stall(&self, new: Option<String>) {
+        if *self.stall.borrow() != new {
+            self.stall.send_replace(new);
+        }
+    }
+
+    /// Returns once a wait prevents writes.
+    #[doc(hidden)]
+    pub async fn stalled(&self) {
+        let mut stalls = self.stall.subscribe();
+        stalls.wait_for(Option::is_some).await.ok();
     }
 
     /// Replaces the results, and logs a change.
     pub fn set(&self, readiness: Readiness) {
         let now = readiness.summary();
-        let before = std::mem::replace(&mut *self.0.lock(), readiness).summary();
+        let before = std::mem::replace(&mut *self.readiness.lock(), readiness).summary();
         if before != now {
             tracing::warn!(before, now, "readiness changed");
         }
@@ -181,6 +205,11 @@ pub struct Debounce {
 }
 
 impl Debounce {
+    /// Makes the check fail at once, for a fault that has lasted long enough already.
+    pub fn fail(&mut self) {
+        *self = Self { fails: true, since: None };
+    }
+
     /// Takes a sample, and returns whether the check fails.
     pub fn fails(&mut self, has_fault: bool, now: Duration) -> bool {
         self.since = (has_fault != self.fails).then(|| self.since.unwrap_or(now));

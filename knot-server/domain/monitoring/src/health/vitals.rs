@@ -1,5 +1,7 @@
 //! The report on a server's health that its peers get. It is presence, so it needs no database.
 
+mod pulses;
+
 use std::path::Path;
 
 use knot_core::{
@@ -9,6 +11,8 @@ use knot_core::{
 use serde::{Deserialize, Serialize};
 
 use super::Fault;
+
+pub use pulses::{Awaited, Pulse, Pulses};
 
 /// The current state of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,11 +37,16 @@ pub struct Vitals {
 }
 
 impl Vitals {
-    /// Returns the vitals of this server or a linked one.
+    /// The kind of the presence. The UUID of its subject is that of the server.
+    #[doc(hidden)]
+    pub const KIND: Kind = Kind::new("vitals");
+
+    /// Returns the vitals of this server or a linked one. Those of a stalled server have a fault.
     #[doc(hidden)]
     pub fn of(replica: &Replica, server: ServerId) -> Option<Self> {
         let published = replica.presence(subject(server));
-        published.into_iter().find(|(by, _)| *by == server).map(|(_, vitals)| vitals)
+        let published = published.into_iter().find(|(by, _)| *by == server);
+        Pulses::of(replica).lock().correct(server, published.map(|(_, vitals)| vitals))
     }
 
     #[doc(hidden)]
@@ -102,5 +111,5 @@ pub async fn set_drained(replica: &Replica, drained: bool) -> Result<(), EditErr
 
 /// Not the server's document: much depends on that, and vitals change often.
 fn subject(server: ServerId) -> DocId {
-    DocId { kind: const { Kind::new("vitals") }, uuid: server.0 }
+    DocId { kind: Vitals::KIND, uuid: server.0 }
 }

@@ -12,6 +12,7 @@ use knot_core::{
     with_causes,
 };
 use knot_facts::freshness::{DataFreshness, Freshness, mark_restored};
+use knot_server_monitoring::stalls::Calls;
 use knot_stores::{RemoteStore, StoreUrl};
 use tokio::sync::watch;
 
@@ -32,6 +33,8 @@ pub struct Database {
     service: Service,
     /// Whether the database works.
     pub state: watch::Receiver<StoreState>,
+    /// The calls to the database, which may stall.
+    pub calls: Calls,
     /// `None` if the caller holds the lock.
     _lock: Option<Lock>,
 }
@@ -140,12 +143,19 @@ pub fn open_mirror(
     let cause = with_causes(&error);
     let (sender, state) = watch::channel(StoreState::Failing(cause.clone()));
     let store = Box::new(MemoryStore::new());
-    let store = Monitored { store, dir: dir.clone(), state: sender, is_substitute: true };
+    let calls = Calls::default();
+    let store = Monitored {
+        store,
+        dir: dir.clone(),
+        state: sender,
+        calls: calls.clone(),
+        is_substitute: true,
+    };
     let started = Service::start(identity.server, model::schema(), Box::new(store));
     let (service, replica) = started.map_err(|_| error)?;
     replica.make_mirror();
     tracing::error!(cause, "cannot open the database: until it is back, this server only reads");
-    Ok((Database { service, state, _lock: None }, replica))
+    Ok((Database { service, state, calls, _lock: None }, replica))
 }
 
 /// Returns whether a database that [`open_mirror`] has replaced is worth another start.
@@ -225,7 +235,8 @@ fn start(
     lock: Option<Lock>,
 ) -> Result<(Database, Replica), OpenError> {
     let (sender, state) = watch::channel(StoreState::Working);
-    let store = Monitored { store, dir: config.data.clone(), state: sender, is_substitute: false };
+    let (dir, calls) = (config.data.clone(), Calls::default());
+    let store = Monitored { store, dir, state: sender, calls: calls.clone(), is_substitute: false };
     let (service, replica) = Service::start(identity.server, model::schema(), Box::new(store))?;
-    Ok((Database { service, state, _lock: lock }, replica))
+    Ok((Database { service, state, calls, _lock: lock }, replica))
 }

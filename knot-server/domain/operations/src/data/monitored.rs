@@ -1,6 +1,9 @@
 //! A store that reports its state and its metrics, and keeps its run number in the data directory.
 
-use std::{path::PathBuf, time::Instant};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use knot_core::{
@@ -10,10 +13,18 @@ use knot_core::{
     store::{Contents, Error, MemoRow, Store, StoredDocument, Transaction},
     with_causes,
 };
-use knot_server_monitoring::metrics::METRICS;
+use knot_server_monitoring::{
+    metrics::METRICS,
+    stalls::{Calls, PATIENCE},
+};
 use tokio::sync::watch;
 
 use super::notes::Runs;
+
+/// How long a call may take whose work grows with the data, such as a commit of an import.
+const BULK_PATIENCE: Duration = Duration::from_secs(60);
+/// The number of rows from which a commit is such a call.
+const BULK_ROWS: usize = 256;
 
 /// The state of a server's database. Each string is the error, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +50,7 @@ pub(super) struct Monitored {
     pub(super) store: Box<dyn Store>,
     pub(super) dir: PathBuf,
     pub(super) state: watch::Sender<StoreState>,
+    pub(super) calls: Calls,
     /// Whether the store only stands in for the database, whose state it says nothing about.
     pub(super) is_substitute: bool,
 }
@@ -52,9 +64,11 @@ impl Monitored {
 
     fn observe<T>(
         &mut self,
+        patience: Duration,
         call: impl FnOnce(&mut dyn Store) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        call(&mut *self.store).inspect_err(|error| {
+        let result = self.calls.run(patience, || call(&mut *self.store));
+        result.inspect_err(|error| {
             let state = match error {
                 Error::Damaged(_) => StoreState::Damaged,
                 Error::Taken(_) => StoreState::Taken,
@@ -63,6 +77,13 @@ impl Monitored {
             self.set(state(with_causes(error)));
         })
     }
+}
+
+fn patience_for(transaction: &Transaction) -> Duration {
+    let Transaction { changes, documents, compactions, tombstones, records, purges } = transaction;
+    let rows = changes.len() + documents.len() + tombstones.len() + records.len();
+    let is_small = rows < BULK_ROWS && compactions.is_empty() && purges.is_empty();
+    if is_small { PATIENCE } else { BULK_PATIENCE }
 }
 
 impl Store for Monitored {
@@ -94,7 +115,8 @@ impl Store for Monitored {
     }
 
     fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error> {
-        let stored = self.observe(|store| store.load(doc, all_layers))?;
+        let patience = if all_layers { BULK_PATIENCE } else { PATIENCE };
+        let stored = self.observe(patience, |store| store.load(doc, all_layers))?;
         if stored.damaged || stored.changes.iter().any(|change| change.bytes.is_empty()) {
             METRICS.store_damaged_rows.add([], 1);
         }
@@ -102,27 +124,27 @@ impl Store for Monitored {
     }
 
     fn load_base(&mut self, doc: DocId) -> Result<Option<Bytes>, Error> {
-        self.observe(|store| store.load_base(doc))
+        self.observe(PATIENCE, |store| store.load_base(doc))
     }
 
     fn has_changes_from(&mut self, doc: DocId, number: u32) -> Result<bool, Error> {
-        self.observe(|store| store.has_changes_from(doc, number))
+        self.observe(PATIENCE, |store| store.has_changes_from(doc, number))
     }
 
     fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
-        self.observe(|store| store.has_tombstone(doc))
+        self.observe(PATIENCE, |store| store.has_tombstone(doc))
     }
 
     fn commit(&mut self, transaction: &Transaction) -> Result<(), Error> {
         let began = Instant::now();
-        let committed = self.observe(|store| store.commit(transaction));
+        let committed = self.observe(patience_for(transaction), |store| store.commit(transaction));
         METRICS.store_commits.add([if committed.is_ok() { "ok" } else { "failed" }], 1);
         METRICS.store_commit_duration_seconds.observe([], began.elapsed());
         committed
     }
 
     fn memos(&mut self) -> Result<Option<Vec<MemoRow>>, Error> {
-        self.observe(|store| store.memos())
+        self.observe(PATIENCE, |store| store.memos())
     }
 
     fn stage_memos(&mut self, new: Vec<MemoRow>, keep_from: u64) {
@@ -134,14 +156,76 @@ impl Store for Monitored {
     }
 
     fn maintain(&mut self) -> Result<(), Error> {
-        self.observe(|store| store.maintain())
+        self.observe(BULK_PATIENCE, |store| store.maintain())
     }
 
     fn check(&mut self) -> Result<(), Error> {
-        self.observe(|store| store.check()).inspect(|()| self.set(StoreState::Working))
+        self.observe(PATIENCE, |store| store.check()).inspect(|()| self.set(StoreState::Working))
     }
 
     fn is_local(&self) -> bool {
         self.store.is_local()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, thread};
+
+    use knot_core::{id::Kind, store::memory::MemoryStore};
+    use knot_server_monitoring::stalls::Wait;
+
+    use super::*;
+
+    /// A store whose commit reports its beginning, and then waits for the test.
+    struct Frozen(MemoryStore, mpsc::Sender<()>, mpsc::Receiver<()>);
+
+    impl Store for Frozen {
+        fn open(&mut self) -> Result<Contents, Error> {
+            self.0.open()
+        }
+
+        fn load(&mut self, doc: DocId, all_layers: bool) -> Result<Stored, Error> {
+            self.0.load(doc, all_layers)
+        }
+
+        fn has_tombstone(&mut self, doc: DocId) -> Result<bool, Error> {
+            self.0.has_tombstone(doc)
+        }
+
+        fn commit(&mut self, _: &Transaction) -> Result<(), Error> {
+            self.1.send(()).unwrap();
+            self.2.recv().ok();
+            Ok(())
+        }
+
+        fn maintain(&mut self) -> Result<(), Error> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_blocked_commit_is_a_stall_until_it_returns_and_a_large_one_gets_longer() {
+        let doc = DocId { kind: Kind::new("note"), uuid: Default::default() };
+        let large = Transaction { purges: vec![doc], ..Transaction::default() };
+        for (transaction, expected) in [(Transaction::default(), 5), (large, 60)] {
+            let ((begun, begins), (thaw, thawed)) = (mpsc::channel(), mpsc::channel());
+            let (calls, mut wait) = (Calls::default(), Wait::default());
+            let mut store = Monitored {
+                store: Box::new(Frozen(MemoryStore::new(), begun, thawed)),
+                dir: PathBuf::new(),
+                state: watch::Sender::new(StoreState::Working),
+                calls: calls.clone(),
+                is_substitute: false,
+            };
+            let commit = thread::spawn(move || store.commit(&transaction));
+            begins.recv().unwrap();
+            let mut sample =
+                |second: u64| wait.sample(calls.current(), Duration::from_secs(second));
+            assert_eq!((0..100).find_map(&mut sample), Some(Duration::from_secs(expected)));
+            drop(thaw);
+            commit.join().unwrap().unwrap();
+            assert_eq!(sample(100), None);
+        }
     }
 }

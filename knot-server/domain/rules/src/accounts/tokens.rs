@@ -88,6 +88,9 @@ pub async fn for_sign_in(
     let expires = Some(expiry(SIGN_IN_TOKEN_DAYS)?);
     let second_factor = proven.factors == Factors::Two;
     let new = NewToken { name, scopes: ["all".to_owned()].into(), expires, second_factor };
+    if app.health.stall().is_some() {
+        return Ok((auth::create_temporary_token(&app.keys, &proven.user, new)?, None));
+    }
     let author = Author::User(proven.user.id().uuid());
     match auth::create_token(&app.keys, &app.replica, &proven.user, new.clone(), author).await {
         Ok((secret, committed)) => Ok((secret, Some(committed))),

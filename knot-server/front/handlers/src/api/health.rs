@@ -44,8 +44,9 @@ async fn ready(State(health): State<Health>, RawQuery(query): RawQuery) -> (Stat
     let mut text = format!("{}\n", readiness.summary());
     if query.is_some_and(|query| query.contains("verbose")) {
         for check in Check::ALL {
-            let result =
-                readiness.faults.get(&check).map(|fault| format!("failed: this server {fault}"));
+            let stall = health.stall().filter(|_| check == Check::Store);
+            let reason = stall.or_else(|| readiness.faults.get(&check).map(Fault::to_string));
+            let result = reason.map(|reason| format!("failed: this server {reason}"));
             text += &format!("{}: {}\n", check.name(), result.as_deref().unwrap_or("ok"));
         }
     }

@@ -25,6 +25,7 @@ use knot_facts::{
     },
     failure::Failure,
     placement::roll_call,
+    servers::is_stalled_keeper,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -139,7 +140,7 @@ pub(super) async fn refresh(context: &Context, facts: &Facts) -> Result<Facts, F
     Ok(facts)
 }
 
-/// Returns the other members. The links to the `silent` ones count as interrupted.
+/// Returns the other members. The links to the `silent` and the stalled ones count as interrupted.
 fn peers(context: &Context, silent: &[ServerId]) -> Vec<Peer> {
     let Context { replica, me, .. } = context;
     let (own, shared) = (replica.get(document(*me)), replica.shared(Absences::default));
@@ -148,7 +149,10 @@ fn peers(context: &Context, silent: &[ServerId]) -> Vec<Peer> {
     let mut peers = Vec::new();
     for member in Member::all(replica).into_iter().filter(|member| member.id != *me) {
         let mut contact = Contact::Linked;
-        if !context.net.links().is_linked(member.id) || silent.contains(&member.id) {
+        if !context.net.links().is_linked(member.id)
+            || silent.contains(&member.id)
+            || is_stalled_keeper(replica, member.id)
+        {
             let since = before.get(&member.id).copied().unwrap_or_else(Instant::now);
             absences.insert(member.id, since);
             contact = Contact::after(since.elapsed());
