@@ -102,6 +102,9 @@ pub struct Snapshot {
     /// Whether these archived files differ from those with which a recovery has continued the space.
     #[serde(default, skip_serializing_if = "is_default")]
     pub newer_work: bool,
+    /// Whether the writer knew of such a recovery, and has compared the files. Releases up to 0.3 do not record it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub compared: bool,
 }
 
 /// The missing parts of a [`Snapshot`]. Paths begin with that of a tree, and need not be UTF-8.

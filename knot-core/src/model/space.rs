@@ -350,7 +350,7 @@ crate::entity! {
         /// The files that each recovery has chosen, by the placements of the volumes that it has replaced and
         /// created. [`Source::Copy`] stands for all files that no backup has. See [`Space::recovery_after`].
         recoveries: Map<String, Fill> [LargestWins],
-        /// The placements of the copies whose newer work users have fetched or dismissed.
+        /// The copies whose newer work users have fetched or dismissed, by their placements or the ids of their backups.
         settled_copies: Set<String>,
         /// The users who have given the space away, by the time of that. Releases up to 0.2 record none.
         former_owners: Map<Timestamp, Id<User>> [LargestWins],

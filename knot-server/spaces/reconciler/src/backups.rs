@@ -12,6 +12,7 @@ mod audit;
 mod check;
 mod choice;
 mod commands;
+mod earlier;
 mod edits;
 mod healing;
 mod history;
@@ -35,7 +36,7 @@ mod turn;
 mod upkeep;
 
 pub(crate) use self::{
-    archives::queue_archives,
+    archives::{queue_archives, queue_earlier_archives},
     edits::note_edit,
     record::inherit_failures,
     scheduler::{delays_removal, schedule},

@@ -22,7 +22,7 @@ use knot_core::{
 use knot_engine::{Kept, Platform};
 use knot_facts::{
     Options,
-    backups::{inheritance::Inheritance, untouched},
+    backups::{inheritance::last_holding, untouched},
     editor,
     failure::Failure,
     freshness::DataFreshness,
@@ -302,7 +302,10 @@ fn concerns_this_server(context: &Context, space: Uuid) -> bool {
         return space.placement.server == context.me
             || has_instances
             || has_files(context.me, &space, &status.unwrap_or_default())
-            || Inheritance::of(&context.replica, &space, context.me).is_some();
+            || space
+                .predecessor()
+                .and_then(|id| last_holding(&context.replica, id, context.me))
+                .is_some();
     }
     if context.replica.tombstone(id).is_none() {
         return false;

@@ -73,8 +73,11 @@ pub async fn restore(
     check_with_home(app, &space).await?;
     // A space must not give up its files for a backup that does not open.
     open(app, caller, &snapshot.reference).await?;
+    let work = newer_work::of(app, &space, &snapshot);
     change(app, caller, &space, move |edit| {
-        newer_work::settle(edit, &snapshot);
+        if let Some(work) = &work {
+            newer_work::settle(edit, work);
+        }
         Space::restore(edit, edit.placement.server, snapshot.reference);
     })
     .await
@@ -95,19 +98,20 @@ pub async fn restore_as(
         return Err(problem);
     }
     let new = duplicate::request_like(app, caller, &space, name).await?;
-    let wish =
-        newer_work::home_for(app, caller, &space, &snapshot).map_or(Wish::Any, Wish::Preferred);
-    let ends_notice = newer_work::is_fetched_by(caller, &space, &snapshot);
-    if ends_notice {
+    let work = newer_work::of(app, &space, &snapshot);
+    let home = work.as_ref().and_then(|work| newer_work::home_for(app, caller, &space, work));
+    let wish = home.map_or(Wish::Any, Wish::Preferred);
+    let fetched = work.filter(|_| newer_work::is_fetched_by(caller, &space));
+    if fetched.is_some() {
         open(app, caller, &snapshot.reference).await?;
     }
     let files = Some(FirstFiles::Snapshot(snapshot.reference.clone()));
     let created =
         lifecycle::create_with(app, caller, idempotency_key, new, wish, files, Some(&space))
             .await?;
-    if ends_notice {
+    if let Some(work) = fetched {
         // Last, because a crash then only leaves the notice. Retention now keeps the backup for the new space.
-        change(app, caller, &space, move |edit| newer_work::settle(edit, &snapshot)).await?;
+        change(app, caller, &space, move |edit| newer_work::settle(edit, &work)).await?;
     }
     Ok(created)
 }

@@ -1,8 +1,8 @@
-//! The rules for newer work that a recovery has left on another server. That server backs it up, so users fetch
-//! it by restoring the backup.
+//! The rules for newer work that a recovery or an undelete has left on another server. That server backs it up, so
+//! users fetch it by restoring the backup.
 
 use knot_api::OtherCopy;
-use knot_backups::volumes::newer_work::pending;
+use knot_backups::volumes::newer_work::{key, pending};
 use knot_core::{
     id::ServerId,
     model::{Snapshot, Space, SystemVolume, Tree},
@@ -43,30 +43,34 @@ fn describe(root: &str) -> Option<String> {
     })
 }
 
+/// Returns a snapshot as its notice names it, if it has newer work.
+pub(super) fn of(app: &App, space: &Doc<Space>, snapshot: &Snapshot) -> Option<Snapshot> {
+    if snapshot.newer_work {
+        return Some(snapshot.clone());
+    }
+    pending(&app.replica, space).into_iter().find(|one| one.reference == snapshot.reference)
+}
+
 /// Returns the old home, if it can run a new space with its newer work. It has the images of that time.
 pub(super) fn home_for(
     app: &App,
     caller: &Caller,
     space: &Space,
-    snapshot: &Snapshot,
+    work: &Snapshot,
 ) -> Option<ServerId> {
-    let template = app.replica.get(space.template).filter(|_| snapshot.newer_work)?;
-    let key = snapshot.files_of.server.to_string();
-    let server = place::check_home(app, &key, &place::needs_of(space, &template)).ok()?;
+    let template = app.replica.get(space.template)?;
+    let home = work.files_of.server.to_string();
+    let server = place::check_home(app, &home, &place::needs_of(space, &template)).ok()?;
     check_isolation(app, caller, space.template, server).is_ok().then_some(server)
 }
 
-/// Returns whether the caller's new space with these files ends the notice. That of a guest or an admin does not,
+/// Returns whether the caller's new space with newer work ends the notice. That of a guest or an admin does not,
 /// because the owner cannot enter it.
-pub(super) fn is_fetched_by(caller: &Caller, space: &Doc<Space>, snapshot: &Snapshot) -> bool {
-    snapshot.newer_work
-        && space.owner() == caller.user
-        && permissions::may(caller, space, SpaceAction::Relocate)
+pub(super) fn is_fetched_by(caller: &Caller, space: &Doc<Space>) -> bool {
+    space.owner() == caller.user && permissions::may(caller, space, SpaceAction::Relocate)
 }
 
-/// Ends the notice about a snapshot, if it has one.
-pub(super) fn settle(edit: &mut Edit<'_, Space>, snapshot: &Snapshot) {
-    if snapshot.newer_work {
-        edit.insert(Space::settled_copies, &snapshot.files_of.to_string());
-    }
+/// Ends the notice about newer work.
+pub(super) fn settle(edit: &mut Edit<'_, Space>, work: &Snapshot) {
+    edit.insert(Space::settled_copies, &key(work));
 }

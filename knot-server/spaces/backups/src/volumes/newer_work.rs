@@ -1,4 +1,7 @@
-//! Finds the archived files that differ from those with which a recovery has continued a space.
+//! Finds the files that differ from those with which a recovery or an undelete has continued a space.
+//!
+//! The server with the files compares them when it backs them up. But it may learn of an undelete only after its last
+//! backup, or never. So such a backup counts as newer work unless it was compared.
 
 use std::{collections::BTreeSet, future::ready, sync::Arc};
 
@@ -8,7 +11,10 @@ use futures_util::{
 };
 use knot_core::{
     agent::files::{Entry, Kind},
-    model::{Snapshot, Space, Tree},
+    id::Id,
+    model::{
+        BackupReason, Fill, Placement, Snapshot, Source, Space, SpaceBackups, SpaceStatus, Tree,
+    },
     replica::{Doc, Replica},
 };
 use rustic_core::DataId;
@@ -19,7 +25,9 @@ use super::{
     batch::read_chunk,
     catalogue,
     error::{Error, blocking},
+    gaps,
     layers::{Found, Layers},
+    lineage,
     read::Reader,
 };
 
@@ -29,13 +37,65 @@ pub fn pending(replica: &Replica, space: &Doc<Space>) -> Vec<Snapshot> {
     if space.recoveries.is_empty() && space.predecessor().is_none() {
         return Vec::new();
     }
-    let (mut snapshots, mut seen) = (catalogue::of_space(replica, space.id()), BTreeSet::new());
-    snapshots.retain(|one| {
-        one.newer_work
-            && !space.settled_copies.contains(&one.files_of.to_string())
-            && seen.insert(one.files_of)
-    });
+    let (all, mut seen) = (catalogue::of_space(replica, space.id()), BTreeSet::new());
+    let marked = all.iter().filter(|one| one.newer_work && seen.insert(one.files_of));
+    let mut snapshots = Vec::from_iter(marked.cloned());
+    let earlier = lineage::ids(replica, space.id()).skip(1);
+    let unmarked = earlier.filter_map(|id| missed(replica, id, &all));
+    snapshots.extend(unmarked.filter(|one| !seen.contains(&one.files_of)));
+    snapshots.retain(|one| !space.settled_copies.contains(&key(one)));
     snapshots
+}
+
+/// Returns the element of `settled_copies` that ends the notice about a [`pending`] snapshot. For an unmarked one, that
+/// names only the snapshot, because its server may have even newer files.
+pub fn key(snapshot: &Snapshot) -> String {
+    match snapshot.newer_work {
+        true => snapshot.files_of.to_string(),
+        false => snapshot.reference.id.clone(),
+    }
+}
+
+/// Returns the last backup under an earlier id, if nobody has compared it, and the space has continued with older files.
+/// Its `files_of` names its server and term. `all` are the snapshots of the space, newest first.
+fn missed(replica: &Replica, id: Id<Space>, all: &[Snapshot]) -> Option<Snapshot> {
+    let own = catalogue::of_id(replica, id);
+    let last = gaps::best(&own).filter(|one| !one.compared && !one.newer_work)?;
+    let mut records = replica.all_records::<SpaceBackups>(SpaceBackups::subject(id)).into_iter();
+    let (server, _) = records
+        .find(|(_, record)| record.snapshots.iter().any(|one| one.reference == last.reference))?;
+    let used = Placement { term: last.generation.term, server };
+    let source = match replacement(replica, id, used)?.source {
+        Source::Snapshot(source) => all.iter().position(|one| one.reference == source),
+        Source::Copy => None,
+    };
+    let is_newer = match source {
+        Some(source) => all.iter().take(source).any(|one| one.reference == last.reference),
+        // Retention has removed the source, which cannot have been newer than the final state.
+        None => {
+            let status: SpaceStatus = replica.record(id, server).unwrap_or_default();
+            matches!(last.reason, BackupReason::Stopped | BackupReason::Deleted)
+                && last.generation >= status.generation
+        }
+    };
+    is_newer.then(|| Snapshot { files_of: used, ..last.clone() })
+}
+
+/// Returns the files with which a `deleted` space has continued under a later id, in place of its last ones. A server has
+/// `used` those in a term. `None` if the space has got them back, or had given them up before its deletion.
+pub fn replacement(replica: &Replica, deleted: Id<Space>, used: Placement) -> Option<Fill> {
+    let document = |id: Id<Space>| replica.get(id).or_else(|| replica.deleted(id));
+    if document(deleted).is_some_and(|space| used.term < space.volumes_reset_at.term) {
+        return None;
+    }
+    let ids = lineage::ids(replica, lineage::last_id(replica, deleted));
+    let later = ids.take_while(|id| *id != deleted).filter_map(document);
+    let first = later.filter(|space| space.volumes_reset_at != Placement::default()).last()?;
+    // Only an undelete gives a space other files without raising the term.
+    let of_undelete = Some(&first.fill).filter(|fill| {
+        fill.placement == first.volumes_reset_at && fill.placement.term <= used.term
+    });
+    first.recovery_after(used).or(of_undelete).cloned()
 }
 
 /// Returns whether a tree of `archived` has other names, modes or contents than in `restored`. A tree that was not

@@ -2,6 +2,8 @@
 //!
 //! The server that has the files copies that into its records of the new id. From then on, the space is like any other.
 //! Until then, readers use `home_facts`, because that server may be down.
+//!
+//! That concerns only the files that an undelete has given to the space. Any others become its archives.
 
 use knot_backups::volumes::lineage;
 use knot_core::{
@@ -25,7 +27,7 @@ pub struct Inheritance {
     pub from: Id<Space>,
     /// The term in which the files were last used.
     pub term: u64,
-    /// Whether the undeleted space has got other files, so that these become archives.
+    /// Whether the undeleted space has got other files since, so that these become archives.
     pub is_replaced: bool,
     /// The server's record of the space under that id.
     pub status: SpaceStatus,
@@ -34,55 +36,60 @@ pub struct Inheritance {
 }
 
 impl Inheritance {
-    /// Returns the inheritance that is due on a server. A recovery, a restore or the undelete may have replaced the files.
+    /// Returns the inheritance that is due on a server. A recovery or a restore may have replaced the files.
     pub fn of(replica: &Replica, space: &Doc<Space>, server: ServerId) -> Option<Self> {
-        let before = document(replica, space.predecessor()?)?;
+        let before = space.predecessor()?;
         let own = replica.record::<SpaceStatus>(space.id(), server);
         if own.is_some_and(|status| status.files_term().is_some()) {
             return None;
         }
-        let (found, is_direct) = Self::last(replica, space, before.id(), server)?;
-        let is_offered =
-            |id| RetainedHome::find(replica, id, server).is_some_and(|(_, home)| home.is_offered);
-        let is_given = is_direct
-            && (is_offered(space.id())
-                || volumes_of(replica, space.id()).iter().any(|volume| volume.reattach.is_some()));
-        let is_due = if found.is_replaced {
-            is_given
-                || [before.id(), found.from].into_iter().any(is_offered)
-                || !is_saved(&found.status, &found.record)
-        } else {
-            // Releases up to 0.3 undelete from a backup within the term.
-            is_given && space.volumes_reset_at == Placement::default()
-        };
+        let found = Self::last(replica, space, before, server)?;
+        let is_given = RetainedHome::find(replica, space.id(), server)
+            .is_some_and(|(_, home)| home.is_offered)
+            || volumes_of(replica, space.id()).iter().any(|volume| volume.reattach.is_some());
+        // Releases up to 0.3 undelete from a backup within the term.
+        let is_due =
+            is_given && (found.is_replaced || space.volumes_reset_at == Placement::default());
         is_due.then_some(found)
     }
 
-    /// Finds the last records about files that a space had on this server at a deletion. Also returns whether it had
-    /// the same files under the id `before`.
+    /// Finds the last records about the files that a space had under the id `before`, if they are on this server.
     fn last(
         replica: &Replica,
         undeleted: &Space,
         before: Id<Space>,
         server: ServerId,
-    ) -> Option<(Self, bool)> {
-        let mut is_direct = true;
+    ) -> Option<Self> {
         for from in lineage::ids(replica, before) {
-            let space = document(replica, from)?;
-            let is_here = space.placement.server == server && space.pending_fill().is_none();
+            let space = replica.get(from).or_else(|| replica.deleted(from))?;
+            if space.placement.server != server || space.pending_fill().is_some() {
+                return None;
+            }
             let status: SpaceStatus = replica.record(from, server).unwrap_or_default();
             if let Some(term) = status.files_term() {
                 let record =
                     replica.record(SpaceBackups::subject(from), server).unwrap_or_default();
-                let is_current = is_here && term >= space.volumes_reset_at.term.max(1);
+                let is_current = term >= space.volumes_reset_at.term.max(1);
                 let is_replaced = term < undeleted.volumes_reset_at.term;
-                let found = Self { from, term, is_replaced, status, record };
-                return is_current.then_some((found, is_direct));
+                return is_current.then_some(Self { from, term, is_replaced, status, record });
             }
-            is_direct &= is_here && space.volumes_reset_at == Placement::default();
+            if space.volumes_reset_at != Placement::default() {
+                return None;
+            }
         }
         None
     }
+}
+
+/// Returns the last id up to this one under which a server has had files of a space, with its record.
+pub fn last_holding(
+    replica: &Replica,
+    space: Id<Space>,
+    server: ServerId,
+) -> Option<(Id<Space>, SpaceStatus)> {
+    let mut all = lineage::ids(replica, space)
+        .filter_map(|id| Some((id, replica.record::<SpaceStatus>(id, server)?)));
+    all.find(|(_, status)| status.files_term().is_some())
 }
 
 /// Returns whether the home of a deleted space may have files that its last backup lacks. An undelete with that backup
@@ -98,10 +105,6 @@ pub fn may_have_newer_files(replica: &Replica, deleted: &Doc<Space>, has_volumes
 fn is_saved(status: &SpaceStatus, record: &SpaceBackups) -> bool {
     let newest = record.snapshots.iter().rfind(|one| one.reason != BackupReason::Archived);
     record.ended >= last_use(status) && newest.is_none_or(Snapshot::is_complete)
-}
-
-fn document(replica: &Replica, id: Id<Space>) -> Option<Doc<Space>> {
-    replica.get(id).or_else(|| replica.deleted(id))
 }
 
 /// Returns a record with the keeper and the failures of an `earlier` one, unless it has its own.

@@ -1,6 +1,9 @@
 //! Queues archived volumes and home directories, so that those of one time share a snapshot.
 
-use knot_core::{id::Id, model::Space};
+use knot_core::{
+    id::Id,
+    model::{Space, Tree},
+};
 use knot_facts::{
     backups::{
         coverage::Coverage,
@@ -10,7 +13,7 @@ use knot_facts::{
 };
 
 use super::{
-    left_behind,
+    earlier, left_behind,
     record::{self, Event},
 };
 use crate::{
@@ -28,8 +31,27 @@ pub(crate) async fn queue_archives(context: &Context, space: Id<Space>) {
     }
 }
 
+/// Queues only the archives that a space has from its earlier ids.
+pub(crate) async fn queue_earlier_archives(
+    context: &Context,
+    space: Id<Space>,
+) -> Result<(), Failure> {
+    let is_backed_up = Facts::read(&Coverage::read(&context.replica), space, context.me).is_some();
+    if !is_backed_up || !earlier::has_unsaved(context, space) {
+        return Ok(());
+    }
+    let archives = files::archives(context, space).await?;
+    earlier::queue(context, space, &archives).await
+}
+
 async fn queue(context: &Context, facts: &Facts) -> Result<(), Failure> {
-    let archives = files::archives(context, facts.id).await?;
+    let mut archives = files::archives(context, facts.id).await?;
+    earlier::queue(context, facts.id, &archives).await?;
+    // The other home directories of earlier ids have their backups, and may be those of a former owner.
+    let (known, id) = (record::read(context, facts.id).archives, facts.id.uuid().to_string());
+    archives.retain(|one| {
+        one.tree != Tree::Home || one.name.starts_with(&id) || known.contains(&one.name)
+    });
     let last = last_use(&facts.status);
     let left = left_behind::names(context, facts, last, &archives);
     let all = archives.into_iter().map(|one| (one.tree, one.name)).collect();

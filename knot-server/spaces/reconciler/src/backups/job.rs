@@ -139,10 +139,11 @@ impl Backup<'_> {
         };
         if let Some(one) = snapshot.as_mut().filter(|_| !is_interrupted) {
             // The snapshot for the comparison may be gone by the time of a repetition.
-            one.newer_work = match self.archive_set().and_then(|set| set.backup) {
-                Some(earlier) => earlier.newer_work,
+            let is_newer = match self.archive_set().and_then(|set| set.backup) {
+                Some(earlier) => Some(earlier.newer_work).filter(|is| *is || earlier.compared),
                 None => left_behind::is_newer(self.context, self.facts, one).await,
             };
+            (one.newer_work, one.compared) = (is_newer == Some(true), is_newer.is_some());
             if one.newer_work {
                 // The notice about newer work names the server and the term of these files.
                 one.files_of = Placement { term: one.generation.term, server: self.context.me };

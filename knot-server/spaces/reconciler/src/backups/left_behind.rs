@@ -1,4 +1,4 @@
-//! Finds the archives that a recovery has left on this server, and whether they have newer work.
+//! Finds the archives that a recovery or an undelete has left on this server, and whether they have newer work.
 //!
 //! The comparison needs a backup of the archives. So a space with neither a keeper nor a backup store gets no notice.
 
@@ -6,14 +6,18 @@ mod compat;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use knot_backups::volumes::{lineage, newer_work};
+use knot_backups::volumes::newer_work;
 use knot_core::{
     generation::Generation,
     model::{BackupReason, Fill, Placement, Snapshot, Source},
 };
-use knot_facts::{backups::due::Facts, failure::Failure};
+use knot_facts::{
+    backups::{coverage::Coverage, due::Facts},
+    failure::Failure,
+};
 use tokio::time::timeout;
 
+use super::earlier;
 use crate::{
     context::Context,
     files::{self, Archived, origins::Origins},
@@ -47,7 +51,7 @@ pub(super) fn names(
 /// Returns the archive that was used last in a term, among `all` those of a tree. The `guess` counts only if it has no
 /// recorded origin.
 fn used_in<'a>(
-    Origins { terms }: &'a Origins,
+    Origins { terms, .. }: &'a Origins,
     term: u64,
     all: &[&str],
     guess: Option<&'a str>,
@@ -57,66 +61,72 @@ fn used_in<'a>(
     recorded.map(|(name, _)| name.as_str()).or(guess)
 }
 
-/// Returns whether a new snapshot has work that a recovery has missed. In doubt it has, so that nothing is hidden.
-pub(super) async fn is_newer(context: &Context, facts: &Facts, snapshot: &Snapshot) -> bool {
+/// Returns whether a new snapshot has work that a recovery or an undelete has missed; `None` if this server knows of
+/// neither. In doubt it has, so that nothing is hidden.
+pub(super) async fn is_newer(
+    context: &Context,
+    facts: &Facts,
+    snapshot: &Snapshot,
+) -> Option<bool> {
     let compared = timeout(DEADLINE, Box::pin(compare(context, facts, snapshot))).await;
     let compared = compared.unwrap_or_else(|_| Err(Failure("it took too long".to_owned())));
     compared.unwrap_or_else(|Failure(why)| {
         tracing::warn!(space = %facts.id, why, "comparing archived files with a backup failed");
-        true
+        Some(true)
     })
 }
 
-async fn compare(context: &Context, facts: &Facts, snapshot: &Snapshot) -> Result<bool, Failure> {
+async fn compare(
+    context: &Context,
+    facts: &Facts,
+    snapshot: &Snapshot,
+) -> Result<Option<bool>, Failure> {
+    let used = Placement { term: snapshot.generation.term, server: context.me };
     let fill = match snapshot.reason {
-        BackupReason::Archived => recovery_of_archives(context, facts, snapshot).await?,
-        BackupReason::Deleted => recovery_of_undeleted(context, facts),
+        BackupReason::Archived => recovery_of_archives(context, facts, used).await?,
+        BackupReason::Deleted => newer_work::replacement(&context.replica, facts.id, used),
         _ => None,
     };
-    let Some(fill) = fill else { return Ok(false) };
+    let Some(fill) = fill else { return Ok(None) };
     let backups = context.backups.patient();
     let restored = match &fill.source {
         Source::Snapshot(restored) => Some(backups.open(restored).await?),
         Source::Copy => None,
     };
     let archived = backups.open(&snapshot.reference).await?;
-    Ok(newer_work::differs(&archived, restored.as_ref()).await?)
+    Ok(Some(newer_work::differs(&archived, restored.as_ref()).await?))
 }
 
-/// Returns the recovery that has continued without the archives in a snapshot.
+/// Returns the files with which the space has continued in place of the first queued archives.
 async fn recovery_of_archives(
     context: &Context,
     facts: &Facts,
-    snapshot: &Snapshot,
+    used: Placement,
 ) -> Result<Option<Fill>, Failure> {
-    let Facts { space, status, record, .. } = facts;
-    let (Some(fill), Some((last, queued))) =
-        (space.recovery_after(snapshot.files_of), record.queued.first())
-    else {
-        return Ok(None);
-    };
+    let Some(entry) = facts.record.queued.first() else { return Ok(None) };
+    let earlier = earlier::origin(context, facts.id, entry).map(|id| {
+        let facts = Facts::read(&Coverage::read(&context.replica), id, context.me);
+        facts.ok_or_else(|| Failure("nothing is left of the deleted space".to_owned()))
+    });
+    let earlier = earlier.transpose()?;
+    let ((last, queued), origin) = (entry, earlier.as_ref().unwrap_or(facts));
+    let Facts { id, space, status, .. } = origin;
+    let recovery = space.recovery_after(used).cloned();
+    if Origins::read(context, *id).left.iter().any(|name| queued.contains(name)) {
+        return Ok(recovery.or_else(|| newer_work::replacement(&context.replica, *id, used)));
+    }
+    let Some(fill) = recovery else { return Ok(None) };
     // The recovery has taken the copy of a move, and the space has not run since.
     let is_copied = status
         .files
         .stopped_for
         .is_some_and(|(moved, _)| moved == fill.placement && moved > space.move_ended);
     let archives = files::archives(context, facts.id).await?;
-    let left = names(context, facts, *last, &archives);
+    let left = names(context, origin, *last, &archives);
     if is_copied || left.is_empty() || !left.iter().all(|name| queued.contains(name)) {
         return Ok(None);
     }
-    Ok(Some(fill.clone()))
-}
-
-/// Returns the first recovery of a space that was deleted and undeleted while this server was away.
-fn recovery_of_undeleted(context: &Context, facts: &Facts) -> Option<Fill> {
-    let replica = &context.replica;
-    let later =
-        lineage::ids(replica, lineage::last_id(replica, facts.id)).take_while(|id| *id != facts.id);
-    let spaces =
-        Vec::from_iter(later.filter_map(|id| replica.get(id).or_else(|| replica.deleted(id))));
-    let fills = spaces.iter().flat_map(|space| space.recoveries.values());
-    fills.min_by_key(|fill| fill.placement).cloned()
+    Ok(Some(fill))
 }
 
 #[cfg(test)]
@@ -126,7 +136,8 @@ mod tests {
     #[test]
     fn a_recorded_origin_beats_a_guess() {
         let terms = [("a", 1), ("b", 3), ("c", 3), ("other tree", 3)];
-        let origins = Origins { terms: terms.map(|(name, term)| (name.to_owned(), term)).into() };
+        let terms = terms.map(|(name, term)| (name.to_owned(), term)).into();
+        let origins = Origins { terms, ..Origins::default() };
         let used = |term, guess| used_in(&origins, term, &["a", "b", "c", "old"], Some(guess));
         assert_eq!([used(1, "old"), used(3, "b")], [Some("a"), Some("c")]);
         assert_eq!([used(2, "old"), used(2, "a")], [Some("old"), None]);

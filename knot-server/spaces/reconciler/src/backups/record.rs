@@ -84,6 +84,9 @@ impl Locked<'_> {
         let (mut record, mut archives) = (self.record.clone(), known.clone());
         sets::align(&mut archives, &record, owner);
         sets::follow(&mut archives, &mut record, &event);
+        if let Event::ArchivesInherited(set) = &event {
+            archives.push(ArchiveSet::clone(set));
+        }
         let record = apply(record, &mut of_archives, event, replica.now());
         sets::align(&mut archives, &record, owner);
         // First, because the scheduler watches only the last record.

@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-use knot_backups::volumes::{catalogue, lineage};
+use knot_backups::volumes::{catalogue, lineage, newer_work};
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
-    model::{BackupSettings, KeeperSettings, Server, Space, SpaceBackups, Template},
+    model::{BackupSettings, KeeperSettings, Placement, Server, Space, SpaceBackups, Template},
     replica::Changed,
     schema::Entity as _,
 };
@@ -22,8 +22,7 @@ use knot_facts::{
         backlog::{self, Backlog, Delay},
         coverage::Coverage,
         currency::{self, Confirmed},
-        due::Facts,
-        inheritance::Inheritance,
+        due::{Facts, last_use},
     },
     failure::Failure,
 };
@@ -101,7 +100,7 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
     let has_failed =
         facts.record.failure.as_ref().is_some_and(|last| last.time >= facts.status.since);
     let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY)
-        || (has_failed && become_archives(context, space));
+        || (has_failed && become_archives(context, &facts));
     facts.automatic(context.replica.now()).filter(|_| !is_over)?;
     // A keeper gets one attempt, and an earlier failure says nothing about it.
     Some(match facts.failure().filter(|_| !facts.uses_keepers) {
@@ -113,11 +112,11 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
 }
 
 /// Returns whether the files of a deleted space become archives of the undeleted one, which repeats their backup.
-fn become_archives(context: &Context, space: Id<Space>) -> bool {
+fn become_archives(context: &Context, facts: &Facts) -> bool {
     let replica = &context.replica;
-    let undeleted = replica.get(lineage::last_id(replica, space));
-    let inheritance = undeleted.and_then(|one| Inheritance::of(replica, &one, context.me));
-    inheritance.is_some_and(|one| one.from == space && one.is_replaced)
+    let used = Placement { term: last_use(&facts.status).term, server: context.me };
+    replica.get(lineage::last_id(replica, facts.id)).is_some()
+        && newer_work::replacement(replica, facts.id, used).is_some()
 }
 
 #[derive(Default)]

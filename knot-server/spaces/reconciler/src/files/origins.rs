@@ -2,13 +2,18 @@
 //!
 //! Releases up to 0.3 did not. This is a record of its own, so the others keep their bytes.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     id::{DocId, Id, Kind},
     model::Space,
     replica::EditError,
 };
 use knot_engine::{Driver, HomeDirectory};
-use knot_facts::{backups::due::last_use, failure::Failure};
+use knot_facts::{
+    backups::{due::last_use, inheritance::last_holding},
+    failure::Failure,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{context::Context, record};
@@ -24,6 +29,8 @@ const MAX_ARCHIVES: usize = 256;
 pub(crate) struct Origins {
     /// The name of each archive and its term, oldest first.
     pub(crate) terms: Vec<(String, u64)>,
+    /// The archives with the last files that a deleted space had here.
+    pub(crate) left: BTreeSet<String>,
 }
 
 impl Origins {
@@ -51,11 +58,24 @@ pub(super) async fn note_term(
     if term == 0 {
         return Ok(());
     }
-    let Origins { mut terms } = Origins::read(context, space);
+    let Origins { mut terms, left } = Origins::read(context, space);
     terms.retain(|(other, _)| other != name);
     terms.push((name.to_owned(), term));
     terms.drain(..terms.len().saturating_sub(MAX_ARCHIVES));
-    context.replica.publish_record(subject(space), &Origins { terms }).await
+    context.replica.publish_record(subject(space), &Origins { terms, left }).await
+}
+
+/// Records that an archive has the last files of a deleted space, under the id that has used them. The caller holds
+/// [`Context::volumes`].
+pub(super) async fn note_left(
+    context: &Context,
+    deleted: Id<Space>,
+    name: &str,
+) -> Result<(), EditError> {
+    let Some((id, _)) = last_holding(&context.replica, deleted, context.me) else { return Ok(()) };
+    let mut origins = Origins::read(context, id);
+    origins.left.insert(name.to_owned());
+    context.replica.publish_record(subject(id), &origins).await
 }
 
 /// Archives the home directory of a space, if it has one. The driver chooses the name.

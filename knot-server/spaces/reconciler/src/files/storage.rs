@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use knot_backups::volumes::lineage;
 use knot_core::{
     agent::files::HOME,
     id::Id,
@@ -178,9 +179,16 @@ impl<'a> Storage<'a> {
 
     pub(super) async fn archived(&self) -> Result<Vec<Archived>, Failure> {
         let mut archived = Vec::new();
-        for home in self.driver.homes(self.space.id().uuid()).await? {
-            if let HomeDirectory::Archived(name) = home.clone() {
-                archived.push(Archived { tree: Tree::Home, name, location: Location::Home(home) });
+        // An archived home directory keeps its name when its space is undeleted.
+        for id in Vec::from_iter(lineage::ids(&self.context.replica, self.space.id())) {
+            for home in self.driver.homes(id.uuid()).await? {
+                if let HomeDirectory::Archived(name) = home.clone() {
+                    archived.push(Archived {
+                        tree: Tree::Home,
+                        name,
+                        location: Location::Home(home),
+                    });
+                }
             }
         }
         for (tree, volume) in self.volumes() {

@@ -34,13 +34,14 @@ use knot_engine::{Driver, FoundVolume, Platform, VolumeError, VolumeSpec};
 use knot_facts::{indexes::volumes_of, servers::is_removed, volumes::engine_id};
 use uuid::Uuid;
 
+use self::undeleted::pass_to_undeleted;
 pub(crate) use self::{
     mount::{mark_dropped, mount},
     trees::{
         attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
         note_image_path, replace, spec_of,
     },
-    undeleted::{declare_left_behind, pass_to_undeleted},
+    undeleted::pass_to,
 };
 use super::origins;
 use crate::context::Context;

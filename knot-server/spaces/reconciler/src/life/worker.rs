@@ -71,6 +71,8 @@ pub(crate) struct Worker {
     gate: Option<gate::GateWatch>,
     journal: journal::JournalWatch,
     check: Option<start::RestartCheck>,
+    /// The number of volumes that the space had when it last got the archives of its earlier ids.
+    adopted_with: Option<usize>,
 }
 
 /// When a worker takes its next step.
@@ -104,6 +106,7 @@ impl Worker {
             gate: None,
             journal: journal::JournalWatch::default(),
             check: None,
+            adopted_with: None,
         }
     }
 
@@ -141,9 +144,10 @@ impl Worker {
     /// Takes one step. Returns when the next one is due.
     async fn step(&mut self) -> Next {
         let seen = self.observe().await;
-        let is_pending = match self.claim_inheritance(&seen).await {
-            Progress::NotDue => false,
-            Progress::Pending => true,
+        let (has_earlier_files, is_pending) = match self.claim_inheritance(&seen).await {
+            Progress::NoFiles => (false, false),
+            Progress::NotDue => (true, false),
+            Progress::Pending => (true, true),
             Progress::Blocking(why) => return Next::Retry(why),
             Progress::Done => return Next::Continue,
         };
@@ -156,7 +160,7 @@ impl Worker {
         }
         recheck = recheck.into_iter().chain(is_pending.then_some(RETRY_DELAY)).min();
         match (self.perform(action, seen).await, recheck) {
-            (Next::End, _) if is_pending => Next::WaitAtMost(RETRY_DELAY),
+            (Next::End, _) if has_earlier_files => recheck.map_or(Next::Wait, Next::WaitAtMost),
             (Next::Wait, Some(check)) => Next::WaitAtMost(check),
             (Next::WaitAtMost(limit), Some(check)) => Next::WaitAtMost(limit.min(check)),
             (next, _) => next,

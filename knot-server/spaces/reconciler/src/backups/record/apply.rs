@@ -63,6 +63,12 @@ pub(super) fn apply(
         Event::ArchivesListed { all, last, left } => {
             queue(&mut record, &mut of_files, all, last, left)
         }
+        Event::ArchivesInherited(set) => {
+            let (last, names) = set.entry;
+            record.archives.retain(|name| !names.contains(name));
+            record.archives.extend(names.iter().cloned());
+            queue_together(&mut record, last, names);
+        }
         Event::Inherited(earlier) => return inheritance::inherit(record, &earlier),
         Event::Judged(marks) => {
             for one in &mut record.snapshots {
@@ -175,12 +181,16 @@ fn queue(
         record.queued.push((last, set.collect()));
         begin_with_other_files(record, of_files);
     }
-    // The archives of a recovery need one snapshot, even if they are created in several steps.
     if left.iter().any(|name| !known.contains(name)) {
-        record.queued.retain(|(_, set)| !set.iter().all(|name| left.contains(name)));
-        record.queued.push((last, left));
+        queue_together(record, last, left);
         begin_with_other_files(record, of_files);
     }
+}
+
+/// Archives that were left behind together need one snapshot, even if they are created in several steps.
+fn queue_together(record: &mut SpaceBackups, last: Generation, names: Vec<String>) {
+    record.queued.retain(|(_, set)| !set.iter().all(|name| names.contains(name)));
+    record.queued.push((last, names));
 }
 
 /// The failures so far concern files that are archives now.

@@ -8,6 +8,7 @@ use knot_core::{
     id::ServerId,
     model::{BackupReason, Shortage, Snapshot, SnapshotRef, SpaceBackups, Tree},
 };
+use knot_facts::backups::archive_sets::ArchiveSet;
 use uuid::Uuid;
 
 /// Something that has happened to the backups of a space on this server.
@@ -30,6 +31,8 @@ pub(crate) enum Event {
     KeeperChosen { keeper: Option<ServerId>, away: BTreeSet<ServerId> },
     /// The server has listed `all` its archives. Generation `last` has used those that a recovery has `left` behind.
     ArchivesListed { all: Vec<(Tree, String)>, last: Generation, left: Vec<String> },
+    /// The space was undeleted, and these archives got no backup under an earlier id.
+    ArchivesInherited(Box<ArchiveSet>),
     /// The space was undeleted, and its files had this record.
     Inherited(Box<SpaceBackups>),
     /// Retention has judged these snapshots. Each has the time of its mark for removal, if it has a mark.

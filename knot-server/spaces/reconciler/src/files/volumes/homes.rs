@@ -4,20 +4,23 @@ use knot_backups::volumes::lineage;
 use knot_core::{id::Id, model::Space, replica::EditError};
 use knot_engine::{Disk, HomeDirectory, Platform};
 use knot_facts::{
-    backups::{Coverage, due::Facts},
+    backups::{
+        Coverage,
+        due::{Facts, last_use},
+    },
     failure::Failure,
     retained_home::RetainedHome,
 };
 
 use super::has_retention_ended;
-use crate::context::Context;
+use crate::{context::Context, files::origins, record};
 
 fn disk(context: &Context) -> Option<&dyn Disk> {
     context.engines.driver(Platform::Local).and_then(|driver| driver.disk())
 }
 
 fn is_offered(context: &Context, space: Id<Space>) -> bool {
-    RetainedHome::of(&context.replica, space, context.me).is_some_and(|record| record.is_offered)
+    RetainedHome::of(&context.replica, space, context.me).is_some_and(|home| home.is_offered)
 }
 
 async fn offer(context: &Context, space: Id<Space>, is_wanted: bool) -> Result<(), EditError> {
@@ -55,13 +58,41 @@ pub(crate) async fn inherit_from(
     let replica = &context.replica;
     let found = RetainedHome::find(replica, from, context.me);
     let found = found.filter(|(old, _)| *old != space && replica.get(space).is_some());
-    let (Some((old, record)), Some(disk)) = (found, disk(context)) else { return Ok(()) };
+    let (Some((old, retained)), Some(disk)) = (found, disk(context)) else { return Ok(()) };
     // The retention may have ended just before the undelete arrived.
     disk.pass_home(old.uuid(), space.uuid()).await?;
-    if record.is_offered {
+    if retained.is_offered {
         // The space may be deleted again before its first start.
         offer(context, space, true).await?;
         offer(context, old, false).await?;
+    }
+    Ok(())
+}
+
+/// Archives the directories that this server has retained under the earlier ids of a space, unless the space gets them.
+pub(crate) async fn archive_left_behind(
+    context: &Context,
+    space: Id<Space>,
+) -> Result<(), Failure> {
+    let Some(driver) = context.engines.driver(Platform::Local) else { return Ok(()) };
+    let given = RetainedHome::find(&context.replica, space, context.me).map(|(id, _)| id);
+    for id in Vec::from_iter(lineage::ids(&context.replica, space).skip(1)) {
+        if given == Some(id) || !is_offered(context, id) {
+            continue;
+        }
+        let term = last_use(&record::read(context, id)).term;
+        driver.archive(id.uuid(), term).await?;
+        // The driver adds a number to a name that is taken. An earlier call may have created the archive.
+        let first = HomeDirectory::archive_name(id.uuid(), term);
+        let names = driver.homes(id.uuid()).await?.into_iter().filter_map(|home| match home {
+            HomeDirectory::Archived(name) if name.starts_with(&first) => Some((name.len(), name)),
+            _ => None,
+        });
+        if let Some((_, name)) = names.max() {
+            let _guard = context.volumes.lock().await;
+            origins::note_left(context, id, &name).await?;
+        }
+        offer(context, id, false).await?;
     }
     Ok(())
 }

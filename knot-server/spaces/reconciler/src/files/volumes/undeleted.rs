@@ -2,6 +2,7 @@
 
 use std::{iter::successors, mem::take};
 
+use knot_backups::volumes::lineage;
 use knot_core::{
     id::{Author, Id},
     model::{Space, Volume, VolumeStatus},
@@ -28,7 +29,7 @@ struct Passing(tokio::sync::Mutex<()>);
 
 /// Passes the volumes of deleted spaces to the undeleted spaces that reattach them. The old documents
 /// are deleted, without removing anything from the engine.
-pub(crate) async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
+pub(super) async fn pass_to_undeleted(context: &Context) -> Result<(), EditError> {
     let replica = &context.replica;
     let passing = replica.shared(Passing::default);
     let _turn = passing.0.lock().await;
@@ -71,9 +72,29 @@ pub(super) fn is_left_behind(context: &Context, volume: &Doc<Volume>) -> bool {
             .is_none_or(|facts| facts.has_unsaved_files())
 }
 
-/// Gives an undeleted space a document for each volume that is [left behind](is_left_behind) under the id `from`. So
-/// those become archives before the space has got its new volumes.
-pub(crate) async fn declare_left_behind(
+/// Returns whether this server has a volume that a recovery had replaced in a deleted space, and has not archived it.
+fn is_replaced(context: &Context, volume: &Doc<Volume>) -> bool {
+    let (held, space) = (status(context, volume.id()), context.replica.deleted(volume.space));
+    let is_other = |(name, space): (String, Doc<Space>)| {
+        name != engine_id(volume.id(), volume, Some(&space)).to_string()
+    };
+    !volume.cache
+        && held.engine_id.zip(space).is_some_and(is_other)
+        && is_gone(context, volume.space)
+}
+
+/// Like [`pass_to_undeleted`], but one space gets its new archives at once, even if it has no volumes yet.
+pub(crate) async fn pass_to(context: &Context, space: Id<Space>) -> Result<(), EditError> {
+    pass_to_undeleted(context).await?;
+    for from in Vec::from_iter(lineage::ids(&context.replica, space).skip(1)) {
+        declare_left_behind(context, from, space).await?;
+    }
+    pass_to_undeleted(context).await
+}
+
+/// Gives an undeleted space a document for each volume that is [left behind](is_left_behind) or [replaced](is_replaced)
+/// under the id `from`.
+async fn declare_left_behind(
     context: &Context,
     from: Id<Space>,
     space: Id<Space>,
@@ -82,7 +103,11 @@ pub(crate) async fn declare_left_behind(
     for old in volumes_of(replica, from) {
         let id = Volume::id_of(space, &old.name);
         let is_new = replica.get(id).is_none() && replica.tombstone(id).is_none();
-        if !is_new || old.keep || !old.is_declared(old.id()) || !is_left_behind(context, &old) {
+        let is_due = is_new
+            && !old.keep
+            && old.is_declared(old.id())
+            && (is_left_behind(context, &old) || is_replaced(context, &old));
+        if !is_due {
             continue;
         }
         let put = replica.put(id, Author::Server(context.me), move |edit| {
@@ -119,13 +144,14 @@ async fn pass_archives(context: &Context) -> Result<(), EditError> {
             }
             // A server that was away has not archived its volume yet.
             let reattached = new.reattach.map(|one| one.engine.to_string());
-            let stale = held
-                .engine_id
-                .take_if(|name| document.is_none() && Some(&*name) != reattached.as_ref());
+            let is_unused = document.as_ref().is_none_or(|old| is_replaced(context, old));
+            let stale =
+                held.engine_id.take_if(|name| is_unused && Some(&*name) != reattached.as_ref());
             if let (Some(name), Some(old_space)) = (&stale, old_space) {
                 let term = last_use(&record::read(context, old_space)).term;
                 let _guard = context.volumes.lock().await;
                 origins::note_term(context, new.space, name, term).await?;
+                origins::note_left(context, old_space, name).await?;
             }
             held.archived.extend(stale);
             let (archived, pruned) = (take(&mut held.archived), take(&mut held.pruned));

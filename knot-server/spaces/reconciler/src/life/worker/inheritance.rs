@@ -1,14 +1,26 @@
 //! Carries out the [`Inheritance`] of an undeleted space's files, so that they are backed up and archived like any others.
+//!
+//! Whatever else this server has under the earlier ids, and no backup has, becomes an archive of the space. That depends
+//! on nothing that an undelete writes, and each step can be repeated.
 
 use knot_backups::volumes::lineage;
-use knot_core::{id::Id, model::Space};
-use knot_facts::{backups::inheritance::Inheritance, failure::Failure};
+use knot_core::{
+    id::Id,
+    model::{Space, SpaceStatus},
+};
+use knot_facts::{
+    backups::inheritance::{Inheritance, last_holding},
+    failure::Failure,
+    indexes::volumes_of,
+};
 
 use super::{Worker, decide::Observation};
 use crate::{backups, files::volumes, record::FilesEvent};
 
 /// The state of an inheritance.
 pub(super) enum Progress {
+    /// This server has had no files of the space under an earlier id.
+    NoFiles,
     NotDue,
     /// It must be tried again. The space does not wait for it.
     Pending,
@@ -20,17 +32,19 @@ pub(super) enum Progress {
 
 impl Worker {
     pub(super) async fn claim_inheritance(&mut self, seen: &Observation) -> Progress {
-        let Some(space) = seen.space.as_ref().filter(|_| !seen.unreadable) else {
+        let (replica, me) = (&self.context.replica, seen.me);
+        let Some(space) = &seen.space else { return Progress::NoFiles };
+        let Some(before) = space.predecessor() else { return Progress::NoFiles };
+        let Some((_, held)) = last_holding(replica, before, me) else { return Progress::NoFiles };
+        if seen.unreadable {
             return Progress::NotDue;
-        };
-        let (Some(earlier), Some(before)) =
-            (Inheritance::of(&self.context.replica, space, seen.me), space.predecessor())
-        else {
-            return Progress::NotDue;
-        };
+        }
         if !seen.freshness.may_act() {
             return Progress::Pending;
         }
+        let Some(earlier) = Inheritance::of(replica, space, me) else {
+            return Box::pin(self.claim_archives(seen, before, held.driver)).await;
+        };
         let is_blocking = earlier.is_replaced && space.placement.server == seen.me;
         // Until the deleted space is gone, its last backup needs the files. A user waits for no peer.
         let is_ready =
@@ -65,8 +79,7 @@ impl Worker {
         if !is_ready {
             return Ok(());
         }
-        volumes::declare_left_behind(&self.context, from, self.space).await?;
-        volumes::pass_to_undeleted(&self.context).await?;
+        volumes::pass_to(&self.context, self.space).await?;
         // The home directory may have got part of the way.
         let mut ids = Vec::from_iter(
             lineage::ids(&self.context.replica, before).take_while(|id| *id != from),
@@ -77,5 +90,43 @@ impl Worker {
         }
         let event = FilesEvent::Inherited { term, driver: status.driver, basis: status.basis };
         Ok(self.record(event.into()).await?)
+    }
+
+    /// Takes over the archives of the earlier ids. Repeats that when the space gets volumes, to which further ones pass.
+    async fn claim_archives(
+        &mut self,
+        seen: &Observation,
+        before: Id<Space>,
+        driver: String,
+    ) -> Progress {
+        let count = Some(volumes_of(&self.context.replica, self.space).len());
+        if self.adopted_with == count {
+            return Progress::NotDue;
+        }
+        // Until a deleted space is gone, its last backup can still succeed.
+        let is_ready = seen.is_certain
+            && lineage::ids(&self.context.replica, before)
+                .all(|id| volumes::is_gone(&self.context, id));
+        if !is_ready {
+            return Progress::Pending;
+        }
+        let is_home = seen.space.as_ref().is_some_and(|space| space.placement.server == seen.me);
+        if let Err(Failure(why)) = self.adopt(is_home, driver).await {
+            tracing::warn!(space = %self.space, why, "taking over the archives of a deleted space failed");
+            return Progress::Pending;
+        }
+        self.adopted_with = count;
+        Progress::Done
+    }
+
+    async fn adopt(&self, is_home: bool, driver: String) -> Result<(), Failure> {
+        let context = &self.context;
+        // Apart from the home, only a server with a record of the space backs anything up.
+        if !is_home && context.replica.record::<SpaceStatus>(self.space, context.me).is_none() {
+            self.record(FilesEvent::Inherited { term: 0, driver, basis: None }.into()).await?;
+        }
+        volumes::pass_to(context, self.space).await?;
+        volumes::homes::archive_left_behind(context, self.space).await?;
+        backups::queue_earlier_archives(context, self.space).await
     }
 }

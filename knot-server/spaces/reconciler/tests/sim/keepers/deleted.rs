@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use knot_core::model::BackupReason;
+use knot_core::{
+    id::Id,
+    model::{BackupReason, ObservedState, Snapshot, Space, SpaceBackups, SpaceStatus},
+};
 use knot_facts::backups::{SecondCopy, Unkept, only_holders};
 
 use super::{save_on_the_only_keeper, start_and_save};
@@ -105,7 +108,7 @@ fn the_last_backup_is_named_if_the_undelete_has_missed_it() {
 
 #[test]
 fn newer_work_is_named_after_a_second_undelete() {
-    for is_home_back_first in [false, true] {
+    for (is_from_backup, is_home_back_first) in [(true, false), (true, true), (false, false)] {
         play(64, async |world| {
             world.back_up_only_on_request().await;
             world.via = Some(start_and_save(world).await);
@@ -113,7 +116,7 @@ fn newer_work_is_named_after_a_second_undelete() {
             world.kill(0).await;
             let earlier = world.backups().remove(0);
             world.delete().await;
-            world.undelete_with(Some(earlier)).await;
+            world.undelete_with(is_from_backup.then_some(earlier)).await;
             world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
             world.request_to_continue().await;
             world.settle().await;
@@ -130,4 +133,126 @@ fn newer_work_is_named_after_a_second_undelete() {
             assert_newer_work(world).await;
         });
     }
+}
+
+/// Kills the home while only it has the file `new`. Returns the last backup.
+async fn kill_with_unsaved_work(world: &mut World, is_keeper_full: bool) -> Snapshot {
+    let earlier = save_on_the_only_keeper(world).await;
+    if is_keeper_full {
+        world.restart(1, |settings| settings.set_full(true)).await;
+        world.spread().await;
+    }
+    world.write("new", "new");
+    world.via = Some(1);
+    world.kill(0).await;
+    earlier
+}
+
+/// Waits until the first server has given up the backups under an id, and then gives its keeper room.
+async fn make_room_after(world: &mut World, deleted: Id<Space>) {
+    world
+        .until("the end of the deletion", |world| {
+            let status: SpaceStatus = world.replica().record(deleted, world.id(0))?;
+            (status.state == ObservedState::Gone).then_some(())
+        })
+        .await;
+    world.restart(1, |settings| settings.set_full(false)).await;
+}
+
+#[test]
+fn newer_work_is_named_if_an_older_release_undeletes() {
+    for is_keeper_full in [false, true] {
+        play(65, async |world| {
+            let (first, earlier) =
+                (world.space, kill_with_unsaved_work(world, is_keeper_full).await);
+            world.delete().await;
+            world.undelete_within_the_term(earlier).await;
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+            world.run(0);
+            if is_keeper_full {
+                make_room_after(world, first).await;
+            }
+            assert_newer_work(world).await;
+            world.settle().await;
+            world.assert_files(&[("old", "old")]);
+        });
+    }
+}
+
+#[test]
+fn the_last_backup_is_named_if_its_home_learns_of_the_undelete_later() {
+    play(66, async |world| {
+        world.back_up_only_on_request().await;
+        let other = 3 - start_and_save(world).await;
+        let earlier = world.backups().remove(0);
+        world.cut_off(Some(other));
+        world.write("new", "new");
+        world.delete().await;
+        world.wait_until_gone().await;
+
+        world.via = Some(other);
+        world.delete().await;
+        world.undelete_with(Some(earlier)).await;
+        assert_eq!(world.newer_work(), []);
+        world.cut_off(None);
+        world.spread().await;
+        world.via = None;
+        assert_newer_work(world).await;
+        world.dismiss(&world.newer_work().remove(0)).await;
+        assert_eq!(world.newer_work(), []);
+    });
+}
+
+#[test]
+fn an_undelete_with_the_last_files_names_no_newer_work() {
+    play(67, async |world| {
+        let earlier = save_on_the_only_keeper(world).await;
+        world.via = Some(1);
+        world.kill(0).await;
+        world.delete().await;
+        world.undelete_within_the_term(earlier).await;
+        world.run(0);
+        world.wait_for_backup(BackupReason::Deleted).await;
+        assert_eq!(world.newer_work(), []);
+    });
+}
+
+#[test]
+fn work_without_a_backup_is_named_after_two_undeletes_without_its_home() {
+    play(68, async |world| {
+        let (first, earlier) = (world.space, kill_with_unsaved_work(world, true).await);
+        world.delete().await;
+        world.undelete_with(Some(earlier)).await;
+        world.oracle.lock().chosen(world.space.uuid(), files(&[("old", "old")]));
+        world.request_to_continue().await;
+        world.settle().await;
+        world.delete().await;
+        world.wait_until_gone().await;
+        world.undelete().await;
+        world.run(0);
+        make_room_after(world, first).await;
+        assert_newer_work(world).await;
+    });
+}
+
+#[test]
+fn an_archive_without_a_backup_follows_an_undelete() {
+    play(69, async |world| {
+        let first = world.space;
+        kill_with_unsaved_work(world, true).await;
+        world.request_to_continue().await;
+        world.settle().await;
+        world.run(0);
+        let queued = |world: &World| {
+            let subject = SpaceBackups::subject(first);
+            world.replica().record::<SpaceBackups>(subject, world.id(0))?.queued.pop()
+        };
+        world.until("the archive", queued).await;
+        world.delete().await;
+        world.wait_until_gone().await;
+        world.undelete().await;
+        world.settle().await;
+        make_room_after(world, first).await;
+        assert_newer_work(world).await;
+    });
 }

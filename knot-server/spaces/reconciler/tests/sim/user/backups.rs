@@ -173,7 +173,7 @@ impl World {
 
     /// Ends the notice about newer work.
     pub(crate) async fn dismiss(&self, work: &Snapshot) {
-        let copy = work.files_of.to_string();
+        let copy = newer_work::key(work);
         self.request("the end of a notice", move |edit| edit.insert(Space::settled_copies, &copy))
             .await;
     }

@@ -151,9 +151,19 @@ impl World {
 
     /// Like [`Self::undelete`], with the files of this backup, or else with the volumes.
     pub(crate) async fn undelete_with(&mut self, backup: Option<Snapshot>) {
+        let has_volumes = !self.remaining_volumes().is_empty();
+        let is_recovery = may_have_newer_files(self.replica(), &self.doc(), has_volumes);
+        self.write_undelete(backup, is_recovery).await;
+    }
+
+    /// Undeletes the space from a backup as release 0.3.0 does, which records no recovery.
+    pub(crate) async fn undelete_within_the_term(&mut self, backup: Snapshot) {
+        self.write_undelete(Some(backup), false).await;
+    }
+
+    async fn write_undelete(&mut self, backup: Option<Snapshot>, is_recovery: bool) {
         let (old, id) = (self.doc(), Doc::<Space>::successor_id(self.space));
         let mut volumes = self.remaining_volumes();
-        let is_recovery = may_have_newer_files(self.replica(), &old, !volumes.is_empty());
         volumes.retain(|_| backup.is_none());
         self.story.add(format_args!("the user undeletes the space with {} volumes", volumes.len()));
         let mut batch = Batch::new(self.author());
