@@ -22,6 +22,7 @@ mod observer_grants;
 pub(crate) mod observers;
 mod origin;
 mod own_keys;
+mod packet_size;
 mod peer;
 pub(crate) mod reach;
 pub mod removed_servers;

@@ -19,6 +19,7 @@ mod monitor;
 mod operator;
 mod outside;
 mod peer_queries;
+mod probes;
 mod rebuild;
 mod recover;
 mod replaced;
@@ -219,6 +220,7 @@ impl Node {
         let (freshness, log) =
             (DataFreshness::new(&config.data), config.data.join(activity::DATABASE));
         let activity = activity::Log::open(&log, identity.server, &config.name)?;
+        knot_facts::servers::follow_peers(&replica, net.links().watch());
         Ok(Self {
             config: Arc::new(config.clone()),
             store: database.state.clone(),

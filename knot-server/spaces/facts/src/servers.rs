@@ -1,10 +1,30 @@
-//! Tells whether a server is still a member, and whose engines it shares.
+//! Tells whether a server is still a member, how it is reached, and whose engines it shares.
+
+use std::{collections::BTreeMap, sync::OnceLock};
 
 use knot_core::{
     id::{Id, ServerId},
     model::{Server, ServerStatus},
+    net::PeerStatus,
     replica::Replica,
 };
+use tokio::sync::watch;
+
+/// The reachability of the other members, once the replica has a network.
+#[derive(Default)]
+struct Peers(OnceLock<watch::Receiver<BTreeMap<ServerId, PeerStatus>>>);
+
+/// Gives the readers of a replica the reachability of the other members, for [`is_indirect`].
+pub fn follow_peers(replica: &Replica, peers: watch::Receiver<BTreeMap<ServerId, PeerStatus>>) {
+    replica.shared(Peers::default).0.set(peers).ok();
+}
+
+/// Returns whether a member is reachable only through other servers. Its records arrive, but its presence does not.
+pub fn is_indirect(replica: &Replica, server: ServerId) -> bool {
+    let peers = replica.shared(Peers::default);
+    let status = peers.0.get().and_then(|all| all.borrow().get(&server).copied());
+    status.is_some_and(|status| status.up && !status.linked)
+}
 
 /// Returns whether a server is known to be no longer a member.
 pub fn is_removed(replica: &Replica, server: ServerId) -> bool {

@@ -175,6 +175,9 @@ fn logs_usage_and_commands_pass_through_a_third_server() {
     cluster.wait_for(1, &id, "observed", "running");
 
     assert!(cluster.text(1, &format!("/spaces/{id}/logs")).contains("hello"));
+    let keepers = cluster.text(1, "/keepers");
+    assert!(!keepers.contains("does not answer"), "{keepers}");
+    cluster.wait_for_doctor(1, "would split the cluster");
     cluster.get(1, &format!("/spaces/{id}/usage")).ok();
     for _ in 0..2 {
         cluster.knot(1, &["space", "restart", "dev"]);

@@ -10,6 +10,8 @@ const MAX_NAMES: usize = 5;
 pub(super) const CAPACITY: &str = "capacity/";
 /// The prefix of the keys of unreachable servers.
 pub(super) const OFFLINE: &str = "offline/";
+/// The end of the keys of servers whose paths drop large packets.
+pub(super) const PACKET_SIZE: &str = "packet-size";
 /// The prefix of the keys of nodes that their engine cannot reach.
 pub(super) const SILENT_NODE: &str = "silent-node/";
 

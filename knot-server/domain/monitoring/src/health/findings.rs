@@ -7,7 +7,7 @@ use knot_core::model::NetworkStatus;
 
 use super::{
     Contact, Fault, Overview, ServerOverview, Vitals,
-    finding::{CAPACITY, Finding, OFFLINE, problem, some_of, warning},
+    finding::{CAPACITY, Finding, OFFLINE, PACKET_SIZE, problem, some_of, warning},
 };
 
 /// The remedy for an offline peer of a server whose own address is dead. That address need not have changed.
@@ -84,12 +84,17 @@ impl ServerOverview {
     pub fn findings(&self) -> Vec<Finding> {
         let (name, network) = (&self.name, self.status.network.clone().unwrap_or_default());
         if !self.is_online() {
-            return vec![problem(
+            let offline = problem(
                 format!("{OFFLINE}{name}"),
                 format!("{name} {}.", if self.drained { "was drained" } else { "is offline" }),
                 self.spaces_wait(),
                 offline_remedy(name, &network),
-            )];
+            );
+            // Its peers have seen this cause. All its other outages may be out of date.
+            let causes = self.status.outages.iter().filter(|one| one.key == self.key(PACKET_SIZE));
+            let causes =
+                causes.map(|one| problem(&one.key, one.what.clone(), &one.effect, &one.remedy));
+            return [offline].into_iter().chain(causes).collect();
         }
         let mut findings = match &self.vitals {
             Some(vitals) => self.of_vitals(vitals),

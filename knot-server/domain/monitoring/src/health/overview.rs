@@ -207,7 +207,10 @@ impl Overview {
         }
         let mut servers: Vec<_> = servers.into_values().collect();
         servers.sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));
-        Self { servers, backups: BackupHealth::collect(replica, Timestamp::now()).map(Box::new) }
+        let backups = BackupHealth::collect(replica, Timestamp::now()).map(Box::new);
+        let mut overview = Self { servers, backups };
+        overview.add_paths(replica);
+        overview
     }
 
     /// Groups the servers by zone.

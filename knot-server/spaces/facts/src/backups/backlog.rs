@@ -16,7 +16,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use super::{due::Facts, members::has_keepers};
-use crate::image_stock::{Held, Needed};
+use crate::{
+    image_stock::{Held, Needed},
+    servers::is_indirect,
+};
 
 /// The kind of the subjects. No document has this kind.
 pub(super) const KIND: Kind = Kind::new("backup-backlog");
@@ -83,6 +86,10 @@ impl Backlog {
     /// Returns the backlog of a space on its home. It can lie in the future, if records already name its time.
     pub(super) fn read(replica: &Replica, facts: &Facts, now: Timestamp) -> Option<Self> {
         let home = facts.space.placement.server;
+        // Only the servers that are linked to the home learn what it is doing.
+        if is_indirect(replica, home) {
+            return None;
+        }
         published(replica, facts.id, home).or_else(|| {
             let (due, reason) = facts.automatic(now)?;
             let delay = match of::<BackupProgress>(replica, SpaceBackups::subject(facts.id), home) {
@@ -144,10 +151,11 @@ pub fn published(replica: &Replica, space: Id<Space>, home: ServerId) -> Option<
     of(replica, subject(space), home)
 }
 
-/// Returns whether a server would have [announced its start](knot_backups::keepers::announce_start), if it had a link to this one.
+/// Returns whether a server is unreachable. A linked one has [announced its start](knot_backups::keepers::announce_start).
 pub(super) fn is_away(replica: &Replica, server: ServerId) -> bool {
     server != replica.me()
         && has_keepers(replica, server)
+        && !is_indirect(replica, server)
         && of::<Uuid>(replica, KeeperStatus::subject(server), server).is_none()
 }
 

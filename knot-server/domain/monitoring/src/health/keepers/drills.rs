@@ -173,7 +173,8 @@ impl Round {
             if report.request >= request {
                 round.results.extend(report.result(replica, &name));
             } else if has_keepers(replica, home) {
-                match is_on && Vitals::of(replica, home).is_some_and(|one| one.is_healthy()) {
+                let is_healthy = Vitals::of(replica, home).is_some_and(|one| one.is_healthy());
+                match is_on && (is_healthy || knot_facts::servers::is_indirect(replica, home)) {
                     true => round.running.push(name),
                     false => round.absent.push(name),
                 }

@@ -18,6 +18,7 @@ use knot_facts::{
         has_other_keeper, kept_on, members::Member, only_holders, second_copy, standing,
     },
     image_stock::Held,
+    servers::is_indirect,
 };
 use serde::{Deserialize, Serialize};
 
@@ -202,7 +203,7 @@ fn history(replica: &Replica) -> BTreeMap<ServerId, BTreeSet<String>> {
     all
 }
 
-/// Returns whether a server is this one, or linked to it.
+/// Returns whether a server is this one, or is reachable directly or through others.
 pub fn is_online(replica: &Replica, server: ServerId) -> bool {
-    server == replica.me() || Vitals::of(replica, server).is_some()
+    server == replica.me() || Vitals::of(replica, server).is_some() || is_indirect(replica, server)
 }

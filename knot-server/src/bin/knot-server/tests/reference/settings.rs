@@ -32,6 +32,7 @@ const SECTIONS: [(&str, &str, &str); 15] = [
 const VARIABLES: [&str; 3] = [
     "knot-server/domain/monitoring/src/telemetry.rs",
     "knot-server/src/node/kept.rs",
+    "knot-server/src/node/probes/paths.rs",
     "knot-server/src/node/trials.rs",
 ];
 const BUILD_VARIABLES: [&str; 2] =
