@@ -15,7 +15,7 @@ pub use knot_protocol::agent::trial::ARGUMENT;
 use knot_protocol::{
     agent::{
         HELPER_ALPN, Launch,
-        trial::{Contact, LISTENER_LIFETIME, Observations, Task},
+        trial::{Contact, LISTENER_LIFETIME, Observations, Task, knock},
     },
     net::KeyPair,
 };
@@ -56,14 +56,18 @@ async fn carry_out(task: &[u8]) -> io::Result<()> {
             tokio::time::sleep(LISTENER_LIFETIME).await;
             Ok(())
         }
-        Task::Observe { launch, listener } => {
+        Task::Observe { launch, listener, other } => {
             let listener = dial_listener(listener);
+            let way_out = match other {
+                Some(other) => Some(contact(knock(other).await)),
+                None => None,
+            };
             let home = match launch {
                 Some(launch) => dial_home(*launch).await?,
                 None => Contact::Unknown("not tried".to_owned()),
             };
             let limits = limits::read(Path::new("/")).map_err(|error| error.to_string());
-            print(&Observations { home, listener, limits })
+            print(&Observations { home, way_out, listener, limits })
         }
         Task::Firewall { request } => print(&ask_firewall(&request)?),
     }
@@ -82,8 +86,11 @@ fn listen(gateway: IpAddr) -> io::Result<TcpListener> {
 }
 
 fn dial_listener(address: SocketAddr) -> Contact {
-    let dialled = TcpStream::connect_timeout(&address, LISTENER_TIMEOUT);
-    dialled.map_or_else(|error| interpret(&error), |_| Contact::Reached)
+    contact(TcpStream::connect_timeout(&address, LISTENER_TIMEOUT))
+}
+
+fn contact<T>(attempt: io::Result<T>) -> Contact {
+    attempt.map_or_else(|error| interpret(&error), |_| Contact::Reached)
 }
 
 fn interpret(error: &io::Error) -> Contact {

@@ -2,13 +2,16 @@
 //!
 //! A server always runs its own version of the program, so these formats may change.
 
+mod knock;
+
 use std::{
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, SocketAddrV4},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
 
+pub use self::knock::knock;
 use super::Launch;
 
 /// The argument before a [`Task`] in JSON. The program prints the result as one line of JSON.
@@ -30,6 +33,8 @@ pub enum Task {
         launch: Option<Box<Launch>>,
         /// The listener in the other network.
         listener: SocketAddr,
+        /// A server on another machine, if there is one.
+        other: Option<SocketAddrV4>,
     },
     /// Sends a request to the kernel's firewall, and prints the bytes of all replies.
     Firewall {
@@ -43,6 +48,8 @@ pub enum Task {
 pub struct Observations {
     /// The attempt to reach the home.
     pub home: Contact,
+    /// The attempt to reach the server on another machine.
+    pub way_out: Option<Contact>,
     /// The attempt to reach the listener.
     pub listener: Contact,
     /// The limits of the container's control group, or why it cannot read them.

@@ -62,7 +62,7 @@ use knot_engine::{
     Disk, Driver, Engine, Error, FoundVolume, Gates, Images, Instance, InstanceSpec, Kept, Labels,
     LeftoversError, MAX_LOG, Owner, Platform, Progress, Services, StartError, StopError, Stopped,
     Systems, VolumeError, VolumeSpec,
-    trial::{Protection, Scrutiny, Trial, Verdict},
+    trial::{Protection, Scrutiny, Surroundings, Trial, Verdict},
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -280,6 +280,10 @@ impl Driver for Docker {
 
     fn trial<'a>(&'a self, launch: &'a Launch) -> BoxFuture<'a, Result<Option<Trial>, Error>> {
         Box::pin(async move { self.try_all(launch).await.map(Some) })
+    }
+
+    fn surroundings(&self) -> BoxFuture<'_, Surroundings> {
+        Box::pin(trial::surroundings())
     }
 
     fn protections<'a>(

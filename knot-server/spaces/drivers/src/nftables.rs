@@ -33,6 +33,16 @@ impl Chain {
         self.request(expressions).send(Some(NETFILTER))
     }
 
+    /// Returns whether the kernel shows the chain to this process.
+    pub(super) fn exists(&self) -> bool {
+        const GET_CHAIN: u16 = 0x0a04;
+        let chain = [string(1, "knot"), string(3, self.name)];
+        Request::default()
+            .message(GET_CHAIN, 0, &[2, 0, 0, 0], &chain)
+            .send(Some(NETFILTER))
+            .is_ok()
+    }
+
     /// Returns the request of [`Self::set_rule`].
     pub(super) fn request(&self, expressions: &[Vec<u8>]) -> Request {
         const BEGIN: u16 = 16;

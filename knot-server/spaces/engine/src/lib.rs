@@ -36,7 +36,7 @@ use knot_core::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use self::trial::{Protection, Scrutiny, Trial, Verdict};
+use self::trial::{Protection, Scrutiny, Surroundings, Trial, Verdict};
 pub use self::{
     disk::{Capacity, Disk},
     error::{Error, LeftoversError, StartError, StopError, VolumeError},
@@ -128,14 +128,20 @@ pub trait Driver: Send + Sync {
     /// [`Error::Unreachable`] if the engine does not respond.
     fn probe(&self) -> BoxFuture<'_, Result<Engine, Error>>;
 
-    /// Tries the way to the home and each protection with throwaway containers, and removes them. `launch` has the
-    /// home and a key that it expects. Returns `None` if the platform has no trial.
+    /// Tries the paths and each protection with throwaway containers, and removes them. `launch` has the home, a key
+    /// that it expects, and its peers. Returns `None` if the platform has no trial.
     ///
     /// # Errors
     /// The trial did not finish, which says nothing about its checks.
     #[doc(hidden)]
     fn trial<'a>(&'a self, _launch: &'a Launch) -> BoxFuture<'a, Result<Option<Trial>, Error>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Reads the settings whose change calls for a new trial. It does not ask the engine.
+    #[doc(hidden)]
+    fn surroundings(&self) -> BoxFuture<'_, Surroundings> {
+        Box::pin(async { Surroundings::default() })
     }
 
     /// Returns a verdict on at least each wanted protection, from a recent trial or a new one. Returns none if

@@ -29,6 +29,10 @@ pub struct Report {
 pub struct Flaws {
     /// Set if a container has not reached its home.
     pub home: Option<String>,
+    /// Set if containers reach no other machine.
+    pub way_out: Option<String>,
+    /// The engine's message, if it cannot create a network.
+    pub network: Option<String>,
     /// Set if a container has reached the network of another user.
     pub separation: Option<String>,
     /// The limits that were not in force, by their name in templates.
@@ -40,8 +44,12 @@ pub struct Flaws {
 impl Flaws {
     /// Returns the flaws that a trial has found.
     pub fn of(trial: Trial) -> Self {
-        let mut flaws = Self::default();
+        let mut flaws = Self { network: trial.network_failure, ..Self::default() };
+        if flaws.network.is_some() {
+            return flaws;
+        }
         flaws.home = flaws.judge(trial.home);
+        flaws.way_out = trial.way_out.and_then(|verdict| flaws.judge(verdict));
         for (protection, verdict) in trial.protections {
             let Some(text) = flaws.judge(verdict) else { continue };
             match protection {
@@ -103,6 +111,15 @@ fn subject(server: ServerId) -> DocId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_network_is_the_only_flaw_and_proves_no_protection() {
+        let trial = Trial::without_network("a".to_owned());
+        assert!(
+            Protection::ALL.iter().all(|one| matches!(trial.protections[one], Verdict::Unknown(_)))
+        );
+        assert_eq!(Flaws::of(trial), Flaws { network: Some("a".to_owned()), ..Flaws::default() });
+    }
 
     #[test]
     fn a_check_that_was_not_made_neither_passes_nor_fails() {

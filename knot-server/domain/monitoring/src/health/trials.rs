@@ -35,6 +35,22 @@ impl ServerOverview {
                 &remedy,
             ));
         }
+        if let Some(cause) = &flaws.way_out {
+            found.push(problem(
+                "way-out",
+                format!("Containers of the {engine} reach no other machine."),
+                "Its spaces cannot download anything, and their agents reach only their home.",
+                &format!("Seen: {cause}"),
+            ));
+        }
+        if let Some(message) = &flaws.network {
+            found.push(problem(
+                "network",
+                format!("The {engine} cannot create a network: {message}."),
+                "Spaces of users without a network there do not start, and others may have no way out.",
+                "To bring back its firewall rules, restart the engine",
+            ));
+        }
         if let Some(cause) = &flaws.separation {
             found.push(problem(
                 "separation",
@@ -75,22 +91,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blocked_home_and_open_networks_are_problems_and_other_flaws_are_warnings() {
+    fn blocked_paths_and_open_networks_are_problems_and_other_flaws_are_warnings() {
         let server = ServerOverview { name: "a".to_owned(), ..ServerOverview::default() };
         assert!(server.of_trial("podman", &Flaws::default()).is_empty());
         let flaws = Flaws {
             home: Some(String::new()),
             separation: Some(String::new()),
+            way_out: Some(String::new()),
+            network: Some(String::new()),
             limits: ["memory", "cpus"].map(|name| (name.to_owned(), String::new())).into(),
             unchecked: [String::new()].into(),
         };
         let found = server.of_trial("podman", &flaws);
         assert_eq!(
             Vec::from_iter(found.iter().map(|one| one.is_warning)),
-            [false, false, true, true]
+            [false, false, false, false, true, true]
         );
         assert_eq!(
-            found[2].what,
+            found[4].what,
             "The podman engine of a does not enforce these limits: cpus, memory."
         );
     }

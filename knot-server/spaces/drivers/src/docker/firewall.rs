@@ -20,6 +20,11 @@ pub(super) async fn install_here() -> bool {
     matches!(tokio::task::spawn_blocking(|| CHAIN.set_rule(&rule())).await, Ok(Ok(())))
 }
 
+/// Returns whether this machine has the rule. Without the right to install it, the server does not see it either.
+pub(super) async fn is_here() -> bool {
+    tokio::task::spawn_blocking(|| CHAIN.exists()).await.unwrap_or(false)
+}
+
 /// Returns the request that installs the rule.
 pub(super) fn request() -> Request {
     CHAIN.request(&rule())

@@ -201,7 +201,7 @@ fn mtu_of(network: NetworkInspect) -> Option<u16> {
 
 /// An engine compares a new subnet only with its own networks. It overlooks the interfaces of another engine, and
 /// those that it has left behind in a crash. The kernel would then send the replies to a container there.
-fn is_address_of_this_machine(address: Ipv4Addr) -> bool {
+pub(super) fn is_address_of_this_machine(address: Ipv4Addr) -> bool {
     // This sends nothing. A `bind` would not tell, because machines with a floating address may bind any.
     let source = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
         .and_then(|socket| socket.connect((address, 1)).and_then(|()| socket.local_addr()));

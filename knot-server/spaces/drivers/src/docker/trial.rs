@@ -2,20 +2,24 @@
 //!
 //! Both are scratch containers, so the sweep removes what a dropped trial or a killed server has left.
 //!
-//! A trial contacts only its own server. The observer must complete a handshake with it, as an agent does, and must
-//! not reach the listener. A limit passes if the container's control group shows the requested value.
+//! A trial contacts only servers of its cluster. The observer must complete a handshake with its own, as an agent does,
+//! and get a reply from one on another machine. It must not reach the listener. A limit passes if the container's control group shows the requested value.
 
 mod verdicts;
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr, SocketAddrV4},
+    time::Duration,
+};
 
 use knot_core::agent::{
-    Launch,
-    trial::{Limits, Observations, Task},
+    Launch, ServerAddress,
+    trial::{Contact, Limits, Observations, Task, knock},
 };
 use knot_engine::{
     Error, InstanceSpec, StartError, State,
-    trial::{Protection, Scrutiny, Trial, Verdict},
+    trial::{Protection, Scrutiny, Surroundings, Trial, Verdict},
 };
 use tokio::{
     sync::Mutex,
@@ -32,13 +36,15 @@ use super::{
         failure::{engine_message, is_answer, refusal},
     },
     errand, firewall,
-    network::{self, Network},
+    network::{self, Network, is_address_of_this_machine},
     scratch::Scratch,
 };
 
 /// How long a trial may take, without its clean-up. Its listener lives longer.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ACTION: &str = "run throwaway containers";
+/// Maximum number of servers to ask before one serves as the target of the way out.
+const MAX_TARGETS: usize = 3;
 
 /// The protections that the last trial has found, and its time.
 #[derive(Default)]
@@ -121,6 +127,33 @@ impl Docker {
     }
 }
 
+pub(super) async fn surroundings() -> Surroundings {
+    Surroundings { is_forwarding_off: is_forwarding_off(), has_rule: firewall::is_here().await }
+}
+
+fn is_forwarding_off() -> bool {
+    std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").is_ok_and(|text| text.trim() == "0")
+}
+
+/// Returns a server on another machine that replies to this one. The networks of users have only IPv4.
+async fn on_other_machine(servers: &[ServerAddress]) -> Option<SocketAddrV4> {
+    let mut all = Vec::new();
+    for server in servers {
+        if let SocketAddr::V4(address) = server.address
+            && !address.ip().is_loopback()
+            && !is_address_of_this_machine(*address.ip())
+        {
+            all.push(address);
+        }
+    }
+    for address in all.into_iter().take(MAX_TARGETS) {
+        if knock(address).await.is_ok() {
+            return Some(address);
+        }
+    }
+    None
+}
+
 impl Run<'_> {
     async fn carry_out(&mut self, launch: Option<&Launch>) -> Result<Trial, StartError> {
         let (driver, client) = (self.driver, self.client);
@@ -128,7 +161,17 @@ impl Run<'_> {
         // Always the same for one server, so that crashes cannot pile up networks.
         let [first, second] =
             [0_u128, 1].map(|n| Uuid::from_u128(!driver.owner.home.as_u128() ^ (n << 32)));
-        let (far, near) = (self.network(first).await?, self.network(second).await?);
+        // One failure may be a race with another change of the engine's networks.
+        let far = match self.network(first).await {
+            Err(StartError::Engine(Error::Unknown { .. })) => self.network(first).await,
+            created => created,
+        };
+        let (far, near) = match far {
+            Err(StartError::Engine(Error::Unknown { cause, .. })) => {
+                return Ok(Trial::without_network(cause));
+            }
+            far => (far?, self.network(second).await?),
+        };
         let gateway = far.host.ok_or_else(|| failed(refusal("a network has no gateway")))?;
         let role = Role::Trial { user: first, limits: Limits::default() };
         let created = driver.errand(client, role, &far.mode, &Task::Listen { gateway }).await;
@@ -137,14 +180,30 @@ impl Run<'_> {
         client.start(&listener).await.map_err(failed)?;
         let address: SocketAddr = errand::result(client, &listener).await.map_err(failed)?;
 
-        let launch = launch.map(|launch| Box::new(Launch { host: near.host, ..launch.clone() }));
-        let task = Task::Observe { launch, listener: address };
+        let mut launch =
+            launch.map(|launch| Box::new(Launch { host: near.host, ..launch.clone() }));
+        let mut peers = Vec::new();
+        if let Some(launch) = &mut launch {
+            peers.extend(launch.servers.extract_if(.., |server| server.id != driver.owner.home));
+        }
+        let other = on_other_machine(&peers).await;
+        let task = Task::Observe { launch, listener: address, other };
         let (observer, given, refused) = self.start_observer(second, &near.mode, &task).await?;
-        let seen: Observations = errand::result(client, &observer).await.map_err(failed)?;
+        let mut seen: Observations = errand::result(client, &observer).await.map_err(failed)?;
+        // That server may have stopped in between.
+        if let (Some(Contact::Blocked(_)), Some(other)) = (&seen.way_out, other)
+            && knock(other).await.is_err()
+        {
+            seen.way_out = None;
+        }
+        // The setting of this machine says nothing about a rootless or remote engine.
+        let is_here = matches!(gateway, IpAddr::V4(gateway) if is_address_of_this_machine(gateway));
         let judge = Judge {
             engine: driver.flavour.name(),
             is_rootless: driver.profile(client).await.map_err(failed)?.is_rootless,
             has_listener: client.state(&listener).await.map_err(failed)? == Some(State::Running),
+            other: other.map(|address| address.to_string()).unwrap_or_default(),
+            is_forwarding_off: is_here && is_forwarding_off(),
             given,
             refused,
         };

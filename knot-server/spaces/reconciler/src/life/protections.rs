@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use knot_core::{
     agent::Launch,
+    id::ServerId,
     model::{CauseKind, SpaceNotice},
     net::{KeyPair, Net, server_addresses},
 };
@@ -16,7 +17,7 @@ use knot_facts::failure::StartFailure;
 
 use crate::record::notices;
 
-/// Runs a new trial, whose container dials this server. Returns `None` if the platform has no trial.
+/// Runs a new trial, whose container dials this server and one peer. Returns `None` if the platform has no trial.
 ///
 /// # Errors
 /// The trial did not finish, which says nothing about its checks.
@@ -24,7 +25,7 @@ pub(crate) async fn try_engine(net: &Net, driver: &dyn Driver) -> Result<Option<
     let key = KeyPair::generate().map_err(|error| driver.platform().unknown("get a key", error))?;
     let replica = net.keyring().replica();
     let mut servers = server_addresses(replica).await;
-    servers.retain(|server| server.id == replica.me().0);
+    servers.retain(|one| one.id == replica.me().0 || net.links().is_linked(ServerId(one.id)));
     let launch = Launch { key: key.to_base64(), servers, helper: true, ..Launch::default() };
     let _expected = net.expect_helper(key.public());
     driver.trial(&launch).await

@@ -56,12 +56,21 @@ pub async fn run(net: Net, engines: Engines, freshness: DataFreshness, is_routin
         report
             .engines
             .retain(|name, _| name.parse::<Platform>().is_ok_and(|on| usable.contains(&on)));
+        for platform in &usable {
+            if let Some(driver) = engines.driver(*platform) {
+                schedule.observe(*platform, driver.surroundings().await);
+            }
+        }
         let due = schedule.due(&usable, requested > report.served, Instant::now());
         let trials = Vec::from_iter(due.iter().map(|platform| attempt(&net, &engines, *platform)));
         let results = join_all(trials).await;
         for (platform, flaws) in due.into_iter().zip(results) {
             schedule.note(platform, flaws.as_ref().is_some_and(Flaws::any), Instant::now());
             let Some(flaws) = flaws else { continue };
+            if flaws.network.is_some() {
+                // Such a trial starts no container, so it is cheap.
+                schedule.retry_soon(platform);
+            }
             if flaws.any() && report.engines.get(&platform.to_string()) != Some(&flaws) {
                 tracing::warn!(%platform, ?flaws, "an engine has not passed its trial");
             }

@@ -43,6 +43,10 @@ pub(super) struct Judge {
     pub(super) is_rootless: bool,
     /// Whether the listener still ran after the observer had tried it.
     pub(super) has_listener: bool,
+    /// The address of the server on another machine that the observer has tried.
+    pub(super) other: String,
+    /// Whether the machine with the containers' gateway was seen not to forward packets.
+    pub(super) is_forwarding_off: bool,
     /// The limits that the engine has accepted for the observer.
     pub(super) given: Limits,
     /// Why it has refused the others.
@@ -51,14 +55,34 @@ pub(super) struct Judge {
 
 impl Judge {
     pub(super) fn trial(&self, seen: Observations) -> Trial {
-        let Observations { home, listener, limits } = seen;
+        let Observations { home, way_out, listener, limits } = seen;
         let protections = [
             (Protection::Separation, self.separation(listener)),
             (Protection::Memory, self.limit("memory", &limits, |all| all.memory)),
             (Protection::Cpus, self.limit("cpus", &limits, |all| all.millicpus)),
             (Protection::Processes, self.limit("max_processes", &limits, |all| all.processes)),
         ];
-        Trial::new(self.home(home), protections.into())
+        let mut trial = Trial::new(self.home(home), protections.into());
+        trial.way_out = self.way_out(way_out);
+        trial
+    }
+
+    fn way_out(&self, contact: Option<Contact>) -> Option<Verdict> {
+        Some(match contact {
+            Some(Contact::Reached) => Verdict::Passed,
+            _ if self.is_forwarding_off => Verdict::Failed {
+                problem: "`net.ipv4.ip_forward` is 0".to_owned(),
+                remedy: "run `sysctl net.ipv4.ip_forward=1`, and correct /etc/sysctl.d".to_owned(),
+            },
+            Some(Contact::Blocked(seen)) => self.failed(
+                format!("a container tried UDP {}, which answers the server itself: {seen}", self.other),
+                "check that the machine forwards and masquerades the packets of `knot*`; if its rules \
+                 were flushed, restart the engine",
+                "check the engine's network helper, or restart the engine",
+            ),
+            Some(Contact::Unknown(why)) => Verdict::Unknown(why),
+            None => return None,
+        })
     }
 
     fn home(&self, contact: Contact) -> Verdict {
@@ -120,14 +144,27 @@ impl Judge {
 mod tests {
     use super::*;
 
-    /// Returns a sign for the home, the separation, memory, CPU and processes, after a change to a good trial.
-    fn signs(change: impl FnOnce(&mut Judge, &mut Observations)) -> String {
+    /// Returns the results after a change to a good trial.
+    fn results(change: impl FnOnce(&mut Judge, &mut Observations)) -> Trial {
         let (refused, listener) = (String::new(), Contact::Blocked(String::new()));
-        let mut judge =
-            Judge { engine: "Docker", is_rootless: false, has_listener: true, given: ALL, refused };
-        let mut seen = Observations { home: Contact::Reached, listener, limits: Ok(ALL) };
+        let mut judge = Judge {
+            engine: "Docker",
+            is_rootless: false,
+            has_listener: true,
+            other: String::new(),
+            is_forwarding_off: false,
+            given: ALL,
+            refused,
+        };
+        let mut seen =
+            Observations { home: Contact::Reached, way_out: None, listener, limits: Ok(ALL) };
         change(&mut judge, &mut seen);
-        let trial = judge.trial(seen);
+        judge.trial(seen)
+    }
+
+    /// Returns a sign for the home, the separation, memory, CPU and processes.
+    fn signs(change: impl FnOnce(&mut Judge, &mut Observations)) -> String {
+        let trial = results(change);
         let sign = |verdict| match verdict {
             Verdict::Passed => '+',
             Verdict::Failed { .. } => '-',
@@ -147,6 +184,26 @@ mod tests {
             (Limits { processes: Some(2_048), ..ALL }, "++++-"),
         ] {
             assert_eq!(signs(|_, seen| seen.limits = Ok(limits)), expected);
+        }
+    }
+
+    #[test]
+    fn a_blocked_way_out_names_forwarding_only_if_it_is_off() {
+        let blocked = || Some(Contact::Blocked(String::new()));
+        for (contact, is_off, names_forwarding) in [
+            (None, false, None),
+            (Some(Contact::Reached), true, None),
+            (blocked(), false, Some(false)),
+            (blocked(), true, Some(true)),
+            (None, true, Some(true)),
+        ] {
+            let trial =
+                results(|judge, seen| (seen.way_out, judge.is_forwarding_off) = (contact, is_off));
+            let found = match trial.way_out {
+                Some(Verdict::Failed { problem, .. }) => Some(problem.contains("ip_forward")),
+                _ => None,
+            };
+            assert_eq!(found, names_forwarding);
         }
     }
 
