@@ -1,13 +1,18 @@
-//! Tells whether a server is still a member, whether it has stalled, and whose engines it shares.
+//! Tells whether a server is still a member, how it is reached, whether it has stalled, and whose engines it shares.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+};
 
 use knot_core::{
     id::{Id, ServerId},
     model::{Server, ServerStatus},
+    net::PeerStatus,
     replica::Replica,
 };
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 #[derive(Default)]
 struct StalledKeepers(Mutex<BTreeSet<ServerId>>);
@@ -20,6 +25,22 @@ pub fn set_stalled_keepers(replica: &Replica, servers: BTreeSet<ServerId>) {
 /// Returns whether a stall keeps a linked server from storing copies of spaces.
 pub fn is_stalled_keeper(replica: &Replica, server: ServerId) -> bool {
     replica.shared(StalledKeepers::default).0.lock().contains(&server)
+}
+
+/// The reachability of the other members, once the replica has a network.
+#[derive(Default)]
+struct Peers(OnceLock<watch::Receiver<BTreeMap<ServerId, PeerStatus>>>);
+
+/// Gives the readers of a replica the reachability of the other members, for [`is_indirect`].
+pub fn follow_peers(replica: &Replica, peers: watch::Receiver<BTreeMap<ServerId, PeerStatus>>) {
+    replica.shared(Peers::default).0.set(peers).ok();
+}
+
+/// Returns whether a member is reachable only through other servers. Its records arrive, but its presence does not.
+pub fn is_indirect(replica: &Replica, server: ServerId) -> bool {
+    let peers = replica.shared(Peers::default);
+    let status = peers.0.get().and_then(|all| all.borrow().get(&server).copied());
+    status.is_some_and(|status| status.up && !status.linked)
 }
 
 /// Returns whether a server is known to be no longer a member.
