@@ -27,7 +27,10 @@ pub const STRANGER: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 66);
 const OWN: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
 
 /// The addresses of names by their first label. All other names lead to [`PUBLIC`].
-const HOSTS: [(&str, Ipv4Addr); 3] = [
+const HOSTS: [(&str, Ipv4Addr); 6] = [
+    ("alpha", Ipv4Addr::new(10, 0, 0, 1)),
+    ("beta", Ipv4Addr::new(10, 0, 0, 2)),
+    ("gamma", Ipv4Addr::new(10, 0, 0, 3)),
     ("stranger", STRANGER),
     ("private", Ipv4Addr::new(10, 0, 0, 3)),
     ("loopback", Ipv4Addr::LOCALHOST),

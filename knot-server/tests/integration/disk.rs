@@ -28,10 +28,16 @@ pub(crate) struct Disk(TempDir);
 impl Disk {
     /// Returns `None` if the test may not mount anything.
     pub(crate) fn new() -> Option<Self> {
+        Self::with_options(&[])
+    }
+
+    /// Like [`Disk::new`], with options of `mkfs.ext4`.
+    pub(crate) fn with_options(options: &[&str]) -> Option<Self> {
         let disk = have_programs(&[PYTHON]).then(|| Self(tempfile::tempdir().unwrap()))?;
         fs::create_dir(disk.data()).unwrap();
         File::create(disk.image()).unwrap().set_len(4 << 30).unwrap();
-        let is_formatted = succeeds(Command::new("mkfs.ext4").arg("-q").arg(disk.image()));
+        let is_formatted =
+            succeeds(Command::new("mkfs.ext4").arg("-q").args(options).arg(disk.image()));
         have("mkfs.ext4 and the right to mount", is_formatted && disk.mount()).then_some(disk)
     }
 

@@ -20,6 +20,7 @@ mod compat;
 mod data;
 mod disk;
 mod e2e;
+mod faults;
 mod files;
 mod install;
 mod keepers;

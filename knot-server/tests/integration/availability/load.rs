@@ -1,6 +1,11 @@
 //! Clients that write and read steadily, and never retry.
 
-use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    mem,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use knot_test_support::{cluster::TestCluster, wait::eventually};
 use parking_lot::Mutex;
@@ -18,7 +23,8 @@ pub(crate) struct Load {
 #[derive(Default)]
 struct Tally {
     acknowledged: BTreeSet<String>,
-    failures: Vec<String>,
+    /// The time at which each failed request began, and its error.
+    failures: Vec<(Instant, String)>,
 }
 
 impl Load {
@@ -31,9 +37,20 @@ impl Load {
 
     /// Waits for some more writes. Returns the failures since the last call.
     pub(crate) fn failures(&self) -> Vec<String> {
+        self.failures_after_writes(10).into_iter().map(|(_, error)| error).collect()
+    }
+
+    /// Waits for many writes after a time. Returns the failures of the requests that began after it.
+    pub(crate) fn failures_from(&self, time: Instant) -> Vec<String> {
+        eventually("the time to come", || (Instant::now() >= time).then_some(()));
+        let failures = self.failures_after_writes(100).into_iter();
+        failures.filter(|(began, _)| *began >= time).map(|(_, error)| error).collect()
+    }
+
+    fn failures_after_writes(&self, writes: usize) -> Vec<(Instant, String)> {
         let count = || self.tally.lock().acknowledged.len();
         let before = count();
-        eventually("more writes", || (count() >= before + 10).then_some(()));
+        eventually("more writes", || (count() >= before + writes).then_some(()));
         mem::take(&mut self.tally.lock().failures)
     }
 
@@ -53,9 +70,10 @@ async fn run(client: Client, number: usize, pause: Duration, tally: Arc<Mutex<Ta
         let write = client.request(Method::POST, "/groups").json(&json!({"name": name}));
         for (request, written) in [(write, Some(name)), (client.request(Method::GET, "/me"), None)]
         {
+            let began = Instant::now();
             match request.send().await.and_then(reqwest::Response::error_for_status) {
                 Ok(_) => tally.lock().acknowledged.extend(written),
-                Err(error) => tally.lock().failures.push(format!("{error:?}")),
+                Err(error) => tally.lock().failures.push((began, format!("{error:?}"))),
             }
         }
         tokio::time::sleep(pause).await;
