@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
+use uuid::Uuid;
 
 use crate::api::fixture::Client;
 
@@ -31,7 +32,7 @@ impl Load {
     /// Starts three clients. Each one pauses for `pause` between its writes.
     pub(crate) fn start(cluster: &TestCluster, client: &Client, pause: Duration) -> Self {
         let tally = Arc::<Mutex<Tally>>::default();
-        let run = |n| run(client.clone(), n, pause, Arc::clone(&tally));
+        let run = |_| run(client.clone(), pause, Arc::clone(&tally));
         Self { clients: cluster.block_on(async { (0..3).map(run).collect() }), tally }
     }
 
@@ -64,7 +65,9 @@ impl Load {
     }
 }
 
-async fn run(client: Client, number: usize, pause: Duration, tally: Arc<Mutex<Tally>>) {
+async fn run(client: Client, pause: Duration, tally: Arc<Mutex<Tally>>) {
+    // A cluster can have several loads.
+    let number = Uuid::new_v4().as_fields().0;
     for n in 0.. {
         let name = format!("load-{number}-{n}");
         let write = client.request(Method::POST, "/groups").json(&json!({"name": name}));

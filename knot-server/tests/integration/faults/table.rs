@@ -301,6 +301,8 @@ fn listeners() {
     let mut site = start(&switch, 2, |_, server| trust_authority(server));
     switch_to_https(&mut site.cluster.servers[0]);
     serves_https(&site);
+    // A listener counts only once it has answered a peer.
+    site.run("wait_for_packet $ALPHA 'ip saddr 10.0.0.2 tcp dport 2222 tcp flags ack'");
     judge(&mut site, &faults);
 }
 
@@ -395,6 +397,7 @@ fn containers() {
         server.set("KNOT_TRIALS", true);
     });
     site.cluster.apply(1, &format!("name: box\nplatform: docker\nimage: {IMAGE}\npersist: all\n"));
+    site.cluster.wait_for_doctor(1, "Tried containers on: alpha");
     site.start_space("dev", 0);
     judge(&mut site, &faults);
 }
@@ -447,6 +450,8 @@ fn enter(group: &'static [Fault]) -> Option<(Vec<&'static Fault>, Switch)> {
 fn start(switch: &Switch, count: usize, mut prepare: impl FnMut(usize, &mut Server)) -> Site {
     let cluster = TestCluster::start_custom(count, |n, server| {
         server.place_on(switch, n);
+        // That leaves the engines of this machine alone.
+        server.use_engine("local", None);
         prepare(n, server);
     });
     Site::new(switch, cluster)

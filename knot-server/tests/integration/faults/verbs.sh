@@ -20,6 +20,13 @@ unblock() {
     for machine in "$@"; do on "$machine" nft delete table inet fault; done
 }
 
+# wait_for_packet MACHINE MATCH
+wait_for_packet() {
+    block "$1" input "$2 counter"
+    until on "$1" nft list table inet fault | grep -q 'packets [1-9]'; do sleep 0.3; done
+    unblock "$1"
+}
+
 # forward MACHINE 0|1
 forward() { on "$1" sh -c "echo $2 >/proc/sys/net/ipv4/ip_forward"; }
 
