@@ -278,7 +278,7 @@ const LISTENERS: &[Fault] = &[
     .and(serves_https),
     fault(
         "certificate-ended",
-        Calls(|site| write_certificate(alpha(site), HOST, Duration::from_secs(20)), renew),
+        Calls(|site| write_certificate(alpha(site), HOST, Duration::from_secs(25)), renew),
         Named("server/alpha/certificate", "expired"),
     ),
     fault(
