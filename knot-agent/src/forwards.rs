@@ -15,6 +15,7 @@ use std::{
 
 use knot_protocol::{
     agent::{Answer, MonitorConfig, Outgoing},
+    backoff::Failures,
     wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use quinn::{Connection, RecvStream, SendStream};
@@ -70,7 +71,7 @@ impl Forwards {
 
     async fn listen(self, port: u16) {
         let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        let listener = bind(port).await;
+        let (listener, mut failures) = (bind(port).await, Failures::default());
         // Dropping this task ends its connections, too.
         let mut connections = tokio::task::JoinSet::new();
         loop {
@@ -90,8 +91,9 @@ impl Forwards {
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(port, %error, "cannot accept a connection");
-                    sleep(RETRY_DELAY).await;
+                    failures
+                        .pause(|| tracing::warn!(port, %error, "cannot accept a connection"))
+                        .await;
                 }
             }
         }

@@ -14,6 +14,7 @@ use std::{
 use knot_lasting::Stream;
 use knot_protocol::{
     agent::{ACCEPT_QUEUE_CAPACITY, Answer, Incoming, Refusal, Target},
+    backoff::Failures,
     net::liveness::PATIENCE,
     wire::{MAX_AGENT_FRAME, write_frame},
 };
@@ -33,10 +34,6 @@ use super::{
     ports, refuse, sockets,
 };
 use crate::stream::{Receiver, Sender};
-
-/// How long to wait after a listener has failed to accept, for example because too many files are
-/// open.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The connections that wait to be accepted, by listener and number.
 #[derive(Clone, Debug, Default)]
@@ -192,6 +189,7 @@ impl Shared {
 impl Listener {
     /// Accepts the next connection, and returns it with its remote address, if it has one.
     async fn accept(&self) -> (Connection, Option<SocketAddr>) {
+        let mut failures = Failures::default();
         loop {
             let accepted = match self {
                 Self::Tcp(claim) => {
@@ -202,8 +200,7 @@ impl Listener {
             match accepted {
                 Ok(accepted) => return accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
-                    sleep(ACCEPT_BACKOFF).await;
+                    failures.pause(|| tracing::warn!(%error, "cannot accept a connection")).await;
                 }
             }
         }

@@ -2,6 +2,13 @@
 
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
+
+/// How long a loop waits after a failure.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Minimum time between two reports about the failures of one loop.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
 /// A sequence of delays, each twice as long as the one before, up to a limit.
 ///
 /// ```
@@ -46,5 +53,28 @@ impl Backoff {
     /// Starts over with the first delay.
     pub fn reset(&mut self) {
         self.taken = 0;
+    }
+}
+
+/// The failures of a loop that must go on, such as one that accepts connections while no file descriptor is free.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Failures {
+    reported: Option<Instant>,
+}
+
+impl Failures {
+    /// Calls `report`, but at most once a minute.
+    pub fn report(&mut self, report: impl FnOnce()) {
+        if self.reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
+            self.reported = Some(Instant::now());
+            report();
+        }
+    }
+
+    /// Like [`Self::report`], and then waits briefly, so that the loop does not spin.
+    pub async fn pause(&mut self, report: impl FnOnce()) {
+        self.report(report);
+        sleep(PAUSE).await;
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use knot_protocol::agent::{Open, Target};
-use knot_protocol::backoff::Backoff;
+use knot_protocol::backoff::{Backoff, Failures};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -237,15 +237,15 @@ impl Forwarder {
 
 async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut connections = JoinSet::new();
+    let (mut connections, mut failures) = (JoinSet::new(), Failures::default());
     loop {
         while connections.try_join_next().is_some() {}
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         let connection = match listener.accept().await {
             Ok((connection, _)) => connection,
             Err(error) => {
-                forwarder.report_error(port, &format!("cannot accept it: {}", cause(&error)));
-                sleep(BACKOFF.first).await;
+                let reason = format!("cannot accept it: {}", cause(&error));
+                failures.pause(|| forwarder.report_error(port, &reason)).await;
                 continue;
             }
         };

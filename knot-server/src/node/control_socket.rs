@@ -2,6 +2,7 @@
 
 use std::{io, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc};
 
+use knot_core::backoff::Failures;
 use knot_server_operations::{
     config::join_line::Newcomer,
     control::{
@@ -46,12 +47,19 @@ pub(super) fn bind(dir: &Path) -> io::Result<UnixListener> {
 /// next to them, and is interrupted when the server stops.
 pub(super) async fn serve(listener: UnixListener, node: Node, stop: CancellationToken) {
     let (mut served, short_requests) = (JoinSet::new(), Arc::new(Mutex::new(())));
+    let mut failures = Failures::default();
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
             Some(_) = served.join_next(), if !served.is_empty() => {}
             accepted = listener.accept(), if served.len() < MAX_CONCURRENT_REQUESTS => {
-                let Ok((stream, _)) = accepted else { continue };
+                let stream = match accepted {
+                    Ok((stream, _)) => stream,
+                    Err(error) => {
+                        failures.pause(|| tracing::warn!(%error, "accepting a command failed")).await;
+                        continue;
+                    }
+                };
                 let (node, stop) = (node.clone(), stop.clone());
                 let short_requests = Arc::clone(&short_requests);
                 served.spawn(async move {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use knot_api::{ApproveCommand, CommandToken, RedeemCommandCode, routes};
+use knot_protocol::backoff::Failures;
 use reqwest::Url;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -79,6 +80,7 @@ async fn first_valid(
     redeem: impl AsyncFn(String) -> Result<String, Failure>,
 ) -> String {
     let (mut pasted, mut requests) = (pasted_lines(), FuturesUnordered::new());
+    let mut failures = Failures::default();
     loop {
         let (code, browser) = tokio::select! {
             Some(line) = pasted.recv() => (line, None),
@@ -87,7 +89,10 @@ async fn first_valid(
                 _ => continue,
             },
             accepted = listener.accept(), if requests.len() < MAX_CONNECTIONS => {
-                requests.extend(accepted.map(|(stream, _)| timeout(REQUEST_TIMEOUT, read_code(stream))));
+                match accepted {
+                    Ok((stream, _)) => requests.push(timeout(REQUEST_TIMEOUT, read_code(stream))),
+                    Err(error) => failures.pause(|| eprintln!("knot: cannot accept the browser: {error}")).await,
+                }
                 continue;
             }
         };

@@ -21,6 +21,7 @@ mod visitor;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use knot_core::{
+    backoff::Failures,
     id::{Author, Id},
     model::Server,
     secrets::Keyring,
@@ -102,12 +103,14 @@ async fn serve(app: App, options: Options, tracker: TaskTracker) {
     let (limits, budget) = (Limits::default(), Budget::new(STREAM_MEMORY));
     let configs = |key: &ssh::PrivateKey| [SERVER_ID, CUT_OFF_ID].map(|id| server_config(key, id));
     let [mut usual, mut cut_off] = configs(&key);
+    let mut failures = Failures::default();
     loop {
         let (stream, from) = match listener.accept().await {
             Ok((stream, from)) => (stream, knot_core::net::families::canonical(from)),
             Err(error) => {
-                tracing::warn!(%error, "accepting an SSH connection failed");
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                failures
+                    .pause(|| tracing::warn!(%error, "accepting an SSH connection failed"))
+                    .await;
                 continue;
             }
         };

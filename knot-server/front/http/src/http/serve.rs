@@ -8,10 +8,10 @@ mod open_files;
 mod uploads;
 mod windows;
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use axum::Router;
-use knot_core::net::families::canonical;
+use knot_core::{backoff::Failures, net::families::canonical};
 use knot_server_monitoring::health::Health;
 use knot_server_state::auth::Network;
 use rustix::net::{SocketFlags, accept_with};
@@ -27,8 +27,6 @@ pub(crate) use self::uploads::Upload;
 const CAPACITY: usize = 8_192;
 /// Maximum number of them for one client. An office may share one address.
 const MAX_PER_CLIENT: usize = 2_048;
-/// Delay after a failed accept, for example without free file descriptors.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves plain HTTP until `stop` is cancelled. Returns once all connections have ended, at most
 /// ten seconds later.
@@ -49,7 +47,7 @@ pub async fn serve_with(
 ) {
     open_files::raise_limit();
     let shared = Arc::new(Listener::new(tls, proxies, health, router, stop.clone()));
-    let connections = TaskTracker::new();
+    let (connections, mut failures) = (TaskTracker::new(), Failures::default());
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -58,8 +56,7 @@ pub async fn serve_with(
         let (stream, peer) = match accepted {
             Ok((stream, peer)) => (stream, canonical(peer)),
             Err(error) => {
-                tracing::warn!(%error, "accepting a connection failed");
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                failures.pause(|| tracing::warn!(%error, "accepting a connection failed")).await;
                 continue;
             }
         };
