@@ -6,7 +6,7 @@
 use std::{
     convert::Infallible,
     fs::{self, Permissions},
-    io,
+    io::{self, Write as _},
     net::{Ipv4Addr, TcpListener, UdpSocket},
     os::{fd::OwnedFd, unix::fs::PermissionsExt as _},
     process::ExitCode,
@@ -15,13 +15,13 @@ use std::{
 
 use knot_protocol::{
     agent::gate::{PORT, RULES_PATH, SOCKET_PATH},
-    backoff::Backoff,
+    backoff::{Backoff, Failures},
 };
 use tokio::{
     io::{AsyncReadExt as _, Interest},
     net::{UnixListener, UnixStream},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{Gate, handover};
@@ -32,6 +32,8 @@ const MAX_LENDERS: usize = 4;
 const LEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The waits between attempts to reach the gate.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+/// How long a gate may take to start, before the agent reports that it cannot reach it.
+const START_TIME: Duration = Duration::from_secs(10);
 
 /// Runs the gate until it is killed.
 pub fn run() -> ExitCode {
@@ -82,13 +84,41 @@ pub fn lend() -> io::Result<impl Future<Output = Infallible>> {
     quinn::udp::UdpSocketState::new((&packets).into())?;
     let (sockets, mut retries) = ([connections.into(), packets.into()], RETRIES);
     Ok(async move {
+        let (mut failures, mut since) = (Failures::default(), Instant::now());
         loop {
-            if let Ok(mut gate) = UnixStream::connect(SOCKET_PATH).await
-                && handover::send(&gate, &sockets).is_ok()
-            {
-                let _ = gate.read_u8().await;
+            match lend_once(&sockets).await {
+                Ok(()) => since = Instant::now(),
+                Err(error) if since.elapsed() >= START_TIME => failures.report(|| {
+                    let _ = writeln!(
+                        io::stderr(),
+                        "knot-agent: cannot connect to the gate at {SOCKET_PATH}: {error}"
+                    );
+                }),
+                Err(_) => {}
             }
             sleep(retries.next_delay()).await;
         }
     })
+}
+
+/// Lends the sockets to the gate, and waits until that ends.
+async fn lend_once(sockets: &[OwnedFd; 2]) -> io::Result<()> {
+    let mut gate = UnixStream::connect(SOCKET_PATH).await?;
+    handover::send(&gate, sockets)?;
+    let _ = gate.read_u8().await;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lasting_failure_is_reported_once_a_minute() {
+        let (mut failures, mut reports) = (Failures::default(), 0);
+        for _ in 0..1_000 {
+            failures.pause(|| reports += 1).await;
+        }
+        assert_eq!(reports, 2);
+    }
 }

@@ -75,8 +75,9 @@ pub(super) enum Role<'a> {
     Instance { spec: &'a InstanceSpec, machine_memory: Option<u64>, visited: Option<&'a str> },
     /// A service of an instance.
     Service { spec: &'a ServiceSpec, instance: &'a Instance },
-    /// The gate of the `served` container. It reaches the engine's machine at `host`.
-    Gate { spec: &'a InstanceSpec, served: &'a str, host: Option<IpAddr> },
+    /// The gate of the `served` container. It reaches the engine's machine at `host`. `context` is the SELinux
+    /// label of that container's processes, or empty.
+    Gate { spec: &'a InstanceSpec, served: &'a str, host: Option<IpAddr>, context: &'a str },
     /// Gives access to files, packs or unpacks a system, or only holds one.
     Scratch,
     /// A scratch container that tries out the engine, in the network of an imaginary user.
@@ -224,7 +225,7 @@ impl Role<'_> {
                     add(labels::SUPERVISED, &"");
                 }
             }
-            Self::Gate { spec, served, host } => {
+            Self::Gate { spec, served, host, .. } => {
                 add(USER, &spec.user.unwrap_or_default());
                 add(labels::GATE_HOME, &owner.home);
                 add(labels::GATE_SPACE, &spec.launch.space);
@@ -285,9 +286,13 @@ impl Role<'_> {
                 host = restrictions(&spec.container);
                 host.shm_size = spec.container.shm_size.map(signed);
             }
-            Self::Gate { .. } => {
+            Self::Gate { context, .. } => {
                 host.cap_drop = Some(vec!["ALL".to_owned()]);
-                host.security_opt = Some(vec!["no-new-privileges".to_owned()]);
+                // SELinux lets only containers of one level share a socket. The space's type could unconfine the gate.
+                let level =
+                    context.splitn(4, ':').nth(3).map(|level| format!("label=level:{level}"));
+                host.security_opt =
+                    Some(["no-new-privileges".to_owned()].into_iter().chain(level).collect());
                 // Without its gate, the agent reaches no server. The home may be down then.
                 host.restart_policy =
                     Some(restart(RestartPolicyNameEnum::ON_FAILURE, Some(GATE_RESTARTS)));

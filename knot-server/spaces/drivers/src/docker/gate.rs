@@ -49,7 +49,12 @@ impl Docker {
         let mounts = shared.into_iter().chain(agent.mount(self.owner)).collect();
         let program =
             Program { cmd: Some(vec![ARGUMENT.to_owned()]), ..Program::as_root(&[AGENT_PATH]) };
-        let role = Role::Gate { spec, served: container, host: network.host };
+        let served = match self.machine(client).await.has_selinux {
+            true => client.inspect(container).await.map_err(failed)?,
+            false => None,
+        };
+        let context = served.and_then(|served| served.process_label).unwrap_or_default();
+        let role = Role::Gate { spec, served: container, host: network.host, context: &context };
         let gate =
             Container { network: network.mode, ..Container::new(role, &image, program, mounts) };
         let created = gate.create(client, self.owner, &name).await;

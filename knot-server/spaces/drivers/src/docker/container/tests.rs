@@ -32,11 +32,12 @@ fn log() -> Value {
 fn each_role_has_its_limits_and_labels() {
     let (spec, (service, instance)) = (&spec(), &service());
     let of_instance = |visited| Role::Instance { spec, machine_memory: None, visited };
+    let gate = Role::Gate { spec, served: "abc", host: None, context: "" };
     for (role, home, processes, memory) in [
         (of_instance(None), "knot.home", 4_096, Some(1 << 30)),
         (of_instance(Some("abc")), "knot.home", 4_096, Some(1 << 30)),
         (Role::Service { spec: service, instance }, "knot.service.home", 4_096, Some(1 << 30)),
-        (Role::Gate { spec, served: "abc", host: None }, "knot.gate.home", 1_024, Some(256 << 20)),
+        (gate, "knot.gate.home", 1_024, Some(256 << 20)),
         (Role::Scratch, "knot.scratch", 1_024, None),
     ] {
         let body = Container::new(role, "image", Program::default(), Vec::new()).request(OWNER);
@@ -48,6 +49,20 @@ fn each_role_has_its_limits_and_labels() {
         assert_eq!(json!(host.log_config), log());
         assert_eq!(body.healthcheck.unwrap().test.unwrap(), ["NONE"]);
     }
+}
+
+#[test]
+fn a_gate_has_the_selinux_level_of_its_space() {
+    let options = |context: &str| {
+        let role = Role::Gate { spec: &spec(), served: "abc", host: None, context };
+        let body = Container::new(role, "image", Program::default(), Vec::new()).request(OWNER);
+        body.host_config.unwrap().security_opt.unwrap()
+    };
+    assert_eq!(
+        options("system_u:system_r:container_t:s0:c647,c780"),
+        ["no-new-privileges", "label=level:s0:c647,c780"]
+    );
+    assert_eq!(options(""), ["no-new-privileges"]);
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub(super) fn details(container: &Value) -> Option<Value> {
         "Id": container.get("Id"),
         "Name": container.get("Name"),
         "Image": container.get("Image"),
+        "ProcessLabel": container.get("ProcessLabel"),
         "Config": {"Labels": container.pointer("/Config/Labels")},
         "Mounts": mounts(container),
         "State": {
