@@ -227,7 +227,7 @@ impl<'a> Supply<'a> {
             return Ok(false);
         };
         progress.line("copying the image from another server");
-        self.shipping.import(into, archive).await?;
+        stream::receive(archive, |archive| self.shipping.import(into, archive)).await?;
         Ok(true)
     }
 

@@ -1,14 +1,19 @@
 //! The stream in which one server gets an image from another: a request, a reply, and the archive's bytes.
 
-use std::{io, time::Duration};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use knot_core::{
     id::ServerId,
     net::Net,
     wire::{MAX_UNAUTHENTICATED_FRAME, read_frame, write_frame},
+    with_causes,
 };
-use knot_engine::{Cargo, ImageArchive};
+use knot_engine::{Cargo, Error, ImageArchive};
 use knot_facts::failure::Failure;
 use quinn::SendStream;
 use serde::{Deserialize, Serialize};
@@ -71,6 +76,22 @@ pub(super) async fn request(
     Ok(Some(chunks.boxed()))
 }
 
+/// Gives an archive to an engine. If the archive breaks off, that is the cause, whatever the engine then reports.
+pub(super) async fn receive<F: Future<Output = Result<(), Error>>>(
+    archive: ImageArchive,
+    import: impl FnOnce(ImageArchive) -> F,
+) -> Result<(), Failure> {
+    let broken = Arc::new(OnceLock::<String>::new());
+    let noted = Arc::clone(&broken);
+    let archive = archive.inspect_err(move |error| {
+        noted.get_or_init(|| with_causes(error));
+    });
+    import(archive.boxed()).await.map_err(|error| match broken.get() {
+        Some(why) => Failure(format!("that server stopped sending it: {why}")),
+        None => error.into(),
+    })
+}
+
 /// Answers a request.
 pub(crate) async fn serve(
     context: &Context,
@@ -86,9 +107,11 @@ pub(crate) async fn serve(
     let Some(archive) = archive else { return Ok(()) };
     // Terminals and documents on the same connection go first.
     send.set_priority(-1).ok();
-    pass_on(archive, send)
-        .await
-        .inspect_err(|error| tracing::warn!(%error, "sending an image failed"))
+    pass_on(archive, send).await.inspect_err(|error| {
+        tracing::warn!(%error, "sending an image failed");
+        // After an ordinary end of the stream, the receiver would blame its engine.
+        send.reset(0_u32.into()).ok();
+    })
 }
 
 async fn export(
@@ -110,4 +133,28 @@ async fn pass_on(mut archive: ImageArchive, send: &mut SendStream) -> io::Result
         timeout(STALL_TIMEOUT, send.write_chunk(chunk)).await??;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_engine::Platform;
+
+    use super::*;
+
+    async fn failure_of(archive: ImageArchive) -> String {
+        let import = |archive: ImageArchive| async move {
+            archive.count().await;
+            Err(Error::Unreachable { platform: Platform::Docker, cause: "no reply".to_owned() })
+        };
+        receive(archive, import).await.unwrap_err().0
+    }
+
+    #[tokio::test]
+    async fn the_engine_is_blamed_only_if_the_archive_has_not_broken_off() {
+        let broken = stream::iter([Err(io::Error::other("connection lost"))]);
+        let why = failure_of(broken.boxed()).await;
+        assert_eq!(why, "that server stopped sending it: connection lost");
+        let why = failure_of(stream::empty().boxed()).await;
+        assert!(why.starts_with("docker does not respond"), "{why}");
+    }
 }
