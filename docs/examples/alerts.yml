@@ -22,6 +22,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: '{{ $labels.instance }} has less than 5% of its disk left.'}
+      - alert: KnotInodesRunOut
+        expr: 'knot_disk_inodes{kind="free"} / ignoring(kind) knot_disk_inodes{kind="total"} < 0.05'
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: '{{ $labels.instance }} has less than 5% of its inodes left. See df -i.'}
       - alert: KnotRequestsFail
         expr: 'sum(rate(knot_http_requests_total{code=~"5.."}[5m])) / sum(rate(knot_http_requests_total[5m])) > 0.01'
         for: 5m

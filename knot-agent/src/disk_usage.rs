@@ -27,5 +27,5 @@ fn print(directory: PathBuf) -> io::Result<()> {
     let [used, free] = [disk.f_blocks.saturating_sub(disk.f_bfree), disk.f_bavail]
         .map(|blocks| blocks.saturating_mul(disk.f_frsize));
     let files = DiskScan { directories: vec![directory], ..DiskScan::default() }.run(None).bytes;
-    writeln!(io::stdout(), "[{files}, {used}, {free}]")
+    writeln!(io::stdout(), "[{files}, {used}, {free}, {}, {}]", disk.f_files, disk.f_favail)
 }

@@ -22,6 +22,7 @@ pub mod files;
 pub mod gate;
 pub mod gate_events;
 mod health;
+mod inodes;
 #[doc(hidden)]
 pub mod outbound;
 pub mod profile;
@@ -45,6 +46,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+#[doc(hidden)]
+pub use self::inodes::Inodes;
 pub use self::{
     command::{Command, CommandSpec, Exit, Job, TerminalSize},
     health::{FAILURES_RANGE, HealthCheck, INTERVAL_RANGE, ParseProbeError, Probe, TIMEOUT_RANGE},
@@ -93,8 +96,8 @@ pub const ADDRESSES_VARIABLE: &str = "KNOT_AGENT_ADDRESSES";
 /// Path of the file with [`NewAddresses`] in a container.
 pub const ADDRESSES_PATH: &str = "/.knot-addresses";
 
-/// The argument with which the agent's program measures the directory that follows it. It prints three numbers of
-/// bytes as a JSON array: the size of the files, and the used and the free part of their file system.
+/// The argument with which the agent's program measures the directory that follows it. It prints a JSON array: the
+/// bytes of the files, the used and the free bytes of their file system, and its total and free inodes.
 #[doc(hidden)]
 pub const DISK_USAGE: &str = "--disk-usage";
 

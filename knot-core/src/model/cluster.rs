@@ -201,6 +201,9 @@ pub struct ServerStatus {
     /// For each engine whose disk is nearly full, an upper bound of the free bytes, by platform; 0 if the disk is full.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub low_disks: BTreeMap<String, u64>,
+    /// For each engine whose disk is short of inodes, an upper bound of the free ones, by platform; 0 if none are left.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub low_inodes: BTreeMap<String, u64>,
     /// The nodes of shared engines that have spaces and are in trouble. At most 64.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<EngineNode>,

@@ -17,6 +17,7 @@ mod overview;
 mod probes;
 mod readiness;
 mod second_runs;
+mod shortages;
 mod trials;
 mod unknown_callers;
 mod vitals;
@@ -37,6 +38,7 @@ pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub use probes::{Probes, publish_faults};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};
 pub use second_runs::publish_second_runs;
+pub use shortages::{lack_of_inodes, lack_of_open_files};
 pub use unknown_callers::publish_unknown_callers;
 pub use vitals::{Disk, Vitals, set_drained, was_drained};
 

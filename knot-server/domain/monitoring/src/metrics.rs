@@ -59,6 +59,8 @@ metrics! {
     disk_free_bytes: Gauge[];
     /// Used and free space on that disk.
     disk_size_bytes: Gauge[];
+    /// The `free` and the `total` inodes on that disk; 0 if it has no limit.
+    disk_inodes: Gauge[kind];
     /// Requests to the API and the pages.
     http_requests: Counter[route, code];
     /// Time until the headers of the response.

@@ -1,14 +1,22 @@
 //! Operations on the disk of an engine, for the files that no agent sees.
 
+use std::path::Path;
+
 use futures_util::future::BoxFuture;
+use knot_core::agent::Inodes;
 use uuid::Uuid;
 
 use super::{Error, HomeDirectory};
 
+/// With fewer free bytes, a disk of any size is nearly full.
+const LOW: u64 = 1 << 30;
+/// A larger disk is nearly full if at most one of this many parts is free.
+const PARTS: u64 = 20;
+
 /// Measures what an engine stores, and removes archived home directories. Sizes are in bytes, as `du` counts them.
 /// A measurement keeps nothing from being used or removed.
 pub trait Disk: Send + Sync {
-    /// Returns how full the disk is; `None` if that is unknown, or if it is the disk of the data directory.
+    /// Returns how full the fullest disk is; `None` if that is unknown, or if it is the disk of the data directory.
     ///
     /// # Errors
     /// The engine fails.
@@ -72,11 +80,41 @@ pub struct Capacity {
     pub used: u64,
     /// The bytes that ordinary users can still fill.
     pub free: u64,
+    /// The inodes.
+    #[doc(hidden)]
+    pub inodes: Inodes,
 }
 
 impl Capacity {
     /// Creates a capacity from numbers of bytes.
     pub fn new(used: u64, free: u64) -> Self {
-        Self { used, free }
+        Self { used, free, inodes: Inodes::default() }
+    }
+
+    /// Measures the file system of a path. Returns `None` if that fails, or if it reports no size.
+    #[doc(hidden)]
+    pub fn of(path: &Path) -> Option<Self> {
+        let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
+        let [used, free] = [disk.f_blocks.saturating_sub(disk.f_bfree), disk.f_bavail]
+            .map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        Some(Self { used, free, inodes: Inodes::new(disk.f_files, disk.f_favail) })
+    }
+
+    /// Returns the used and the free bytes together.
+    #[doc(hidden)]
+    pub fn size(self) -> u64 {
+        self.used.saturating_add(self.free)
+    }
+
+    /// Returns the bytes that new files can take. Without inodes, that is 0.
+    #[doc(hidden)]
+    pub fn room(self) -> u64 {
+        if self.inodes.are_exhausted() { 0 } else { self.free }
+    }
+
+    /// Returns whether the room is short for an engine.
+    #[doc(hidden)]
+    pub fn is_nearly_full(self) -> bool {
+        self.room() < LOW || self.room() <= self.size() / PARTS
     }
 }

@@ -21,7 +21,10 @@ pub enum Error {
         cause: String,
     },
     /// The engine's disk is full.
-    #[error("the disk of {platform} is full: {cause}; free some space and try again")]
+    #[error(
+        "the disk of {platform} is full: {cause}; free some space, or inodes if `df -i` shows none, \
+         and try again"
+    )]
     DiskFull {
         /// The platform of the engine.
         platform: Platform,

@@ -337,6 +337,7 @@ async fn publish_status(context: Arc<Context>) {
                 missing_volumes,
                 engine_faults: snapshot.faults.messages(),
                 low_disks: snapshot.low_disks.clone(),
+                low_inodes: snapshot.low_inodes.clone(),
                 nodes: snapshot.nodes.values().flatten().cloned().collect(),
                 restored,
                 memory: context.options.memory,

@@ -7,13 +7,14 @@ use knot_core::{
     id::ServerId,
     replica::{Replica, Statistics},
 };
+use knot_engine::Capacity;
 use knot_facts::{
     backups::{SecondCopy, standing},
     indexes::Among,
     tally::Tally,
 };
 use knot_server_monitoring::{
-    health::{BackupHealth, Check, Contact, Disk, Overview, ServerOverview, keepers::drills},
+    health::{BackupHealth, Check, Contact, Overview, ServerOverview, keepers::drills},
     metrics::METRICS,
 };
 use knot_server_operations::data::rebuild::FILES;
@@ -53,9 +54,11 @@ fn server(node: &Node) {
 
 fn data(node: &Node, statistics: &Statistics) {
     let dir = &node.config.data;
-    if let Some(Disk { used, free }) = Disk::of(dir) {
-        METRICS.disk_free_bytes.set([], free as f64);
-        METRICS.disk_size_bytes.set([], used as f64 + free as f64);
+    if let Some(disk) = Capacity::of(dir) {
+        METRICS.disk_free_bytes.set([], disk.free as f64);
+        METRICS.disk_size_bytes.set([], disk.size() as f64);
+        METRICS.disk_inodes.set(["free"], disk.inodes.free as f64);
+        METRICS.disk_inodes.set(["total"], disk.inodes.total as f64);
     }
     for (gauge, file) in [&METRICS.store_bytes, &METRICS.store_wal_bytes].into_iter().zip(FILES) {
         gauge.set([], dir.join(file).metadata().map_or(0, |file| file.len()) as f64);

@@ -9,6 +9,7 @@ use knot_engine::Platform;
 use super::{
     Overview, ServerOverview,
     finding::{Finding, SILENT_NODE, problem, some_of, warning},
+    shortages::of_inodes,
 };
 
 /// The part of a key that follows a server's prefix if the server lacks an engine. The platform follows.
@@ -143,9 +144,16 @@ impl ServerOverview {
     }
 
     fn of_engine_disks(&self) -> impl Iterator<Item = Finding> {
-        self.status.low_disks.iter().map(|(platform, free)| {
+        let (bytes, inodes) = (&self.status.low_disks, &self.status.low_inodes);
+        BTreeSet::from_iter(bytes.keys().chain(inodes.keys())).into_iter().map(move |platform| {
             let key = format!("{}engine-disk/{platform}", self.key_prefix());
             let engine = format!("The {platform} engine of {}", self.name);
+            let free = bytes.get(platform).unwrap_or(&u64::MAX);
+            if let Some(&left) = inodes.get(platform).filter(|left| **left == 0 || *free > 0) {
+                let Outage { key, what, effect, remedy, is_warning } = of_inodes(key, &engine, left);
+                let finding = if is_warning { warning } else { problem };
+                return finding(key, what, effect, remedy);
+            }
             let remedy = "Enlarge its disk, or delete spaces and the archives that `knot volume ls` lists. \
                           Do not prune containers or volumes: they have the files of stopped spaces.";
             if *free == 0 {

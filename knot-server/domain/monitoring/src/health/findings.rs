@@ -8,6 +8,7 @@ use knot_core::model::NetworkStatus;
 use super::{
     Contact, Fault, Overview, ServerOverview, Vitals,
     finding::{CAPACITY, Finding, OFFLINE, problem, some_of, warning},
+    shortages::without_symptoms,
 };
 
 /// The remedy for an offline peer of a server whose own address is dead. That address need not have changed.
@@ -115,7 +116,7 @@ impl ServerOverview {
             let finding = if outage.is_warning { warning } else { problem };
             finding(&outage.key, outage.what.clone(), &outage.effect, &outage.remedy)
         }));
-        findings
+        without_symptoms(&self.key_prefix(), findings)
     }
 
     fn of_vitals(&self, vitals: &Vitals) -> Vec<Finding> {
@@ -306,9 +307,11 @@ fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &Networ
 
 #[cfg(test)]
 mod tests {
-    use knot_core::model::ServerStatus;
+    use knot_core::model::{Outage, ServerStatus};
+    use knot_engine::Capacity;
 
     use super::*;
+    use crate::health::shortages::{lack_of_inodes, lack_of_open_files};
 
     fn server(zone: &str, reserved: u64, memory: u64) -> ServerOverview {
         ServerOverview {
@@ -333,6 +336,37 @@ mod tests {
         let [_, offline, agents] = findings.try_into().unwrap();
         assert_eq!(offline.remedy, OWN_ADDRESS_FIRST);
         assert!(!agents.remedy.contains("firewall"), "{agents:?}");
+    }
+
+    fn with_fault(mut server: ServerOverview, mut fault: Outage) -> Vec<Finding> {
+        fault.key.insert_str(0, &server.key_prefix());
+        server.status.outages.push(fault);
+        server.findings()
+    }
+
+    #[test]
+    fn a_disk_without_inodes_is_one_problem_that_names_them() {
+        let (mut server, mut disk) = (server("east", 0, 64), Capacity::new(1, 8 << 30));
+        assert_eq!(lack_of_inodes("east", disk), None);
+        disk.inodes.total = 10_000;
+        server.vitals = Some(Vitals { faults: vec![Fault::DiskFull], ..Vitals::default() });
+        let [finding] =
+            with_fault(server, lack_of_inodes("east", disk).unwrap()).try_into().unwrap();
+        assert_eq!((&*finding.key, finding.is_alarm()), ("server/east/disk", true));
+        assert!(finding.what.contains("inodes") && finding.remedy.contains("df -i"), "{finding:?}");
+    }
+
+    #[test]
+    fn without_open_files_neither_engines_nor_names_are_blamed() {
+        let mut server = server("east", 0, 64);
+        server.without_engine.insert("docker".to_owned(), 1);
+        server.status.network.get_or_insert_default().address_flaws =
+            [(String::new(), String::new())].into();
+        server.status.low_inodes.insert("docker".to_owned(), 0);
+        assert_eq!(server.findings().len(), 3);
+        let findings = with_fault(server, lack_of_open_files("east", "too many", Some(64)));
+        let keys = Vec::from_iter(findings.into_iter().map(|finding| finding.key));
+        assert_eq!(keys, ["server/east/engine-disk/docker", "server/east/open-files"]);
     }
 
     #[test]

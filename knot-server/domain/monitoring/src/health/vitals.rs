@@ -6,6 +6,7 @@ use knot_core::{
     id::{DocId, Kind, ServerId},
     replica::{EditError, Replica},
 };
+use knot_engine::Capacity;
 use serde::{Deserialize, Serialize};
 
 use super::Fault;
@@ -57,17 +58,14 @@ impl Vitals {
 pub struct Disk {
     /// Space in use.
     pub used: u64,
-    /// Space that ordinary users can still fill.
+    /// Space that ordinary users can still fill; 0 if they can create no further file.
     pub free: u64,
 }
 
 impl Disk {
     #[doc(hidden)]
     pub fn of(dir: &Path) -> Option<Self> {
-        let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
-        let used = disk.f_blocks.saturating_sub(disk.f_bfree);
-        let [used, free] = [used, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        Some(Self { used, free })
+        Capacity::of(dir).map(|disk| Self { used: disk.used, free: disk.room() })
     }
 
     /// Returns the share that is in use, from 0 to 100.

@@ -13,16 +13,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use knot_core::model::KeeperStatus;
+use knot_core::{agent::Inodes, model::KeeperStatus};
 use object_store::{ObjectStore as _, ObjectStoreExt as _, PutMode, local::LocalFileSystem};
 use parking_lot::Mutex;
+use rustix::fs::{StatVfs, statvfs};
 use tokio::{sync::OnceCell, task::spawn_blocking};
 use uuid::Uuid;
 
 use super::{
     error::Fault,
     files::{self, if_present},
-    room::{Account, Capacity, Limits, Purpose},
+    room::{Account, Capacity, Limits, Purpose, UNTOUCHABLE},
 };
 
 /// The directory of the repositories.
@@ -97,6 +98,7 @@ impl Disk {
         purpose: Purpose,
     ) -> Result<(), Fault> {
         self.tidy().await?;
+        self.check_inodes()?;
         let size = content.len() as u64;
         if !self.with_account(|account, disk| account.promise(disk, purpose, size))? {
             return Err(Fault::Full);
@@ -164,11 +166,27 @@ impl Disk {
         Ok(())
     }
 
+    fn file_system(&self) -> Result<StatVfs, Fault> {
+        let disk = statvfs(&self.root).or_else(|_| statvfs(&self.data));
+        disk.map_err(|error| Fault::Disk { cause: error.to_string() })
+    }
+
+    /// A lack of inodes is a failure, not a lack of room: homes would give up older backups to free bytes.
+    fn check_inodes(&self) -> Result<(), Fault> {
+        let disk = self.file_system()?;
+        let has_bytes = disk.f_bavail.saturating_mul(disk.f_frsize) >= UNTOUCHABLE;
+        if has_bytes && Inodes::new(disk.f_files, disk.f_favail).are_exhausted() {
+            return Err(Fault::Disk {
+                cause: "its disk has run out of inodes (see `df -i`)".to_owned(),
+            });
+        }
+        Ok(())
+    }
+
     /// Reads the free space under the lock, so that each write counts there or as promised.
     fn with_account<T>(&self, work: impl FnOnce(&mut Account, Capacity) -> T) -> Result<T, Fault> {
         let mut account = self.account.lock();
-        let disk = rustix::fs::statvfs(&self.root).or_else(|_| rustix::fs::statvfs(&self.data));
-        let disk = disk.map_err(|error| Fault::Disk { cause: error.to_string() })?;
+        let disk = self.file_system()?;
         let [total, free] =
             [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
         Ok(work(&mut account, Capacity { total, free }))
@@ -199,6 +217,7 @@ impl Disk {
     /// Tries a write after one has failed. Homes avoid a failing keeper, so nothing else would.
     async fn test(&self) -> Result<(), Fault> {
         self.tidy().await?;
+        self.check_inodes()?;
         if !self.is_failing.load(Relaxed) {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 /// The bounds of the default reserve, in bytes.
 const DEFAULT_RESERVE: (u64, u64) = (1 << 30, 5 << 30);
 /// The bytes that no write of a keeper ever takes. The reserve is at least twice as large.
-const UNTOUCHABLE: u64 = 64 << 20;
+pub(super) const UNTOUCHABLE: u64 = 64 << 20;
 /// Pruning may exceed [`Limits::max_size`] by this many bytes, until it deletes the old packs.
 const OVERDRAFT: u64 = 256 << 20;
 /// The size of a backup of a few edits, in bytes. A keeper with less room is full.

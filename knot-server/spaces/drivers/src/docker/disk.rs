@@ -3,14 +3,11 @@
 //! Engines count the holes of sparse files, and do not reveal their free room. So the agent's program measures, in a
 //! scratch container.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::PathBuf, time::Duration};
 
 use bollard::models::{ContainerSummary, Mount, MountType};
 use futures_util::future::BoxFuture;
-use knot_core::agent::{DISK_USAGE, excerpt};
+use knot_core::agent::{DISK_USAGE, Inodes, excerpt};
 use knot_engine::{Capacity, Disk, Error, instance::CLUSTER};
 use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::Instant};
@@ -21,6 +18,7 @@ use super::{
     engine::{Client, EngineResult, Entry, failure::refusal},
     labels::SYSTEM,
     names::SystemName,
+    pulled::has_containerd_store,
     scratch::bare,
     system::hold,
     volume,
@@ -28,8 +26,12 @@ use super::{
 
 /// How long a measurement may take.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// How long a [`Gauge`] is valid.
-const GAUGE_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// How long a [`Gauge`] with a container's measurement is valid.
+const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// How long any other gauge is valid.
+const GAUGE_LIFETIME: Duration = Duration::from_secs(60 * 60);
+/// The file systems that can hold an engine's snapshots. Asking others, such as NFS, could hang.
+const LOCAL: [&str; 7] = ["ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs"];
 /// How much of a measurement's output is read, in bytes.
 const MAX_OUTPUT: usize = 1 << 10;
 /// The mount point of the measured directory.
@@ -37,11 +39,23 @@ const MEASURED: &str = "/measured";
 
 /// The way to know how full the engine is.
 #[derive(Clone)]
-enum Gauge {
-    /// The engine has its data in this directory of the server's machine.
-    Directory(PathBuf),
-    /// A container has measured this.
-    Measured(Capacity),
+struct Gauge {
+    /// A directory on each disk of the engine that the server's machine shows.
+    directories: Vec<PathBuf>,
+    /// The disk of containers, if only they can measure it.
+    measured: Option<Capacity>,
+}
+
+impl Gauge {
+    fn lifetime(&self) -> Duration {
+        if self.measured.is_some() { MEASUREMENT_LIFETIME } else { GAUGE_LIFETIME }
+    }
+
+    /// Returns the capacity of the fullest disk. It blocks.
+    fn read(self) -> Option<Capacity> {
+        let own = self.directories.iter().filter_map(|path| Capacity::of(path));
+        fullest(own.chain(self.measured))
+    }
 }
 
 /// The last gauge of a driver, and its time.
@@ -52,15 +66,13 @@ impl Disk for Docker {
     fn capacity(&self) -> BoxFuture<'_, Result<Option<Capacity>, Error>> {
         Box::pin(self.ask("measure its disk", move |client| async move {
             let last = self.gauge.0.lock().clone();
-            let (gauge, time) = match last.filter(|(_, time)| time.elapsed() < GAUGE_LIFETIME) {
+            let (gauge, time) = match last.filter(|(gauge, time)| time.elapsed() < gauge.lifetime())
+            {
                 Some(last) => last,
                 None => (self.find_gauge(&client).await?, Instant::now()),
             };
             *self.gauge.0.lock() = Some((gauge.clone(), time));
-            Ok(match gauge {
-                Gauge::Directory(path) => capacity_at(&path).await,
-                Gauge::Measured(capacity) => Some(capacity),
-            })
+            Ok(spawn_blocking(move || gauge.read()).await.ok().flatten())
         }))
     }
 
@@ -89,12 +101,21 @@ impl Docker {
     async fn find_gauge(&self, client: &Client) -> EngineResult<Gauge> {
         let (info, machine) = (client.info().await?, rustix::system::uname());
         let is_here = info.name.as_deref() == machine.nodename().to_str().ok();
-        if let Some(path) = info.docker_root_dir.filter(|_| is_here).map(PathBuf::from)
-            && capacity_at(&path).await.is_some()
-        {
-            return Ok(Gauge::Directory(path));
+        let root = info.docker_root_dir.as_deref().filter(|_| is_here).map(PathBuf::from);
+        let visible = spawn_blocking(move || root.filter(|path| Capacity::of(path).is_some()));
+        let mut directories = Vec::from_iter(visible.await.ok().flatten());
+        // The containerd store is outside the engine's directory, and the engine does not say where.
+        if !directories.is_empty() && !has_containerd_store(&info) {
+            return Ok(Gauge { directories, measured: None });
         }
-        Ok(Gauge::Measured(self.disk_usage(client, None).await?.1))
+        let (_, measured) = self.disk_usage(client, None).await?;
+        let mount = match is_here {
+            true => spawn_blocking(move || same_disk(measured, local_disks())).await.ok().flatten(),
+            false => None,
+        };
+        let measured = mount.is_none().then_some(measured);
+        directories.extend(mount);
+        Ok(Gauge { directories, measured })
     }
 
     /// Returns the containers of a system.
@@ -154,9 +175,11 @@ impl Docker {
         let output = run.await;
         scratch.remove(client).await;
         let output = output?;
-        let [files, used, free]: [u64; 3] =
+        let [files, used, free, inodes, free_inodes]: [u64; 5] =
             serde_json::from_slice(&output).map_err(|_| refusal(&excerpt(&output)))?;
-        Ok((files, Capacity::new(used, free)))
+        let mut capacity = Capacity::new(used, free);
+        capacity.inodes = Inodes::new(inodes, free_inodes);
+        Ok((files, capacity))
     }
 }
 
@@ -167,12 +190,57 @@ async fn size_of_layers(client: &Client, system: Uuid) -> EngineResult<u64> {
     Ok(u64::try_from(top.size.unwrap_or(0).saturating_sub(base.unwrap_or(0))).unwrap_or(0))
 }
 
-/// Returns the capacity of a file system of this machine. Without a free inode, it is full.
-async fn capacity_at(path: &Path) -> Option<Capacity> {
-    let path = path.to_owned();
-    let disk = spawn_blocking(move || rustix::fs::statvfs(path)).await.ok()?.ok()?;
-    let free = if disk.f_files > 0 && disk.f_favail == 0 { 0 } else { disk.f_bavail };
-    let [used, free] = [disk.f_blocks.saturating_sub(disk.f_bfree), free]
-        .map(|blocks| blocks.saturating_mul(disk.f_frsize));
-    (disk.f_blocks > 0).then_some(Capacity::new(used, free))
+/// Returns the disk with the least room, among those that are short of anything if there are any.
+fn fullest(disks: impl Iterator<Item = Capacity>) -> Option<Capacity> {
+    disks.min_by_key(|disk| {
+        (!disk.is_nearly_full() && disk.inodes.shortage().is_none(), disk.room())
+    })
+}
+
+/// Returns the mount points of this machine's local file systems, with their capacities. It blocks.
+fn local_disks() -> Vec<(PathBuf, Capacity)> {
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let disk = |line: &str| {
+        let mut fields = line.split(' ').skip(1);
+        let (path, kind) = (PathBuf::from(fields.next()?), fields.next()?);
+        let capacity = LOCAL.contains(&kind).then(|| Capacity::of(&path))??;
+        Some((path, capacity))
+    };
+    mounts.lines().filter_map(disk).collect()
+}
+
+/// Returns the mount point of the disk that a container has just measured, so that no further container is needed.
+/// Its size may differ by a hundredth, since that of some file systems varies with their contents.
+fn same_disk(measured: Capacity, mut disks: Vec<(PathBuf, Capacity)>) -> Option<PathBuf> {
+    disks.retain(|(_, disk)| disk.size().abs_diff(measured.size()) <= measured.size() / 100);
+    disks
+        .into_iter()
+        .min_by_key(|(_, disk)| disk.free.abs_diff(measured.free))
+        .map(|(path, _)| path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(used: u64, free: u64) -> Capacity {
+        Capacity::new(used << 30, free << 30)
+    }
+
+    #[test]
+    fn a_short_disk_counts_before_one_with_less_room() {
+        let mut crowded = disk(1, 500);
+        crowded.inodes = Inodes::new(100_000, 5_000);
+        for fuller in [disk(5, 4), disk(990, 10), crowded] {
+            assert_eq!(fullest([disk(1, 8), fuller].into_iter()), Some(fuller));
+        }
+    }
+
+    #[test]
+    fn the_disk_of_containers_is_known_by_its_size_and_room() {
+        let disks = [("/", disk(10, 30)), ("/a", disk(20, 80)), ("/b", disk(69, 31))];
+        let disks = Vec::from(disks.map(|(path, disk)| (PathBuf::from(path), disk)));
+        assert_eq!(same_disk(disk(70, 30), disks.clone()), Some(PathBuf::from("/b")));
+        assert_eq!(same_disk(disk(30, 30), disks), None);
+    }
 }

@@ -3,7 +3,7 @@
 //! Podman and Docker's containerd image store give a digest to every tagged image, also to one that was built on
 //! the machine. So a pull leaves a second tag there, which names the first.
 
-use bollard::models::ImageInspect;
+use bollard::models::{ImageInspect, SystemInfo};
 use sha2::{Digest as _, Sha256};
 
 use super::engine::{Client, EngineResult, Flavour};
@@ -51,7 +51,11 @@ async fn digests_prove_nothing(client: &Client) -> bool {
     if client.flavour != Flavour::Docker {
         return true;
     }
-    let Ok(engine) = client.info().await else { return true };
+    client.info().await.ok().is_none_or(|engine| has_containerd_store(&engine))
+}
+
+/// Returns whether Docker keeps its images and containers in containerd's store.
+pub(super) fn has_containerd_store(engine: &SystemInfo) -> bool {
     let mut words = engine.driver_status.iter().flatten().flatten();
     words.any(|word| word.starts_with("io.containerd.snapshotter"))
 }

@@ -51,6 +51,8 @@ pub(crate) struct EngineSnapshot {
     pub(crate) faults: Faults,
     /// The value of [`knot_core::model::ServerStatus::low_disks`].
     pub(crate) low_disks: BTreeMap<String, u64>,
+    /// The value of [`knot_core::model::ServerStatus::low_inodes`].
+    pub(crate) low_inodes: BTreeMap<String, u64>,
     /// The nodes that are in trouble and have spaces.
     pub(crate) nodes: BTreeMap<Platform, Vec<EngineNode>>,
     /// Identities of the engines that report one.

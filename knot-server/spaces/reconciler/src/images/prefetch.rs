@@ -152,8 +152,8 @@ impl Supply<'_> {
 }
 
 /// Returns how many bytes of an engine's disk the images of other servers' spaces may still take.
-fn room(Capacity { used, free, .. }: Capacity) -> u64 {
-    free.saturating_sub((used.saturating_add(free) / RESERVED_PART).clamp(RESERVE.0, RESERVE.1))
+fn room(disk: Capacity) -> u64 {
+    disk.room().saturating_sub((disk.size() / RESERVED_PART).clamp(RESERVE.0, RESERVE.1))
 }
 
 #[cfg(test)]

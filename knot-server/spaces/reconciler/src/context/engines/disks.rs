@@ -11,32 +11,37 @@ use super::Engines;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// With fewer free bytes, a disk counts as full: a new container may not fit.
 const FULL: u64 = 64 << 20;
-/// With fewer free bytes, a disk of any size is nearly full.
-const LOW: u64 = 1 << 30;
-/// A larger disk is nearly full if at most one of this many parts is free.
-const PARTS: u64 = 20;
 
 impl Engines {
     pub(super) async fn poll_disks(&self) {
         loop {
             sleep(POLL_INTERVAL).await;
-            let mut low = BTreeMap::new();
+            let (mut low, mut low_inodes) = (BTreeMap::new(), BTreeMap::new());
             for (platform, driver) in self.drivers.iter() {
                 let Some(disk) = driver.disk().filter(|_| self.responds(Some(*platform))) else {
                     continue;
                 };
-                let left = match disk.capacity().await {
-                    Ok(capacity) => capacity.and_then(shortage),
-                    Err(Error::DiskFull { .. }) => Some(0),
+                let last = |all: &BTreeMap<String, u64>| all.get(platform.as_str()).copied();
+                let (left, inodes) = match disk.capacity().await {
+                    Ok(capacity) => {
+                        (capacity.and_then(shortage), capacity.and_then(inode_shortage))
+                    }
+                    Err(Error::DiskFull { .. }) => {
+                        (Some(0), last(&self.snapshot.borrow().low_inodes))
+                    }
                     Err(error) => {
                         tracing::debug!(%platform, %error, "measuring an engine's disk failed");
-                        self.snapshot.borrow().low_disks.get(platform.as_str()).copied()
+                        let snapshot = self.snapshot.borrow();
+                        (last(&snapshot.low_disks), last(&snapshot.low_inodes))
                     }
                 };
                 low.extend(left.map(|left| (platform.to_string(), left)));
+                low_inodes.extend(inodes.map(|left| (platform.to_string(), left)));
             }
             self.snapshot.send_if_modified(|snapshot| {
-                std::mem::replace(&mut snapshot.low_disks, low) != snapshot.low_disks
+                let has_changed = snapshot.low_disks != low || snapshot.low_inodes != low_inodes;
+                (snapshot.low_disks, snapshot.low_inodes) = (low, low_inodes);
+                has_changed
             });
         }
     }
@@ -44,9 +49,14 @@ impl Engines {
 
 /// Returns an upper bound of the free bytes of a nearly full disk, and 0 for a full one. All servers receive each
 /// new value, so it is coarse.
-fn shortage(Capacity { used, free, .. }: Capacity) -> Option<u64> {
-    let is_low = free < LOW || free <= used.saturating_add(free) / PARTS;
-    is_low.then(|| if free < FULL { 0 } else { free.next_power_of_two() })
+fn shortage(disk: Capacity) -> Option<u64> {
+    let room = disk.room();
+    disk.is_nearly_full().then(|| if room < FULL { 0 } else { room.next_power_of_two() })
+}
+
+/// Some file systems derive their inodes from their free bytes. So inodes are not blamed if bytes have run out too.
+fn inode_shortage(disk: Capacity) -> Option<u64> {
+    disk.inodes.shortage().filter(|_| disk.free >= FULL)
 }
 
 #[cfg(test)]
@@ -64,5 +74,14 @@ mod tests {
             let left = shortage(Capacity::new(used << 20, free << 20));
             assert_eq!(left.map(|bytes| bytes >> 20), expected);
         }
+    }
+
+    #[test]
+    fn a_disk_without_inodes_is_full() {
+        let mut disk = Capacity::new(0, 8 << 30);
+        disk.inodes.total = 10_000;
+        assert_eq!((shortage(disk), inode_shortage(disk)), (Some(0), Some(0)));
+        disk.free = 0;
+        assert_eq!((shortage(disk), inode_shortage(disk)), (Some(0), None));
     }
 }
