@@ -27,6 +27,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: '{{ $labels.instance }} has less than 5% of its inodes left. See df -i.'}
+      - alert: KnotCertificateExpires
+        expr: 'knot_certificate_left_seconds{until="alarm"} < 0'
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: '{{ $labels.setting }} of {{ $labels.instance }} expires soon, or has expired.'}
       - alert: KnotRequestsFail
         expr: 'sum(rate(knot_http_requests_total{code=~"5.."}[5m])) / sum(rate(knot_http_requests_total[5m])) > 0.01'
         for: 5m

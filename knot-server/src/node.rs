@@ -194,7 +194,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     node.activity.recover(&node.replica).await?;
     let _removal = AbortOnDropHandle::new(removal_marker::watch(&config.data, &node.net));
     let _monitor = monitor::start(node.clone()).await;
-    let _probes = probes::start(&node);
+    let _probes = probes::start(&node, listeners.certificate.clone());
     let _exporter = AbortOnDropHandle::new(tokio::spawn(exporter::run(node.clone())));
 
     let ended = CancellationToken::new();

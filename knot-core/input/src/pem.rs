@@ -120,6 +120,17 @@ pub fn private_key(bytes: &[u8]) -> Result<String, Invalid> {
 
 /// Returns the end of the validity of a certificate in DER, as RFC 3339 in UTC.
 pub fn expiry(certificate: &[u8]) -> Option<String> {
+    time(split_der(validity(certificate)?)?.2)
+}
+
+/// Like [`expiry`], for the beginning of the validity.
+#[doc(hidden)]
+pub fn beginning(certificate: &[u8]) -> Option<String> {
+    time(validity(certificate)?)
+}
+
+/// Returns the two times of a certificate, in DER.
+fn validity(certificate: &[u8]) -> Option<&[u8]> {
     let (_, content, _) = split_der(certificate)?;
     let (_, mut fields, _) = split_der(content)?;
     let sequences = iter::from_fn(|| {
@@ -128,13 +139,16 @@ pub fn expiry(certificate: &[u8]) -> Option<String> {
         Some((tag, content))
     });
     // The algorithm and the issuer come before the validity.
-    let (_, validity) = sequences.filter(|(tag, _)| *tag == SEQUENCE).nth(2)?;
-    let (_, end, _) = split_der(split_der(validity)?.2)?;
-    let end = str::from_utf8(end).ok()?;
-    let time = match end.len() {
-        13 if end < "50" => format!("20{end}"),
-        13 => format!("19{end}"),
-        _ => end.to_owned(),
+    sequences.filter(|(tag, _)| *tag == SEQUENCE).nth(2).map(|(_, validity)| validity)
+}
+
+/// Returns the time with which some DER begins, as RFC 3339.
+fn time(der: &[u8]) -> Option<String> {
+    let text = str::from_utf8(split_der(der)?.1).ok()?;
+    let time = match text.len() {
+        13 if text < "50" => format!("20{text}"),
+        13 => format!("19{text}"),
+        _ => text.to_owned(),
     };
     let (year, two) = (time.get(..4)?, |at: usize| time.get(at..at + 2));
     Some(format!("{year}-{}-{}T{}:{}:{}Z", two(4)?, two(6)?, two(8)?, two(10)?, two(12)?))

@@ -2,7 +2,7 @@
 //!
 //! During an ordinary start, connections wait for a moment. While data is fetched, requests get 503.
 
-use std::{net::SocketAddr, os::fd::AsFd as _, time::Duration};
+use std::{net::SocketAddr, os::fd::AsFd as _, sync::Arc, time::Duration};
 
 use axum::Router;
 use knot_server_handlers::api;
@@ -14,7 +14,7 @@ use knot_server_operations::{
     https::{self, Certificate},
 };
 use knot_server_state::{auth::Network, listen};
-use tokio::{net::TcpListener, task::JoinSet, time::sleep};
+use tokio::{net::TcpListener, time::sleep};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -36,7 +36,7 @@ pub(super) struct Listeners {
     delayed: CancellationToken,
     closed: CancellationToken,
     serving: TaskTracker,
-    renewal: JoinSet<()>,
+    pub(super) certificate: Option<Arc<Certificate>>,
 }
 
 impl Listeners {
@@ -60,11 +60,8 @@ impl Listeners {
             delayed: CancellationToken::new(),
             closed,
             serving: TaskTracker::new(),
-            renewal: JoinSet::new(),
+            certificate,
         };
-        if let Some(certificate) = certificate {
-            listeners.renewal.spawn(async move { certificate.reload_on_change().await });
-        }
         for address in [config.http_listen].into_iter().chain(config.ports_listen) {
             listeners.add(address, config).map_err(|source| Error::Http { address, source })?;
         }

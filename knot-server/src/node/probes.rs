@@ -1,15 +1,20 @@
 //! Runs the probes. Each checks one thing that the server depends on, and reports its faults.
 
+mod certificates;
 mod inodes;
 mod open_files;
 
+use std::sync::Arc;
+
+use knot_server_operations::https::Certificate;
 use tokio::task::JoinSet;
 
 use super::Node;
 
 /// Starts all probes. They run until the result is dropped.
-pub(super) fn start(node: &Node) -> JoinSet<()> {
+pub(super) fn start(node: &Node, https: Option<Arc<Certificate>>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
+    tasks.spawn(certificates::run(node.clone(), https));
     tasks.spawn(inodes::run(node.clone()));
     tasks.spawn(open_files::run(node.clone()));
     tasks

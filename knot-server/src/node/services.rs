@@ -57,7 +57,7 @@ impl Services {
             let isolation = config.drivers.isolation(&config.data).await?;
             engines = Engines::new(enabled_drivers(config, identity, replica, isolation))
                 .expecting(config.drivers.named_platforms())
-                .with_outbound(knot_input::outbound::current());
+                .with_current_outbound();
             tasks.spawn(members::follow(config.data.clone(), replica.clone()));
             tasks.spawn(backups::run(node.clone()));
             tasks.spawn(trials::run(node.clone(), engines.clone()));

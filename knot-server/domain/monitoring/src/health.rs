@@ -8,6 +8,7 @@ mod backups;
 mod checklist;
 mod cpu;
 mod engines;
+mod expiry;
 mod finding;
 mod findings;
 pub mod keepers;
@@ -32,6 +33,7 @@ pub use checklist::{
     ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step, TURN_ON_KEEPERS,
 };
 pub use cpu::CpuHistory;
+pub use expiry::{Certificates, Validity};
 pub use finding::{Finding, Severity, some_of};
 pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};

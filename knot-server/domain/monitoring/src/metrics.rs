@@ -61,6 +61,8 @@ metrics! {
     disk_size_bytes: Gauge[];
     /// The `free` and the `total` inodes on that disk; 0 if it has no limit.
     disk_inodes: Gauge[kind];
+    /// Time until the `alarm` about the certificates of a setting, and until their `expiry`.
+    certificate_left_seconds: Gauge[setting, until];
     /// Requests to the API and the pages.
     http_requests: Counter[route, code];
     /// Time until the headers of the response.

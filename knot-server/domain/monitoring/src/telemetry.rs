@@ -9,6 +9,7 @@ use std::{
     env,
     io::{self, IsTerminal as _},
     net::SocketAddr,
+    path::PathBuf,
 };
 
 use opentelemetry::{KeyValue, trace::TracerProvider as _};
@@ -34,6 +35,15 @@ const FILTER_VARIABLE: &str = "KNOT_LOG";
 
 pub use collector::failure;
 pub use spans::{HttpSpan, TRACEPARENT, query_span, send_test_span};
+
+/// Returns the files with the CAs and with the client's certificate for the collector of traces.
+pub fn certificate_files() -> [Option<PathBuf>; 2] {
+    let variables = Variables::of_process();
+    let is_https =
+        variables.endpoint().is_some_and(|url| url.to_ascii_lowercase().starts_with("https:"));
+    ["CERTIFICATE", "CLIENT_CERTIFICATE"]
+        .map(|setting| variables.exporter(setting).filter(|_| is_https).map(PathBuf::from))
+}
 
 /// The form of log lines.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]

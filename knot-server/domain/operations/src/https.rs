@@ -1,7 +1,7 @@
-//! HTTPS with the operator's certificate. The server reloads it when its files change, so renewing
-//! it needs no restart. Browsers are told not to fall back to plain HTTP.
+//! HTTPS with the operator's certificate. A renewal needs no restart, and a bad one never replaces
+//! a good certificate. Browsers are told not to fall back to plain HTTP.
 
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
     Router,
@@ -9,6 +9,7 @@ use axum::{
     middleware::map_response,
     response::Response,
 };
+use knot_core::clock::Timestamp;
 use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
@@ -19,10 +20,7 @@ use rustls::{
 use tokio_rustls::TlsAcceptor;
 
 pub use crate::config::https::Error;
-use crate::config::https::Files;
-
-/// How often to check whether the files have changed.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+use crate::config::https::{Files, covers, validity};
 
 /// Makes browsers use only HTTPS for this host name in the next year. Names below it are not
 /// included, since ports of spaces may use plain HTTP there.
@@ -55,45 +53,52 @@ impl Certificate {
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// Reloads the files whenever they change; never returns. If they are not valid, for example
-    /// because only one of the two has been replaced yet, the previous certificate stays in use.
-    pub async fn reload_on_change(&self) {
-        let mut previous = self.stamps();
-        let mut interval = tokio::time::interval(POLL_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            interval.tick().await;
-            let stamps = self.stamps();
-            if stamps == previous {
-                continue;
-            }
-            previous = stamps;
-            match self.files.read() {
-                Ok(certificate) => {
-                    let mut current = self.current.write();
-                    *current = Arc::new(certificate);
-                    tracing::info!(certificate = %self.files.certificate.display(), "HTTPS certificate reloaded");
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "invalid HTTPS certificate, keeping the previous one");
-                }
-            }
-        }
+    pub(crate) fn current(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.current.read())
     }
 
-    /// Returns the modification time and size of both files.
-    fn stamps(&self) -> [Option<(std::time::SystemTime, u64)>; 2] {
-        let stamp = |path: &PathBuf| -> io::Result<_> {
-            let data = std::fs::metadata(path)?;
-            Ok((data.modified()?, data.len()))
-        };
-        [&self.files.certificate, &self.files.key].map(|path| stamp(path).ok())
+    /// Reads the files again, and uses them unless they are worse. Clients need the `names`.
+    ///
+    /// # Errors
+    /// The previous certificate stays in use, for this reason.
+    pub(crate) fn renew(&self, names: &[String], now: Timestamp) -> Result<(), String> {
+        let (new, old) = (self.files.read().map_err(|error| error.to_string())?, self.current());
+        if let Some(why) = setback(&old, &new, names, now) {
+            return Err(why);
+        }
+        if new.cert != old.cert {
+            *self.current.write() = Arc::new(new);
+            tracing::info!(certificate = %self.files.certificate.display(), "HTTPS certificate reloaded");
+        }
+        Ok(())
     }
+}
+
+/// Returns why clients would refuse a new certificate, although they accept the old one.
+fn setback(
+    old: &CertifiedKey,
+    new: &CertifiedKey,
+    names: &[String],
+    now: Timestamp,
+) -> Option<String> {
+    let flaw = |key: &CertifiedKey, count: usize| {
+        key.cert.iter().take(count).find_map(|one| validity(one)?.flaw(now))
+    };
+    if flaw(old, 1).is_some() {
+        return None;
+    }
+    // Many clients do without an invalid intermediate. If the old chain has one too, it must not block the renewal.
+    let count = if flaw(old, usize::MAX).is_some() { 1 } else { usize::MAX };
+    if let Some(flaw) = flaw(new, count) {
+        return Some(format!("a new certificate {flaw}"));
+    }
+    let lost = names.iter().find(|name| covers(old, name) && !covers(new, name))?;
+    Some(format!("the new certificate does not cover {lost}"))
 }
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current.read()))
+        Some(self.current())
     }
 }
 

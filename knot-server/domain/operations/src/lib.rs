@@ -5,6 +5,7 @@
 pub mod config;
 pub mod control;
 pub mod data;
+pub mod expiry;
 pub mod https;
 pub mod recovery;
 pub mod systemd;

@@ -1,6 +1,10 @@
 //! The flags and settings of all drivers, and the drivers that they enable.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use knot_engine::{DesiredChanges, Driver, Owner, Platform};
 use knot_input::keyword;
@@ -119,6 +123,12 @@ impl DriverConfig {
     #[doc(hidden)]
     pub fn set_outbound(&mut self, outbound: OutboundSettings) {
         self.outbound = outbound;
+    }
+
+    /// Returns the files with the CAs and with the client's certificate for Nomad.
+    #[doc(hidden)]
+    pub fn nomad_certificate_files(&self) -> [Option<PathBuf>; 2] {
+        self.nomad.certificate_files()
     }
 
     /// Returns the settings with which a server starts, but cannot use the engine.

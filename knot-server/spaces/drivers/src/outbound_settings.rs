@@ -87,6 +87,12 @@ impl OutboundSettings {
         }
     }
 
+    /// Returns the file with the further CAs.
+    #[doc(hidden)]
+    pub fn ca_file(&self) -> Option<PathBuf> {
+        self.ca_file.clone()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -450,6 +450,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             let config = settings::load_with(&flags, &outbound)?;
             config.check_usable()?;
             addresses::check(&config).await?;
+            settings::warn_of_certificates(&config);
             settings::warn_of_password();
             print!("# data = {:?}\n{}", config.data, config.to_toml());
             Ok(())

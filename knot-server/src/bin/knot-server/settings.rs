@@ -1,8 +1,10 @@
 //! Loads the configuration of a command, and gives the process its proxy and its further CAs.
 
+use knot_core::clock::Timestamp;
 use knot_drivers::outbound_settings::OutboundSettings;
 use knot_input::outbound::{self, Proxy};
 use knot_server::config::{Config, Error, Flags};
+use knot_server_operations::{expiry::Watch, https::Certificate};
 
 /// Loads the configuration of a command that has the flags `--outbound-*`.
 pub(crate) fn load_with(flags: &Flags, outbound: &OutboundSettings) -> Result<Config, Error> {
@@ -33,4 +35,12 @@ pub(crate) fn load(flags: &Flags) -> Result<Config, Error> {
         eprintln!("knot-server: {error}; the server cannot start with this setting");
     }
     Ok(config)
+}
+
+/// Warns of certificates that end soon or lack a name. Earlier releases accepted them.
+pub(crate) fn warn_of_certificates(config: &Config) {
+    let https = config.https.clone().and_then(|files| Certificate::load(files).ok());
+    for fault in Watch::new(config, https).check(Timestamp::now()) {
+        eprintln!("Warning: {} {}", fault.what, fault.remedy);
+    }
 }

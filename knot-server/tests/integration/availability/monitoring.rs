@@ -32,7 +32,11 @@ fn the_alerts_and_the_dashboard_name_the_real_metrics() {
 #[test]
 fn every_metric_has_a_value_and_a_dead_peer_lags() {
     let addresses = [(); 2].map(|()| format!("127.0.0.1:{}", port()));
+    let authority = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&authority, rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap().cert.pem())
+        .unwrap();
     let mut cluster = TestCluster::start_custom(2, |n, server| {
+        server.set("KNOT_OUTBOUND_CA_FILE", authority.path().display());
         server.set("KNOT_METRICS_LISTEN", &addresses[n]);
         server.set("KNOT_ZONE", n);
     });

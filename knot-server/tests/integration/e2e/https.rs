@@ -6,8 +6,12 @@ use std::{
     net::TcpListener,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    time::{Duration, UNIX_EPOCH},
 };
 
+use knot_core::clock::Timestamp;
+use knot_server::config::{Config, FILE, Flags};
+use knot_server_operations::{expiry::Watch, https::Certificate};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use knot_test_support::{
@@ -166,4 +170,96 @@ fn a_server_with_an_unusable_certificate_does_not_start() {
     fs::remove_file(&certificate).unwrap();
     let failed = knot_server(&["run", "--data", path(&data)]);
     assert!(describe(&failed).contains("server.pem as PEM"), "{}", describe(&failed));
+}
+
+const NAMES: [&str; 2] = ["knot.example", "*.spaces.example"];
+
+/// Returns a key, followed by its certificate for the time between the beginnings of two years.
+fn pem_for(names: &[&str], from: i32, until: i32) -> String {
+    let names = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
+    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::new(names).unwrap());
+    params.not_before = rcgen::date_time_ymd(from, 1, 1);
+    params.not_after = rcgen::date_time_ymd(until, 1, 1);
+    key.serialize_pem() + &params.self_signed(&key).unwrap().pem()
+}
+
+/// A server's watch over one file, which has both the key and the certificate.
+struct Watched {
+    watch: Watch,
+    file: tempfile::NamedTempFile,
+    writes: u64,
+}
+
+impl Watched {
+    fn new(pem: &str, setting: &str) -> Self {
+        let (data, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        fs::write(&file, pem).unwrap();
+        let at = path(file.path());
+        let settings = format!(
+            "name = 'a'\nports.domain = 'spaces.example'\n[http]\nurl = 'https://knot.example'\n\
+             certificate = '{at}'\nkey = '{at}'\n{setting}"
+        );
+        fs::write(data.path().join(FILE), settings).unwrap();
+        let (data, quic) = (Some(data.path().to_owned()), "127.0.0.1:7300".parse().ok());
+        let config = Config::load(&Flags { data, quic, ..Flags::default() }).unwrap();
+        let https = config.https.clone().map(|files| Certificate::load(files).unwrap());
+        Self { watch: Watch::new(&config, https), file, writes: 0 }
+    }
+
+    fn write(&mut self, pem: &str) {
+        fs::write(&self.file, pem).unwrap();
+        self.writes += 1;
+        self.file.as_file().set_modified(UNIX_EPOCH + Duration::from_secs(self.writes)).unwrap();
+    }
+
+    /// Returns the faults on 25 December of a year, once the server has taken the file.
+    fn faults(&mut self, year: i32) -> String {
+        let now = Timestamp(rcgen::date_time_ymd(year, 12, 25).unix_timestamp() * 1_000);
+        self.watch.check(now);
+        let faults = self.watch.check(now).into_iter();
+        faults.map(|one| format!("{}: {}\n", one.key, one.what)).collect()
+    }
+}
+
+#[test]
+fn a_bad_renewal_never_replaces_a_good_certificate() {
+    let mut server = Watched::new(&pem_for(&NAMES, 2020, 2040), "");
+    assert_eq!(server.faults(2030), "");
+    let good = pem_for(&NAMES, 2020, 2050);
+    let other_key = KeyPair::generate().unwrap().serialize_pem();
+    for (pem, cause) in [
+        (pem_for(&NAMES, 2020, 2025), "expired at 2025"),
+        (good.clone() + &pem_for(&["intermediate"], 2020, 2026), "expired at 2026"),
+        (pem_for(&NAMES, 2045, 2050), "not valid before 2045"),
+        (pem_for(&NAMES[..1], 2020, 2050), "does not cover *.spaces.example"),
+        (pem_for(&NAMES[1..], 2020, 2050), "does not cover knot.example"),
+        (other_key + &good, "does not match"),
+        (good[..good.len() - 100].to_owned(), "no line -----END"),
+    ] {
+        server.write(&pem);
+        let faults = server.faults(2030);
+        assert!(
+            faults.starts_with("certificate-renewal: a keeps") && faults.contains(cause),
+            "{faults}"
+        );
+    }
+    let faults = server.faults(2039);
+    assert!(faults.starts_with("certificate: ") && faults.contains("expires at 2040"), "{faults}");
+    server.write(&good);
+    assert_eq!(server.faults(2039), "");
+
+    // Time alone can make a renewal good.
+    server.write(&pem_for(&NAMES, 2045, 2060));
+    assert_ne!(server.faults(2044), "");
+    assert_eq!(server.faults(2049), "");
+}
+
+#[test]
+fn a_certificate_needs_the_names_of_its_server_unless_a_proxy_is_in_front() {
+    let inner = pem_for(&["inner.example"], 2020, 2040);
+    let faults = Watched::new(&inner, "").faults(2030);
+    assert!(faults.contains("does not cover knot.example and *.spaces.example"), "{faults}");
+    let mut server = Watched::new(&inner, "trusted_proxies = ['127.0.0.1']");
+    server.write(&pem_for(&["inner.example"], 2020, 2050));
+    assert_eq!(server.faults(2039), "");
 }

@@ -5,12 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use knot_core::clock::Timestamp;
+use knot_server_monitoring::health::Validity;
 use rustls::{
+    client::verify_server_name,
     crypto::ring,
     pki_types::{
-        CertificateDer, PrivateKeyDer,
+        CertificateDer, PrivateKeyDer, ServerName,
         pem::{self, PemObject as _},
     },
+    server::ParsedCertificate,
     sign::CertifiedKey,
 };
 
@@ -94,6 +98,23 @@ impl Files {
             other.ok_or_else(|| Error::Key { path: self.key.clone(), source })
         })
     }
+}
+
+/// Returns the validity of a certificate in DER.
+pub(crate) fn validity(certificate: &[u8]) -> Option<Validity> {
+    // The date that stands for "never" is beyond the range of jiff.
+    let time =
+        |text: String| Timestamp(text.parse().unwrap_or(jiff::Timestamp::MAX).as_millisecond());
+    let (from, until) =
+        (knot_input::pem::beginning(certificate)?, knot_input::pem::expiry(certificate)?);
+    Some(Validity { from: time(from), until: time(until) })
+}
+
+/// Returns whether a certificate is valid for a host, or for all that a name such as `*.example.org` stands for.
+pub(crate) fn covers(certified: &CertifiedKey, name: &str) -> bool {
+    let own = certified.cert.first().and_then(|own| ParsedCertificate::try_from(own).ok());
+    let host = ServerName::try_from(name.replace('*', "1--space--user")).ok();
+    own.zip(host).is_some_and(|(own, host)| verify_server_name(&own, &host).is_ok())
 }
 
 fn read<T>(

@@ -34,16 +34,21 @@ impl Config {
         self.read_outbound().map(outbound::install)
     }
 
+    /// Reads the further CAs again, and gives them to all new connections and spaces, unless they are unusable.
+    pub(crate) fn renew_authorities(&self) -> Result<(), Error> {
+        let (mut settings, renewed) =
+            (Outbound::clone(&outbound::current()), self.read_outbound()?);
+        if renewed.authorities != settings.authorities {
+            check_expiry(&renewed)?;
+            settings.authorities = renewed.authorities;
+            outbound::install(settings);
+        }
+        Ok(())
+    }
+
     /// Also refuses a file whose CAs have all expired. The server ignores their dates, but git does not.
     pub(super) fn check_outbound(&self) -> Result<(), Error> {
-        let last =
-            certificates(&self.read_outbound()?).iter().filter_map(|one| pem::expiry(one)).max();
-        match last.filter(|expiry| *expiry < Timestamp::now().to_string()) {
-            Some(expiry) => {
-                Err(invalid_ca(format!("the CA expired at {expiry}: get its new certificate")))
-            }
-            None => Ok(()),
-        }
+        check_expiry(&self.read_outbound()?)
     }
 
     fn read_outbound(&self) -> Result<Outbound, Error> {
@@ -62,6 +67,16 @@ impl Config {
                 Ok(outbound)
             }
         }
+    }
+}
+
+fn check_expiry(outbound: &Outbound) -> Result<(), Error> {
+    let last = certificates(outbound).iter().filter_map(|one| pem::expiry(one)).max();
+    match last.filter(|expiry| *expiry < Timestamp::now().to_string()) {
+        Some(expiry) => {
+            Err(invalid_ca(format!("the CA expired at {expiry}: get its new certificate")))
+        }
+        None => Ok(()),
     }
 }
 

@@ -124,6 +124,10 @@ impl Section {
         Tls::load(self.ca_file.as_deref(), identity, self.server_name.clone())
     }
 
+    pub(crate) fn certificate_files(&self) -> [Option<PathBuf>; 2] {
+        [&self.ca_file, &self.cert_file].map(|file| file.clone().filter(|_| self.has_address()))
+    }
+
     pub(crate) fn has_address(&self) -> bool {
         self.address.is_some()
     }

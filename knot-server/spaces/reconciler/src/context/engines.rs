@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use knot_core::model::EngineNode;
 use knot_engine::{Driver, Error, Instance, Inventory, Job, Kept, Platform, StartError};
 use knot_facts::port_variables::PortUrls;
-use knot_input::outbound::Outbound;
+use knot_input::outbound::{self, Outbound};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -96,7 +96,8 @@ pub struct Engines {
     /// overwrite that.
     changed_at: Arc<Mutex<HashMap<(Platform, Uuid), Instant>>>,
     pub(crate) port_urls: Option<Arc<dyn PortUrls>>,
-    pub(crate) outbound: Arc<Outbound>,
+    /// `None` stands for the current settings of this process.
+    outbound: Option<Arc<Outbound>>,
 }
 
 impl Engines {
@@ -108,7 +109,7 @@ impl Engines {
             snapshot: Arc::default(),
             changed_at: Arc::default(),
             port_urls: None,
-            outbound: Arc::default(),
+            outbound: Some(Arc::default()),
         }
     }
 
@@ -121,7 +122,18 @@ impl Engines {
     /// Gives a proxy and further CAs to the spaces that start on these engines, and to their builds.
     #[must_use]
     pub fn with_outbound(self, outbound: Arc<Outbound>) -> Self {
-        Self { outbound, ..self }
+        Self { outbound: Some(outbound), ..self }
+    }
+
+    /// Like [`Self::with_outbound`], with the settings that this process has at each start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_current_outbound(self) -> Self {
+        Self { outbound: None, ..self }
+    }
+
+    pub(crate) fn outbound(&self) -> Arc<Outbound> {
+        self.outbound.clone().unwrap_or_else(outbound::current)
     }
 
     /// Reports it as a fault if the engine of one of these platforms does not work.

@@ -44,7 +44,7 @@ pub(crate) fn remember(
     let mut tokens = granted_values(keyring, space, SecretKind::Token);
     // A confined space could test its guesses with the mask.
     if space.confined_to.is_none() && !template.limits_outgoing() {
-        tokens.extend(outbound::secrets(&context.engines.outbound));
+        tokens.extend(outbound::secrets(&context.engines.outbound()));
     }
     if variables.is_empty() && tokens.is_empty() {
         return;

@@ -1,6 +1,6 @@
 //! Gives the builders, builds, services and the instance of a start the server's proxy and further CAs.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use knot_core::{
     agent::outbound::{ADDED, ADVICE, USUAL_BUNDLE, variables},
@@ -31,8 +31,8 @@ pub(super) fn advise(why: &str) -> Failure {
 }
 
 impl Setup<'_> {
-    fn outbound(&self) -> &Outbound {
-        &self.context.engines.outbound
+    fn outbound(&self) -> Arc<Outbound> {
+        self.context.engines.outbound()
     }
 
     fn disclosure(&self) -> Disclosure {
@@ -45,9 +45,10 @@ impl Setup<'_> {
 
     /// Returns the further inputs of a cached image. It keeps the CAs, and a script may have stored the password.
     pub(super) fn outbound_inputs(&self) -> Vec<u8> {
-        let password = self.outbound().proxy.as_ref().and_then(Proxy::password);
+        let setting = self.outbound();
+        let password = setting.proxy.as_ref().and_then(Proxy::password);
         let has_login = password.is_some() && self.disclosure() == Disclosure::Login;
-        self.outbound().authorities.bytes().chain(has_login.then_some(1)).collect()
+        setting.authorities.bytes().chain(has_login.then_some(1)).collect()
     }
 
     /// Completes the variables of a container. It reaches the `local` names directly.
@@ -55,11 +56,11 @@ impl Setup<'_> {
         outbound::add_proxy(
             own,
             &self.plain.environment,
-            self.outbound(),
+            &self.outbound(),
             self.disclosure(),
             local,
         );
-        outbound::add_authorities(own, self.outbound());
+        outbound::add_authorities(own, &self.outbound());
     }
 
     /// Completes the variables of an instance and its services.
@@ -68,7 +69,8 @@ impl Setup<'_> {
         if self.driver.platform() == Platform::Manual {
             return;
         }
-        let proxy = self.outbound().proxy.as_ref();
+        let setting = self.outbound();
+        let proxy = setting.proxy.as_ref();
         if proxy.is_some() {
             remove_empty(spec, services);
         }
@@ -125,7 +127,7 @@ impl Setup<'_> {
     fn proxies_of(&self, build: &Build, disclosure: Disclosure) -> Variables {
         let mut own = build.arguments.clone();
         own.retain(|_, value| !value.is_empty());
-        outbound::add_proxy(&mut own, &self.plain.environment, self.outbound(), disclosure, &[]);
+        outbound::add_proxy(&mut own, &self.plain.environment, &self.outbound(), disclosure, &[]);
         own.retain(|name, _| is_proxy(name));
         own
     }

@@ -75,7 +75,7 @@ impl Worker {
             let (sender, refused) = watch::channel(seen.status.refused.clone());
             let (replica, wake) = (self.context.replica.clone(), Arc::clone(&self.wake));
             let (template, followed) = (template.id(), instance.clone());
-            let outbound = Arc::clone(&self.context.engines.outbound);
+            let outbound = self.context.engines.outbound();
             let task = spawn(async move {
                 let Some(gates) = driver.gates() else { return };
                 tokio::join!(

@@ -86,8 +86,12 @@ impl Worker {
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
             privileged: template.privileged,
             shares_editor: true,
-            outgoing: gate::rules(&self.context.replica, template, &self.context.engines.outbound)
-                .await,
+            outgoing: gate::rules(
+                &self.context.replica,
+                template,
+                &self.context.engines.outbound(),
+            )
+            .await,
             ..InstanceSpec::default()
         }
     }
