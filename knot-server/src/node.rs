@@ -199,6 +199,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<End, Error> {
     let _removal = AbortOnDropHandle::new(removal_marker::watch(&config.data, &node.net));
     let _monitor = monitor::start(node.clone()).await;
     let _pulses = AbortOnDropHandle::new(tokio::spawn(pulses::run(node.clone())));
+    let _probes = probes::start(&node, listeners.certificate.clone());
     let _exporter = AbortOnDropHandle::new(tokio::spawn(exporter::run(node.clone())));
 
     let ended = CancellationToken::new();

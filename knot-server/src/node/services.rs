@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
-    keeper_drills, kept, outside, peer_queries, probes, storage, trials,
+    keeper_drills, kept, outside, peer_queries, storage, trials,
 };
 use crate::{compat, routes};
 
@@ -57,7 +57,7 @@ impl Services {
             let isolation = config.drivers.isolation(&config.data).await?;
             engines = Engines::new(enabled_drivers(config, identity, replica, isolation))
                 .expecting(config.drivers.named_platforms())
-                .with_outbound(knot_input::outbound::current());
+                .with_current_outbound();
             tasks.spawn(members::follow(config.data.clone(), replica.clone()));
             tasks.spawn(backups::run(node.clone()));
             tasks.spawn(trials::run(node.clone(), engines.clone()));
@@ -70,7 +70,6 @@ impl Services {
         }
 
         tasks.spawn(addresses::watch(node.clone()));
-        probes::spawn(node, &mut tasks);
         tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
         tasks.spawn(knot_facts::secrets::remove_ended_consents(replica.clone()));
         tasks.spawn(storage::keep_reserve(node.clone()));

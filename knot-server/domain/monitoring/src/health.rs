@@ -8,6 +8,7 @@ mod backups;
 mod checklist;
 mod cpu;
 mod engines;
+mod expiry;
 mod finding;
 mod findings;
 pub mod keepers;
@@ -18,6 +19,7 @@ mod paths;
 mod probes;
 mod readiness;
 mod second_runs;
+mod shortages;
 mod trials;
 mod unknown_callers;
 mod vitals;
@@ -32,6 +34,7 @@ pub use checklist::{
     ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step, TURN_ON_KEEPERS,
 };
 pub use cpu::CpuHistory;
+pub use expiry::{Certificates, Validity};
 pub use finding::{Finding, Severity, some_of};
 pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};
@@ -39,6 +42,7 @@ pub use paths::{Listener, PathWatch, Paths};
 pub use probes::{Probes, publish_faults};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};
 pub use second_runs::publish_second_runs;
+pub use shortages::{lack_of_inodes, lack_of_open_files};
 pub use unknown_callers::publish_unknown_callers;
 pub use vitals::{Awaited, Disk, Pulse, Pulses, Vitals, set_drained, was_drained};
 
