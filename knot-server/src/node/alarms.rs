@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use knot_core::{clock::Timestamp, model::Notifications};
 use knot_facts::rendezvous;
 use knot_server_monitoring::{
-    health::{Finding, ServerOverview, Service, Vitals},
+    health::{Finding, ServerOverview, Service, Vitals, has_faults},
     notifications::{
         Channel, Message,
         alarms::{Alarms, Ledger, Observation},
@@ -88,5 +88,7 @@ fn turn(node: &Node) -> Duration {
         servers.push(me);
     }
     rendezvous::rank(Notifications::id().uuid(), &mut servers, |server| (*server, 1));
+    // Its own fault may keep a server from sending, such as a lack of open files.
+    servers.sort_by_key(|server| has_faults(&node.replica, *server));
     servers.iter().take_while(|server| **server != me).map(|_| TURN).sum()
 }

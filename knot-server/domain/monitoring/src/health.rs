@@ -39,7 +39,7 @@ pub use finding::{Finding, Severity, some_of};
 pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};
 pub use paths::{Listener, PathWatch, Paths};
-pub use probes::{Probes, publish_faults};
+pub use probes::{Probes, has_faults, publish_faults};
 pub use readiness::{Check, Debounce, Fault, Health, Readiness};
 pub use second_runs::publish_second_runs;
 pub use shortages::{lack_of_inodes, lack_of_open_files};

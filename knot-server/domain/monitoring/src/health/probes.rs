@@ -50,3 +50,9 @@ pub async fn publish_faults(replica: &Replica, faults: &[Outage]) -> Result<(), 
 pub(super) fn published(replica: &Replica) -> Vec<(ServerId, Vec<Outage>)> {
     replica.presence(SUBJECT)
 }
+
+/// Returns whether the probes of this server or a linked one have found a problem.
+pub fn has_faults(replica: &Replica, server: ServerId) -> bool {
+    let all = published(replica).into_iter().filter(|(by, _)| *by == server);
+    all.flat_map(|(_, faults)| faults).any(|fault| !fault.is_warning)
+}
