@@ -1,7 +1,7 @@
-//! Other addresses to try if a server does not reply at its listed one: those of its host name, and
-//! the one that the space's home has left in a file.
+//! The addresses at which to try a server: the listed ones, those of its host name, and the one that the space's
+//! home has left in a file.
 //!
-//! Programs in the space may control both sources. That gains them nothing, because the agent accepts
+//! Programs in the space may control the last two sources. That gains them nothing, because the agent accepts
 //! only the server's listed keys at any address.
 
 use std::{
@@ -11,9 +11,10 @@ use std::{
     process::ExitCode,
 };
 
-use knot_protocol::agent::{ADDRESSES_PATH, ADDRESSES_VARIABLE, NewAddresses, ServerAddress};
+use knot_protocol::agent::{
+    ADDRESSES_PATH, ADDRESSES_VARIABLE, MAX_CANDIDATES, NewAddresses, ServerAddress,
+};
 use tokio::{fs, io::AsyncReadExt as _};
-use uuid::Uuid;
 
 use crate::dns;
 
@@ -26,20 +27,38 @@ const MAX_FILE_SIZE: u64 = 256 << 10;
 /// Maximum number of a host name's addresses to try.
 const MAX_ADDRESSES: usize = 4;
 
-/// Adapts a list to the network of a user, which usually lacks IPv6. The home is then reached at `host`, the network's
-/// gateway. Other servers with only IPv6 are left out, because dialling them would delay that link.
-pub(crate) fn replace_ipv6(
+/// Adapts a list of servers to this space. `home` is the first entry of the launch settings, and `host` the gateway
+/// of the container's network, if knot has created that.
+///
+/// Such a network usually lacks IPv6. A server without a usable address is left out, because dialling it would delay
+/// the other links.
+pub(crate) fn adapt(
     servers: &mut Vec<ServerAddress>,
-    home: Uuid,
-    host: IpAddr,
+    home: Option<&ServerAddress>,
+    host: Option<IpAddr>,
     has_route: impl Fn(SocketAddr) -> bool,
 ) {
+    for server in servers.iter_mut() {
+        server.candidates = match home.filter(|home| home.id == server.id) {
+            // Only the home knows its own socket, and the list may come from another server.
+            Some(home) => {
+                [home.candidates.clone(), vec![home.address], server.candidates.clone()].concat()
+            }
+            None => server.candidates.iter().copied().filter(|one| !is_local(*one)).collect(),
+        };
+    }
+    ServerAddress::replace_loopback(servers, host);
     servers.retain_mut(|server| {
-        let is_usable = server.address.is_ipv4() || has_route(server.address);
-        if !is_usable && server.id == home {
-            server.address.set_ip(host);
+        let mut usable = Vec::new();
+        for one in [server.address].into_iter().chain(server.candidates.drain(..)) {
+            if !usable.contains(&one) && (host.is_none() || one.is_ipv4() || has_route(one)) {
+                usable.push(one);
+            }
         }
-        is_usable || server.id == home
+        let mut usable = usable.into_iter().take(MAX_CANDIDATES.into());
+        let Some(first) = usable.next() else { return false };
+        (server.address, server.candidates) = (first, usable.collect());
+        true
     });
 }
 
@@ -79,31 +98,55 @@ fn path() -> PathBuf {
 /// Returns whether an address is worth trying. The agent's socket may reach the loopback interface of
 /// the machine, which a name in the space must not lead to.
 fn is_other(server: &ServerAddress, address: SocketAddr) -> bool {
-    let is_local = |address: SocketAddr| {
-        let ip = address.ip().to_canonical();
-        ip.is_loopback() || ip.is_unspecified()
-    };
-    address != server.address && (is_local(server.address) || !is_local(address))
+    // A server with a name is listed on loopback only for want of a better address.
+    let is_its_port = server.host_name.is_none() || address.port() == server.address.port();
+    address != server.address && (!is_local(address) || (is_local(server.address) && is_its_port))
+}
+
+fn is_local(address: SocketAddr) -> bool {
+    let ip = address.ip().to_canonical();
+    ip.is_loopback() || ip.is_unspecified()
 }
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
 
-    #[test]
-    fn without_ipv6_the_home_is_reached_at_the_gateway() {
-        let server = |id: u128, address: &str| ServerAddress {
+    const GATEWAY: Option<IpAddr> = Some(IpAddr::V4(std::net::Ipv4Addr::new(198, 19, 0, 1)));
+
+    fn server(id: u128, addresses: &str) -> ServerAddress {
+        let mut all = addresses.split(' ').map(|one| one.parse::<SocketAddr>().unwrap());
+        ServerAddress {
             id: Uuid::from_u128(id),
             zone: String::new(),
-            address: address.parse().unwrap(),
+            address: all.next().unwrap(),
             keys: Vec::new(),
             host_name: None,
-        };
-        let listed = [server(1, "[fd00::1]:1"), server(2, "[fd00::2]:2"), server(3, "10.0.0.3:3")];
-        let (mut servers, gateway) = (listed.to_vec(), IpAddr::from([198, 19, 0, 1]));
-        replace_ipv6(&mut servers, listed[1].id, gateway, |_| true);
-        assert_eq!(servers, listed);
-        replace_ipv6(&mut servers, listed[1].id, gateway, |_| false);
-        assert_eq!(servers, [server(2, "198.19.0.1:2"), server(3, "10.0.0.3:3")]);
+            candidates: all.collect(),
+        }
+    }
+
+    #[test]
+    fn only_the_home_is_tried_at_the_gateway_whoever_sends_the_list() {
+        let home = server(1, "10.0.0.1:9 127.0.0.1:7");
+        for (host, expected) in
+            [(GATEWAY, "10.0.0.1:9 198.19.0.1:7"), (None, "10.0.0.1:9 127.0.0.1:7")]
+        {
+            let mut servers =
+                vec![server(2, "10.0.0.2:9 127.0.0.1:7 192.168.0.2:7"), server(1, "10.0.0.1:9")];
+            adapt(&mut servers, Some(&home), host, |_| true);
+            assert_eq!(servers, [server(2, "10.0.0.2:9 192.168.0.2:7"), server(1, expected)]);
+        }
+    }
+
+    #[test]
+    fn addresses_without_a_route_are_left_out() {
+        let home = server(1, "[fd00::1]:9 127.0.0.1:7");
+        let mut servers =
+            vec![home.clone(), server(2, "[fd00::2]:9"), server(3, "[fd00::3]:9 10.0.0.3:9")];
+        adapt(&mut servers, Some(&home), GATEWAY, |_| false);
+        assert_eq!(servers, [server(1, "198.19.0.1:7"), server(3, "10.0.0.3:9")]);
     }
 }

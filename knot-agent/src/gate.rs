@@ -18,7 +18,7 @@ use std::{
 use knot_protocol::{
     agent::{
         Launch, ServerAddress,
-        gate::{PORT, alias, proxy},
+        gate::{PORT, alias, aliases, proxy},
     },
     net::families::has_route,
 };
@@ -36,17 +36,13 @@ const MAX_REPLY: u64 = 4 << 10;
 /// Returns the function that replaces the addresses of servers by those that work in this space.
 pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut Vec<ServerAddress>) + use<> {
     let Launch { host, has_gate, .. } = *launch;
-    let home = launch.servers.first().map(|home| home.id);
+    let home = launch.servers.first().cloned();
     move |servers| match has_gate {
-        true => {
-            servers.iter_mut().for_each(|one| (one.address, one.host_name) = (alias(one.id), None))
-        }
-        false => {
-            ServerAddress::replace_loopback(servers, host);
-            if let Some((home, host)) = home.zip(host) {
-                addresses::replace_ipv6(servers, home, host, has_route);
-            }
-        }
+        true => servers.iter_mut().for_each(|one| {
+            (one.address, one.host_name) = (alias(one.id), None);
+            one.candidates = aliases(one.id).skip(1).collect();
+        }),
+        false => addresses::adapt(servers, home.as_ref(), host, has_route),
     }
 }
 

@@ -1,6 +1,7 @@
 //! One link: the agent's connection to one server, from dialling to its end.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io,
     net::{SocketAddr, UdpSocket},
@@ -10,7 +11,9 @@ use std::{
 };
 
 use knot_protocol::{
-    agent::{ALPN, DEFAULT_LINKS, Hello, MonitorConfig, Report, ServerAddress, Welcome},
+    agent::{
+        ALPN, DEFAULT_LINKS, HELPER_ALPN, Hello, MonitorConfig, Report, ServerAddress, Welcome,
+    },
     net::{
         KeyFingerprint, KeyPair, dial_socket, keys,
         liveness::{self, CONNECT_TIMEOUT},
@@ -19,7 +22,7 @@ use knot_protocol::{
     },
     wire::{self, MAX_AGENT_FRAME, read_known_frame, write_frame},
 };
-use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, TokioRuntime};
+use quinn::{ClientConfig, ConnectionError, Endpoint, RecvStream, SendStream, TokioRuntime};
 use rustix::{
     net::{SocketType, sockopt::socket_type},
     process::{DumpableBehavior, set_dumpable_behavior},
@@ -28,7 +31,7 @@ use rustix::{
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -42,8 +45,10 @@ use crate::{
 /// How long a server may take to welcome the agent, counted from dialling.
 pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long only the listed address of a server is tried.
-const HEAD_START: Duration = Duration::from_millis(500);
+/// How long only the first address of a server is tried, as in RFC 8305.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// How long only its listed addresses are tried.
+const LOOKUP_DELAY: Duration = Duration::from_millis(500);
 
 /// Server name in the TLS handshake. It is not checked: keys are verified, not names.
 const SERVER_NAME: &str = "knot";
@@ -63,7 +68,7 @@ pub enum Error {
     Dial(#[from] quinn::ConnectError),
     /// The connection was refused or lost.
     #[error("connection closed: {0}")]
-    Connection(#[from] quinn::ConnectionError),
+    Connection(#[from] ConnectionError),
     /// The control stream, which is the first one, failed.
     #[error("control stream failed: {0}")]
     Stream(#[from] wire::Error),
@@ -75,11 +80,14 @@ pub enum Error {
     TimedOut,
     /// This address has never replied, or no longer does.
     #[error(
-        "no reply from UDP port {} of {}: check that the server runs, and that no firewall blocks \
-         UDP between this space and the server",
+        "no reply over UDP from port {} of {}: check that the server runs, and that UDP from this \
+         space reaches it",
         .0.port(), .0.ip().to_canonical()
     )]
     NoReply(SocketAddr),
+    /// The server is at none of several addresses. The text names each, and what was seen there.
+    #[error("the server's key did not answer within {} s; tried {}", CONNECT_TIMEOUT.as_secs(), .0)]
+    Unreached(String),
 }
 
 /// An event on a link, for the agent.
@@ -116,60 +124,108 @@ pub struct Dialler {
     pub config_updates: watch::Sender<MonitorConfig>,
 }
 
-/// Connects to a server that presents one of its listed keys.
+/// Connects to a server that presents one of its listed keys, at any of its addresses.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
     key: &KeyPair,
     server: &ServerAddress,
     protocol: &[u8],
 ) -> Result<Connected, Error> {
-    let chain = vec![key.self_signed(SERVER_NAME)?];
-    let listed = server.keys.clone();
-    let verifier = move |key: &KeyFingerprint| {
-        if listed.contains(key) { KeyStatus::Accepted } else { KeyStatus::Unknown }
-    };
-    let config = client_config(key, chain, Accept::Known(Arc::new(verifier)), protocol)?;
-    let config = if protocol == ALPN {
-        packets::dialling_quietly(config)
-    } else {
-        packets::dialling(config)
-    };
-    let connected = async {
-        let mut listed = pin!(connect_at(endpoint.clone(), config.clone(), server.address));
-        let elsewhere = connect_elsewhere(endpoint, &config, server);
-        match timeout(HEAD_START, &mut listed).await {
-            Ok(Ok(connection)) => Ok(connection),
-            Ok(Err(error)) => elsewhere.await.ok_or(error),
-            Err(_) => tokio::select! {
-                Some(connection) = elsewhere => Ok(connection),
-                listed = listed => listed,
-            },
-        }
-    };
-    timeout(CONNECT_TIMEOUT, connected).await.unwrap_or(Err(Error::NoReply(server.address)))
+    let config = config_for(key, server, protocol)?;
+    if protocol != HELPER_ALPN || server.candidates.is_empty() {
+        return race(endpoint, &config, server).await;
+    }
+    // A helper's key works once, and the server might take a connection that has lost the race. So the race uses a
+    // protocol for which the server does not spend the key.
+    let scout = race(endpoint, &config_for(key, server, ALPN)?, server).await?;
+    let address = scout.0.remote_address();
+    let connected = timeout(CONNECT_TIMEOUT, connect_at(endpoint.clone(), config, address)).await;
+    connected.unwrap_or(Err(Error::NoReply(address)))
 }
 
-/// Tries all other addresses that a server may have at the same time.
-async fn connect_elsewhere(
+fn config_for(
+    key: &KeyPair,
+    server: &ServerAddress,
+    protocol: &[u8],
+) -> Result<ClientConfig, Error> {
+    let chain = vec![key.self_signed(SERVER_NAME)?];
+    let listed = server.keys.clone();
+    // A wrong address may be that of another cluster's server. The alert for an unknown key would tell that server
+    // that its own members reject it.
+    let verifier = move |key: &KeyFingerprint| {
+        if listed.contains(key) { KeyStatus::Accepted } else { KeyStatus::Superseded }
+    };
+    let config = client_config(key, chain, Accept::Known(Arc::new(verifier)), protocol)?;
+    Ok(if protocol == ALPN { packets::dialling_quietly(config) } else { packets::dialling(config) })
+}
+
+/// Returns the first connection to any address of a server. A failure at one of them only ends the head starts.
+async fn race(
     endpoint: &Endpoint,
     config: &ClientConfig,
     server: &ServerAddress,
-) -> Option<Connected> {
-    let attempt = |address| connect_at(endpoint.clone(), config.clone(), address);
-    let mut attempts: JoinSet<_> =
-        addresses::from_home(server).await.map(attempt).into_iter().collect();
-    let (mut named, mut is_resolving) = (pin!(addresses::by_name(server)), true);
+) -> Result<Connected, Error> {
+    let failed = CancellationToken::new();
+    let mut sources = further_addresses(server, &failed);
+    let (mut attempts, mut seen, mut found) =
+        (JoinSet::new(), BTreeMap::new(), vec![server.address]);
+    let mut late = pin!(sleep(CONNECT_TIMEOUT));
     loop {
-        tokio::select! {
-            found = &mut named, if is_resolving => {
-                is_resolving = false;
-                found.into_iter().for_each(|address| drop(attempts.spawn(attempt(address))));
-            }
-            Some(ended) = attempts.join_next() => if let Ok(Ok(connection)) = ended {
-                return Some(connection);
-            },
-            else => return None,
+        for address in found.drain(..) {
+            seen.entry(address).or_insert_with(|| {
+                let attempt = connect_at(endpoint.clone(), config.clone(), address);
+                attempts.spawn(async move { (address, attempt.await) });
+                Error::NoReply(address)
+            });
         }
+        if attempts.is_empty() && sources.is_empty() {
+            break;
+        }
+        tokio::select! {
+            biased;
+            Some(Ok((address, ended))) = attempts.join_next() => match ended {
+                Ok(connection) => return Ok(connection),
+                Err(error) => {
+                    seen.insert(address, error);
+                    failed.cancel();
+                }
+            },
+            Some(Ok(more)) = sources.join_next() => found = more,
+            () = &mut late => break,
+        }
+    }
+    Err(failure(server.address, seen))
+}
+
+/// Returns tasks that each find addresses of a server, after a delay or once an attempt has failed.
+fn further_addresses(
+    server: &ServerAddress,
+    failed: &CancellationToken,
+) -> JoinSet<Vec<SocketAddr>> {
+    let [listed, file, name] = [HEAD_START, LOOKUP_DELAY, LOOKUP_DELAY].map(|delay| {
+        let (failed, server) = (failed.clone(), server.clone());
+        async move {
+            timeout(delay, failed.cancelled()).await.ok();
+            server
+        }
+    });
+    let mut sources = JoinSet::new();
+    sources.spawn(async move { listed.await.candidates });
+    sources.spawn(async move { Vec::from_iter(addresses::from_home(&file.await).await) });
+    sources.spawn(async move { addresses::by_name(&name.await).await });
+    sources
+}
+
+/// Sums up what was seen at each address. A refusal at the first one says most: the server may be busy.
+fn failure(first: SocketAddr, mut seen: BTreeMap<SocketAddr, Error>) -> Error {
+    let tried = Vec::from_iter(seen.iter().map(|(address, error)| match error {
+        Error::NoReply(_) => format!("{address} (no reply over UDP)"),
+        error => format!("{address} ({error})"),
+    }));
+    match seen.remove(&first) {
+        Some(error @ Error::Connection(ConnectionError::ConnectionClosed(_))) => error,
+        Some(error) if seen.is_empty() => error,
+        _ => Error::Unreached(tried.join(", ")),
     }
 }
 
@@ -318,5 +374,67 @@ impl Dialler {
     async fn notify(&self, event: Event) {
         // The channel is closed only while the agent stops.
         let _ = self.events.send(event).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(n: u8) -> KeyPair {
+        KeyPair::from_seed(&[n; 32]).unwrap()
+    }
+
+    /// Starts a server. The receiver gets the protocol of each connection that it accepts.
+    fn start(key: &KeyPair) -> (SocketAddr, mpsc::Receiver<Vec<u8>>) {
+        let chain = vec![key.self_signed(SERVER_NAME).unwrap()];
+        let verifier = Arc::new(|_: &KeyFingerprint| KeyStatus::Accepted);
+        let config = tls::server_config(key, chain, verifier, &[ALPN, HELPER_ALPN]).unwrap();
+        let endpoint = Endpoint::server(config, ([127, 0, 0, 1], 0).into()).unwrap();
+        let (address, (sender, accepted)) = (endpoint.local_addr().unwrap(), mpsc::channel(8));
+        tokio::spawn(async move {
+            let mut open = Vec::new();
+            while let Some(incoming) = endpoint.accept().await {
+                let Ok(connection) = incoming.await else { continue };
+                let data = connection.handshake_data().unwrap();
+                let data = data.downcast::<quinn::crypto::rustls::HandshakeData>().unwrap();
+                sender.try_send(data.protocol.unwrap()).ok();
+                open.push(connection);
+            }
+        });
+        (address, accepted)
+    }
+
+    #[tokio::test]
+    async fn a_dead_address_or_another_server_does_not_end_the_dialling() {
+        let ((right, mut accepted), (other, mut strayed)) = (start(&key(1)), start(&key(2)));
+        let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let dead = silent.local_addr().unwrap();
+        let endpoint = Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
+        for (address, second, protocol) in [(dead, other, ALPN), (other, dead, HELPER_ALPN)] {
+            let server = ServerAddress {
+                id: Uuid::nil(),
+                zone: String::new(),
+                address,
+                keys: vec![key(1).public()],
+                host_name: None,
+                candidates: vec![second, right],
+            };
+            let connection = connect(&endpoint, &key(3), &server, protocol).await.unwrap();
+            assert_eq!(connection.0.remote_address(), right);
+            while accepted.recv().await.unwrap() != protocol {}
+        }
+        assert!(strayed.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_failure_names_each_address_that_was_tried() {
+        let [a, b] = [1, 2].map(|port: u16| SocketAddr::from(([127, 0, 0, 1], port)));
+        assert!(matches!(failure(a, [(a, Error::NoReply(a))].into()), Error::NoReply(_)));
+        let both = failure(a, [(a, Error::NoReply(a)), (b, Error::Closed)].into()).to_string();
+        assert!(
+            both.contains("127.0.0.1:1 (no reply over UDP), 127.0.0.1:2 (the server"),
+            "{both}"
+        );
     }
 }

@@ -102,7 +102,9 @@ async fn dial_home(mut launch: Launch) -> io::Result<Contact> {
     let address = gate::addressing(&launch);
     address(&mut launch.servers);
     let Some(home) = launch.servers.first() else {
-        return Ok(Contact::Unknown("the server cannot resolve its own address".to_owned()));
+        return Ok(Contact::Unknown(
+            "the server has no address that this container can use".to_owned(),
+        ));
     };
     let key = KeyPair::from_base64(&launch.key).map_err(io::Error::other)?;
     let (endpoint, mut doubt, mut cause) = (link::endpoint()?, None, String::new());
@@ -110,11 +112,12 @@ async fn dial_home(mut launch: Launch) -> io::Result<Contact> {
         match link::connect(&endpoint, &key, home, HELPER_ALPN).await {
             Ok(_) => return Ok(Contact::Reached),
             Err(link::Error::NoReply(_) | link::Error::Connection(ConnectionError::TimedOut)) => {
-                cause = "no reply".to_owned();
+                cause = "no reply over UDP".to_owned();
             }
             // The container cannot use the address, or a server with another key has it.
             Err(
                 error @ (link::Error::Dial(_)
+                | link::Error::Unreached(_)
                 | link::Error::Connection(ConnectionError::TransportError(_))),
             ) => cause = error.to_string(),
             Err(error) => doubt = Some(Contact::Unknown(error.to_string())),

@@ -87,7 +87,7 @@ pub enum Error {
     #[error("the ticket was rejected: it was used or revoked; ask a member for a new one")]
     TicketRejected,
     /// No member responds.
-    #[error("no member responds at {0}: check that one runs there, and that UDP is not blocked")]
+    #[error("no member responds at {0}: check that one runs there, and that UDP reaches it")]
     Unreachable(String),
     /// The id is not that of another member or of an invitation.
     #[error("cannot remove {0}: expected another member, or a ticket that is still valid")]

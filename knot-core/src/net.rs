@@ -17,6 +17,7 @@ pub mod known_peers;
 mod link;
 mod links;
 mod locate;
+mod lookup;
 mod maintenance;
 mod observer_grants;
 pub(crate) mod observers;
@@ -57,13 +58,13 @@ pub use knot_protocol::net::{
     Authority, KeyFingerprint, KeyPair, dial_socket, keys, lanes, liveness, tls, udp,
 };
 pub use links::{LinkStatistics, MAX_CLOCK_SKEW_MS, PeerLinks, PeerStatus, SecondRun, Traffic};
+pub use lookup::resolve;
 pub use maintenance::RotationError;
 pub use observer_grants::{ObserverGrants, ObserverInvitation};
 pub use observers::{
     GrantError, MAX_OBSERVERS, ObserverGrant, ObserverTicket, ParseObserverTicketError,
 };
 pub use origin::Origin;
-pub use reach::resolve;
 pub use routes::RoutedStream;
 pub use service::{Net, Service, bind};
 pub use shared::{ClusterStatus, Terms};

@@ -19,6 +19,7 @@ mod monitor;
 mod operator;
 mod outside;
 mod peer_queries;
+mod probes;
 mod rebuild;
 mod recover;
 mod replaced;

@@ -249,6 +249,7 @@ fn agent_frames() -> Vec<Vec<u8>> {
         address,
         keys: vec![Default::default()],
         host_name: Some("a.example.org".to_owned()),
+        candidates: Vec::new(),
     };
     let data = Bytes::from_static(b"ls\n");
     let here = Target::Tcp { host: "localhost".to_owned(), port: 80 };

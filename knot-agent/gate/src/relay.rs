@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use knot_protocol::agent::gate::alias;
+use knot_protocol::agent::gate::{Rules, aliases};
 use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use rustix::net::sockopt::set_socket_recv_buffer_size;
@@ -19,7 +19,7 @@ use tokio::{
     io::Interest,
     net::UdpSocket,
     task::{AbortHandle, JoinSet, coop::consume_budget},
-    time::{Instant, sleep},
+    time::sleep,
 };
 
 use crate::state::State;
@@ -30,8 +30,6 @@ const MAX_BATCH_SIZE: usize = 64 << 10;
 const BUFFER_SIZE: usize = 4 << 20;
 /// How long to wait after an error of a socket.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long a handshake may go unanswered before the next address of the server is tried.
-const PATIENCE: Duration = Duration::from_millis(500);
 /// The bit in the first byte of a QUIC packet that only those of a handshake have (RFC 9000, section 17.2).
 const LONG_HEADER: u8 = 0x80;
 
@@ -41,26 +39,13 @@ pub(crate) struct Socket {
     state: UdpSocketState,
 }
 
-/// The way to one server.
+/// The way to one address of a server.
 struct Route {
     server: SocketAddr,
     outer: Arc<Socket>,
-    agent: Arc<Mutex<Agent>>,
+    /// Where replies go: the last address that has sent on this route.
+    agent: Arc<Mutex<SocketAddr>>,
     replies: AbortHandle,
-}
-
-/// The inner end of a route.
-struct Agent {
-    /// Where replies go: the last address that has sent to this server.
-    address: SocketAddr,
-    /// Since when a handshake has had no reply.
-    waits_since: Option<Instant>,
-}
-
-impl Route {
-    fn is_silent(&self) -> bool {
-        self.agent.lock().waits_since.is_some_and(|since| since.elapsed() >= PATIENCE)
-    }
 }
 
 impl Socket {
@@ -101,7 +86,7 @@ impl Socket {
     }
 }
 
-/// Serves a socket of the space. The address to which a packet was sent says which server it is for.
+/// Serves a socket of the space. The alias to which a packet was sent says which address of which server it is for.
 pub(crate) async fn serve(inner: Socket, state: Arc<State>) -> Infallible {
     let (inner, mut buffer) = (Arc::new(inner), vec![0; MAX_BATCH_SIZE]);
     let (mut routes, mut tasks) = (HashMap::<IpAddr, Route>::new(), JoinSet::new());
@@ -109,45 +94,36 @@ pub(crate) async fn serve(inner: Socket, state: Arc<State>) -> Infallible {
         let meta = inner.receive(&mut buffer).await;
         let Some(to) = meta.dst_ip else { continue };
         let policy = state.policy();
-        let entries = policy.rules.servers.iter().filter(|(id, _)| alias(*id).ip() == to);
-        let addresses = entries.map(|(_, address)| *address);
         let is_handshake = buffer.first().is_some_and(|first| first & LONG_HEADER != 0);
-        let current =
-            routes.get(&to).filter(|route| addresses.clone().any(|one| one == route.server));
-        if current.is_none_or(|route| is_handshake && route.is_silent()) {
-            let current = current.map(|route| route.server);
-            // An address fails here if this network lacks its family.
-            let next = others(addresses.collect(), current).into_iter().find_map(|server| {
-                Some((server, Arc::new(connected_socket(server).and_then(Socket::new).ok()?)))
-            });
-            if let Some((server, outer)) = next {
-                while tasks.try_join_next().is_some() {}
-                let agent = Arc::new(Mutex::new(Agent { address: meta.addr, waits_since: None }));
-                let replies =
-                    return_replies(Arc::clone(&outer), Arc::clone(&inner), to, Arc::clone(&agent));
-                let route = Route { server, outer, agent, replies: tasks.spawn(replies) };
-                routes.insert(to, route).into_iter().for_each(|old| old.replies.abort());
-            } else if current.is_none() {
-                continue;
-            }
+        let current = routes.get(&to).map(|route| route.server);
+        // An open connection keeps its address, even if that gets another place in the rules.
+        let kept = current.filter(|server| {
+            !is_handshake && policy.rules.servers.iter().any(|(_, listed)| listed == server)
+        });
+        let Some(server) = kept.or_else(|| address_of(&policy.rules, to)) else { continue };
+        if current != Some(server) {
+            // This fails if the network lacks the address's family.
+            let Ok(outer) = connected_socket(server).and_then(Socket::new) else { continue };
+            while tasks.try_join_next().is_some() {}
+            let (outer, agent) = (Arc::new(outer), Arc::new(Mutex::new(meta.addr)));
+            let replies =
+                return_replies(Arc::clone(&outer), Arc::clone(&inner), to, Arc::clone(&agent));
+            let route = Route { server, outer, agent, replies: tasks.spawn(replies) };
+            routes.insert(to, route).into_iter().for_each(|old| old.replies.abort());
         }
         if let Some(route) = routes.get(&to) {
-            let mut agent = route.agent.lock();
-            agent.address = meta.addr;
-            if is_handshake {
-                agent.waits_since.get_or_insert_with(Instant::now);
-            }
+            *route.agent.lock() = meta.addr;
             route.outer.send(&buffer, &meta, None, route.server);
         }
     }
 }
 
-/// Returns the addresses of a server other than the current one, beginning with its successor.
-fn others(mut addresses: Vec<SocketAddr>, current: Option<SocketAddr>) -> Vec<SocketAddr> {
-    let place = addresses.iter().rposition(|one| Some(*one) == current);
-    addresses.rotate_left(place.unwrap_or(0));
-    addresses.retain(|one| Some(*one) != current);
-    addresses
+/// Returns the address for which an alias stands.
+fn address_of(rules: &Rules, alias: IpAddr) -> Option<SocketAddr> {
+    let (server, place) = rules.servers.iter().find_map(|(id, _)| {
+        aliases(*id).position(|one| one.ip() == alias).map(|place| (*id, place))
+    })?;
+    rules.servers.iter().filter(|(id, _)| *id == server).nth(place).map(|(_, address)| *address)
 }
 
 /// Returns a socket that receives only from a server.
@@ -163,55 +139,50 @@ async fn return_replies(
     outer: Arc<Socket>,
     inner: Arc<Socket>,
     alias: IpAddr,
-    agent: Arc<Mutex<Agent>>,
+    agent: Arc<Mutex<SocketAddr>>,
 ) -> Infallible {
     let mut buffer = vec![0; MAX_BATCH_SIZE];
     loop {
         let meta = outer.receive(&mut buffer).await;
-        let mut agent = agent.lock();
-        agent.waits_since = None;
-        inner.send(&buffer, &meta, Some(alias), agent.address);
+        inner.send(&buffer, &meta, Some(alias), *agent.lock());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use knot_protocol::agent::gate::Rules;
-    use tokio::time::timeout;
-
     use super::*;
 
     #[test]
-    fn each_address_gets_its_turn() {
+    fn each_address_of_a_server_has_its_own_alias() {
         let [a, b, c] = [1, 2, 3].map(|port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        assert_eq!(others(vec![a, b, c], None), [a, b, c]);
-        assert_eq!(others(vec![a, b, c], Some(b)), [c, a]);
-        assert!(others(vec![a], Some(a)).is_empty());
+        let first = "00000000-0000-0000-0000-000000000002".parse().unwrap();
+        let second = "00000000-0000-0000-0000-000000000004".parse().unwrap();
+        let mut rules = Rules::default();
+        rules.servers.extend([(first, a), (second, b), (first, c)]);
+        let reached =
+            |id| Vec::from_iter(aliases(id).map_while(|one| address_of(&rules, one.ip())));
+        assert_eq!((reached(first), reached(second)), (vec![a, c], vec![b]));
+        assert_eq!(address_of(&rules, Ipv4Addr::LOCALHOST.into()), None);
     }
 
     #[tokio::test]
-    async fn a_handshake_passes_over_a_silent_address() {
+    async fn the_agent_reaches_a_second_address_and_gets_its_reply() {
         let bind = async || UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let (silent, server, agent) = (bind().await, bind().await, bind().await);
         let id = "00000000-0000-0000-0000-000000000002".parse().unwrap();
-        let inner = std::net::UdpSocket::bind((alias(id).ip(), 0)).unwrap();
+        let inner = std::net::UdpSocket::bind((aliases(id).nth(1).unwrap().ip(), 0)).unwrap();
         agent.connect(inner.local_addr().unwrap()).await.unwrap();
         let mut rules = Rules::default();
         rules.servers.extend([&silent, &server].map(|one| (id, one.local_addr().unwrap())));
         let json = serde_json::to_vec(&rules).unwrap();
         let state = State::new(Box::new(move || Ok(json.clone())), Box::new(io::sink()));
         tokio::spawn(serve(Socket::new(inner).unwrap(), Arc::new(state)));
-        tokio::spawn(async move {
-            while let Ok((_, from)) = server.recv_from(&mut [0]).await {
-                server.send_to(b"!", from).await.unwrap();
-            }
-        });
-        for _ in 0..100 {
+        let exchange = async {
             agent.send(&[LONG_HEADER]).await.unwrap();
-            if matches!(timeout(PATIENCE / 2, agent.recv(&mut [0])).await, Ok(Ok(1))) {
-                return;
-            }
-        }
-        panic!("the server's reply did not arrive");
+            let (_, from) = server.recv_from(&mut [0]).await.unwrap();
+            server.send_to(b"!", from).await.unwrap();
+            agent.recv(&mut [0]).await.unwrap()
+        };
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), exchange).await, Ok(1));
     }
 }

@@ -16,6 +16,7 @@ fn server(n: u8, zone: &str) -> ServerAddress {
         address: ([10, 0, 0, n], 4242).into(),
         keys: vec![key(n)],
         host_name: None,
+        candidates: Vec::new(),
     }
 }
 

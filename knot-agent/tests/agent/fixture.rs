@@ -111,6 +111,7 @@ impl Server {
             address: endpoint.local_addr().unwrap(),
             keys: vec![key.public()],
             host_name: None,
+            candidates: Vec::new(),
         };
         let first = Welcome { servers: vec![address.clone()], ..Welcome::default() };
         let (welcome_updates, welcomes) = watch::channel(first);

@@ -102,6 +102,10 @@ pub const DISK_USAGE: &str = "--disk-usage";
 /// agent reaches no server, because all servers may have new addresses.
 pub type NewAddresses = BTreeMap<Uuid, SocketAddr>;
 
+/// Maximum number of a server's listed addresses that an agent tries.
+#[doc(hidden)]
+pub const MAX_CANDIDATES: u8 = 8;
+
 /// Maximum payload of one data frame, in bytes. Larger reads are sent as several frames.
 pub const MAX_CHUNK: usize = 32 << 10;
 
@@ -227,6 +231,10 @@ pub struct ServerAddress {
     /// the server does not reply at `address`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_name: Option<String>,
+    /// Further addresses at which the server may be. Any of them may lead to another machine, so only
+    /// `keys` confirm one. A loopback address stands for the machine of the server.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<SocketAddr>,
 }
 
 impl ServerAddress {
@@ -234,12 +242,12 @@ impl ServerAddress {
     ///
     /// `host` is [`Launch::host`]. The agent must call this for each list of servers that it gets.
     ///
-    /// On a rootless engine, the network's gateway is not the machine. So servers must advertise an address that
-    /// containers can reach there.
+    /// On a rootless engine, the network's gateway is not the machine. Containers then need another address.
     pub fn replace_loopback(servers: &mut [Self], host: Option<IpAddr>) {
         let Some(host) = host else { return };
-        for server in servers.iter_mut().filter(|server| server.address.ip().is_loopback()) {
-            server.address.set_ip(host);
+        for Self { address, candidates, .. } in servers {
+            let all = candidates.iter_mut().chain([address]);
+            all.filter(|one| one.ip().is_loopback()).for_each(|one| one.set_ip(host));
         }
     }
 }
@@ -284,7 +292,7 @@ pub struct Hello {
 /// Reply to [`Hello`], sent again whenever its content changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// Every member whose address resolves.
+    /// Every member of which the server knows an address.
     pub servers: Vec<ServerAddress>,
     /// Health check, idle timeout and forwarded ports.
     #[serde(default)]

@@ -1,75 +1,237 @@
-//! The current addresses and keys of the members, for agents and joining servers.
+//! The addresses and keys of the members, for agents and joining servers.
+//!
+//! No address works for every caller: a router may not lead a machine back to itself, and DNS may be down. So a server
+//! offers all that it knows. Callers race them, and only the key confirms one.
 
-use std::net::SocketAddr;
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    time::Duration,
+};
 
-use tokio::sync::watch;
+use knot_protocol::net::families::{canonical, includes};
+use tokio::{sync::watch, time::sleep};
+use uuid::Uuid;
 
-use super::reach::resolve;
-use crate::{agent::ServerAddress, model::Server, replica::Replica, schema::Entity as _};
+use super::{
+    keys::KeyFingerprint,
+    links::PeerLinks,
+    lookup::{Lookup, host_name, resolve},
+};
+use crate::{
+    agent::ServerAddress,
+    id::{Id, ServerId},
+    model::{Server, Space},
+    replica::{Doc, Replica},
+    schema::Entity as _,
+};
+
+/// How often to resolve the names again while one of them has no address.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Where a member may be.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Member {
+    id: Uuid,
+    zone: String,
+    keys: Vec<KeyFingerprint>,
+    host_name: Option<String>,
+    /// The addresses to which its advertised one leads or has last led, the best first.
+    advertised: Vec<SocketAddr>,
+    /// For a peer, the address of its last link. For this server, those that its socket has in the machine's networks.
+    seen: Vec<SocketAddr>,
+    /// This server's socket on loopback. A container reaches it at the gateway of its network.
+    loopback: Option<SocketAddr>,
+}
 
 /// Returns the address and keys of every member whose address resolves.
 pub async fn server_addresses(replica: &Replica) -> Vec<ServerAddress> {
     let mut servers = Vec::new();
-    for server in replica.list::<Server>() {
-        let keys: Vec<_> = server.accepted().into_iter().collect();
-        if keys.is_empty() {
-            continue;
-        }
-        let Ok(resolved) = resolve(&server.quic).await else {
-            tracing::warn!(
-                server = %server.name, address = %server.quic,
-                "server address does not resolve"
-            );
-            continue;
-        };
-        // Agents find the other addresses by the host name.
-        if let Some(address) = preferred(resolved) {
-            let (id, zone) = (server.id().uuid(), server.zone.clone());
-            let host_name = host_name(&server.quic).map(str::to_owned);
-            servers.push(ServerAddress { id, zone, address, keys, host_name });
-        }
+    for server in with_keys(replica) {
+        let advertised = resolve(&server.quic).await.unwrap_or_default();
+        servers.extend(Member::new(&server, advertised).offer(false));
     }
     servers
 }
 
-/// Publishes the addresses of all members after each change, for the connected agents.
-pub(super) async fn publish(replica: Replica, published: watch::Sender<Vec<ServerAddress>>) {
-    let mut changes = replica.watch(&[Server::KIND]).relaxed();
+/// Returns the members, this server first. It listens on `listen`. DNS delays this only briefly.
+pub(super) async fn members(
+    replica: &Replica,
+    links: &PeerLinks,
+    listen: SocketAddr,
+) -> Vec<Member> {
+    let servers = with_keys(replica);
+    let lookups = Vec::from_iter(servers.iter().map(|server| Lookup::start(&server.quic)));
+    let mut all = Vec::new();
+    for (server, lookup) in servers.iter().zip(lookups) {
+        let mut member = Member::new(server, lookup.addresses().await);
+        member.seen.extend(links.last_address(ServerId(member.id)));
+        all.push(member);
+    }
+    let me = replica.me().0;
+    all.sort_by_key(|member| member.id != me);
+    if let Some((this, peers)) = all.split_first_mut().filter(|(first, _)| first.id == me) {
+        this.add_socket(listen, peers, source_towards);
+    }
+    all
+}
+
+/// Returns the addresses to offer to the programs of a space, or else to those of knot itself.
+pub(super) fn offer(
+    members: &[Member],
+    replica: &Replica,
+    space: Option<Id<Space>>,
+) -> Vec<ServerAddress> {
+    let is_confined =
+        space.is_some_and(|id| replica.get(id).is_none_or(|space| space.confined_to.is_some()));
+    members.iter().filter_map(|member| member.offer(is_confined)).collect()
+}
+
+/// Publishes the members after each change, for the connected agents.
+pub(super) async fn publish(
+    replica: Replica,
+    links: PeerLinks,
+    listen: SocketAddr,
+    published: watch::Sender<Vec<Member>>,
+) {
+    let (mut changes, mut statuses) = (replica.watch(&[Server::KIND]).relaxed(), links.watch());
     loop {
-        let servers = server_addresses(&replica).await;
+        let all = members(&replica, &links, listen).await;
+        let lacks_name = all.iter().any(|member| member.advertised.is_empty());
         published.send_if_modified(|known| {
-            let changed = *known != servers;
-            *known = servers;
+            let changed = *known != all;
+            *known = all;
             changed
         });
-        changes.next().await;
+        tokio::select! {
+            biased;
+            _ = changes.next() => {}
+            Ok(()) = statuses.changed() => {}
+            () = sleep(RETRY_INTERVAL), if lacks_name => {}
+        }
     }
 }
 
-/// Returns the address that most agents reach. The networks of containers have only IPv4, as have servers of 0.2.0.
-fn preferred(addresses: Vec<SocketAddr>) -> Option<SocketAddr> {
-    addresses.into_iter().min_by_key(|one| {
-        let is_link_local = matches!(one, SocketAddr::V6(one) if one.ip().is_unicast_link_local());
-        (is_link_local, one.ip().is_loopback(), one.is_ipv6())
-    })
+impl Member {
+    fn new(server: &Doc<Server>, mut advertised: Vec<SocketAddr>) -> Self {
+        advertised.sort_by_key(rank);
+        Self {
+            id: server.id().uuid(),
+            zone: server.zone.clone(),
+            keys: server.accepted().into_iter().collect(),
+            host_name: host_name(&server.quic).map(str::to_owned),
+            advertised,
+            ..Self::default()
+        }
+    }
+
+    /// Adds the addresses of this server's socket. Behind a router, their port may differ from the advertised one.
+    fn add_socket(
+        &mut self,
+        listen: SocketAddr,
+        peers: &[Self],
+        source_towards: impl Fn(SocketAddr) -> Option<IpAddr>,
+    ) {
+        let at = |ip: IpAddr| SocketAddr::new(ip, listen.port());
+        if listen.ip().is_unspecified() {
+            let others = self.advertised.iter().chain(peers.iter().flat_map(|peer| &peer.seen));
+            let served = others.copied().filter(|other| includes(listen, *other));
+            self.seen = served.filter_map(source_towards).map(at).collect();
+            self.loopback = Some(at(Ipv4Addr::LOCALHOST.into()));
+        } else if listen.ip().is_loopback() {
+            self.loopback = Some(listen);
+        } else {
+            self.seen = vec![canonical(listen)];
+        }
+    }
+
+    /// Returns the member's entry in a list, if it has any address. A confined space learns nothing about the networks
+    /// behind the advertised address.
+    fn offer(&self, is_confined: bool) -> Option<ServerAddress> {
+        let Self { id, zone, keys, host_name, mut advertised, mut seen, loopback } = self.clone();
+        if is_confined {
+            advertised.truncate(1);
+            seen.clear();
+        }
+        let address = *advertised.iter().chain(&seen).chain(&loopback).next()?;
+        let mut candidates = Vec::new();
+        for one in loopback.iter().chain(&seen).chain(&advertised) {
+            if *one != address && !candidates.contains(one) {
+                candidates.push(*one);
+            }
+        }
+        Some(ServerAddress { id, zone, address, keys, host_name, candidates })
+    }
 }
 
-/// Returns the host of `HOST:PORT`, unless it is an IP address.
-fn host_name(address: &str) -> Option<&str> {
-    let (host, _) = address.rsplit_once(':')?;
-    address.parse::<SocketAddr>().is_err().then_some(host)
+fn with_keys(replica: &Replica) -> Vec<Doc<Server>> {
+    replica.list::<Server>().into_iter().filter(|server| !server.accepted().is_empty()).collect()
+}
+
+/// Puts the address that most agents reach first. The networks of containers have only IPv4, as have servers of 0.2.0.
+fn rank(address: &SocketAddr) -> (bool, bool, bool) {
+    let is_link_local = matches!(address, SocketAddr::V6(one) if one.ip().is_unicast_link_local());
+    (is_link_local, address.ip().is_loopback(), address.is_ipv6())
+}
+
+/// Returns the address from which this machine would send to another one. It sends nothing.
+fn source_towards(to: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn all(text: &str) -> Vec<SocketAddr> {
+        text.split_whitespace().map(|one| one.parse().unwrap()).collect()
+    }
+
+    fn offered(member: &Member, is_confined: bool) -> Vec<SocketAddr> {
+        let offer = member.offer(is_confined).into_iter();
+        offer.flat_map(|one| [one.address].into_iter().chain(one.candidates)).collect()
+    }
+
     #[test]
     fn agents_get_the_address_that_containers_reach() {
-        let mut worst_first: Vec<SocketAddr> = Vec::new();
-        for text in ["[fe80::1%2]:1", "[::1]:1", "127.0.1.1:1", "[fd00::1]:1", "10.0.0.1:1"] {
-            worst_first.push(text.parse().unwrap());
-            assert_eq!(preferred(worst_first.clone()).unwrap().to_string(), text);
+        let best_first = all("10.0.0.1:1 [fd00::1]:1 127.0.1.1:1 [::1]:1 [fe80::1%2]:1");
+        assert!(best_first.is_sorted_by(|a, b| rank(a) < rank(b)));
+    }
+
+    #[test]
+    fn a_server_offers_its_own_socket_and_a_confined_space_learns_only_its_port() {
+        let peer = [Member { seen: all("10.0.0.2:9"), ..Member::default() }];
+        for (advertised, listen, peers, open, confined) in [
+            // Behind a router that forwards port 9.
+            (
+                "10.0.0.1:9",
+                "[::]:7",
+                &[][..],
+                "10.0.0.1:9 127.0.0.1:7 192.168.0.2:7",
+                "10.0.0.1:9 127.0.0.1:7",
+            ),
+            ("10.0.0.1:9", "192.168.0.2:7", &[][..], "10.0.0.1:9 192.168.0.2:7", "10.0.0.1:9"),
+            // Without a router.
+            ("192.168.0.2:7", "192.168.0.2:7", &peer[..], "192.168.0.2:7", "192.168.0.2:7"),
+            // Its name has never resolved.
+            ("", "0.0.0.0:7", &peer[..], "192.168.0.2:7 127.0.0.1:7", "127.0.0.1:7"),
+            ("", "0.0.0.0:7", &[][..], "127.0.0.1:7", "127.0.0.1:7"),
+        ] {
+            let mut this = Member { advertised: all(advertised), ..Member::default() };
+            this.add_socket(listen.parse().unwrap(), peers, |_| Some([192, 168, 0, 2].into()));
+            assert_eq!([offered(&this, false), offered(&this, true)], [all(open), all(confined)]);
         }
+    }
+
+    #[test]
+    fn a_peer_is_offered_at_its_link_except_to_a_confined_space() {
+        let mut peer = Member { seen: all("192.168.0.3:7"), ..Member::default() };
+        assert_eq!([offered(&peer, false), offered(&peer, true)], [all("192.168.0.3:7"), all("")]);
+        peer.advertised = all("10.0.0.2:9 [fd00::2]:9");
+        assert_eq!(offered(&peer, false), all("10.0.0.2:9 192.168.0.3:7 [fd00::2]:9"));
+        assert_eq!(offered(&peer, true), all("10.0.0.2:9"));
     }
 }

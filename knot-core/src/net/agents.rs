@@ -25,11 +25,17 @@ use self::{
     relay::UsedRelays,
 };
 use super::{
-    app_streams::AppStreams, key_registry::Accepted, lanes::Budget, links::PeerLinks, liveness,
-    peer::CLOSE_REFUSED, routes::RoutedStream,
+    addresses::{self, Member},
+    app_streams::AppStreams,
+    key_registry::Accepted,
+    lanes::Budget,
+    links::PeerLinks,
+    liveness,
+    peer::CLOSE_REFUSED,
+    routes::RoutedStream,
 };
 use crate::{
-    agent::{Hello, Report, ServerAddress, Welcome},
+    agent::{Hello, Report, Welcome},
     generation::Generation,
     id::{DocId, Id, ServerId},
     model::{Space, SpaceStatus, Template},
@@ -96,7 +102,7 @@ pub struct Agents {
     /// Held from reading a link until its presence is queued, so that an older state never comes last.
     publishing: Arc<Mutex<()>>,
     used_relays: UsedRelays,
-    servers: watch::Receiver<Vec<ServerAddress>>,
+    servers: watch::Receiver<Vec<Member>>,
     draining: Arc<watch::Sender<bool>>,
     streams: AppStreams<AgentStream>,
     relays: TaskTracker,
@@ -123,7 +129,7 @@ impl Agents {
         replica: Replica,
         links: PeerLinks,
         process: Uuid,
-        servers: watch::Receiver<Vec<ServerAddress>>,
+        servers: watch::Receiver<Vec<Member>>,
     ) -> Self {
         let streams = AppStreams::new();
         Self {
@@ -393,7 +399,8 @@ impl Agents {
 
     /// Returns the current content of an agent's [`Welcome`].
     fn current_welcome(&self, space: Uuid) -> Welcome {
-        let servers = self.servers.borrow().clone();
+        let members = self.servers.borrow().clone();
+        let servers = addresses::offer(&members, &self.replica, Some(Id::from_uuid(space)));
         let space = self.replica.get(Id::<Space>::from_uuid(space));
         let template = space.as_ref().and_then(|space| self.replica.get(space.template));
         let mut monitor = template.map(|template| monitor_config(&template)).unwrap_or_default();

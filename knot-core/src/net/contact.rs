@@ -48,7 +48,7 @@ impl fmt::Display for Status {
         f.write_str(match self {
             Self::Linked => "it is linked to its cluster",
             Self::OnlyMember => "it is the only member of its cluster",
-            Self::Unreachable => "no other member responds; check that one runs, and that UDP is not blocked",
+            Self::Unreachable => "no other member responds; check that one runs, and that UDP reaches it",
             Self::UnknownMembers => {
                 "unknown members of its cluster are calling; if it was restored from an old copy or was \
                  away for long, start it with `join` and a new ticket"

@@ -12,9 +12,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{
     handshake::{handle_refusal, hello, start_link},
     key_registry::{Accepted, Role},
-    locate,
+    locate, lookup,
     peer::{self, HANDSHAKE_TIMEOUT},
-    reach::{self, Unreached},
+    reach::Unreached,
     shared::{ClusterStatus, Shared},
     tls,
 };
@@ -163,7 +163,7 @@ enum DialError {
 /// Links to whichever member is at `HOST:PORT`, and returns its id. A name may lead to several members, including
 /// this one.
 pub(super) async fn connect(shared: &Shared, address: &str) -> Result<ServerId, ConnectError> {
-    let resolved = reach::resolve(address).await;
+    let resolved = lookup::resolve(address).await;
     let mut addresses = resolved.map_err(|error| DialError::Unreached(error.into()))?;
     let mut failure = None::<ConnectError>;
     loop {

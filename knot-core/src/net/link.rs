@@ -255,7 +255,11 @@ async fn serve_stream(
         Open::Forward { to, open } => {
             routes::serve_forward(&shared.links, [peer, to], *open, (send, receive)).await;
         }
-        Open::Probe => reply(send, locate::responds(&shared, peer).await).await,
+        Open::Probe => {
+            if let Some(responds) = locate::responds(&shared, peer).await {
+                reply(send, responds).await;
+            }
+        }
         Open::Standing => {
             let standing = Standing {
                 now: Timestamp::now(),

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
+use knot_protocol::net::families::canonical;
 use parking_lot::Mutex;
 use quinn::Connection;
 use serde::{Deserialize, Serialize};
@@ -101,6 +102,8 @@ pub struct PeerLinks {
     waiters: Arc<Mutex<BTreeMap<ServerId, Arc<Notify>>>>,
     /// The last rejected run of each server.
     refused_runs: Arc<Mutex<BTreeMap<ServerId, RefusedRun>>>,
+    /// The address at which each peer's key has last answered.
+    addresses: Arc<Mutex<BTreeMap<ServerId, SocketAddr>>>,
 }
 
 /// A server that runs twice, because its data directory was copied.
@@ -132,8 +135,9 @@ pub(super) struct Unused;
 
 impl PeerLinks {
     pub(super) fn new() -> Self {
-        let (links, waiters, refused_runs) = Default::default();
-        Self { links, waiters, refused_runs, statuses: Arc::new(watch::Sender::default()) }
+        let (links, waiters, refused_runs, addresses) = Default::default();
+        let statuses = Arc::new(watch::Sender::default());
+        Self { links, waiters, refused_runs, addresses, statuses }
     }
 
     /// Subscribes to the reachability of all other members.
@@ -181,6 +185,11 @@ impl PeerLinks {
     /// Returns the peers to which there is a link.
     pub fn linked(&self) -> Vec<ServerId> {
         self.lock().iter().filter(|(_, link)| link.is_up()).map(|(peer, _)| *peer).collect()
+    }
+
+    /// Returns the address of the current or the last link to a peer.
+    pub(super) fn last_address(&self, peer: ServerId) -> Option<SocketAddr> {
+        self.addresses.lock().get(&peer).copied()
     }
 
     /// Returns the link to a peer.
@@ -238,11 +247,12 @@ impl PeerLinks {
             }
             current.connection.close(CLOSE_DUPLICATE, b"replaced by another link");
         }
-        let now = link.hello.now;
+        let (now, address) = (link.hello.now, canonical(link.connection.remote_address()));
         if let Some(replaced) = links.insert(peer, link) {
             replaced.lost.cancel();
         }
         drop(links);
+        self.addresses.lock().insert(peer, address);
         self.publish_linked(peer);
         self.set_clock(peer, now);
         Ok(())
@@ -329,6 +339,7 @@ impl PeerLinks {
         self.waiter(peer).notify_waiters();
         self.waiters.lock().remove(&peer);
         self.refused_runs.lock().remove(&peer);
+        self.addresses.lock().remove(&peer);
     }
 
     /// Copies the state of a link from the table to the statuses.

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::{
     key_registry::Role,
     liveness::CONNECT_TIMEOUT,
+    lookup::{Lookup, host_name},
     peer::{self, Open, PROBE_ALPN},
     reach::{self, Unreached},
     shared::Shared,
@@ -21,15 +22,29 @@ use crate::{
 /// Number of peers that must fail to reach an address before it counts as dead.
 const WITNESSES: usize = 2;
 
-/// Connects to the `expected` member at `HOST:PORT`.
+/// Connects to the `expected` member at `HOST:PORT`. A name also stands for the address at which the member's key has
+/// last answered, so that a link returns while DNS is down.
 pub(super) async fn connect(
     shared: &Shared,
     address: &str,
     expected: ServerId,
     protocol: &[u8],
 ) -> Result<Connection, Unreached> {
+    let mut addresses = Lookup::start(address).addresses().await;
+    let last = host_name(address).and(shared.links.last_address(expected));
+    let last = last.filter(|last| !addresses.contains(last));
+    addresses.extend(last);
+    connect_at(shared, &addresses, expected, protocol).await
+}
+
+async fn connect_at(
+    shared: &Shared,
+    addresses: &[SocketAddr],
+    expected: ServerId,
+    protocol: &[u8],
+) -> Result<Connection, Unreached> {
     let config = config(shared, Some(expected), protocol)?;
-    reach::dial(&shared.endpoint, &config, address).await
+    Ok(reach::dial_any(&shared.endpoint, &config, addresses, CONNECT_TIMEOUT).await?.1)
 }
 
 /// Returns settings that accept the `expected` member, or any member.
@@ -65,15 +80,22 @@ pub(super) async fn identify(
     }
 }
 
-/// Returns whether a member responds at the address in its document.
-pub(super) async fn responds(shared: &Shared, server: ServerId) -> bool {
-    let Some(known) = shared.replica.get(Id::<Server>::from_uuid(server.0)) else { return false };
-    responds_at(shared, server, &known.quic).await
+/// Returns whether a member responds at the address in its document; `None` if this server cannot resolve that.
+pub(super) async fn responds(shared: &Shared, server: ServerId) -> Option<bool> {
+    let Some(known) = shared.replica.get(Id::<Server>::from_uuid(server.0)) else {
+        return Some(false);
+    };
+    let addresses = Lookup::start(&known.quic).addresses().await;
+    if addresses.is_empty() { None } else { Some(responds_at(shared, server, &addresses).await) }
 }
 
-/// Returns whether a member responds at `HOST:PORT`.
-pub(super) async fn responds_at(shared: &Shared, server: ServerId, address: &str) -> bool {
-    let Ok(connection) = connect(shared, address, server, PROBE_ALPN).await else {
+/// Returns whether a member responds at one of these addresses.
+pub(super) async fn responds_at(
+    shared: &Shared,
+    server: ServerId,
+    addresses: &[SocketAddr],
+) -> bool {
+    let Ok(connection) = connect_at(shared, addresses, server, PROBE_ALPN).await else {
         return false;
     };
     // The other end would log a failed handshake if this one closed first.
@@ -86,12 +108,15 @@ pub(super) async fn responds_at(shared: &Shared, server: ServerId, address: &str
 pub(super) async fn check_own_address(shared: &Shared) -> Option<bool> {
     let peers = shared.links.others(shared.identity.server);
     if peers.is_empty() {
-        return Some(responds(shared, shared.identity.server).await);
+        return responds(shared, shared.identity.server).await;
     }
+    let mut verdict = Some(false);
     for link in peers.iter().take(WITNESSES) {
-        if peer::request::<bool>(&link.connection, &Open::Probe).await.ok()? {
-            return Some(true);
+        match peer::request::<bool>(&link.connection, &Open::Probe).await {
+            Ok(true) => return Some(true),
+            Ok(false) => {}
+            Err(_) => verdict = None,
         }
     }
-    Some(false)
+    verdict
 }

@@ -1,17 +1,16 @@
-//! Resolves names and dials their addresses: for links, probes, joins and observers.
+//! Dials all addresses of a name: for links, probes, joins and observers.
 
 use std::{future::poll_fn, io, net::SocketAddr, task::Poll, time::Duration};
 
-use knot_protocol::net::families::canonical;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use tokio::time::timeout;
 
-use super::{liveness::CONNECT_TIMEOUT, tls};
+use super::{
+    liveness::CONNECT_TIMEOUT,
+    lookup::{no_address, resolve},
+    tls,
+};
 
-/// Time limit for resolving a name. It lets the system ask a second name server.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
-/// Maximum number of a name's addresses to use.
-const MAX_ADDRESSES: usize = 64;
 /// The head start of each address over the next one, as in RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
 
@@ -22,8 +21,11 @@ pub(crate) enum Unreached {
     Resolve(#[from] io::Error),
     #[error("cannot dial the address from this server's socket: {0}")]
     Connect(#[from] quinn::ConnectError),
-    #[error("no reply from {0}: check that the server runs there, and that no firewall blocks UDP")]
-    NoReply(SocketAddr),
+    #[error(
+        "no reply over UDP from {} in {} s: check that the server runs, and that UDP reaches it there",
+        any_of(.0), CONNECT_TIMEOUT.as_secs()
+    )]
+    NoReply(Vec<SocketAddr>),
     #[error("the program there is not a known member of this cluster ({0}): check the address")]
     Stranger(#[from] ConnectionError),
     #[error("{0}")]
@@ -39,20 +41,6 @@ impl Unreached {
             Self::Stranger(_) => 2,
         }
     }
-}
-
-/// Returns the IPv4 and IPv6 addresses of `HOST:PORT`, in the order that the system prefers.
-///
-/// # Errors
-/// The string is invalid, or the name has no address.
-pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let mut all = Vec::new();
-    for one in timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await??.map(canonical) {
-        if all.len() < MAX_ADDRESSES && !all.contains(&one) {
-            all.push(one);
-        }
-    }
-    if all.is_empty() { Err(no_address()) } else { Ok(all) }
 }
 
 /// Resolves `HOST:PORT`, and connects to the first of its addresses whose server `config` accepts.
@@ -77,7 +65,10 @@ pub(super) async fn dial_any(
         async move {
             let connecting = connecting?;
             let connected = timeout(patience, connecting).await;
-            Ok::<_, Unreached>((address, connected.map_err(|_| Unreached::NoReply(address))??))
+            Ok::<_, Unreached>((
+                address,
+                connected.map_err(|_| Unreached::NoReply(vec![address]))??,
+            ))
         }
     };
     race(addresses, attempt).await
@@ -108,16 +99,17 @@ async fn race<T, F: Future<Output = Result<T, Unreached>>>(
         });
         let Ok((place, outcome)) = timeout(HEAD_START, ended).await else { continue };
         drop(open.remove(place));
-        match outcome {
-            Ok(connected) => return Ok(connected),
-            Err(error) if error.progress() >= failure.progress() => failure = error,
-            Err(_) => {}
+        match (outcome, &mut failure) {
+            (Ok(connected), _) => return Ok(connected),
+            (Err(Unreached::NoReply(more)), Unreached::NoReply(silent)) => silent.extend(more),
+            (Err(error), furthest) if error.progress() >= furthest.progress() => *furthest = error,
+            (Err(_), _) => {}
         }
     }
 }
 
-fn no_address() -> io::Error {
-    io::Error::other("the name has no IP address")
+fn any_of(addresses: &[SocketAddr]) -> String {
+    Vec::from_iter(addresses.iter().map(ToString::to_string)).join(" or ")
 }
 
 #[cfg(test)]
@@ -169,6 +161,6 @@ mod tests {
         let config = tls::client_config(&key, chain, accept, b"test").unwrap();
         let endpoint = Endpoint::client(SocketAddr::new(v4.ip(), 0)).unwrap();
         let dialled = dial_any(&endpoint, &config, &[v6, v4], Duration::ZERO).await;
-        assert!(matches!(dialled, Err(Unreached::NoReply(tried)) if tried == v4));
+        assert!(matches!(dialled, Err(Unreached::NoReply(tried)) if tried == [v4]));
     }
 }

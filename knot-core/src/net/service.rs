@@ -50,7 +50,7 @@ use super::{
 };
 use crate::{
     agent::{self, ServerAddress},
-    id::ServerId,
+    id::{Id, ServerId},
     model::{Server, Space},
     replica::{Changed, Replica},
     schema::Entity as _,
@@ -156,6 +156,9 @@ impl Service {
         let config = server_config(&key_registry, &strangers, own_keys.for_peer(identity.server))?;
         let (seed, release) = (socket.seed(), CancellationToken::new());
         let endpoint = socket.endpoint_until(Some(config), release.clone())?;
+        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+        let listen =
+            endpoint.local_addr().map_err(|source| Error::Listen { address: unknown, source })?;
         let links = PeerLinks::new();
         let (published, servers) = watch::channel(Vec::new());
         let process = Uuid::new_v4();
@@ -173,6 +176,7 @@ impl Service {
             seed,
             scheduler,
             endpoint,
+            listen,
             own_keys,
             keyring,
             key_registry,
@@ -205,10 +209,13 @@ impl Service {
             let mut tasks = JoinSet::from_iter([
                 scheduler.task(swim::run(swim_task, events)),
                 scheduler.task(follow(shared.clone(), accepts_agents)),
-                scheduler.task(addresses::publish(shared.replica.clone(), published)),
                 scheduler.task(maintenance::run(shared.clone())),
                 scheduler.task(removed_servers::poll_removed_servers(shared.clone())),
             ]);
+            if accepts_agents {
+                let (replica, links) = (shared.replica.clone(), shared.links.clone());
+                tasks.spawn(scheduler.task(addresses::publish(replica, links, listen, published)));
+            }
             if shared.replica.schema().knows(ObserverGrant::KIND) {
                 tasks.spawn(scheduler.task(contact::follow_status(shared.clone())));
             }
@@ -255,6 +262,14 @@ impl Net {
     /// Returns the agents that this server can reach.
     pub fn agents(&self) -> &Agents {
         &self.shared.agents
+    }
+
+    /// Returns all addresses at which the members may be, this server first. DNS delays this only briefly.
+    ///
+    /// `to` is the space whose programs can read the list. A confined one gets fewer addresses.
+    #[doc(hidden)]
+    pub async fn offer_addresses(&self, to: Option<Id<Space>>) -> Vec<ServerAddress> {
+        self.shared.offer_addresses(to).await
     }
 
     /// Accepts one connection from the helper with this key.
@@ -395,7 +410,7 @@ impl Net {
     /// Returns whether this server reaches itself at an address. Takes some seconds if it does not.
     #[doc(hidden)]
     pub async fn reaches_itself_at(&self, address: SocketAddr) -> bool {
-        locate::responds_at(&self.shared, self.shared.identity.server, &address.to_string()).await
+        locate::responds_at(&self.shared, self.shared.identity.server, &[address]).await
     }
 
     /// Waits until this server holds everything that a linked peer holds now. Unlike

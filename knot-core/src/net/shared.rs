@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     sync::Arc,
 };
 
@@ -12,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
+    addresses,
     agents::Agents,
     app_streams::{AppStream, AppStreams},
     enrol::Enrolling,
@@ -25,8 +27,9 @@ use super::{
     swim::Swim,
 };
 use crate::{
-    id::{Author, ServerId},
-    model::Server,
+    agent::ServerAddress,
+    id::{Author, Id, ServerId},
+    model::{Server, Space},
     replica::{Doc, Replica},
     secrets::Keyring,
 };
@@ -61,6 +64,8 @@ pub(super) struct Shared {
     pub(super) seed: u64,
     pub(super) scheduler: Scheduler,
     pub(super) endpoint: Endpoint,
+    /// The address to which the endpoint is bound.
+    pub(super) listen: SocketAddr,
     pub(super) own_keys: Arc<OwnKeys>,
     pub(super) keyring: Keyring,
     pub(super) key_registry: Arc<KeyRegistry>,
@@ -93,6 +98,12 @@ impl Shared {
             .map(|server| (ServerId(server.id().uuid()), server.name.clone()))
             .filter(|(id, _)| *id != self.identity.server)
             .collect()
+    }
+
+    /// See [`Net::offer_addresses`](super::Net::offer_addresses).
+    pub(super) async fn offer_addresses(&self, to: Option<Id<Space>>) -> Vec<ServerAddress> {
+        let members = addresses::members(&self.replica, &self.links, self.listen).await;
+        addresses::offer(&members, &self.replica, to)
     }
 
     /// Records that this server is no longer a member.

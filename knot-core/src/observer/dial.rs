@@ -59,7 +59,6 @@ impl Dialler {
         let config = config.map_err(unavailable)?;
         reach::dial(&self.endpoint, &config, address).await.map_err(|error| match error {
             Unreached::Stranger(error) => error.into(),
-            Unreached::NoReply(_) => no_reply(),
             error => unavailable(error),
         })
     }
@@ -141,5 +140,7 @@ pub(super) fn unavailable(reason: impl ToString) -> Refusal {
 }
 
 pub(super) fn no_reply() -> Refusal {
-    unavailable("no reply; check that the member runs, and that no firewall blocks UDP")
+    unavailable(
+        "no reply on an open connection; check that the member runs, and that UDP reaches it",
+    )
 }

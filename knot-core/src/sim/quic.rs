@@ -197,6 +197,7 @@ impl Cluster {
             address: first.address,
             keys: vec![first.identity.key.public()],
             host_name: None,
+            candidates: Vec::new(),
         };
         for server in self.servers.iter().skip(1) {
             if let Some(running) = &server.running {

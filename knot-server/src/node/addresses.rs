@@ -66,36 +66,33 @@ impl Node {
         was_dead: bool,
     ) -> (bool, BTreeMap<String, String>) {
         let is_dead = self.is_address_dead(after).await.unwrap_or(was_dead);
-        let mut flaws = Vec::new();
+        let (mut flaws, mut is_foreign) = (Vec::new(), false);
         for flaw in self.config.address_flaws().await {
+            is_foreign |= flaw.extent == Extent::Foreign;
             let counts = match flaw.extent {
                 Extent::Foreign => is_dead,
                 Extent::OneForeign(at) => is_dead || !self.net.reaches_itself_at(at).await,
                 Extent::Containers => self.has_user_networks(),
+                // The probe of DNS reports it.
+                Extent::Unresolved => false,
                 _ => true,
             };
             flaws.extend(counts.then_some(flaw));
         }
-        let mut checks = Vec::new();
-        for peer in self.replica.list::<Server>() {
-            let id = ServerId(peer.id().uuid());
-            let is_linked =
-                self.net.links().watch().borrow().get(&id).is_some_and(|one| one.linked);
-            if peer.key.is_some() && id != self.replica.me() && !is_linked {
-                checks.push(self.flaw_of_peer(peer.name.clone(), peer.quic.clone()));
-            }
-        }
+        let mut peers = self.replica.list::<Server>();
+        peers.retain(|peer| peer.key.is_some() && peer.id().uuid() != self.replica.me().0);
+        // Only a peer could show that a router does not forward the address. The flaw remains as a warning.
+        let is_dead = is_dead && !(is_foreign && peers.is_empty());
+        peers.retain(|peer| !self.net.links().is_linked(ServerId(peer.id().uuid())));
+        let checks = Vec::from_iter(peers.iter().map(|peer| self.flaw_of_peer(peer.quic.clone())));
         let of_peers = join_all(checks).await;
         flaws.extend(of_peers.into_iter().flatten());
         (is_dead, flaws.into_iter().take(MAX_FLAWS).map(|flaw| (flaw.what, flaw.remedy)).collect())
     }
 
     /// Returns why this server cannot even send a packet to a peer.
-    async fn flaw_of_peer(&self, name: String, address: String) -> Option<AddressFlaw> {
-        match resolve(&address).await {
-            Ok(all) => dialable(self.config.quic_listen, &all, has_route).err(),
-            Err(_) => Some(AddressFlaw::unresolved(&format!("the address of {name}"), &address)),
-        }
+    async fn flaw_of_peer(&self, address: String) -> Option<AddressFlaw> {
+        dialable(self.config.quic_listen, &resolve(&address).await.ok()?, has_route).err()
     }
 
     fn has_user_networks(&self) -> bool {

@@ -206,8 +206,7 @@ impl Agents {
             Absence::Brief(because("it is starting: try again in a moment"))
         } else {
             Absence::Brief(because(
-                "it may be reconnecting: try again, or check that no firewall blocks UDP from the \
-                 space to the servers",
+                "it has no link to a reachable server, and may be reconnecting: try again",
             ))
         }
     }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Error, Node, Stop, addresses, alarms, api_backend, backups, enabled_drivers, http::Listeners,
-    keeper_drills, kept, outside, peer_queries, storage, trials,
+    keeper_drills, kept, outside, peer_queries, probes, storage, trials,
 };
 use crate::{compat, routes};
 
@@ -70,6 +70,7 @@ impl Services {
         }
 
         tasks.spawn(addresses::watch(node.clone()));
+        tasks.spawn(probes::dns::run(replica.clone(), node.probes.clone()));
         tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
         tasks.spawn(knot_facts::secrets::remove_ended_consents(replica.clone()));
         tasks.spawn(storage::keep_reserve(node.clone()));

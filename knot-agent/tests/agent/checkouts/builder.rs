@@ -29,8 +29,14 @@ impl Space {
         let config = tls::server_config(&key, chain, verifier, &[HELPER_ALPN]).unwrap();
         let endpoint = Endpoint::server(config, ([127, 0, 0, 1], 0).into()).unwrap();
         let (address, keys) = (endpoint.local_addr().unwrap(), vec![key.public()]);
-        let server =
-            ServerAddress { id: Uuid::nil(), zone: String::new(), address, keys, host_name: None };
+        let server = ServerAddress {
+            id: Uuid::nil(),
+            zone: String::new(),
+            address,
+            keys,
+            host_name: None,
+            candidates: Vec::new(),
+        };
         let mut workspace = Box::new(self.settings.clone());
         workspace.git.has_credentials = true;
         workspace.checkout.as_mut().unwrap().path =

@@ -2,7 +2,7 @@
 //!
 //! The space has only a loopback interface. The gate serves two sockets there, both on [`PORT`]. One is an
 //! HTTP proxy for the hosts that its [`Rules`] allow. The other carries the agent's packets to the servers.
-//! Each server has an [`alias`]. In a container, the agent opens both, and passes them through [`SOCKET_PATH`].
+//! Each address of a server has an [`alias`]. In a container, the agent opens both, and passes them through [`SOCKET_PATH`].
 
 use std::{
     collections::BTreeMap,
@@ -12,6 +12,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use super::MAX_CANDIDATES;
 
 /// The port of the gate in a space. Linux never assigns it by itself.
 pub const PORT: u16 = 61_080;
@@ -57,11 +59,22 @@ impl fmt::Debug for Upstream {
     }
 }
 
-/// Returns the address of a server for an agent behind a gate.
+/// Returns the first address of a server for an agent behind a gate.
 pub fn alias(server: Uuid) -> SocketAddr {
+    alias_at(server, 0)
+}
+
+/// Returns the aliases of a server's entries in the [`Rules`], in their order. A gate cannot check keys, so the agent
+/// must choose among them.
+#[doc(hidden)]
+pub fn aliases(server: Uuid) -> impl Iterator<Item = SocketAddr> {
+    (0..MAX_CANDIDATES).map(move |place| alias_at(server, place))
+}
+
+fn alias_at(server: Uuid, place: u8) -> SocketAddr {
     // These bytes of an id are random. The lowest bit is left out, so that it is never a broadcast address.
     let [.., a, b, c] = *server.as_bytes();
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, a, b, c & !1)), PORT)
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, a ^ place, b, c & !1)), PORT)
 }
 
 /// Returns the URL of the proxy.

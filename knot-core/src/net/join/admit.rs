@@ -9,8 +9,8 @@ use crate::{
     id::{Author, Id, ServerId},
     model::{DataKey, Server},
     net::{
-        addresses::server_addresses, identity::Identity, key_registry::Accepted, known_peers,
-        peer::CLOSE_REFUSED, shared::Shared,
+        identity::Identity, key_registry::Accepted, known_peers, peer::CLOSE_REFUSED,
+        shared::Shared,
     },
     replica::{Batch, CausalityToken, Committed, DurableError, EditError, Replica},
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
@@ -126,13 +126,13 @@ async fn complete_invitation(
     wait_for_second_copy(replica, &committed, &token).await;
     token.extend(&committed.token());
     let me = shared.identity.server.0;
-    let own_address = server_addresses(replica).await.into_iter().find(|server| server.id == me);
+    let own_address = shared.offer_addresses(None).await.into_iter().find(|server| server.id == me);
     let identity: &Arc<Identity> = &shared.identity;
     Ok(Admission {
         cluster: identity.cluster,
         authority_key: identity.authority.key().to_base64(),
         authority_certificate: identity.authority.certificate().to_vec(),
-        first_peer: own_address.ok_or("the address of the contacted server does not resolve")?,
+        first_peer: own_address.ok_or("the contacted server is not a member")?,
         token,
         members: known_peers::current(replica),
     })

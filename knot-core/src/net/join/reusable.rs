@@ -95,5 +95,5 @@ async fn runs(shared: &Shared, server: ServerId, has_lost_address: bool) -> bool
     };
     server == shared.identity.server
         || timeout(FAILURE_TIMEOUT, becomes_unreachable).await.is_err()
-        || (!has_lost_address && locate::responds(shared, server).await)
+        || (!has_lost_address && locate::responds(shared, server).await == Some(true))
 }

@@ -7,6 +7,7 @@ mod addresses;
 mod backups;
 mod checklist;
 mod cpu;
+mod dns;
 mod engines;
 mod finding;
 mod findings;
@@ -31,6 +32,7 @@ pub use checklist::{
     ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step, TURN_ON_KEEPERS,
 };
 pub use cpu::CpuHistory;
+pub use dns::DnsFailures;
 pub use finding::{Finding, Severity, some_of};
 pub use outages::Service;
 pub use overview::{Contact, Overview, ServerOverview, Zone};

@@ -3,11 +3,14 @@
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use knot_input::outbound::{Outbound, Proxy};
 use reqwest::{Certificate, ClientBuilder, Url};
 
+/// Time limit for resolving a name. It lets the system ask a second name server.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Web application firewalls block requests without this header.
 const USER_AGENT: &str = concat!("knot-server/", env!("CARGO_PKG_VERSION"));
 
@@ -56,12 +59,13 @@ pub fn is_loopback(url: &Url) -> bool {
         || literal_address(url).is_some_and(|address| address.is_loopback())
 }
 
-/// Returns the addresses of a URL's host; none if the look-up fails.
+/// Returns the addresses of a URL's host; none if the look-up fails or takes too long.
 pub async fn resolve(url: &Url) -> Vec<SocketAddr> {
     if let Some(address) = literal_address(url) {
         return vec![(address, 0).into()];
     }
-    let found = tokio::net::lookup_host((url.host_str().unwrap_or_default(), 0)).await;
+    let lookup = tokio::net::lookup_host((url.host_str().unwrap_or_default(), 0));
+    let found = tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await.ok().and_then(Result::ok);
     found.map(Iterator::collect).unwrap_or_default()
 }
 

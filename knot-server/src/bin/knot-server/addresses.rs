@@ -38,7 +38,7 @@ pub(crate) fn join_failure(error: JoinError, tried: &[SocketAddr]) -> Failure {
     let family = if is_one_family { families::name(last) } else { "one of them" };
     Failure(format!(
         "no response from {all}: check the address, that the server is running, that its \
-         `quic.listen` includes {family}, and that no firewall blocks UDP"
+         `quic.listen` includes {family}, and that UDP reaches it"
     ))
 }
 

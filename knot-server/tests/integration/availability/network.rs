@@ -201,7 +201,7 @@ fn one_command_joins_servers_and_spaces_that_all_have_new_addresses() {
     assert!(!advice.contains("remove"), "{advice}");
     let wrong = ["connect", "10.0.0.11:7300", "10.0.0.2:7300", "nonsense"];
     let errors = cluster.servers[0].try_command(&wrong).unwrap_err();
-    for cause in ["own address", "no firewall blocks UDP", "expected HOST:PORT"] {
+    for cause in ["own address", "no reply over UDP from 10.0.0.2:7300", "expected HOST:PORT"] {
         assert!(errors.contains(cause), "{errors}");
     }
 
@@ -239,7 +239,7 @@ fn the_agent_the_space_and_doctor_name_blocked_udp() {
     };
     stdout(&mut on_machine(&format!("{download} chmod +x knot-agent")));
     let cause = || cluster.space(0, &id)["cause"].as_str().unwrap_or_default().to_owned();
-    let complaints = || fs::read_to_string(&log).unwrap().matches("firewall blocks UDP").count();
+    let complaints = || fs::read_to_string(&log).unwrap().matches("no reply over UDP").count();
 
     switch.set_connected(0, false);
     let mut agent = on_machine(&format!("exec env {start}"));

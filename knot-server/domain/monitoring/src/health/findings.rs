@@ -194,7 +194,8 @@ impl ServerOverview {
                 self.key("address"),
                 format!("{name} does not respond at {address}, which it advertises."),
                 "Agents and other servers cannot dial it.",
-                "Correct its `quic.advertise` and restart it, or let UDP through the firewall.",
+                "Two QUIC handshakes in a row got no answer with its key. Correct its `quic.advertise` \
+                 and restart it, or let UDP reach it there.",
             ));
         }
         for (n, (what, remedy)) in network.address_flaws.iter().enumerate() {
@@ -207,7 +208,9 @@ impl ServerOverview {
         }
         let udp = match network.is_address_dead {
             true => format!("{name} listens for UDP at {address}"),
-            false => format!("no firewall blocks UDP from these spaces to {address}"),
+            false => {
+                format!("UDP from these spaces reaches {address}; their logs name what they try")
+            }
         };
         if !lost_agents.is_empty() {
             findings.push(problem(
@@ -292,7 +295,7 @@ fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &Networ
         return format!(
             "This server's address has changed. If {name} is no longer at {address} either, run \
              `knot-server connect HOST:PORT` here with its new address. Otherwise check that it runs, \
-             and that no firewall blocks UDP."
+             and that UDP reaches it."
         );
     }
     format!(
@@ -322,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_address_is_blamed_neither_on_a_change_nor_on_the_firewall_of_spaces() {
+    fn a_dead_address_is_blamed_neither_on_a_change_nor_on_the_network_of_spaces() {
         let (mut this, mut peer) = (server("east", 0, 64), server("west", 0, 64));
         let network = this.status.network.get_or_insert_default();
         network.is_address_dead = true;
@@ -332,7 +335,7 @@ mod tests {
         let findings = Overview { servers: vec![this, peer], backups: None }.findings();
         let [_, offline, agents] = findings.try_into().unwrap();
         assert_eq!(offline.remedy, OWN_ADDRESS_FIRST);
-        assert!(!agents.remedy.contains("firewall"), "{agents:?}");
+        assert!(agents.remedy.contains("east listens for UDP"), "{agents:?}");
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub enum Extent {
     Foreign,
     /// This one of several addresses belongs to another machine, which may forward it.
     OneForeign(SocketAddr),
+    /// The name does not resolve on this machine. It may on others.
+    Unresolved,
 }
 
 /// A socket of the server, and where the setting for its clients leads.
@@ -55,7 +57,11 @@ impl Config {
         let (key, listen) = ("quic.advertise", self.quic_listen);
         let mut flaws = match resolve(&self.quic_advertise).await {
             Ok(all) => Listener { key, section: "quic", listen, advertised: &all }.of_quic(is_own),
-            Err(_) => vec![AddressFlaw::unresolved("`quic.advertise`", &self.quic_advertise)],
+            Err(_) => vec![AddressFlaw {
+                what: format!("`{key}` is {}, which does not resolve", self.quic_advertise),
+                remedy: "correct the name, or add it to DNS".to_owned(),
+                extent: Extent::Unresolved,
+            }],
         };
         let origin = |url: &str| address::origin(url).ok().map(|origin| origin.to_string());
         for (key, section, listen, address) in [
@@ -169,17 +175,6 @@ impl Listener<'_> {
             remedy: format!("{}, or correct `{key}`", listen_on_all(section, listen)),
             extent: if is_total { Extent::Total } else { Extent::Partial },
         })
-    }
-}
-
-impl AddressFlaw {
-    /// Returns the flaw of a name that does not resolve on this machine. It may on others.
-    pub fn unresolved(subject: &str, address: &str) -> Self {
-        Self {
-            what: format!("{subject} is {address}, which does not resolve"),
-            remedy: "correct the name, or add it to DNS".to_owned(),
-            extent: Extent::Partial,
-        }
     }
 }
 

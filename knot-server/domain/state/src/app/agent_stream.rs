@@ -31,8 +31,8 @@ const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What users read about a space whose agent has reached no server for some time.
-pub const AGENT_MISSING: &str = "the agent reaches no server: check that it runs, and that no \
-                                        firewall blocks UDP from the space to the servers";
+pub const AGENT_MISSING: &str = "the agent reaches no server: check that it runs; the space's \
+                                 log names the addresses that it tries over UDP";
 /// Why a stream whose route is lost was given up.
 pub const ROUTE_LOST: &str = "the route to the agent is silent";
 

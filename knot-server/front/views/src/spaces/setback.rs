@@ -29,8 +29,7 @@ fn recorded(status: &SpaceStatus, home: &ServerStatus) -> Option<String> {
             format!("the {platform} engine of its home does not respond")
         }
         Starting if status.agent_missing => {
-            "its agent has not reached a server yet, perhaps because a firewall blocks UDP"
-                .to_owned()
+            "its agent has not reached a server over UDP yet".to_owned()
         }
         _ => return None,
     };

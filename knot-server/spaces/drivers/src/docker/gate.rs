@@ -60,8 +60,7 @@ impl Docker {
     }
 }
 
-/// `host` takes the place of loopback addresses, which would lead to the gate itself. It also leads to a home that
-/// has only IPv6, which the networks of users lack.
+/// `host` takes the place of loopback addresses, which would lead to the gate itself.
 async fn write_rules(
     client: &Client,
     gate: &str,
@@ -71,11 +70,6 @@ async fn write_rules(
     let mut rules = rules.clone();
     for (_, server) in rules.servers.iter_mut().filter(|(_, server)| server.ip().is_loopback()) {
         server.set_ip(host.unwrap_or(server.ip()));
-    }
-    if let (Some(&(home, address)), Some(host)) = (rules.servers.first(), host)
-        && address.is_ipv6()
-    {
-        rules.servers.push((home, (host, address.port()).into()));
     }
     let json = serde_json::to_vec(&rules)?;
     client.unpack(gate, "/", &[Entry::file(RULES_PATH, 0o644, &json)]).await

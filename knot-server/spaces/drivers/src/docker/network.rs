@@ -72,8 +72,8 @@ pub(super) fn check(spec: &InstanceSpec) -> Result<(), StartError> {
         ),
         Some(name) if spec.servers_are_loopback() => reject(&format!(
             "from network `{name}`, the agent cannot reach the servers, which have only loopback \
-             addresses; give the servers an address that containers can reach, or name no network \
-             in the template"
+             addresses; give the servers a `quic.advertise` that resolves and that containers can \
+             reach, or name no network in the template"
         )),
         Some(_) => Ok(()),
     }

@@ -282,8 +282,9 @@ impl JobBuilder<'_> {
             return Ok(());
         }
         Err(StartError::Network {
-            cause: "all servers advertise loopback addresses, which a container on Nomad cannot \
-                    reach; set `quic.listen` and `quic.advertise` to an address that it can reach"
+            cause: "the servers have only loopback addresses, which a container on Nomad cannot \
+                    reach; set `quic.listen` and `quic.advertise` to an address that it can reach, \
+                    and check that a name there resolves"
                 .to_owned(),
         })
     }

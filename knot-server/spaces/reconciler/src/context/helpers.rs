@@ -23,7 +23,7 @@ use knot_core::{
     generation::Generation,
     id::Id,
     model::Space,
-    net::{ExpectedHelper, KeyPair, Net, server_addresses},
+    net::{ExpectedHelper, KeyPair, Net},
 };
 use knot_engine::{Driver, Instance, InstanceSpec, Progress};
 use knot_facts::{
@@ -57,8 +57,8 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to look for helpers that were left behind.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// The setback of a helper that has started.
-const NOT_CONNECTED: &str = "a helper has not reached its server yet, perhaps because a firewall blocks UDP from \
-                             containers; an admin can check that with `knot-server doctor`";
+const NOT_CONNECTED: &str = "a helper has started, but has not reached its server over UDP yet; an admin can \
+                             try that path with `knot-server doctor`";
 
 /// The helpers that this server is using.
 #[derive(Default)]
@@ -232,7 +232,9 @@ impl Helpers {
         spec: InstanceSpec,
     ) -> Result<Helper, AttemptError> {
         let (key, replica) = (KeyPair::generate().map_err(Failure::from)?, net.keyring().replica());
-        let mut servers = server_addresses(replica).await;
+        // Only a builder runs programs of the space.
+        let reader = reservation.state.serves.filter(|_| spec.launch.builder);
+        let mut servers = net.offer_addresses(reader).await;
         servers.retain(|server| server.id == replica.me().0);
         let launch = Launch {
             space: reservation.id,
@@ -358,12 +360,24 @@ async fn connect(
     timeout(START_DEADLINE, driver.start(spec, &Progress::ignored())).await.map_err(late)??;
     setback.send_replace(Some(NOT_CONNECTED.to_owned()));
     timeout(LINK_DEADLINE, expected.connection()).await.ok().flatten().ok_or_else(|| {
-        AttemptError::Interrupted(
-            "the helper did not connect: check that no firewall blocks UDP from containers to the \
-             server's `quic.advertise`"
-                .to_owned(),
-        )
+        AttemptError::Interrupted(format!(
+            "the helper did not connect over UDP within {} s, at {}; an admin can try that path \
+             with `knot-server doctor`",
+            LINK_DEADLINE.as_secs(),
+            addresses_of(&spec.launch)
+        ))
     })
+}
+
+/// Describes the addresses that a helper tries.
+fn addresses_of(launch: &Launch) -> String {
+    let all =
+        launch.servers.iter().flat_map(|one| [&one.address].into_iter().chain(&one.candidates));
+    let described = all.map(|address| match address.ip().is_loopback() {
+        true => format!("port {} of its own machine", address.port()),
+        false => address.to_string(),
+    });
+    Vec::from_iter(described).join(" or ")
 }
 
 /// Removes a helper. If that fails, the next sweep tries again.

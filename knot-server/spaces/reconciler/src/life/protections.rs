@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use knot_core::{
     agent::Launch,
     model::{CauseKind, SpaceNotice},
-    net::{KeyPair, Net, server_addresses},
+    net::{KeyPair, Net},
 };
 use knot_engine::{
     Driver, Error, InstanceSpec,
@@ -23,7 +23,7 @@ use crate::record::notices;
 pub(crate) async fn try_engine(net: &Net, driver: &dyn Driver) -> Result<Option<Trial>, Error> {
     let key = KeyPair::generate().map_err(|error| driver.platform().unknown("get a key", error))?;
     let replica = net.keyring().replica();
-    let mut servers = server_addresses(replica).await;
+    let mut servers = net.offer_addresses(None).await;
     servers.retain(|server| server.id == replica.me().0);
     let launch = Launch { key: key.to_base64(), servers, helper: true, ..Launch::default() };
     let _expected = net.expect_helper(key.public());

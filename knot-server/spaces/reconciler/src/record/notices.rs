@@ -30,8 +30,8 @@ pub(crate) fn waiting_for_spaces(names: &[String]) -> SpaceNotice {
 
 pub(super) fn waiting_for_agent() -> SpaceNotice {
     let message = "waiting for the agent: start it with the command that \
-         `knot space agent-command` prints; if it runs already, check that no firewall \
-         blocks UDP from its machine to the servers";
+         `knot space agent-command` prints; if it runs already, its output names the \
+         addresses that it tries, which UDP from its machine must reach";
     waiting(message.to_owned())
 }
 

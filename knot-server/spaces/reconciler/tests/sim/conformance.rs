@@ -88,7 +88,14 @@ impl Fixture {
             (Generation { term: 1, n }, KeyPair::generate().unwrap().to_base64());
         // No socket of the simulated network has this address.
         let (id, zone, address) = (self.owner.home, String::new(), ([10, 0, 0, 1], 1).into());
-        let servers = vec![ServerAddress { id, zone, address, keys: Vec::new(), host_name: None }];
+        let servers = vec![ServerAddress {
+            id,
+            zone,
+            address,
+            keys: Vec::new(),
+            host_name: None,
+            candidates: Vec::new(),
+        }];
         InstanceSpec {
             launch: Launch { space: self.space, generation, key, servers, ..Launch::default() },
             config_hash: "first".to_owned(),

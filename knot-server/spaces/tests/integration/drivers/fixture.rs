@@ -204,6 +204,7 @@ impl Fixture {
                         .into(),
                     keys: vec![],
                     host_name: None,
+                    candidates: Vec::new(),
                 }],
                 ..Launch::default()
             },

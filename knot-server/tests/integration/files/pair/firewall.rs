@@ -7,7 +7,7 @@ use super::{Engine, Pair, succeed};
 
 #[test]
 #[ignore = "part of .ci/release"]
-fn doctor_and_a_copy_name_the_firewall_until_it_is_mended() {
+fn doctor_and_a_copy_name_the_silence_until_it_is_mended() {
     if !have_programs(&["iptables"]) {
         return;
     }
@@ -29,8 +29,8 @@ fn doctor_and_a_copy_name_the_firewall_until_it_is_mended() {
     assert!(report.contains("of alpha cannot reach their home at 10.0.0.1:7300"), "{report}");
     assert!(!report.contains("of beta cannot reach"), "{report}");
     pair.knot("space copy SPACE copy --no-start --no-wait");
-    eventually("the copy to name the firewall", || {
-        cluster.space(0, "copy")["setback"].as_str()?.contains("firewall").then_some(())
+    eventually("the copy to name the silence", || {
+        cluster.space(0, "copy")["setback"].as_str()?.contains("over UDP").then_some(())
     });
 
     firewall("-D");

@@ -68,8 +68,8 @@ impl Judge {
             // With pasta, the default of rootless Podman 5, containers do not reach the machine's main address.
             Contact::Blocked(at) => self.failed(
                 format!("a container of {} cannot reach its home at {at}", self.engine),
-                "let the firewall pass UDP from the interfaces `knot*` to the server's `quic.advertise`",
-                "let the firewall pass UDP to the server's `quic.advertise`, which must not be a loopback \
+                "let UDP from the interfaces `knot*` reach the server's `quic.listen`",
+                "let UDP from containers reach the server's `quic.advertise`, which must not be a loopback \
                  address; if Podman uses pasta, set `default_rootless_network_cmd` to slirp4netns",
             ),
         }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use knot_core::{agent::NewAddresses, net::server_addresses};
+use knot_core::agent::NewAddresses;
 use tokio::time::timeout;
 
 use super::{Worker, decide::Observation};
@@ -15,9 +15,9 @@ impl Worker {
     pub(super) fn send_addresses(&self, seen: &Observation) {
         let Some((platform, instance)) = seen.instance().cloned() else { return };
         let Some(driver) = self.context.engines.driver(platform).cloned() else { return };
-        let context = Arc::clone(&self.context);
+        let (context, reader) = (Arc::clone(&self.context), self.space);
         tokio::spawn(timeout(TIMEOUT, async move {
-            let servers = server_addresses(&context.replica).await;
+            let servers = context.net.offer_addresses(Some(reader)).await;
             let addresses: NewAddresses = servers.iter().map(|one| (one.id, one.address)).collect();
             let Ok(json) = serde_json::to_vec(&addresses) else { return };
             if let Err(error) = driver.write_addresses(&instance, &json).await {

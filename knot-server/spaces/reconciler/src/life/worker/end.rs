@@ -214,8 +214,8 @@ fn describe(cause: &Cause, status: &SpaceStatus) -> String {
             "the container disappeared, and this server did not remove it".to_owned()
         }
         Cause::NoAgent => format!(
-            "the agent did not reach a server within {} s: check that no firewall blocks UDP from \
-             the space to the servers' `quic.advertise`",
+            "the agent did not reach a server over UDP within {} s: the space's log names the \
+             addresses that it has tried, and an admin can try the path with `knot-server doctor`",
             plan::link_deadline(status).as_secs()
         ),
         Cause::Unhealthy(message) => format!("the health check fails: {message}"),

@@ -7,8 +7,8 @@ use knot_core::{
     agent::gate::{REFUSED, Rules},
     id::{DocId, Id},
     model::{Server, Template},
-    net::{resolve, server_addresses},
-    replica::{Changed, Replica},
+    net::Net,
+    replica::Changed,
     schema::Entity as _,
 };
 use knot_engine::{Gates, Instance};
@@ -36,22 +36,14 @@ pub(super) struct GateWatch {
 }
 
 /// Returns the rules for the spaces of a template, if it limits their outgoing traffic.
-pub(super) async fn rules(
-    replica: &Replica,
-    template: &Template,
-    outbound: &Outbound,
-) -> Option<Rules> {
+pub(super) async fn rules(net: &Net, template: &Template, outbound: &Outbound) -> Option<Rules> {
     let mut rules = template.limits_outgoing().then(Rules::default)?;
     rules.allowed.extend(template.outgoing.iter().cloned());
-    for server in server_addresses(replica).await {
-        rules.servers.push((server.id, server.address));
-        let Some(name) = &server.host_name else { continue };
-        let named = format!("{name}:{}", server.address.port());
-        let all = resolve(&named).await.unwrap_or_default();
-        let others = all.into_iter().filter(|one| *one != server.address);
-        rules.servers.extend(others.map(|one| (server.id, one)));
+    // The space cannot read the rules.
+    for server in net.offer_addresses(None).await {
+        let addresses = [server.address].into_iter().chain(server.candidates);
+        rules.servers.extend(addresses.map(|one| (server.id, one)));
     }
-    rules.servers.sort_by_key(|(id, _)| (*id != replica.me().0, *id));
     if let Some(proxy) = &outbound.proxy {
         let upstream = rules.upstream.get_or_insert_default();
         (upstream.url, upstream.no_proxy) = (proxy.secret_url(), outbound.no_proxy.to_string());
@@ -73,13 +65,13 @@ impl Worker {
         self.gate.take_if(|watch| watch.instance != *instance);
         let watch = self.gate.get_or_insert_with(|| {
             let (sender, refused) = watch::channel(seen.status.refused.clone());
-            let (replica, wake) = (self.context.replica.clone(), Arc::clone(&self.wake));
+            let (net, wake) = (self.context.net.clone(), Arc::clone(&self.wake));
             let (template, followed) = (template.id(), instance.clone());
             let outbound = Arc::clone(&self.context.engines.outbound);
             let task = spawn(async move {
                 let Some(gates) = driver.gates() else { return };
                 tokio::join!(
-                    keep_rules(gates, &followed, &replica, template, &outbound),
+                    keep_rules(gates, &followed, &net, template, &outbound),
                     collect_refusals(gates, &followed, &sender, &wake),
                 );
             });
@@ -92,10 +84,11 @@ impl Worker {
 async fn keep_rules(
     gates: &dyn Gates,
     instance: &Instance,
-    replica: &Replica,
+    net: &Net,
     template: Id<Template>,
     outbound: &Outbound,
 ) -> Infallible {
+    let replica = net.keyring().replica();
     let mut changes = replica.watch_where(move |changed| {
         matches!(changed, Changed::Document(doc) if doc.kind == Server::KIND || doc == DocId::from(template))
     });
@@ -105,7 +98,7 @@ async fn keep_rules(
         drop(timeout(wait, changes.next()).await);
         wait = RECHECK_INTERVAL;
         let Some(template) = replica.get(template) else { continue };
-        let rules = rules(replica, &template, outbound).await;
+        let rules = rules(net, &template, outbound).await;
         let Some(rules) = rules.filter(|rules| Some(rules) != written.as_ref()) else { continue };
         match gates.set_rules(instance, &rules).await {
             Ok(()) => written = Some(rules),

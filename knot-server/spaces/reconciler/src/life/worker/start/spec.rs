@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use knot_core::{
-    agent::{Launch, ServerAddress},
+    agent::Launch,
     generation::Generation,
     model::{Space, Template},
-    net::{KeyPair, server_addresses},
+    net::KeyPair,
     replica::Doc,
 };
 use knot_engine::{BindMount, InstanceSpec, MilliCpus, Platform};
@@ -32,7 +32,7 @@ impl Worker {
             name: space.name.clone(),
             generation,
             key: key.to_base64(),
-            servers: self.servers().await,
+            servers: self.context.net.offer_addresses(Some(self.space)).await,
             host: None,
             helper: false,
             startup_script: template.startup_script.clone(),
@@ -86,7 +86,7 @@ impl Worker {
             runtime: Some(template.runtime.clone()).filter(|runtime| !runtime.is_empty()),
             privileged: template.privileged,
             shares_editor: true,
-            outgoing: gate::rules(&self.context.replica, template, &self.context.engines.outbound)
+            outgoing: gate::rules(&self.context.net, template, &self.context.engines.outbound)
                 .await,
             ..InstanceSpec::default()
         }
@@ -106,13 +106,6 @@ impl Worker {
             environment.insert("KNOT_CONFINED".to_owned(), "1".to_owned());
         }
         environment
-    }
-
-    /// Returns the addresses that the agent may connect to, this server first.
-    async fn servers(&self) -> Vec<ServerAddress> {
-        let mut servers = server_addresses(&self.context.replica).await;
-        servers.sort_by_key(|server| server.id != self.context.me.0);
-        servers
     }
 }
 

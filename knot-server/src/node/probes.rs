@@ -1,0 +1,3 @@
+//! The tasks that each probe one thing on which this server depends.
+
+pub(super) mod dns;
