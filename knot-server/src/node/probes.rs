@@ -1,6 +1,7 @@
 //! Runs the probes. Each checks one thing that the server depends on, and reports its faults.
 
 mod certificates;
+mod dns;
 mod inodes;
 mod open_files;
 mod paths;
@@ -16,6 +17,7 @@ use super::Node;
 pub(super) fn start(node: &Node, https: Option<Arc<Certificate>>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(certificates::run(node.clone(), https));
+    tasks.spawn(dns::run(node.replica.clone(), node.probes.clone()));
     tasks.spawn(inodes::run(node.clone()));
     tasks.spawn(open_files::run(node.clone()));
     tasks.spawn(paths::run(node.clone()));

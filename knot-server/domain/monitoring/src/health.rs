@@ -7,6 +7,7 @@ mod addresses;
 mod backups;
 mod checklist;
 mod cpu;
+mod dns;
 mod engines;
 mod expiry;
 mod finding;
@@ -34,6 +35,7 @@ pub use checklist::{
     ADD_EDITOR, ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step, TURN_ON_KEEPERS,
 };
 pub use cpu::CpuHistory;
+pub use dns::DnsFailures;
 pub use expiry::{Certificates, Validity};
 pub use finding::{Finding, Severity, some_of};
 pub use outages::Service;
