@@ -2,7 +2,11 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
+use hickory_resolver::{
+    TokioResolver,
+    config::ResolverConfig,
+    net::{NetError, runtime::TokioRuntimeProvider},
+};
 
 /// How long one name server may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,6 +26,10 @@ pub async fn resolve(host: &str) -> Result<Vec<IpAddr>, String> {
     });
     builder.options_mut().timeout = TIMEOUT;
     let resolver = builder.build().map_err(|error| failed(&error))?;
-    let found = resolver.lookup_ip(host).await.map_err(|error| failed(&error))?;
+    let found = resolver.lookup_ip(host).await.map_err(|error| match error {
+        _ if error.is_no_records_found() => failed(&"no such host"),
+        NetError::Proto(_) => failed(&"it is not a valid host name"),
+        _ => failed(&error),
+    })?;
     Ok(found.iter().collect())
 }
