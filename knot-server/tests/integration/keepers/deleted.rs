@@ -43,3 +43,23 @@ fn the_home_directory_and_the_volume_that_an_undelete_has_missed_are_fetched() {
     site.knot("space fetch-copy dev --new other");
     assert_eq!(site.shell("other", "cat note data/note"), "new\nnew\n");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_former_home_that_has_missed_the_recovery_and_the_deletion_keeps_the_home_directory() {
+    let mut site = Keepers::start_with(2, ON_REQUEST, |_, _| ());
+    site.save("echo old | tee note > data/note");
+    site.shell("dev", "echo new | tee note > data/note");
+    site.cluster.kill(0);
+    site.through = 1;
+    site.continue_space();
+    site.knot("space delete dev");
+    site.knot("undelete space dev");
+    site.cluster.run(0);
+
+    eventually("the notice about both", || {
+        site.space()["other_copies"][0]["files"].as_array().filter(|all| all.len() == 2).cloned()
+    });
+    site.knot("space fetch-copy dev --new other");
+    assert_eq!(site.shell("other", "cat note data/note"), "new\nnew\n");
+}

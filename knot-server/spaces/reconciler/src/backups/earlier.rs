@@ -61,9 +61,7 @@ pub(super) fn origin(
 fn unsaved(context: &Context, id: Id<Space>) -> Vec<ArchiveSet> {
     let Context { replica, me, .. } = context;
     let known = ArchiveSet::all(replica, id, *me);
-    let left = Vec::from_iter(Origins::read(context, id).left);
-    let last = (last_use(&crate::record::read(context, id)), left);
-    let entries = record::read(context, id).queued.into_iter().chain([last]);
+    let entries = record::read(context, id).queued.into_iter().chain([last_files(context, id)]);
     let with_owner = |entry: (Generation, Vec<String>)| {
         let owner = known.iter().find(|set| set.entry == entry).and_then(|set| set.owner);
         let owner = owner
@@ -71,4 +69,17 @@ fn unsaved(context: &Context, id: Id<Space>) -> Vec<ArchiveSet> {
         ArchiveSet { entry, owner, backup: None }
     };
     entries.filter(|(_, names)| !names.is_empty()).map(with_owner).collect()
+}
+
+/// Returns the archives with the last files of a deleted space, if any of them got no backup under its id.
+fn last_files(context: &Context, id: Id<Space>) -> (Generation, Vec<String>) {
+    let Origins { terms, mut left } = Origins::read(context, id);
+    let (last, prefix) = (last_use(&crate::record::read(context, id)), id.uuid().to_string());
+    // The home directory may have a backup of its own. But a notice names one backup, which must have all files.
+    if !left.is_empty() && !left.iter().any(|name| name.starts_with(&prefix)) {
+        let home =
+            terms.into_iter().rfind(|(name, term)| *term == last.term && name.starts_with(&prefix));
+        left.extend(home.map(|(name, _)| name));
+    }
+    (last, Vec::from_iter(left))
 }

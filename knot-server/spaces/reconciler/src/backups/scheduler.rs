@@ -12,7 +12,10 @@ use knot_backups::volumes::{catalogue, lineage, newer_work};
 use knot_core::{
     clock::Timestamp,
     id::{DocId, Id},
-    model::{BackupSettings, KeeperSettings, Placement, Server, Space, SpaceBackups, Template},
+    model::{
+        BackupFailure, BackupSettings, KeeperSettings, Placement, Server, Space, SpaceBackups,
+        Template,
+    },
     replica::Changed,
     schema::Entity as _,
 };
@@ -97,10 +100,19 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
     if facts.uses_keepers && facts.record.keeper.is_none() {
         facts = healing::refresh(context, &facts).await.unwrap_or(facts);
     }
-    let has_failed =
-        facts.record.failure.as_ref().is_some_and(|last| last.time >= facts.status.since);
-    let is_over = context.replica.has_passed(facts.status.since, MAX_REMOVAL_DELAY)
-        || (has_failed && become_archives(context, &facts));
+    let (replica, since) = (&context.replica, facts.status.since);
+    let is_undeleted = replica.get(lineage::last_id(replica, space)).is_some();
+    // The undeleted space repeats a failed backup of archives, and of files that become its archives.
+    let is_handed_on = |failure: Option<&BackupFailure>| {
+        is_undeleted && failure.is_some_and(|last| last.time >= since)
+    };
+    if is_handed_on(facts.of_archives.failure.as_ref()) {
+        facts.record.queued.clear();
+    }
+    let used = Placement { term: last_use(&facts.status).term, server: context.me };
+    let is_over = replica.has_passed(since, MAX_REMOVAL_DELAY)
+        || (is_handed_on(facts.record.failure.as_ref())
+            && newer_work::replacement(replica, space, used).is_some());
     facts.automatic(context.replica.now()).filter(|_| !is_over)?;
     // A keeper gets one attempt, and an earlier failure says nothing about it.
     Some(match facts.failure().filter(|_| !facts.uses_keepers) {
@@ -109,14 +121,6 @@ pub(crate) async fn delays_removal(context: &Context, space: Id<Space>) -> Optio
         }
         None => "backing up the files".to_owned(),
     })
-}
-
-/// Returns whether the files of a deleted space become archives of the undeleted one, which repeats their backup.
-fn become_archives(context: &Context, facts: &Facts) -> bool {
-    let replica = &context.replica;
-    let used = Placement { term: last_use(&facts.status).term, server: context.me };
-    replica.get(lineage::last_id(replica, facts.id)).is_some()
-        && newer_work::replacement(replica, facts.id, used).is_some()
 }
 
 #[derive(Default)]

@@ -129,16 +129,14 @@ async fn pass_archives(context: &Context) -> Result<(), EditError> {
     for new in context.replica.list::<Volume>() {
         for old in earlier_ids(&context.replica, &new) {
             let (mut held, mut document) = (status(context, old), context.replica.get(old));
-            if !new.is_declared(new.id()) || document.as_ref().is_some_and(|old| old.keep) {
+            // Until the space is gone, it can still back up the volume and its archives.
+            let stays = |old: &Doc<Volume>| old.keep || !is_gone(context, old.space);
+            if !new.is_declared(new.id()) || document.as_ref().is_some_and(stays) {
                 continue;
             }
             let old_space =
                 document.clone().or_else(|| context.replica.deleted(old)).map(|old| old.space);
-            // Until the space is gone, its last backup can still succeed.
-            if document
-                .as_ref()
-                .is_some_and(|old| is_gone(context, old.space) && is_left_behind(context, old))
-            {
+            if document.as_ref().is_some_and(|old| is_left_behind(context, old)) {
                 context.replica.delete(old, Author::Server(context.me)).await?;
                 document = None;
             }

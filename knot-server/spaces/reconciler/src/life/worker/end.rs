@@ -6,8 +6,8 @@ use std::time::Duration;
 use knot_core::{
     agent::query::Work,
     agent::{Usage, stop_limit},
-    model::{ObservedState, Space, SpaceStatus},
-    replica::{Doc, EditError},
+    model::{ObservedState, Placement, Space, SpaceStatus},
+    replica::{Doc, EditError, Incomplete},
 };
 use knot_engine::{Driver, Instance, Platform};
 use knot_facts::{failure::Failure, logs::Kind};
@@ -33,6 +33,8 @@ const MAX_STORED_OUTPUT: usize = 256 << 10;
 /// How long an engine may take to stop an instance and to return its output, in addition to the time
 /// that the agent has.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the files of a deleted space wait for changes that preceded the deletion, and may contain a recovery.
+const MAX_CHANGES_WAIT: Duration = Duration::from_secs(60);
 
 /// The outcome of stopping an instance.
 pub(crate) struct StopOutcome {
@@ -178,7 +180,29 @@ impl Worker {
         Ok(Next::Continue)
     }
 
-    pub(super) async fn remove_leftovers(&self, status: SpaceStatus) -> Result<Next, EditError> {
+    /// Returns the last state of the deleted space, if a recovery had replaced this server's files, and they may not be
+    /// archived yet. This server can learn of the recovery together with the deletion.
+    fn unarchived_recovery(&self, status: &SpaceStatus) -> Option<Doc<Space>> {
+        let used = Placement { term: status.files_term()?, server: self.context.me };
+        self.context.replica.deleted(self.space).filter(|space| {
+            space.recovery_after(used).is_some()
+                && self.memory.archived != Some(space.volumes_reset_at)
+        })
+    }
+
+    pub(super) async fn remove_leftovers(
+        &mut self,
+        status: SpaceStatus,
+    ) -> Result<Next, EditError> {
+        let replica = &self.context.replica;
+        if matches!(replica.last_state(self.space), Err(Incomplete::MissingChanges))
+            && !replica.has_passed(status.since, MAX_CHANGES_WAIT)
+        {
+            return Ok(Next::WaitAtMost(RETRY_DELAY));
+        }
+        if let Some(space) = self.unarchived_recovery(&status) {
+            return Box::pin(self.archive(&space, &status)).await;
+        }
         if let Some(message) = backups::delays_removal(&self.context, self.space).await {
             self.record(Event::Noted(notices::waiting(message))).await?;
             return Ok(Next::WaitAtMost(RETRY_DELAY));

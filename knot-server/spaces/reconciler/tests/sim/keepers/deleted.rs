@@ -256,3 +256,26 @@ fn an_archive_without_a_backup_follows_an_undelete() {
         assert_newer_work(world).await;
     });
 }
+
+#[test]
+fn newer_work_is_named_if_its_server_learns_of_the_recovery_together_with_the_deletion() {
+    for is_back_first in [false, true] {
+        play(70, async |world| {
+            kill_with_unsaved_work(world, false).await;
+            world.request_to_continue().await;
+            world.settle().await;
+            world.delete().await;
+            world.wait_until_gone().await;
+            if is_back_first {
+                world.run(0);
+                world.wait_for_backup(BackupReason::Archived).await;
+            }
+            world.undelete().await;
+            if !is_back_first {
+                world.settle().await;
+                world.run(0);
+            }
+            assert_newer_work(world).await;
+        });
+    }
+}
