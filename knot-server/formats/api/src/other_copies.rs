@@ -24,7 +24,7 @@ impl OtherCopy {
         let server = &self.server;
         if self.backup.is_some() {
             return format!(
-                "The copy on {server} has work that the recovery of this space did not bring along. A backup has that copy: {}",
+                "The copy on {server} has work that is missing from this space. A backup has that copy: {}",
                 self.files.join(", ")
             );
         }

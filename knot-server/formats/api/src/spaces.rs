@@ -237,6 +237,13 @@ impl Space {
              from the new owner; to keep that history, or to be sure that no deleted file gets through, give \
              away a copy from `knot space copy`"
         )];
+        for copy in self.other_copies.iter().filter(|copy| copy.backup.is_some()) {
+            warnings.push(format!(
+                "the copy on {} has work that is missing from {name}, and its notice ends with the \
+                 change of owner; fetch it first with `knot space fetch-copy {name}`",
+                copy.server
+            ));
+        }
         if self.enterable {
             warnings.push(format!(
                 "{name} is running, and keeps any secret variables and parameters until you stop it"

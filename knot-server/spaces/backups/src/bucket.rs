@@ -61,8 +61,8 @@ pub enum Error {
     /// An object or a listing exceeds its limit.
     #[error("{0} in the backup store is larger than anything that knot writes")]
     TooLarge(String),
-    /// The store has refused the request, or cannot be reached. Contains the cause and its remedy.
-    #[error("cannot use the backup store: {0}")]
+    /// The store or a keeper has refused the request, or cannot be reached. Contains the whole message.
+    #[error("{0}")]
     Store(String),
 }
 
@@ -71,7 +71,7 @@ impl From<Failure> for Error {
         match failure.cause {
             Cause::Missing(name) => Self::Missing(name),
             Cause::Exists(name) => Self::Exists(name),
-            _ => Self::Store(failure.to_string()),
+            _ => Self::Store(failure.message()),
         }
     }
 }
@@ -196,12 +196,12 @@ impl Bucket {
         let patience = match failure.cause {
             Cause::Exists(_) => self.patience.clone(),
             Cause::Unreachable => Patience::none(),
-            _ => return Err(Error::Store(failure.to_string())),
+            _ => return Err(Error::Store(failure.message())),
         };
         match (Self { patience, ..self.whole() }).read(name, content.len() as u64).await {
             Ok(stored) if stored == content => Ok(()),
             Ok(_) | Err(Error::TooLarge(_)) => Err(Error::Exists(name.to_owned())),
-            Err(_) => Err(Error::Store(failure.to_string())),
+            Err(_) => Err(Error::Store(failure.message())),
         }
     }
 

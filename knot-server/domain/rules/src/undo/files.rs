@@ -1,6 +1,6 @@
 //! Finds the files of a deleted space, and gives them to the undeleted one.
 
-use std::fmt;
+use std::{fmt, iter::successors};
 
 use knot_backups::{keepers::keeper_of, volumes::catalogue};
 use knot_core::{
@@ -221,10 +221,20 @@ fn records(replica: &Replica, space: &Doc<Space>) -> (SpaceStatus, SpaceBackups)
     (replica.record(id, home).unwrap_or_default(), backups.unwrap_or_default())
 }
 
-/// Returns whether a space has run on its home, and no backup has followed that.
+/// Returns whether a space has run on its home, and no backup has followed that. A space that still waits for the backup
+/// of its undelete has last run under an earlier id.
 fn lacks_last_backup(replica: &Replica, space: &Doc<Space>) -> bool {
-    let (status, record) = records(replica, space);
-    status.generation.n > 0 && record.ended < status.generation && space.pending_fill().is_none()
+    let earlier = |space: &Doc<Space>| {
+        let before = replica.deleted(space.predecessor()?)?;
+        let is_of_undelete = space.fill.placement <= before.next_placement(before.placement.server);
+        (space.pending_fill().is_some() && is_of_undelete).then_some(before)
+    };
+    successors(Some(space.clone()), earlier).last().is_some_and(|space| {
+        let (status, record) = records(replica, &space);
+        status.generation.n > 0
+            && record.ended < status.generation
+            && space.pending_fill().is_none()
+    })
 }
 
 /// Returns the declared volumes of a space that knot has not removed, and that no other space uses. The next start

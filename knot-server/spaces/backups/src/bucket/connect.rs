@@ -94,7 +94,7 @@ fn check_s3_endpoint(location: &Location) -> Result<(), Error> {
     for (key, value) in &location.options {
         if matches!(key.parse(), Ok(Endpoint | S3Endpoint)) && !is_url(value) {
             let why = format!("invalid endpoint `{value}`: expected https://HOST[:PORT]");
-            return Err(Error::Store(why));
+            return Err(Error::Store(format!("{}: {why}", super::failure::UNUSABLE)));
         }
     }
     Ok(())

@@ -14,6 +14,8 @@ const MAX_QUOTED: usize = 300;
 const METADATA_PATHS: [&str; 4] =
     ["/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/metadata/identity/"];
 
+/// The beginning of a message about a failure of the backup store.
+pub(super) const UNUSABLE: &str = "cannot use the backup store";
 const WRONG_ADDRESS: &str = "check the name of the bucket and the option `endpoint`";
 const WRONG_REGION: &str = "set the option `region` to the region of the bucket";
 const FULL: &str = "free space in the store, or raise its quota";
@@ -44,9 +46,10 @@ pub(super) struct Failure {
     pub(super) cause: Cause,
     why: String,
     remedy: String,
+    is_of_keeper: bool,
 }
 
-/// The error of a store that knows its own remedy.
+/// The error of a keeper, which knows its own remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub(crate) struct Explained {
@@ -58,7 +61,12 @@ pub(crate) struct Explained {
 impl Failure {
     pub(super) fn new(cause: Cause, why: &str, remedy: &str) -> Self {
         let why = why.chars().take(MAX_QUOTED).map(|one| if one.is_control() { ' ' } else { one });
-        Self { cause, why: why.collect(), remedy: remedy.to_owned() }
+        Self { cause, why: why.collect(), remedy: remedy.to_owned(), is_of_keeper: false }
+    }
+
+    /// Returns the message for users. The failure of a keeper names that keeper itself.
+    pub(super) fn message(&self) -> String {
+        if self.is_of_keeper { self.to_string() } else { format!("{UNUSABLE}: {self}") }
     }
 
     /// Explains a reply with an error status. All three kinds of store send the same XML.
@@ -103,7 +111,7 @@ impl Failure {
         let chain = || successors(Some(error), |&error| error.source());
         if let Some(known) = chain().find_map(<dyn Error>::downcast_ref::<Explained>) {
             let cause = if known.is_unreachable { Cause::Unreachable } else { Cause::Other };
-            return Self::new(cause, &known.why, known.remedy);
+            return Self { is_of_keeper: true, ..Self::new(cause, &known.why, known.remedy) };
         }
         if let Some(known) = chain().find_map(<dyn Error>::downcast_ref::<ProxyFailure>) {
             let cause =

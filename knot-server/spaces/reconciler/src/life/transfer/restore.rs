@@ -55,7 +55,7 @@ pub(crate) async fn restore(context: &Context, space: &Doc<Space>) -> Result<(),
     restored.map_err(|Failure(why)| {
         Failure(format!(
             "restoring the files failed: {why}; start the space again, or run `knot space recover` \
-             with --snapshot, --to or --with-empty-volumes"
+             with --backup, --to or --with-empty-volumes"
         ))
     })
 }
