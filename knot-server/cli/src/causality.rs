@@ -17,7 +17,7 @@ use super::config::ConfigDir;
 use super::text::clean;
 use knot_api::{
     BEHIND_HEADER, BEHIND_REASON_HEADER, BEHIND_URL_HEADER, BehindReason, CAUSALITY_HEADER,
-    PREFER_AVAILABLE, UNKNOWN_HOLDER,
+    PREFER_AVAILABLE, STALLED_HEADER, UNKNOWN_HOLDER,
 };
 
 /// Name of the file in the config directory.
@@ -35,7 +35,7 @@ const AVOID_TIME: i64 = 5 * 60 * 1_000;
 /// Maximum number of holders to avoid.
 const MAX_AVOIDED: usize = 32;
 
-/// The mark of a response from a server that lacks changes that this client has seen.
+/// The mark of a response from a server that lacks changes that this client has seen, or that has stalled.
 #[derive(Clone, Debug)]
 pub(crate) struct Mark {
     pub(crate) reason: BehindReason,
@@ -50,8 +50,14 @@ impl Mark {
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let names =
             values(headers, BEHIND_HEADER).flat_map(|names| names.split(',')).map(str::trim);
+        let reason = match values(headers, BEHIND_REASON_HEADER).find_map(BehindReason::from_name) {
+            None | Some(BehindReason::Slow) if headers.contains_key(STALLED_HEADER) => {
+                BehindReason::Stalled
+            }
+            reason => reason?,
+        };
         Some(Self {
-            reason: values(headers, BEHIND_REASON_HEADER).find_map(BehindReason::from_name)?,
+            reason,
             names: names.filter(|name| *name != UNKNOWN_HOLDER).map(clean).collect(),
             urls: values(headers, BEHIND_URL_HEADER).flat_map(Address::parse).collect(),
         })

@@ -40,14 +40,16 @@ pub(crate) async fn servers(context: &Context) -> Result<(), Failure> {
         let rows = response.value.servers.into_iter().map(|server| {
             let clock = server.clock_warning();
             let clock = if clock.is_empty() { clock } else { format!(", {clock}") };
+            let stall = if server.is_stalled { ", not ready: stalled" } else { "" };
             let colour = match server.state {
+                ServerState::Live if server.is_stalled => Colour::Busy,
                 ServerState::Live => Colour::Good,
                 ServerState::Unreachable => Colour::Bad,
             };
             let mark = if server.is_self { " *" } else { "" };
             [
                 format!("{}{mark}", server.name).into(),
-                Cell::coloured(format!("{}{clock}", server.state), Some(colour)),
+                Cell::coloured(format!("{}{stall}{clock}", server.state), Some(colour)),
                 server.zone.unwrap_or_default().into(),
                 server.platforms.join(", ").into(),
                 server.http.unwrap_or_default().into(),

@@ -22,6 +22,7 @@ use knot_facts::{
     home_queries::HomeQuery,
     journal::Line,
     placement::roll_call::{self, Question},
+    servers::watch_stalled,
 };
 use knot_reconciler::{Engines, home_queries::HomeQueryServer};
 use knot_server_operations::config::join_line::Newcomer;
@@ -220,14 +221,19 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Must be called within a tokio runtime. Starts a task that counts changes of the links until
-    /// this value is dropped.
+    /// Must be called within a tokio runtime. Starts a task that counts changes of the links and
+    /// of the stalled servers until this value is dropped.
     pub(super) fn new(node: Node, engines: Engines) -> Self {
         let (count, changes) = watch::channel(0);
         let mut links = node.net.links().watch();
+        let mut stalled = watch_stalled(&node.replica);
         tokio::spawn(async move {
-            while links.changed().await.is_ok() {
-                if count.is_closed() {
+            loop {
+                let changed = tokio::select! {
+                    changed = links.changed() => changed,
+                    changed = stalled.changed() => changed,
+                };
+                if changed.is_err() || count.is_closed() {
                     return;
                 }
                 count.send_modify(|count: &mut u64| *count = count.wrapping_add(1));

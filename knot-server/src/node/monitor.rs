@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_core::{id::ServerId, model::Outage, net::SecondRun};
-use knot_facts::freshness::Freshness;
+use knot_facts::{freshness::Freshness, servers::set_stalled};
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
     Contact, CpuHistory, Debounce, Disk, Fault, Overview, Probes, Pulse, Pulses, Readiness,
@@ -19,6 +19,8 @@ use super::{Node, drain::Phase, stalls::Stalls};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often to publish the vitals while the faults stay the same.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a stall may last before the last server refuses writes too.
+const LAST_PATIENCE: Duration = Duration::from_secs(20);
 /// The error of a stalled database, for peers that know no pulses.
 const STALLED: &str = "it has waited too long for its database or its disk";
 
@@ -26,6 +28,8 @@ struct Monitor {
     node: Node,
     began: Instant,
     stalls: Stalls,
+    /// When the stall that prevents writes began, counted from `began`.
+    stalled_since: Option<Duration>,
     /// Logs the stalls that begin and end. Peers get them in pulses.
     logged: Probes,
     store: Debounce,
@@ -43,6 +47,7 @@ pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
     let (store, disk, cpu, second_runs, has_unknown_callers, faults) = Default::default();
     let mut monitor = Monitor {
         stalls: Stalls::watch(&node.config.data, node.store_calls.clone()),
+        stalled_since: None,
         logged: Probes::default(),
         node,
         began: Instant::now(),
@@ -72,6 +77,10 @@ impl Monitor {
         // Servers notice a common stall at different moments.
         let (peers, pulses) = (self.node.healthy_peers(), Pulses::of(replica));
         let is_last = peers.into_iter().all(|peer| pulses.lock().is_waiting(peer));
+        let stall = self.stalled_since.map(|since| self.began.elapsed().saturating_sub(since));
+        health.set_refuses_writes(refuses_writes(stall, is_last));
+        let stalled = pulses.lock().stalled();
+        set_stalled(replica, stalled);
         replica.set_restored(self.node.freshness.now() == Freshness::Restored);
         health.set(Readiness { is_last, ..vitals.faults.iter().copied().collect() });
         net.agents().set_draining(vitals.faults.contains(&Fault::Draining));
@@ -103,7 +112,10 @@ impl Monitor {
 
     /// Updates what this server says without its replica, and returns the vitals in it.
     fn take_pulse(&mut self, disk: Option<Disk>) -> Vitals {
-        let (store, others) = self.stalls.sample(self.began.elapsed());
+        let now = self.began.elapsed();
+        let (store, others) = self.stalls.sample(now);
+        self.stalled_since =
+            store.map(|(_, waited)| self.stalled_since.unwrap_or(now.saturating_sub(waited)));
         let vitals = self.sample(disk, store.is_some());
         let Node { config, replica, health, .. } = &self.node;
         health.set_stall(store.map(|(what, waited)| what.phrase(waited)));
@@ -155,6 +167,12 @@ impl Monitor {
     }
 }
 
+/// Returns whether to refuse writes after a stall of this length. If users have no other server, a late write is better
+/// than none.
+fn refuses_writes(stall: Option<Duration>, is_last: bool) -> bool {
+    stall.is_some_and(|lasted| !is_last || lasted >= LAST_PATIENCE)
+}
+
 impl Node {
     /// Returns the linked peers that pass all checks.
     pub(super) fn healthy_peers(&self) -> Vec<ServerId> {
@@ -181,5 +199,17 @@ impl Node {
             });
         }
         overview
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_server_lets_writes_wait_only_for_a_short_stall() {
+        let stalls = [None, Some(6), Some(20)].map(|stall| stall.map(Duration::from_secs));
+        assert_eq!(stalls.map(|stall| refuses_writes(stall, false)), [false, true, true]);
+        assert_eq!(stalls.map(|stall| refuses_writes(stall, true)), [false, false, true]);
     }
 }

@@ -80,13 +80,11 @@ pub(super) async fn admit(
     }
     let need = routes::need(request.method().as_str(), request.uri().path());
     let is_stalled = need != Need::Nothing && node.health.stall().is_some();
-    // If users have no other server, a late write is better than none.
-    let has_healthy_peer = || !node.health.readiness().is_last;
     let fault = match need {
         Need::Nothing => None,
         // A sign-in works without the database, and the reserve is on the disk that may hang.
         Need::Session if is_stalled => None,
-        _ if is_stalled && has_healthy_peer() => Some(Fault::StoreFailing),
+        _ if node.health.refuses_writes() => Some(Fault::StoreFailing),
         _ => node.storage_fault(room),
     };
     if let Some(fault) = fault {
@@ -113,11 +111,7 @@ pub(super) async fn admit(
         if is_stalled {
             sleep(SESSION_TIMEOUT).await;
         }
-        node.health.stalled().await;
-        while !has_healthy_peer() {
-            sleep(CHECK_INTERVAL).await;
-            node.health.stalled().await;
-        }
+        node.health.refusal().await;
     };
     tokio::select! {
         biased;

@@ -10,7 +10,7 @@ use super::super::causality::Mark;
 use super::super::failure::Failure;
 use super::Client;
 use super::retry::{Fate, Need, readdressed};
-use knot_api::{BehindReason, CODE_BEHIND};
+use knot_api::{BehindReason, CODE_BEHIND, STALLED_HEADER};
 
 /// How long the holder may take to respond, if an older response is already there.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,6 +72,11 @@ impl Client {
         match tokio::time::timeout(HOLDER_TIMEOUT, self.http.execute(&holder, attempt)).await {
             Ok(Ok(mut response)) if response.status().is_success() => {
                 response.extensions_mut().insert(self.shared.watchdogs.watch(&holder));
+                let left = self.shared.endpoints.borrow().current().cloned();
+                if older.headers().contains_key(STALLED_HEADER) {
+                    // The next commands start at another server.
+                    self.silent.remember(left.as_slice());
+                }
                 self.shared.endpoints.borrow_mut().prefer(&holder);
                 self.shared.causality.borrow_mut().read(response.headers());
                 response
@@ -133,16 +138,22 @@ impl Client {
         let causality = self.shared.causality.borrow();
         failure.has_code(CODE_BEHIND)
             && causality.knows_holders()
-            && causality.mark().is_none_or(|mark| mark.reason == BehindReason::Unreachable)
+            && causality.mark().is_none_or(|mark| {
+                matches!(mark.reason, BehindReason::Unreachable | BehindReason::Stalled)
+            })
     }
 
     /// Returns the holders that a mark names, if the API token may be sent to their addresses.
+    /// Any other server is better than a stalled one.
     fn holders(&self, mark: &Mark) -> Vec<Address> {
         let others = self.shared.endpoints.borrow().order().into_iter().skip(1);
         let others = others.filter(|address| !self.silent.contains(address));
         let causality = self.shared.causality.borrow();
-        let is_named =
-            |address: &Address| mark.reason != BehindReason::Lost && mark.urls.contains(address);
-        others.filter(|address| is_named(address) && !causality.avoids(address)).collect()
+        let is_better = |address: &Address| match mark.reason {
+            BehindReason::Lost => false,
+            BehindReason::Stalled => true,
+            _ => mark.urls.contains(address),
+        };
+        others.filter(|address| is_better(address) && !causality.avoids(address)).collect()
     }
 }

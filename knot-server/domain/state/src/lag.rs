@@ -15,6 +15,7 @@ use knot_core::{
     replica::{Absence, Missing, Replica, Sight},
     schema::Entity as _,
 };
+use knot_facts::servers::is_stalled;
 use uuid::Uuid;
 
 tokio::task_local! {
@@ -71,6 +72,7 @@ impl Mark {
         let names = holders.iter().filter_map(|server| replica.name_of(server.document()));
         let members = holders.iter().filter_map(|one| replica.get(Id::<Server>::from_uuid(one.0)));
         let reason = match gravest {
+            Absence::Slow if is_stalled(replica, replica.me()) => BehindReason::Stalled,
             Absence::Slow => BehindReason::Slow,
             Absence::Unreachable => BehindReason::Unreachable,
             Absence::Lost => BehindReason::Lost,

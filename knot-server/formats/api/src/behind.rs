@@ -14,8 +14,15 @@ pub const BEHIND_REASON_HEADER: &str = "knot-behind-reason";
 /// The header with the URL of a server that holds the changes. It can appear several times.
 pub const BEHIND_URL_HEADER: &str = "knot-behind-url";
 
+/// The header that marks a response from a server that waits for its disk or database. Its data
+/// may be older than that of other servers, even without [`BEHIND_HEADER`].
+pub const STALLED_HEADER: &str = "knot-stalled";
+
 /// The value of [`BEHIND_HEADER`] if the server cannot name a holder.
 pub const UNKNOWN_HOLDER: &str = "?";
+
+const STALLED_NOTICE: &str =
+    "This server waits for its disk or database. Until that ends, it may show older data.";
 
 /// Why a server lacks changes that a client has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +34,16 @@ pub enum BehindReason {
     Unreachable,
     /// Their holder was removed or restored from a backup, and no other server has them.
     Lost,
+    /// The server cannot store them. It sends [`STALLED_HEADER`], and the reason `slow`, which older
+    /// clients know.
+    Stalled,
 }
 
 impl BehindReason {
     /// Returns the value of [`BEHIND_REASON_HEADER`].
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Slow => "slow",
+            Self::Slow | Self::Stalled => "slow",
             Self::Unreachable => "unreachable",
             Self::Lost => "lost",
         }
@@ -51,6 +61,9 @@ impl BehindReason {
             Self::Slow => format!("are on {holders}, which is slow to send them"),
             Self::Unreachable => format!("are on {holders}, which cannot be reached"),
             Self::Lost => format!("were only on {holders}, and are lost"),
+            Self::Stalled => {
+                format!("are on {holders}, and this server waits for its disk or database")
+            }
         }
     }
 
@@ -60,6 +73,7 @@ impl BehindReason {
             Self::Slow => "They will appear when they arrive",
             Self::Unreachable => "They will appear when it is back",
             Self::Lost => "Check what is missing, and repeat them",
+            Self::Stalled => return STALLED_NOTICE.to_owned(),
         };
         format!("Your latest changes {}. {outlook}.", self.whereabouts(holders))
     }

@@ -181,6 +181,9 @@ pub struct Server {
     pub clock_skew_seconds: Option<i64>,
     /// Whether this is the server that sent the response.
     pub is_self: bool,
+    /// Whether it waits for its disk or database, and so stores no changes. Left out if it does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
     /// The platforms whose engines it uses.
     pub platforms: Vec<String>,
 }

@@ -7,6 +7,7 @@ use knot_core::{
     names::Names,
     replica::Doc,
 };
+use knot_facts::servers::is_stalled;
 use knot_server_state::app::{App, Reachability};
 
 /// Returns a server in the API's form.
@@ -29,6 +30,7 @@ pub fn show(app: &App, server: &Doc<model::Server>, names: &Names<()>) -> Server
             .filter(|id| *id != app.replica.me())
             .and_then(|id| app.cluster.skew(id)),
         is_self: id == app.replica.me(),
+        is_stalled: is_stalled(&app.replica, id),
         platforms: status.map(|status| status.platforms).unwrap_or_default(),
     }
 }

@@ -15,6 +15,25 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 #[derive(Default)]
+struct Stalled(watch::Sender<BTreeSet<ServerId>>);
+
+/// Notes the servers that report a stall of their database or data directory.
+pub fn set_stalled(replica: &Replica, servers: BTreeSet<ServerId>) {
+    let stalled = replica.shared(Stalled::default);
+    stalled.0.send_if_modified(|known| std::mem::replace(known, servers) != *known);
+}
+
+/// Returns whether this server or a linked one waits for its disk or database, and so stores no changes.
+pub fn is_stalled(replica: &Replica, server: ServerId) -> bool {
+    replica.shared(Stalled::default).0.borrow().contains(&server)
+}
+
+/// Watches the servers for which [`is_stalled`] holds.
+pub fn watch_stalled(replica: &Replica) -> watch::Receiver<BTreeSet<ServerId>> {
+    replica.shared(Stalled::default).0.subscribe()
+}
+
+#[derive(Default)]
 struct StalledKeepers(Mutex<BTreeSet<ServerId>>);
 
 /// Notes the servers whose disk or database has stalled, as this server sees them.

@@ -1,7 +1,7 @@
 //! The cause of a retry reaches the users who wait: in events, on the page and in the command.
 
 use knot_core::id::DocId;
-use knot_facts::setbacks;
+use knot_facts::{servers::set_stalled, setbacks};
 
 use super::{
     command::knot,
@@ -36,4 +36,22 @@ async fn users_see_why_a_task_retries_until_it_continues() {
     server.replica.publish_presence(subject, None::<&String>).await.unwrap();
     while !events.expect_later("space").await["setback"].is_null() {}
     assert!(!open(&server, "/spaces/web", Some("root")).await.text.contains(WHY));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_server_still_serves_reads_and_names_its_stall() {
+    let server = start_server().await;
+    let (home, url) = (tempfile::tempdir().unwrap(), server.url(""));
+    let root = server.root().await;
+    let login = ["login", &url, "--user", "root", "--password-stdin"];
+    knot(&server, home.path(), &login, &format!("{PASSWORD}\n")).await;
+    root.create_template("rust").await;
+    root.create_space("web", "rust").await;
+    set_stalled(&server.replica, [server.replica.me()].into());
+
+    let shown = knot(&server, home.path(), &["space", "show", "web"], "").await;
+    assert!(shown.output.contains("requests take effect afterwards"), "{}", shown.output);
+    assert!(shown.errors.contains("it may show older data"), "{}", shown.errors);
+    let listed = knot(&server, home.path(), &["server", "ls"], "").await.output;
+    assert!(listed.contains("live, not ready"), "{listed}");
 }

@@ -146,7 +146,8 @@ impl Readiness {
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     readiness: Arc<Mutex<Readiness>>,
-    stall: watch::Sender<Option<String>>,
+    stall: Arc<Mutex<Option<String>>>,
+    refuses_writes: watch::Sender<bool>,
 }
 
 impl From<Fault> for Health {
@@ -169,21 +170,30 @@ impl Health {
     /// Returns the wait that prevents writes, as a sentence without its subject, the server.
     #[doc(hidden)]
     pub fn stall(&self) -> Option<String> {
-        self.stall.borrow().clone()
+        self.stall.lock().clone()
     }
 
     #[doc(hidden)]
     pub fn set_stall(&self, new: Option<String>) {
-        if *self.stall.borrow() != new {
-            self.stall.send_replace(new);
-        }
+        *self.stall.lock() = new;
     }
 
-    /// Returns once a wait prevents writes.
+    /// Returns whether writes no longer wait for the end of a stall.
     #[doc(hidden)]
-    pub async fn stalled(&self) {
-        let mut stalls = self.stall.subscribe();
-        stalls.wait_for(Option::is_some).await.ok();
+    pub fn refuses_writes(&self) -> bool {
+        *self.refuses_writes.borrow()
+    }
+
+    #[doc(hidden)]
+    pub fn set_refuses_writes(&self, new: bool) {
+        self.refuses_writes.send_if_modified(|old| std::mem::replace(old, new) != new);
+    }
+
+    /// Returns once the server [refuses writes](Self::refuses_writes).
+    #[doc(hidden)]
+    pub async fn refusal(&self) {
+        let mut verdicts = self.refuses_writes.subscribe();
+        verdicts.wait_for(|refuses| *refuses).await.ok();
     }
 
     /// Replaces the results, and logs a change.

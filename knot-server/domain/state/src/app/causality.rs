@@ -9,6 +9,7 @@ use knot_core::{
     replica::{Absence, CausalityToken, Committed, EditError, Missing, ParseTokenError, Seen},
     schema::{Edit, Entity},
 };
+use knot_facts::servers::is_stalled;
 use knot_server_monitoring::{activity::notes::is_identified, metrics::METRICS};
 
 use super::{App, Reachability};
@@ -22,6 +23,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fetches what a client has seen, as far as it can arrive. Returns the rest.
 pub async fn fetch(app: &App, seen: &mut Seen) -> Vec<Missing> {
+    if is_stalled(&app.replica, app.replica.me()) {
+        // Nothing can arrive, and no holder is at fault.
+        return fetch_within(app, seen, Duration::ZERO).await;
+    }
     let missing = fetch_within(app, seen, CATCH_UP_TIMEOUT).await;
     let is_slow = missing.iter().any(|one| one.absence == Absence::Slow);
     METRICS.http_slow_holders.add([], u64::from(is_slow));

@@ -5,8 +5,8 @@ use knot_core::{
     replica::Doc,
 };
 use knot_engine::Platform;
-use knot_facts::setbacks;
-use knot_server_state::app::{App, Reachability};
+use knot_facts::{servers::is_stalled, setbacks};
+use knot_server_state::app::{App, Reachability, cluster::server_name};
 
 /// Returns the setback of a space. The records are those of its home.
 pub(super) fn of(
@@ -17,7 +17,18 @@ pub(super) fn of(
 ) -> Option<String> {
     let is_current =
         |_: &String| app.reachability(space.placement.server) == Reachability::Reachable;
-    setbacks::of(&app.replica, space.id()).or_else(|| recorded(status?, home?).filter(is_current))
+    stall(app, space)
+        .or_else(|| setbacks::of(&app.replica, space.id()))
+        .or_else(|| recorded(status?, home?).filter(is_current))
+}
+
+/// Names a stalled server that the space needs. That server cannot report it, and the other one sees only symptoms.
+fn stall(app: &App, space: &Doc<Space>) -> Option<String> {
+    let target = space.moving_to().map(|wanted| ("the move's target", wanted.placement.server));
+    let mut needed = [("its home", space.placement.server)].into_iter().chain(target);
+    let (role, server) = needed.find(|(_, server)| is_stalled(&app.replica, *server))?;
+    let name = server_name(app, server);
+    Some(format!("{role} {name} waits for its disk or database; requests take effect afterwards"))
 }
 
 /// Returns what a start or a stop waits for, according to the home's records.

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::{due::Facts, members::has_keepers};
 use crate::{
     image_stock::{Held, Needed},
-    servers::is_indirect,
+    servers::{is_indirect, is_stalled},
 };
 
 /// The kind of the subjects. No document has this kind.
@@ -60,6 +60,8 @@ pub enum Delay {
     Images,
     /// The home has no link to this server.
     HomeAway,
+    /// The home waits for its disk or database. Readers set this; no home publishes it.
+    HomeStalled,
     /// The home gives no reason, or one that this version does not know.
     #[serde(other)]
     NotBegun,
@@ -77,6 +79,7 @@ impl fmt::Display for Delay {
             Self::Costs => "copies are rare, because each takes much time or room",
             Self::Images => "the keeper is still fetching the images of the space",
             Self::HomeAway => "the home does not answer",
+            Self::HomeStalled => "the home waits for its disk or database",
             Self::NotBegun => "the home has not begun the copy",
         })
     }
@@ -90,7 +93,7 @@ impl Backlog {
         if is_indirect(replica, home) {
             return None;
         }
-        published(replica, facts.id, home).or_else(|| {
+        let backlog = published(replica, facts.id, home).or_else(|| {
             let (due, reason) = facts.automatic(now)?;
             let delay = match of::<BackupProgress>(replica, SpaceBackups::subject(facts.id), home) {
                 Some(_) => Delay::Copying,
@@ -98,7 +101,9 @@ impl Backlog {
                 None => Delay::NotBegun,
             };
             Some(Self { due, is_urgent: facts.is_urgent(reason), delay })
-        })
+        })?;
+        let delay = if is_stalled(replica, home) { Delay::HomeStalled } else { backlog.delay };
+        Some(Self { delay, ..backlog })
     }
 
     /// Returns the backlog of the images of a space on a keeper; `None` if the keeper has them, or has failed.

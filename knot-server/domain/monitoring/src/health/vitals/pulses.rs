@@ -90,7 +90,8 @@ impl Awaited {
     }
 }
 
-const NO_WRITES: &str = "It stores no changes, and its spaces cannot start or stop.";
+const NO_WRITES: &str = "It stores no changes, and its spaces cannot start or stop. It also misses \
+                         revocations, so users may keep access through it.";
 
 /// The pulses that a server knows. Its methods are a pure state machine, whose time is a tick each second.
 #[derive(Debug, Default)]
@@ -159,6 +160,14 @@ impl Pulses {
     /// Returns whether a server's database has stalled or is about to, by its own word.
     pub fn is_waiting(&self, server: ServerId) -> bool {
         self.get(server).is_some_and(|pulse| pulse.is_waiting)
+    }
+
+    /// Returns the servers whose database or data directory has stalled, by their own word.
+    pub fn stalled(&self) -> BTreeSet<ServerId> {
+        let is_stalled = |server: &ServerId| {
+            self.get(*server).is_some_and(|pulse| pulse.stalls.iter().any(|one| one.key == STORE))
+        };
+        self.servers.keys().copied().filter(is_stalled).collect()
     }
 
     /// Returns the servers that cannot store copies of spaces because of a stall.
@@ -243,6 +252,7 @@ mod tests {
         assert!(!is_healthy(&pulses) && pulses.is_waiting(PEER));
         assert_eq!(pulses.stalls(PEER, "beta")[0].what, "beta has waited 7 s for its database.");
         assert_eq!(pulses.stalled_keepers(), BTreeSet::from([PEER]));
+        assert_eq!(pulses.stalled(), BTreeSet::from([PEER]));
         pass(&mut pulses, PULSE_LIFE + 1, &[ME, PEER]);
         assert!(is_healthy(&pulses) && pulses.stalled_keepers().is_empty());
     }
@@ -253,6 +263,7 @@ mod tests {
         assert!(pass(&mut pulses, SILENT, &[ME]) > 0);
         assert!(!is_healthy(&pulses));
         assert!(pulses.stalls(PEER, "beta")[0].what.contains("confirmed nothing"));
+        assert!(pulses.stalled().is_empty());
         pulses.note(PEER, Pulse::default());
         assert!(is_healthy(&pulses));
         pass(&mut pulses, PULSE_LIFE + 1, &[ME, PEER]);

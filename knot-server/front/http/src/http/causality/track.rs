@@ -10,12 +10,13 @@ use axum::{
 };
 use knot_api::{
     BEHIND_HEADER, BEHIND_REASON_HEADER, BEHIND_URL_HEADER, CAUSALITY_HEADER, PREFER_AVAILABLE,
-    PREFER_CURRENT_NAMES, UNKNOWN_HOLDER, routes,
+    PREFER_CURRENT_NAMES, STALLED_HEADER, UNKNOWN_HOLDER, routes,
 };
 use knot_core::{
     clock::Timestamp,
     replica::{Absence, ParseTokenError, Seen, Sight},
 };
+use knot_facts::servers::is_stalled;
 use knot_server_monitoring::{activity::notes::is_identified, metrics::METRICS};
 use knot_server_state::{
     app::{App, causality},
@@ -104,6 +105,10 @@ pub async fn track(app: &App, request: Request, next: impl Next) -> Response {
     let is_refused = response.extensions().get::<Code>() == Some(&Code::Behind);
     let mark = if is_refused { lag.mark(|_| true) } else { lag.own_mark() };
     let mark = mark.filter(|_| is_identified());
+    let may_be_older = mark.is_some() || (sight == Sight::Read && is_identified());
+    if may_be_older && is_stalled(&app.replica, app.replica.me()) {
+        response.headers_mut().insert(STALLED_HEADER, HeaderValue::from_static("true"));
+    }
     if let Some(mark) = mark {
         METRICS.http_older_responses.add([], u64::from(!is_refused));
         add_mark(response.headers_mut(), &mark);
