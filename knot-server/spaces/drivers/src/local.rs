@@ -16,6 +16,7 @@
 //! spaces/<id>/home/          the home directory, kept until the space is deleted
 //! spaces/<id>/tmp/           temporary files, removed when the space stops
 //! archive/<id>-<term>/       the home directory of a space that continued elsewhere without it
+//! reserve/inodes/            empty files, removed if a helper lacks inodes
 //! volumes/<id>/data/         a volume, linked into the home directory: a mount at `/work` is
 //!                            `~/work`
 //! ```
@@ -45,6 +46,7 @@ mod pause;
 mod process;
 mod reaper;
 mod removal;
+mod reserve;
 mod sandbox;
 mod start;
 mod users;

@@ -58,7 +58,8 @@ const DISKS: &[Fault] = &[
         "disk-without-inodes",
         Scripts("use_inodes $DATA", "make_room $DATA"),
         Named("server/alpha/disk", "df -i"),
-    ),
+    )
+    .and(a_space_is_deleted),
 ];
 
 #[test]
@@ -67,11 +68,21 @@ fn disks() {
     let Some((faults, switch)) = enter(DISKS) else { return };
     let disks: Option<Vec<_>> = (0..3).map(|_| Disk::with_options(FEW_INODES)).collect();
     let Some(disks) = disks else { return };
-    let mut site = start(&switch, 3, |n, server| server.data = disks[n].data());
+    let mut site = start(&switch, 3, |n, server| {
+        server.data = disks[n].data();
+        // So that a deletion needs a helper, for the last backup.
+        server.keepers = true;
+    });
     let mounts = Vec::from_iter(disks.iter().map(|disk| path(&disk.data()).to_owned()));
     site.set("DISKS", mounts.join(" "));
     site.start_space("dev", 0);
+    site.start_space("spare", 0);
     judge(&mut site, &faults);
+}
+
+/// The request goes through another server, so it releases nothing on the home.
+fn a_space_is_deleted(site: &Site) {
+    site.run("knot space delete spare --yes");
 }
 
 fn one_stays_ready(site: &Site) {

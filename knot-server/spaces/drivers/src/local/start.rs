@@ -13,7 +13,7 @@ use super::{
     files::{Record, SpaceDirectory},
     gate,
     level::Level,
-    mounts,
+    mounts, reserve,
     sandbox::Sandbox,
     users::Role,
     volumes,
@@ -50,6 +50,7 @@ impl Inner {
         if !(spec.published.is_empty() && spec.capabilities.is_empty() && spec.devices.is_empty()) {
             progress.line("the local platform ignores published ports, capabilities and devices");
         }
+        reserve::adjust(&self.data, spec.launch.helper);
         let program = agent::install(&self.data.join("agent"), self.agent)
             .map_err(failed("write the agent"))?;
         let guard = self.volumes.lock();

@@ -25,7 +25,7 @@ use knot_core::{
     model::Space,
     net::{ExpectedHelper, KeyPair, Net},
 };
-use knot_engine::{Driver, Instance, InstanceSpec, Progress};
+use knot_engine::{Driver, Instance, InstanceSpec, Progress, State};
 use knot_facts::{
     failure::Failure,
     freshness::DataFreshness,
@@ -56,6 +56,10 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to look for helpers that were left behind.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// How often to check whether a helper that has not connected still runs.
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How much of the output of a helper that has exited is read, in bytes.
+const OUTPUT_LEN: usize = 1024;
 /// The setback of a helper that has started.
 const NOT_CONNECTED: &str = "a helper has started, but has not reached its server over UDP yet; an admin can \
                              try that path with `knot-server doctor`";
@@ -359,7 +363,12 @@ async fn connect(
     let late = |_| Failure("the helper did not start in time: check the engine".to_owned());
     timeout(START_DEADLINE, driver.start(spec, &Progress::ignored())).await.map_err(late)??;
     setback.send_replace(Some(NOT_CONNECTED.to_owned()));
-    timeout(LINK_DEADLINE, expected.connection()).await.ok().flatten().ok_or_else(|| {
+    let connection = tokio::select! {
+        biased;
+        connection = timeout(LINK_DEADLINE, expected.connection()) => connection,
+        why = exit_of(driver, spec.launch.space) => return Err(AttemptError::Interrupted(why)),
+    };
+    connection.ok().flatten().ok_or_else(|| {
         AttemptError::Interrupted(format!(
             "the helper did not connect over UDP within {} s, at {}; an admin can try that path \
              with `knot-server doctor`",
@@ -367,6 +376,26 @@ async fn connect(
             addresses_of(&spec.launch)
         ))
     })
+}
+
+/// Waits until a helper has exited, and describes that with the last line of its output.
+async fn exit_of(driver: &dyn Driver, id: Uuid) -> String {
+    loop {
+        sleep(EXIT_CHECK_INTERVAL).await;
+        let instances = driver.list().await.unwrap_or_default();
+        if let Some(instance) = instances.iter().find(|found| found.labels.space == id)
+            && let State::Ended(ended) = &instance.state
+        {
+            let output = driver.logs(instance, OUTPUT_LEN).await.unwrap_or_default();
+            let output = String::from_utf8_lossy(&output);
+            let line = output.trim().lines().next_back().unwrap_or("it wrote nothing");
+            return format!(
+                "the helper {ended} before it connected: {}; an admin can check its server with \
+                 `knot-server doctor`",
+                line.replace(char::is_control, " ")
+            );
+        }
+    }
 }
 
 /// Describes the addresses that a helper tries.
