@@ -71,6 +71,16 @@ pub(crate) fn parse_http_date(text: &str) -> Option<i64> {
     Some(day * 86_400 + number(17..19)? * 3600 + number(20..22)? * 60 + number(23..25)?)
 }
 
+/// Formats seconds since 1970, such as `2026-11-22 14:39 UTC`. Returns `None` outside the years 1970 to 9999.
+pub(crate) fn format_utc(at: i64) -> Option<String> {
+    let (today, minutes) = (at.div_euclid(86_400), at.rem_euclid(86_400) / 60);
+    let is_later = |year, month| days(year, month, 1).is_some_and(|first| first > today);
+    let year = (1970..=10_000).find(|year| is_later(*year, 1)).filter(|year| *year > 1970)? - 1;
+    let month = (1..=12).rfind(|month| !is_later(year, *month))?;
+    let day = today - days(year, month, 1)? + 1;
+    Some(format!("{year}-{month:02}-{day:02} {:02}:{:02} UTC", minutes / 60, minutes % 60))
+}
+
 /// Returns the days from 1970 to a date. Years are counted from March, so that the leap day is the
 /// last day of a year.
 fn days(year: i64, month: i64, day: i64) -> Option<i64> {

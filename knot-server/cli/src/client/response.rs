@@ -9,6 +9,7 @@ use super::watchdog::Watchdog;
 use super::{Client, cause, route};
 use crate::address::Address;
 use crate::failure::Failure;
+use crate::time::format_utc;
 
 /// Maximum size of a response body, in bytes.
 const MAX_BODY_LEN: usize = 64 * 1024 * 1024;
@@ -117,6 +118,9 @@ impl Client {
 /// Returns the failure for a request to `address` without a complete response.
 pub(super) fn connection_failure_of(address: &str, error: &reqwest::Error) -> Failure {
     let why = cause(error);
+    if let Some(flaw) = flaw_of_validity(&why) {
+        return Failure::unreachable(format!("cannot trust {address}: {flaw}"));
+    }
     if let Some(failure) = route::failure(address, error, &why) {
         return failure;
     }
@@ -149,7 +153,48 @@ pub(super) fn connection_failure_of(address: &str, error: &reqwest::Error) -> Fa
     ))
 }
 
+/// Explains the error of rustls about a certificate that has expired, or is not valid yet.
+fn flaw_of_validity(why: &str) -> Option<String> {
+    let date_after = |words: &str| {
+        let (_, rest) = why.split_once(words)?;
+        format_utc(rest.split(' ').next()?.parse().ok()?)
+    };
+    if let Some(end) = date_after("certificate is not valid after ") {
+        return Some(format!(
+            "its certificate expired at {end}; an admin must renew it, unless this machine's clock is wrong"
+        ));
+    }
+    let beginning = date_after("certificate is not valid before ")?;
+    Some(format!(
+        "its certificate is not valid before {beginning}; check this machine's clock, and if that is \
+         right, an admin must replace the certificate"
+    ))
+}
+
 /// Returns the failure for a server that sends nothing.
 pub(super) fn silence_of(address: &Address) -> Failure {
     Failure::unreachable(format!("{address} does not respond"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::{CertificateError, pki_types::UnixTime};
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_outside_its_validity_is_explained_with_a_date() {
+        let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        let (early, late) = (at(1_709_164_800), at(1_798_761_599));
+        let flaw = |error| flaw_of_validity(&rustls::Error::InvalidCertificate(error).to_string());
+        let expired =
+            flaw(CertificateError::ExpiredContext { time: late, not_after: early }).unwrap();
+        assert!(expired.contains("expired at 2024-02-29 00:00 UTC; an admin"), "{expired}");
+        let future =
+            flaw(CertificateError::NotValidYetContext { time: early, not_before: late }).unwrap();
+        assert!(future.contains("before 2026-12-31 23:59 UTC; check"), "{future}");
+        assert_eq!(flaw(CertificateError::UnknownIssuer), None);
+    }
 }

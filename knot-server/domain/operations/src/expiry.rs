@@ -99,7 +99,10 @@ impl Watch {
                 METRICS.certificate_left_seconds.set([certificates.setting, until], left as f64);
             }
             faults.extend(certificates.expiry(&config.name, now).or_else(|| one.lacking(config)));
-            faults.extend(one.refusal.as_ref().map(|why| certificates.refusal(&config.name, why)));
+            let key = one.key(config);
+            faults.extend(
+                one.refusal.as_ref().map(|why| certificates.refusal(&config.name, why, key)),
+            );
         }
         faults
     }
@@ -119,16 +122,19 @@ impl Watched {
         Some(watched)
     }
 
+    /// Returns the file of the private key, if it is renewed with the certificates.
+    fn key<'a>(&self, config: &'a Config) -> Option<&'a Path> {
+        let files = config.https.as_ref().filter(|_| matches!(self.reader, Reader::Https(_)));
+        files.map(|files| files.key.as_path())
+    }
+
     /// Takes a renewal once its files have stopped changing. A refused one is tried again, as it may become valid.
     fn follow(&mut self, config: &Config, now: Timestamp) {
-        let key = match &self.reader {
-            Reader::Start => return,
-            Reader::Https(_) => config.https.as_ref().map(|files| &files.key),
-            Reader::Outbound | Reader::Connection => None,
-        };
-        let stamps = Vec::from_iter(
-            [&self.certificates.path].into_iter().chain(key).map(|path| stamp(path)),
-        );
+        if matches!(self.reader, Reader::Start) {
+            return;
+        }
+        let paths = [self.certificates.path.as_path()].into_iter().chain(self.key(config));
+        let stamps = Vec::from_iter(paths.map(stamp));
         if stamps != self.stamps {
             (self.stamps, self.has_changed) = (stamps, true);
         } else if self.has_changed {

@@ -1,6 +1,9 @@
 //! Decides when the end of a certificate is a problem, and explains it. These are pure functions.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use knot_core::{clock::Timestamp, model::Outage};
 
@@ -105,17 +108,22 @@ impl Certificates {
         }
     }
 
-    /// Describes a renewal that the server has refused.
-    pub fn refusal(&self, server: &str, why: &str) -> Outage {
+    /// Describes a renewal that the server has refused. `key` is the file of the private key, if it is renewed too.
+    pub fn refusal(&self, server: &str, why: &str, key: Option<&Path>) -> Outage {
+        let path = self.path.display();
         Outage {
             key: format!("{}-renewal", self.key),
             what: format!("{server} keeps its previous `{}`: {why}.", self.setting),
             effect: "Connections fail once that expires, and a restart would use the new files."
                 .to_owned(),
-            remedy: format!(
-                "Correct {}, which the server reads within seconds.",
-                self.path.display()
-            ),
+            remedy: match key {
+                Some(key) => format!(
+                    "Put a valid certificate into {path}, and its key into {}. The server reads both \
+                     within seconds.",
+                    key.display()
+                ),
+                None => format!("Correct {path}, which the server reads within seconds."),
+            },
             is_warning: false,
         }
     }

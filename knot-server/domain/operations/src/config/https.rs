@@ -52,8 +52,11 @@ impl fmt::Display for Error {
                 write!(f, "cannot read {} as PEM: {source}", path.display())
             }
             Self::Empty(path) => write!(f, "{} contains no certificate", path.display()),
+            Self::Key { path, source: rustls::Error::InconsistentKeys(_) } => {
+                write!(f, "the key in {} does not match the certificate", path.display())
+            }
             Self::Key { path, source } => {
-                write!(f, "the key in {} does not match the certificate: {source}", path.display())
+                write!(f, "cannot use the key in {} with the certificate: {source}", path.display())
             }
             Self::Tls(error) => write!(f, "cannot set up TLS: {error}"),
         }
