@@ -89,7 +89,7 @@ impl ServerOverview {
                 format!("{OFFLINE}{name}"),
                 format!("{name} {}.", if self.drained { "was drained" } else { "is offline" }),
                 self.spaces_wait(),
-                offline_remedy(name, &network),
+                offline_remedy(name, &network, self.drained),
             );
             // Its peers have seen this cause. All its other outages may be out of date.
             let causes = self.status.outages.iter().filter(|one| one.key == self.key(PACKET_SIZE));
@@ -298,17 +298,24 @@ impl ServerOverview {
     }
 }
 
-fn offline_remedy(name: &str, NetworkStatus { address, is_unaware, .. }: &NetworkStatus) -> String {
-    if *is_unaware {
+fn offline_remedy(name: &str, network: &NetworkStatus, was_drained: bool) -> String {
+    let NetworkStatus { address, is_unaware, .. } = network;
+    if *is_unaware && !was_drained {
         return format!(
             "This server's address has changed. If {name} is no longer at {address} either, run \
              `knot-server connect HOST:PORT` here with its new address. Otherwise check that it runs, \
              and that UDP reaches it."
         );
     }
+    let first = match was_drained {
+        true => "Start it with `knot-server run`.".to_owned(),
+        false => format!(
+            "Check its network: UDP must reach {address}. Start it with `knot-server run`, or name a \
+             new address with `knot-server connect HOST:PORT`."
+        ),
+    };
     format!(
-        "Check its network: UDP must reach {address}. Start it with `knot-server run`, or name a new \
-         address with `knot-server connect HOST:PORT`. If it will not return, \
+        "{first} If it will not return, \
          `knot space recover --from {name}` continues the spaces whose files a keeper or the backup \
          store has. If it names others, rescue the disk, or give their files \
          up with `--with-empty-volumes`. Then run `knot-server remove {name}`."
@@ -346,6 +353,17 @@ mod tests {
         let [_, offline, agents] = findings.try_into().unwrap();
         assert_eq!(offline.remedy, OWN_ADDRESS_FIRST);
         assert!(agents.remedy.contains("east listens for UDP"), "{agents:?}");
+    }
+
+    #[test]
+    fn the_network_of_a_drained_server_is_not_blamed() {
+        for drained in [false, true] {
+            let contact = Contact::Offline { since: None };
+            let offline = ServerOverview { contact, drained, ..server("east", 0, 64) };
+            let [finding] = offline.findings().try_into().unwrap();
+            assert_eq!(finding.remedy.contains("UDP"), !drained, "{finding:?}");
+            assert!(finding.remedy.contains("knot-server run"), "{finding:?}");
+        }
     }
 
     fn with_fault(mut server: ServerOverview, mut fault: Outage) -> Vec<Finding> {
