@@ -19,6 +19,7 @@ mod overview;
 mod paths;
 mod probes;
 mod readiness;
+mod removed_homes;
 mod second_runs;
 mod shortages;
 mod trials;

@@ -108,6 +108,10 @@ impl<'a> SpaceViews<'a> {
                 .as_ref()
                 .and_then(|template| self.app.validations.of(template).config_hash.clone()),
             home: home.as_ref().map(|home| home.name.as_str()),
+            removed_home: knot_facts::servers::removed_name(
+                &self.app.replica,
+                space.placement.server,
+            ),
             reachability: self.app.reachability(space.placement.server),
             route: self.route(doc.id()),
             stand_in: status.as_ref().and_then(|status| stand_in(self.app, doc.id(), status)),

@@ -49,6 +49,12 @@ pub fn is_removed(replica: &Replica, server: ServerId) -> bool {
     replica.get(id).map_or_else(|| replica.tombstone(id).is_some(), |server| server.key.is_none())
 }
 
+/// Returns the name of a [removed](is_removed) server, or its id if the name is no longer known.
+pub fn removed_name(replica: &Replica, server: ServerId) -> Option<String> {
+    let name = || replica.name_of(Id::<Server>::from_uuid(server.0).into());
+    is_removed(replica, server).then(|| name().unwrap_or_else(|| server.to_string()))
+}
+
 /// Returns whether two servers use the same engine for a platform, according to their records.
 pub fn share_engine(replica: &Replica, platform: &str, a: ServerId, b: ServerId) -> bool {
     let status = |server: ServerId| replica.record::<ServerStatus>(server.document(), server);

@@ -186,6 +186,20 @@ async fn an_upgraded_cluster_is_offered_keepers_until_it_decides() {
 }
 
 #[tokio::test]
+async fn a_removed_home_is_a_problem_also_without_a_copy_of_its_spaces() {
+    let scene = Scene::start().await;
+    let new = json!({"name": "far", "template": "box", "server": "beta"});
+    scene.root.post("/spaces", new).await.ok();
+    assert_eq!(scene.finding("removed-home/"), None);
+    let (alpha, beta) = (&scene.cluster.a, Id::from_uuid(scene.cluster.b.replica.me().0));
+    knot_core::secrets::remove_server(alpha.app.keys.sessions(), beta, false, alpha.author())
+        .await
+        .unwrap();
+    let what = scene.finding("removed-home/beta").unwrap().what;
+    assert_eq!(what, "beta was removed, but is still the home of 1 space.");
+}
+
+#[tokio::test]
 async fn one_copy_is_a_problem_unless_it_is_chosen_or_the_first() {
     let scene = Scene::start().await;
     scene.turn(true).await;

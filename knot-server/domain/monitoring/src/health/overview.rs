@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AddressState, BackupHealth, Disk, Fault, Pulses, Service, Vitals, keepers, old_archives,
-    outages, probes, second_runs, unknown_callers, was_drained,
+    outages, probes, removed_homes, second_runs, unknown_callers, was_drained,
 };
 
 /// The members of a cluster.
@@ -197,6 +197,7 @@ impl Overview {
         servers.entry(replica.me()).and_modify(|server| {
             server.status.outages.extend(outages::of_unknown_groups(replica));
             server.status.outages.extend(keepers::findings::of_spaces(replica));
+            server.status.outages.extend(removed_homes::outages(replica));
         });
         for (id, server) in &mut servers {
             let found =

@@ -50,6 +50,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) config_hash: Option<String>,
     /// The home's name, if the home is a member of the cluster.
     pub(super) home: Option<&'a str>,
+    /// The home's name or id, if the home was removed from the cluster.
+    pub(super) removed_home: Option<String>,
     /// Whether this server can reach the home.
     pub(super) reachability: Reachability,
     /// How this server reaches the agent.

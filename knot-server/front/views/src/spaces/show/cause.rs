@@ -15,10 +15,13 @@ pub(super) fn of(context: &SpaceContext<'_>, home: &str, observed: Observed) -> 
     let SpaceContext { id, status, .. } = *context;
     let is_reachable = context.reachability == Reachability::Reachable;
     let warned = |news: String| with_warnings(Some(news), status);
-    let reported = match &context.stand_in {
-        Some(stand_in) => with_warnings(stand_in.message.clone(), status),
-        None if is_reachable => from_home(context),
-        None => warned(format!(
+    let reported = match (&context.stand_in, &context.removed_home) {
+        (_, Some(home)) => warned(format!(
+            "its home {home} was removed; run `knot space recover`, or delete the space"
+        )),
+        (Some(stand_in), None) => with_warnings(stand_in.message.clone(), status),
+        (None, None) if is_reachable => from_home(context),
+        (None, None) => warned(format!(
             "its home {home} is unreachable from this server; requests are saved, and take effect \
              once the home learns of them"
         )),

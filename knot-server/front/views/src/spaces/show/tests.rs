@@ -9,6 +9,7 @@ struct Fixture {
     server: ServerStatus,
     stand_in: Option<StandInStatus>,
     reachability: Reachability,
+    removed_home: Option<String>,
 }
 
 fn fixture() -> Fixture {
@@ -33,6 +34,7 @@ fn fixture() -> Fixture {
         server: ServerStatus::default(),
         stand_in: None,
         reachability: Reachability::Reachable,
+        removed_home: None,
     }
 }
 
@@ -49,6 +51,7 @@ fn shown(fixture: &Fixture) -> Space {
         template: Some((&fixture.template, "rust")),
         config_hash: Some(fixture.template.config_hash()),
         home: Some("alpha"),
+        removed_home: fixture.removed_home.clone(),
         shares: Vec::new(),
         offered_to: Vec::new(),
         forwards: Vec::new(),
@@ -101,6 +104,14 @@ fn an_unreachable_home_is_shown_with_the_last_known_generation() {
     assert_eq!(space.since.as_deref(), Some("1970-01-01T00:00:09.000Z"));
     assert_eq!(space.generation.as_deref(), Some("1.2"));
     assert!(space.cause.unwrap().contains("alpha"));
+}
+
+#[test]
+fn a_removed_home_is_named_as_the_cause() {
+    let reachability = Reachability::Unreachable { since: None };
+    let space =
+        shown(&Fixture { reachability, removed_home: Some("beta".to_owned()), ..fixture() });
+    assert!(space.cause.unwrap().starts_with("its home beta was removed;"));
 }
 
 #[test]
