@@ -27,9 +27,6 @@ const OFFER_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest patient wait. The home has shorter deadlines for the build and the creation commands.
 const MAX_SETUP: Duration = Duration::from_secs(4 * 60 * 60);
 
-/// How the cause of a failure begins if the files of the space have not arrived on its home.
-const WITHOUT_FILES: [&str; 2] = ["restoring the files failed", "copying the files failed"];
-
 /// The delays before reconnecting.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
@@ -419,11 +416,10 @@ impl Waiting<'_> {
             ))),
             WaitStatus::Failed(cause)
                 if space.value.observed == Observed::Failed
-                    && matches!(self.expectation.goal, Goal::Running | Goal::Restarted)
-                    && !WITHOUT_FILES.iter().any(|start| cause.starts_with(start)) =>
+                    && matches!(self.expectation.goal, Goal::Running | Goal::Restarted) =>
             {
                 Err(Failure::operation(format!(
-                    "{name} could not be {}: {cause}; its owner still reaches its files with `knot cp` and `knot rm`",
+                    "{name} could not be {}: {cause}; its owner reaches any files on its home with `knot cp` and `knot rm`",
                     self.expectation.goal.past_participle()
                 )))
             }

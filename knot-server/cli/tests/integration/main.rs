@@ -409,7 +409,7 @@ fn a_failed_start_prints_the_cause_and_exits_with_1() {
     assert_eq!(
         last,
         "knot: dev could not be started: the image x:1 is not there: correct the template; its owner \
-         still reaches its files with `knot cp` and `knot rm`"
+         reaches any files on its home with `knot cp` and `knot rm`"
     );
 }
 

@@ -1,6 +1,6 @@
 //! A space is deleted while its keeper has no room for the last backup.
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{leftovers::kill_all_below, wait::eventually};
 
 use super::fixture::{Keepers, ON_REQUEST, set_full};
 
@@ -51,6 +51,7 @@ fn a_former_home_that_has_missed_the_recovery_and_the_deletion_keeps_the_home_di
     site.save("echo old | tee note > data/note");
     site.shell("dev", "echo new | tee note > data/note");
     site.cluster.kill(0);
+    kill_all_below(&site.cluster.servers[0].data);
     site.through = 1;
     site.continue_space();
     site.knot("space delete dev");
