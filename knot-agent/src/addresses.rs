@@ -1,4 +1,4 @@
-//! The addresses at which to try a server: the listed ones, those of its host name, and the one that the space's
+//! The possible addresses of a server: the listed ones, those of its host name, and the one that the space's
 //! home has left in a file.
 //!
 //! Programs in the space may control the last two sources. That gains them nothing, because the agent accepts

@@ -13,7 +13,7 @@
 //! - [`process`] starts commands, which [`program`] resolves. [`pty`], [`modes`] and
 //!   [`session_leader`] provide a terminal, and [`children`] collects exit statuses. [`profile`]
 //!   keeps `PATH` in login shells, and `etc_environment` reads the variables of the machine.
-//! - [`addresses`] finds the addresses at which to try a server.
+//! - [`addresses`] finds the possible addresses of a server.
 //! - [`account`] and [`dns`] look up users and host names without the C library.
 //! - [`monitor`] watches the space and reports: [`checks`] schedules health checks, [`probe`] runs
 //!   them, [`activity`] records when the space was last used, and [`usage`] measures resource

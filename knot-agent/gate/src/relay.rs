@@ -86,7 +86,7 @@ impl Socket {
     }
 }
 
-/// Serves a socket of the space. The alias to which a packet was sent says which address of which server it is for.
+/// Serves a socket of the space. A packet's destination is an alias, which stands for one address of a server.
 pub(crate) async fn serve(inner: Socket, state: Arc<State>) -> Infallible {
     let (inner, mut buffer) = (Arc::new(inner), vec![0; MAX_BATCH_SIZE]);
     let (mut routes, mut tasks) = (HashMap::<IpAddr, Route>::new(), JoinSet::new());

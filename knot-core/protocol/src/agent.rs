@@ -234,7 +234,7 @@ pub struct ServerAddress {
     /// the server does not reply at `address`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_name: Option<String>,
-    /// Further addresses at which the server may be. Any of them may lead to another machine, so only
+    /// Further possible addresses of the server. Any of them may lead to another machine, so only
     /// `keys` confirm one. A loopback address stands for the machine of the server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<SocketAddr>,
@@ -295,7 +295,7 @@ pub struct Hello {
 /// Reply to [`Hello`], sent again whenever its content changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// Every member of which the server knows an address.
+    /// Every member with a known address.
     pub servers: Vec<ServerAddress>,
     /// Health check, idle timeout and forwarded ports.
     #[serde(default)]

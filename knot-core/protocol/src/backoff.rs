@@ -56,7 +56,7 @@ impl Backoff {
     }
 }
 
-/// The failures of a loop that must go on, such as one that accepts connections while no file descriptor is free.
+/// The failures of a loop that must continue, such as one that accepts connections while no file descriptor is free.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Failures {

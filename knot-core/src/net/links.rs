@@ -102,7 +102,7 @@ pub struct PeerLinks {
     waiters: Arc<Mutex<BTreeMap<ServerId, Arc<Notify>>>>,
     /// The last rejected run of each server.
     refused_runs: Arc<Mutex<BTreeMap<ServerId, RefusedRun>>>,
-    /// The address at which each peer's key has last answered.
+    /// The address of the last link to each peer.
     addresses: Arc<Mutex<BTreeMap<ServerId, SocketAddr>>>,
 }
 

@@ -22,8 +22,8 @@ use crate::{
 /// Number of peers that must fail to reach an address before it counts as dead.
 const WITNESSES: usize = 2;
 
-/// Connects to the `expected` member at `HOST:PORT`. A name also stands for the address at which the member's key has
-/// last answered, so that a link returns while DNS is down.
+/// Connects to the `expected` member at `HOST:PORT`. A name also stands for the address of the last link to that
+/// member, so that a link returns while DNS is down.
 pub(super) async fn connect(
     shared: &Shared,
     address: &str,

@@ -264,7 +264,7 @@ impl Net {
         &self.shared.agents
     }
 
-    /// Returns all addresses at which the members may be, this server first. DNS delays this only briefly.
+    /// Returns the possible addresses of all members, this server first. DNS delays this only briefly.
     ///
     /// `to` is the space whose programs can read the list. A confined one gets fewer addresses.
     #[doc(hidden)]

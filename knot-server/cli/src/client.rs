@@ -98,7 +98,7 @@ pub(crate) struct Client {
     token_source: Option<&'static str>,
 }
 
-/// What a client and its clones have learnt.
+/// The state that a client shares with its clones.
 struct Shared {
     endpoints: RefCell<Endpoints>,
     watchdogs: Watchdogs,

@@ -82,7 +82,7 @@ impl Stalls {
     }
 }
 
-/// What the server waits for, and since how long.
+/// A wait, and its length so far.
 type Stall = (Awaited, Duration);
 
 /// Sets the time of a directory again and again, which needs neither room nor an inode. Only a wait counts here: real

@@ -172,7 +172,7 @@ impl Watched {
     }
 }
 
-/// Returns the names by which clients reach the listeners.
+/// Returns the host names that clients use.
 fn names(config: &Config) -> Vec<String> {
     let urls = [Some(&config.http_url), config.ports_listen.and(config.ports_url.as_ref())];
     let mut names = Vec::from_iter(urls.into_iter().flatten().filter_map(|url| host(url)));

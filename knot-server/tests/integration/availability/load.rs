@@ -24,7 +24,7 @@ pub(crate) struct Load {
 #[derive(Default)]
 struct Tally {
     acknowledged: BTreeSet<String>,
-    /// The time at which each failed request began, and its error.
+    /// The start of each failed request, and its error.
     failures: Vec<(Instant, String)>,
 }
 

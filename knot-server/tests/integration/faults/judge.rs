@@ -1,4 +1,4 @@
-//! What a row of the table is, and how it is judged.
+//! The rows of the table, and their judge.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},

@@ -47,7 +47,7 @@ pub struct Certificates {
     pub setting: &'static str,
     /// Their file.
     pub path: PathBuf,
-    /// Whether they are CAs, of which one may be enough. Otherwise they are a chain, which needs all.
+    /// Whether they are CAs, so that one may be enough. Otherwise they are a chain, which needs all.
     pub are_authorities: bool,
     /// Whether the server reads the file only when it starts.
     pub needs_restart: bool,

@@ -150,7 +150,7 @@ impl PathWatch {
     }
 }
 
-/// Returns the faults that each round has had for [`PATIENCE`]. `since` has the time at which each one began.
+/// Returns the faults that each round has had for [`PATIENCE`]. `since` says when each one began.
 fn lasting<T: Clone + Ord>(
     since: &mut BTreeMap<T, Duration>,
     mut faults: BTreeSet<T>,

@@ -28,7 +28,7 @@ const SILENT: u32 = 2 * OVERDUE;
 const STORE: &str = "store";
 const KEEPER: &str = "keeper-stall";
 
-/// What a server says about itself without its replica.
+/// A server's report on itself, which bypasses its replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pulse {
