@@ -64,7 +64,7 @@ fn recover_interrupted() {
     site.cluster.kill(1);
     site.cluster.run(1);
     let cause = site.cluster.wait_for(1, "dev", "observed", "failed")["cause"].to_string();
-    assert!(cause.contains("No space left on device") && cause.contains("--snapshot"), "{cause}");
+    assert!(cause.contains("No space left on device") && cause.contains("--backup"), "{cause}");
     drop(disk);
 
     let packs = Command::new("find")
