@@ -93,6 +93,12 @@ pub struct Listener {
     /// Whether the program speaks HTTP. The agent assumes so until a user's connection shows otherwise; older
     /// agents report `None` until they know.
     pub speaks_http: Option<bool>,
+    /// The name of the service that listens; `None` at the address of the space, and from older agents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// The port's number inside that service. It differs from `port` if that number leads elsewhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_port: Option<u16>,
 }
 
 /// Returns whether a port usually belongs to a database, a debugger or another program without HTTP.

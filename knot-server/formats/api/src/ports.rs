@@ -63,6 +63,12 @@ pub struct Port {
     /// Whether it is known not to speak HTTP. Users then reach it with `knot port-forward`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_http: bool,
+    /// The name of the service that listens on it. Only the space's users learn that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// Its number inside that service. It differs from `number` if another container has that one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_port: Option<u16>,
 }
 
 impl Port {

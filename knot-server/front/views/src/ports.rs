@@ -72,6 +72,8 @@ async fn with_listeners(app: &App, space: &Doc<model::Space>, listeners: &[Liste
             listens: listener.is_some(),
             program: listener.map(|one| one.program.clone()).filter(|name| !name.is_empty()),
             lacks_http,
+            service: listener.and_then(|one| one.service.clone()),
+            service_port: listener.and_then(|one| one.service_port),
         }
     };
     let declared = rules.declared();

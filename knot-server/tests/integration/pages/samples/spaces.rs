@@ -128,6 +128,8 @@ fn ports() -> Ports {
         listens: url.is_some(),
         program: Some(HOSTILE.to_owned()),
         lacks_http: url.is_none(),
+        service: None,
+        service_port: None,
     };
     Ports {
         editor_url: Some("https://0--dev--anna.spaces.example.org/".to_owned()),
