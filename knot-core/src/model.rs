@@ -68,9 +68,9 @@ pub use space::{
     CauseKind, Consent, Countdowns, DesiredState, DormantSystem, FilesStatus, Fill, Forward,
     Incoming, Move, MovedVolumes, Notice, NoticeKind, NoticeLifetime, NoticeTopic, ObservedState,
     Omission, Ownership, Placement, PortAccess, PortGrant, Reattach, Repository, RestoredCopy,
-    ScheduleCursor, SetupProblem, SetupProblemKind, Source, Space, SpaceHealth, SpaceNotice,
-    SpaceStatus, Stage, StandInStatus, StartBasis, SystemVolume, SystemsStatus, Tree, Volume,
-    VolumeStatus, WorkspaceStatus,
+    ScheduleCursor, ServicePhase, ServiceRestart, ServiceStatus, SetupProblem, SetupProblemKind,
+    Source, Space, SpaceHealth, SpaceNotice, SpaceStatus, Stage, StandInStatus, StartBasis,
+    SystemVolume, SystemsStatus, Tree, Volume, VolumeStatus, WorkspaceStatus,
 };
 pub use template::{
     BACKUP_RULES, Parameter, ParameterKind, ParsePartError, Persist, Port, Protocol, PullPolicy,

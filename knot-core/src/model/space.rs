@@ -6,6 +6,7 @@ mod copies;
 mod files;
 mod notices;
 mod recoveries;
+mod services;
 mod status;
 mod systems;
 mod takeover;
@@ -25,6 +26,7 @@ pub use self::{
     notices::{
         CauseKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind, SpaceNotice,
     },
+    services::{ServicePhase, ServiceRestart, ServiceStatus},
     status::{
         Countdowns, Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus,
     },
@@ -262,7 +264,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 16) {
+    pub struct Space("space", 17) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -356,6 +358,8 @@ crate::entity! {
         former_owners: Map<Timestamp, Id<User>> [LargestWins],
         /// The names that the space had before it was renamed or given away, each as `<owner's id>/<name>`.
         former_names: Set<String>,
+        /// The last request to restart each service, by the name of the service.
+        service_restarts: Map<String, ServiceRestart> [LargestWins],
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::SetupProblem;
+use super::{ServiceStatus, SetupProblem};
 use crate::{
     agent::workspace::{Head, Step, WorkspaceReport},
     generation::Generation,
@@ -74,6 +74,9 @@ pub struct WorkspaceStatus {
     pub missing_secrets: Vec<String>,
     /// The names of the services.
     pub services: Vec<String>,
+    /// The services that the home can restart, by name. Older releases write none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_states: BTreeMap<String, ServiceStatus>,
     /// The further host names of services, by the name of the service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, Vec<String>>,

@@ -28,6 +28,7 @@ pub mod recover;
 pub mod rehome;
 pub mod repository;
 pub mod resolve;
+pub mod services;
 pub mod start;
 pub mod volumes;
 

@@ -104,6 +104,9 @@ pub struct Setup {
     pub problems: Vec<String>,
     /// The names of the services that run next to the space.
     pub services: Vec<String>,
+    /// Those services with their states, sorted by name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub service_states: Vec<crate::Service>,
     /// Whether commands such as `postCreateCommand` have yet to end. The space may run already.
     pub unfinished: bool,
 }

@@ -17,6 +17,7 @@ pub mod providers;
 pub mod roles;
 pub mod secrets;
 pub mod servers;
+pub mod services;
 pub mod spaces;
 pub mod status;
 pub mod templates;

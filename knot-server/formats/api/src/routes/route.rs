@@ -201,6 +201,7 @@ fn usual_description(parameter: &str) -> String {
         "fingerprint" => "The key's fingerprint, or its label.".to_owned(),
         "node" => "The node's name or id in Nomad.".to_owned(),
         "port" => "The port's number, or its name in the template.".to_owned(),
+        "service" => "The service's name.".to_owned(),
         "terminal" => "The terminal's id.".to_owned(),
         "volume" => "The volume's id or name.".to_owned(),
         "channel" | "group" | "provider" | "role" | "variable" => {

@@ -2,8 +2,8 @@
 
 use super::{entry::routes, route::Need};
 use crate::{
-    Deleted, DeletedList, GenerationLogs, Generations, Offer, Offers, Space, SpaceBackup,
-    SpaceBackups, Spaces,
+    Deleted, DeletedList, GenerationLogs, Generations, Offer, Offers, Service, Services, Space,
+    SpaceBackup, SpaceBackups, Spaces,
     ports::{Port, Ports},
     terminals::{Terminal, TerminalList},
 };
@@ -27,6 +27,11 @@ routes! {
             for_confined();
         REBUILD_SPACE = Post "/spaces/{space}/rebuild",
             action("rebuild-space", "rebuild space {space} of {owner}"),
+            for_confined();
+        LIST_SERVICES = Get "/spaces/{space}/services" => Services { services: Service } by ["name"],
+            for_confined();
+        RESTART_SERVICE = Post "/spaces/{space}/services/{service}/restart",
+            action("restart-service", "restart service {service} in space {space} of {owner}"),
             for_confined();
         STOP_SPACE = Post "/spaces/{space}/stop",
             action("stop-space", "stop space {space} of {owner}"),

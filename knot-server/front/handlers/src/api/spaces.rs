@@ -14,6 +14,7 @@ mod rehome;
 mod resolve;
 mod review;
 mod select;
+mod services;
 mod stops;
 
 use axum::{
@@ -52,7 +53,7 @@ use utoipa::IntoParams;
 use crate::api::endpoint::handlers;
 
 handlers! {
-    mod backups, copies, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, stops;
+    mod backups, copies, diagnostics, edit, lifetime, parameters, recover, rehome, resolve, review, services, stops;
 
     /// Lists the spaces that the caller may see.
     LIST_SPACES => list { responses((status = 200, body = Spaces)) }

@@ -36,7 +36,7 @@ pub(super) fn repository(space: &Space, status: Option<&SpaceStatus>) -> Option<
 }
 
 /// Returns the set-up of the newest generation, if it had one.
-pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
+pub(super) fn setup(space: &Space, status: &SpaceStatus) -> Option<Setup> {
     // A command that has started can fail at any time, so its end is not a part of the set-up.
     let command =
         status.command_failure.as_ref().filter(|why| why.starts_with(Report::NOT_STARTED));
@@ -70,6 +70,7 @@ pub(super) fn setup(status: &SpaceStatus) -> Option<Setup> {
         omissions,
         problems: workspace.all_problems().cloned().chain(command).collect(),
         services: workspace.services.clone(),
+        service_states: crate::services::recorded(space, status),
         unfinished: is_alive && workspace.reported.unfinished,
     })
 }

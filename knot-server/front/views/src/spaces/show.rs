@@ -157,7 +157,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         system: setup::system(template.map(|(template, _)| template), status, context.resets),
         copying: setup::copying(space, status),
         repository: setup::repository(space, status),
-        setup: status.and_then(setup::setup),
+        setup: status.and_then(|status| setup::setup(space, status)),
         next_stop: next_stop(space, status).map(|planned| {
             let mut stop = NextStop::default();
             (stop.at, stop.latest) = (planned.at.to_string(), planned.latest.to_string());
