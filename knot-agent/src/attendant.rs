@@ -191,14 +191,16 @@ mod tests {
         let at = own.local_addr().unwrap();
         tokio::spawn(serve(own, space));
         let service = json!({"name": "web", "address": "127.0.0.1", "attendant": at.port()});
-        let all =
-            Neighbours::start(serde_json::from_value(json!({"services": [service]})).unwrap());
         let port = program.local_addr().unwrap().port();
+        let announced = json!({"services": [service], "routes": {"1": ["web", port]}});
+        let all = Neighbours::start(serde_json::from_value(announced).unwrap());
         assert!(!all.ports_at(space).await.unwrap().contains(&port));
         let mut stream = all.connect(port).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), at);
         program.accept().await.unwrap().0.write_u8(7).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), 7);
+        let _renumbered = all.connect(1).await.unwrap();
+        program.accept().await.unwrap();
         assert!(all.connect(at.port()).await.is_none());
     }
 }

@@ -25,6 +25,7 @@
 //! - `trial` tries out an engine from inside a throwaway container.
 //! - `supervisor` starts a service again when it ends.
 //! - `neighbours` finds the ports of services with addresses of their own, through an `attendant` in each.
+//!   `port_numbers` gives each such port a number in the space.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].
 //! - `inside` serves the commands `knot` and `code` in the space, and the editor's extension.
@@ -86,6 +87,7 @@ pub mod monitor;
 mod neighbours;
 pub mod output;
 pub mod ownership;
+mod port_numbers;
 pub mod probe;
 pub mod process;
 pub mod processes;

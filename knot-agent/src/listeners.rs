@@ -20,7 +20,10 @@ use rustix::{
 };
 use tokio::task::spawn_blocking;
 
-use crate::{neighbours, processes};
+use crate::{
+    neighbours::{self, Socket},
+    processes,
+};
 
 /// The programs that a browser has no use for.
 const WITHOUT_HTTP: &str = "dlv gdbserver lldb-server mariadbd memcached mongod mysqld nc nc.openbsd \
@@ -49,21 +52,29 @@ impl Listeners {
     /// Returns the listeners, sorted by port.
     pub(crate) async fn list(&self) -> Vec<Listener> {
         let known: BTreeSet<_> = self.sockets.lock().keys().copied().collect();
-        let (mut sockets, mut owners) =
-            spawn_blocking(move || look(&known)).await.unwrap_or_default();
-        if let Some(services) = neighbours::OF_SPACE.get() {
-            for (inode, address, name) in services.sockets().await {
-                if sockets.values().all(|own| own.port() != address.port()) {
-                    sockets.insert(inode, address);
-                    owners.insert(inode, Owner::Program(name));
-                }
+        let (sockets, mut owners) = spawn_blocking(move || look(&known)).await.unwrap_or_default();
+        let (services, mut apart) = (neighbours::OF_SPACE.get(), HashMap::<u64, Socket>::new());
+        if let Some(services) = services {
+            let taken = BTreeSet::from_iter(sockets.values().map(SocketAddr::port));
+            apart.extend(services.sockets(&taken).await.into_iter().map(|one| (one.inode, one)));
+        }
+        let declarer = |first: &str, port: u16| services?.declarer(first, port);
+        let mut all = self.sockets.lock();
+        all.retain(|inode, _| sockets.contains_key(inode) || apart.contains_key(inode));
+        for (inode, address) in sockets {
+            let found = all
+                .entry(inode)
+                .or_insert_with(|| describe(address, owners.remove(&inode), self.owns_network));
+            if let Some(listener) = found.as_mut().filter(|one| one.program.is_empty())
+                && let Some(service) = declarer("", address.port())
+            {
+                set_service(listener, service, address.port());
             }
         }
-        let mut all = self.sockets.lock();
-        all.retain(|inode, _| sockets.contains_key(inode));
-        for (inode, address) in sockets {
-            all.entry(inode)
-                .or_insert_with(|| describe(address, owners.remove(&inode), self.owns_network));
+        for Socket { inode, destination: (first, port), number } in apart.into_values() {
+            let listener = all.entry(inode).or_default().get_or_insert_default();
+            listener.port = number;
+            set_service(listener, declarer(&first, port).unwrap_or(first), port);
         }
         let by_port: BTreeMap<_, _> =
             all.values().flatten().map(|one| (one.port, one.clone())).collect();
@@ -122,10 +133,16 @@ fn describe(address: SocketAddr, owner: Option<Owner>, owns_network: bool) -> Op
     Some(listener)
 }
 
+/// Names the service of a listener. Older servers show only the program.
+fn set_service(listener: &mut Listener, service: String, port: u16) {
+    listener.program.clone_from(&service);
+    (listener.service, listener.service_port) = (Some(service), Some(port));
+}
+
 /// Presumes HTTP for an unknown program that has sent nothing yet. Otherwise servers would offer no link to it.
 fn with_default_protocol(mut listener: Listener) -> Listener {
     let is_known = WITHOUT_HTTP.split(' ').any(|name| name == listener.program)
-        || is_known_without_http(listener.port);
+        || is_known_without_http(listener.service_port.unwrap_or(listener.port));
     listener.speaks_http = listener.speaks_http.or(Some(!is_known));
     listener
 }

@@ -3,7 +3,7 @@
 //! The agent keeps a connection to the `attendant` of each. When that ends, the service's names reach nothing.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr},
     sync::{Arc, OnceLock},
@@ -20,7 +20,10 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use crate::hosts;
+use crate::{
+    hosts,
+    port_numbers::{Destination, PortNumbers},
+};
 
 /// The port with which the control connection to an attendant begins.
 pub(crate) const CONTROL: u16 = 0;
@@ -40,6 +43,8 @@ pub(crate) static OF_SPACE: OnceLock<Arc<Neighbours>> = OnceLock::new();
 type Sockets = Vec<(u64, u16)>;
 /// The host names to withdraw, and the receiver of the response.
 type Request = (Vec<String>, oneshot::Sender<Sockets>);
+/// The service that declares each port, by the first service at its address; that is empty for the space's address.
+type Declared = BTreeMap<String, BTreeMap<u16, String>>;
 
 /// The home's announcement.
 #[derive(Default, Deserialize)]
@@ -48,6 +53,17 @@ pub(crate) struct Neighbourhood {
     services: Vec<Neighbour>,
     /// The service that each declared port belongs to; empty for the space.
     owners: BTreeMap<u16, String>,
+    /// The numbers that lead to a port with another number, or to another service than its owner.
+    routes: BTreeMap<u16, Destination>,
+    declared: Declared,
+}
+
+/// A socket on which a service listens.
+pub(crate) struct Socket {
+    pub(crate) inode: u64,
+    pub(crate) destination: Destination,
+    /// The number that leads to it.
+    pub(crate) number: u16,
 }
 
 #[derive(Clone, Deserialize)]
@@ -74,19 +90,20 @@ impl Neighbour {
 /// The services with addresses of their own, in the order of their start.
 pub(crate) struct Neighbours {
     services: Vec<(Neighbour, mpsc::Sender<Request>)>,
-    /// A port keeps its owner, so that it never leads to another database while one restarts.
-    /// If no container has declared a port, its owner is the first service that is found listening on it.
-    owners: Mutex<BTreeMap<u16, String>>,
+    numbers: Mutex<PortNumbers>,
+    declared: Declared,
 }
 
 impl Neighbours {
     /// Connects to the attendants in the background.
-    pub(crate) fn start(Neighbourhood { services, owners }: Neighbourhood) -> Arc<Self> {
+    pub(crate) fn start(announced: Neighbourhood) -> Arc<Self> {
+        let Neighbourhood { services, owners, routes, declared } = announced;
         let (senders, receivers): (Vec<_>, Vec<_>) =
             services.iter().map(|_| mpsc::channel::<Request>(MAX_REQUESTS)).unzip();
         let all = Arc::new(Self {
             services: services.iter().cloned().zip(senders).collect(),
-            owners: Mutex::new(owners),
+            numbers: Mutex::new(PortNumbers::new(owners, routes)),
+            declared,
         });
         for (service, requests) in services.into_iter().zip(receivers) {
             tokio::spawn(Arc::clone(&all).follow(service, requests));
@@ -107,20 +124,25 @@ impl Neighbours {
         }
     }
 
-    /// Returns the sockets that users can open, each with its inode and the name of its service.
-    pub(crate) async fn sockets(&self) -> Vec<(u64, SocketAddr, String)> {
+    /// Returns the service that declares a port at the address of `first`, which is empty for the space.
+    pub(crate) fn declarer(&self, first: &str, port: u16) -> Option<String> {
+        self.declared.get(first)?.get(&port).cloned()
+    }
+
+    /// Returns the sockets of all services. Programs at the address of the space hold the `taken` numbers.
+    pub(crate) async fn sockets(&self, taken: &BTreeSet<u16>) -> Vec<Socket> {
         let (deadline, mut asked, mut found) = (Instant::now() + PATIENCE, Vec::new(), Vec::new());
         for (service, requests) in &self.services {
             let (sender, response) = oneshot::channel();
             requests.try_send((Vec::new(), sender)).ok();
             asked.push((service, response));
         }
-        for (Neighbour { name, address, .. }, response) in asked {
+        for (Neighbour { name, .. }, response) in asked {
             let Ok(Ok(sockets)) = timeout_at(deadline, response).await else { continue };
             for (inode, port) in sockets {
-                if *self.owners.lock().entry(port).or_insert_with(|| name.clone()) == *name {
-                    found.push((inode, SocketAddr::new(*address, port), name.clone()));
-                }
+                let destination = (name.clone(), port);
+                let number = self.numbers.lock().assign(&destination, taken);
+                found.extend(number.map(|number| Socket { inode, destination, number }));
             }
         }
         found
@@ -135,9 +157,9 @@ impl Neighbours {
         Some(response.await.ok()?.into_iter().map(|(_, port)| port).collect())
     }
 
-    /// Connects to the service that a port belongs to.
-    pub(crate) async fn connect(&self, port: u16) -> Option<TcpStream> {
-        let service = self.owner_of(port).await?;
+    /// Connects to the port that a number leads to.
+    pub(crate) async fn connect(&self, number: u16) -> Option<TcpStream> {
+        let (service, port) = self.owner_of(number).await?;
         match service.relay(port).await {
             None => TcpStream::connect((service.address, port)).await.ok(),
             relayed => relayed,
@@ -152,15 +174,26 @@ impl Neighbours {
         service.relay(port).await
     }
 
-    /// Returns the running service that a port belongs to.
-    async fn owner_of(&self, port: u16) -> Option<&Neighbour> {
-        let has_owner = self.owners.lock().contains_key(&port);
-        if !has_owner {
-            self.sockets().await;
+    /// Names each service that listens on this port, but has another number for it in the space.
+    pub(crate) async fn advice(&self, port: u16) -> String {
+        let mut others = self.sockets(&BTreeSet::new()).await;
+        others.retain(|one| one.destination.1 == port && one.number != port);
+        let advice =
+            |one: &Socket| format!("; {}:{port} is port {}", one.destination.0, one.number);
+        BTreeSet::from_iter(others.iter().map(advice)).into_iter().collect()
+    }
+
+    /// Returns the running service that a number leads to, and the port inside it.
+    async fn owner_of(&self, number: u16) -> Option<(&Neighbour, u16)> {
+        let is_known = self.numbers.lock().destination(number).is_some();
+        if !is_known {
+            for socket in self.sockets(&BTreeSet::new()).await {
+                self.numbers.lock().recall(number, &socket.destination);
+            }
         }
-        let owner = self.owners.lock().get(&port)?.clone();
+        let (owner, port) = self.numbers.lock().destination(number)?;
         let (service, requests) = self.services.iter().find(|(one, _)| one.name == owner)?;
-        (service.attendant.is_none() || !requests.is_closed()).then_some(service)
+        (service.attendant.is_none() || !requests.is_closed()).then_some((service, port))
     }
 }
 
@@ -205,7 +238,7 @@ mod tests {
         });
         let all = Neighbours::start(serde_json::from_value(announced).unwrap());
         let connection = attendant.accept().await.unwrap();
-        assert_eq!(all.owner_of(5432).await.unwrap().name, "db");
+        assert_eq!(all.owner_of(5432).await.unwrap().0.name, "db");
         assert!(all.owner_of(3000).await.is_none());
         drop(connection);
         all.services[1].1.closed().await;

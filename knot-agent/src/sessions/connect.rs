@@ -111,7 +111,11 @@ async fn tcp(host: &str, port: u16, listeners: Option<&Listeners>) -> Result<Tcp
         }
     }
     let error = first_error.unwrap_or_else(|| io::ErrorKind::NotFound.into());
-    Err(refused(&format!("{host}:{port}"), &error))
+    let mut failure = refused(&format!("{host}:{port}"), &error);
+    if let Some(services) = neighbours::OF_SPACE.get().filter(|_| is_localhost(host)) {
+        failure.why += &services.advice(port).await;
+    }
+    Err(failure)
 }
 
 /// Resolves a host. `localhost` is always the loopback interface, whatever the image says.

@@ -264,7 +264,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 17) {
+    pub struct Space("space", 18) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -360,6 +360,8 @@ crate::entity! {
         former_names: Set<String>,
         /// The last request to restart each service, by the name of the service.
         service_restarts: Map<String, ServiceRestart> [LargestWins],
+        /// The `SERVICE:PORT` that each shared port led to when it was shared, by port number.
+        port_services: Map<String, String>,
     }
 }
 

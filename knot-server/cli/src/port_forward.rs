@@ -28,6 +28,7 @@ use super::context::Context;
 use super::ensure_running;
 use super::failure::{Exit, Failure};
 use super::lasting::{Lasting, Reconnect, is_older_server};
+use super::ports::number_of;
 use super::termination;
 use super::websocket::{self, WebSocket};
 use knot_api::routes::{self, Entry};
@@ -52,7 +53,7 @@ const MAX_CONNECTIONS: usize = 512;
 pub(crate) struct PortForward {
     /// Name or id of the space
     space: String,
-    /// Local port and port in the space, or one number for both; local port 0 picks a free one
+    /// Local port and port in the space, or one number for both; local port 0 picks a free one. PORT can be SERVICE:PORT
     #[arg(required = true, value_name = "LOCAL:PORT", value_parser = parse_pair)]
     ports: Vec<PortPair>,
     /// Forward UDP instead of TCP
@@ -66,18 +67,30 @@ pub(crate) struct PortForward {
 }
 
 /// A local port and the port in the space that it is forwarded to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct PortPair {
     local: u16,
+    /// The service in which `remote` counts; `None` for the space.
+    service: Option<String>,
     remote: u16,
 }
 
 fn parse_pair(text: &str) -> Result<PortPair, String> {
-    let invalid = || "expected LOCAL:PORT or PORT, such as 8080:80 or 80".to_owned();
-    let (local, remote) = text.split_once(':').unwrap_or((text, text));
+    let invalid =
+        || "expected [LOCAL:][SERVICE:]PORT, such as 80, 8080:80 or 5433:db:5432".to_owned();
+    let is_number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    let parts = Vec::from_iter(text.split(':'));
+    let (local, service, remote) = match *parts.as_slice() {
+        [remote] => (remote, None, remote),
+        [local, remote] if is_number(local) => (local, None, remote),
+        [service, remote] => (remote, Some(service), remote),
+        [local, service, remote] if !service.is_empty() => (local, Some(service), remote),
+        _ => return Err(invalid()),
+    };
     let local = if local.is_empty() { "0" } else { local };
     let pair = PortPair {
         local: local.parse().map_err(|_| invalid())?,
+        service: service.map(str::to_owned),
         remote: remote.parse().map_err(|_| invalid())?,
     };
     if pair.remote == 0 { Err(invalid()) } else { Ok(pair) }
@@ -97,6 +110,9 @@ enum Listener {
 
 /// Forwards ports until the program is ended, or the space is deleted.
 pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), Failure> {
+    if options.udp && options.ports.iter().any(|pair| pair.service.is_some()) {
+        return Err(Failure::usage("cannot forward UDP to a service: leave out --udp or SERVICE"));
+    }
     let client = context.client()?;
     let lasting = Lasting::with_options(&client, options.reconnect)?;
     // Fails at once if there is no such space. From now on, use its id: the name can change.
@@ -105,24 +121,28 @@ pub(crate) async fn run(context: &Context, options: PortForward) -> Result<(), F
     let mut bound = Vec::new();
     for pair in options.ports {
         let at = SocketAddr::new(options.bind, pair.local);
-        bound.push((bind(at, options.udp).await?, pair.remote));
+        bound.push((bind(at, options.udp).await?, pair));
     }
     let (id, name) = (space.value.id.clone(), space.value.name.clone());
     ensure_running::ensure_running(context, &client, space.value, ensure_running::Entry::Program)
         .await?;
     let forwarder = Rc::new(Forwarder { lasting: lasting.clone(), space: id });
     let mut listeners = JoinSet::new();
-    for ((listener, at), port) in bound {
+    for ((listener, at), PortPair { service, remote: port, .. }) in bound {
         let protocol = if options.udp { "udp" } else { "tcp" };
-        let result =
+        let mut result =
             json!({ "local": at.to_string(), "space": name, "port": port, "protocol": protocol });
+        if let Some((service, fields)) = service.as_ref().zip(result.as_object_mut()) {
+            fields.insert("service".to_owned(), json!(service));
+        }
         context.output.show(&result, |_| {
             let protocol = if options.udp { "UDP" } else { "TCP" };
-            format!("Forwarding {protocol} {at} to port {port} of {name}\n")
+            let service = service.as_ref().map(|one| format!("{one} in ")).unwrap_or_default();
+            format!("Forwarding {protocol} {at} to port {port} of {service}{name}\n")
         })?;
         match listener {
             Listener::Tcp(listener) => {
-                listeners.spawn_local(serve(Rc::clone(&forwarder), listener, port))
+                listeners.spawn_local(serve(Rc::clone(&forwarder), listener, service, port))
             }
             Listener::Udp(socket) => {
                 listeners.spawn_local(datagrams::serve(Rc::clone(&forwarder), socket, port))
@@ -159,8 +179,12 @@ async fn listen(at: SocketAddr, udp: bool) -> io::Result<(Listener, SocketAddr)>
 }
 
 impl Forwarder {
-    /// Connects to a TCP port.
-    async fn connect(&self, port: u16) -> Result<ByteStream, Failure> {
+    /// Connects to a TCP port of the space, or of a service.
+    async fn connect(&self, service: Option<&str>, mut port: u16) -> Result<ByteStream, Failure> {
+        if let Some(service) = service {
+            // A restart can change the number.
+            port = number_of(self.lasting.client(), &self.space, service, port).await?;
+        }
         let open = Open::Connect(Target::Tcp { host: "localhost".to_owned(), port });
         let (entry, number) = (routes::LASTING_CONNECTION, port.to_string());
         let query = [("port", number.as_str())];
@@ -235,7 +259,12 @@ impl Forwarder {
     }
 }
 
-async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
+async fn serve(
+    forwarder: Rc<Forwarder>,
+    listener: TcpListener,
+    service: Option<String>,
+    port: u16,
+) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let (mut connections, mut failures) = (JoinSet::new(), Failures::default());
     loop {
@@ -249,10 +278,11 @@ async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
                 continue;
             }
         };
-        let forwarder = Rc::clone(&forwarder);
+        let (forwarder, service) = (Rc::clone(&forwarder), service.clone());
         connections.spawn_local(async move {
             let _slot = slot;
-            if let Err(reason) = forward_connection(&forwarder, connection, port).await {
+            let ended = forward_connection(&forwarder, connection, service.as_deref(), port).await;
+            if let Err(reason) = ended {
                 forwarder.report_error(port, &reason);
             }
         });
@@ -263,10 +293,11 @@ async fn serve(forwarder: Rc<Forwarder>, listener: TcpListener, port: u16) {
 async fn forward_connection(
     forwarder: &Forwarder,
     connection: TcpStream,
+    service: Option<&str>,
     port: u16,
 ) -> Result<(), String> {
     connection.set_nodelay(true).ok();
-    let opened = forwarder.retry(|| forwarder.connect(port)).await;
+    let opened = forwarder.retry(|| forwarder.connect(service, port)).await;
     let ByteStream { reader, writer, carrier } = opened.map_err(|failure| failure.to_string())?;
     let (from_local, to_local) = connection.into_split();
     let (is_sent, ()) = tokio::try_join!(upload(from_local, writer), download(reader, to_local))?;
@@ -293,4 +324,26 @@ async fn download(from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Resul
     tokio::io::copy_buf(&mut from, &mut to).await.map_err(|error| cause(&error))?;
     to.shutdown().await.ok();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_can_have_a_local_number_and_a_service() {
+        for (text, local, service, remote) in [
+            ("80", 80, None, 80),
+            ("8080:80", 8080, None, 80),
+            (":80", 0, None, 80),
+            ("db:5432", 5432, Some("db"), 5432),
+            ("5433:db:5432", 5433, Some("db"), 5432),
+        ] {
+            let service = service.map(str::to_owned);
+            assert_eq!(parse_pair(text), Ok(PortPair { local, service, remote }));
+        }
+        for text in ["", "db", "db:", "db:0", "70000:80", "1::80", "db:1:80", "1:a:b:80"] {
+            assert!(parse_pair(text).is_err(), "{text}");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 
 use clap::{Subcommand, ValueEnum};
 
-use super::client::{ApiResponse, Body, EMPTY};
+use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{Cell, Colour, clean, table};
@@ -110,7 +110,7 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
             let open = (port.access == Access::Public).then_some(Colour::Busy);
             let udp = if port.protocol == "udp" { " --udp" } else { "" };
             let way = port.link().map_or_else(|| format!("knot port-forward {space} {}{udp}", port.number), str::to_owned);
-            let program = port.program.or(port.listens.then(|| "a service".to_owned()));
+            let program = port.listener().or(port.listens.then(|| "a service".to_owned()));
             [
                 port.number.to_string().into(),
                 port.name.unwrap_or_default().into(),
@@ -124,15 +124,27 @@ async fn list(context: &Context, space: &str) -> Result<(), Failure> {
     })
 }
 
+/// Returns the number in the space of a port on which a service listens.
+pub(crate) async fn number_of(
+    client: &Client,
+    space: &str,
+    service: &str,
+    port: u16,
+) -> Result<u16, Failure> {
+    let all: ApiResponse<Ports> = client.get(&routes::LIST_PORTS.at([space])).await?;
+    all.value.number_of(service, port).ok_or_else(|| {
+        Failure::operation(format!(
+            "the server lists no port {service}:{port}: check that the service listens, or use a \
+             number from `knot port list`"
+        ))
+    })
+}
+
 /// Returns a space's ports for `knot space show`: a line for each, and one for all others.
 pub(crate) fn lines(ports: Ports) -> Vec<String> {
     let line = |port: Port| {
-        let name = port
-            .name
-            .as_ref()
-            .or(port.program.as_ref())
-            .map(|name| format!(" {name}"))
-            .unwrap_or_default();
+        let name = port.name.clone().or_else(|| port.listener());
+        let name = name.map(|name| format!(" {name}")).unwrap_or_default();
         let url = port.link().map(|url| format!(", for {}: {url}", port.access.message()));
         format!("{}{name} ({}){}", port.number, port.protocol, url.unwrap_or_default())
     };

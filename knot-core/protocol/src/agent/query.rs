@@ -88,12 +88,13 @@ pub fn is_checksum(text: &str) -> bool {
 pub struct Listener {
     /// The port number.
     pub port: u16,
-    /// The name of the program; empty if the agent cannot see it, as in a service.
+    /// The name of the program; that of the service if it runs in one; empty if the agent knows neither.
     pub program: String,
     /// Whether the program speaks HTTP. The agent assumes so until a user's connection shows otherwise; older
     /// agents report `None` until they know.
     pub speaks_http: Option<bool>,
-    /// The name of the service that listens; `None` at the address of the space, and from older agents.
+    /// The name of the service that listens. If services share an address, it is known only for the ports that
+    /// they declare. Older agents report `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// The port's number inside that service. It differs from `port` if that number leads elsewhere.

@@ -92,7 +92,14 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("knot login", &["knot login https://knot.example", "knot login knot.example --browser"]),
     ("knot cp", &["knot cp notes.txt shop:", "knot cp -r shop:/var/log/app logs"]),
     ("knot port share", &["knot port share shop 8080 --with signed-in"]),
-    ("knot port-forward", &["knot port-forward shop 8080", "knot port-forward shop 15432:5432"]),
+    (
+        "knot port-forward",
+        &[
+            "knot port-forward shop 8080",
+            "knot port-forward shop 15432:5432",
+            "knot port-forward shop db:5432",
+        ],
+    ),
     (
         "knot backup get",
         &[

@@ -14,7 +14,7 @@ use super::{
     content::{self, MAX_IMAGE},
     excerpt::Excerpt,
 };
-use crate::{access, client::Liveness, failure::Failure, websocket};
+use crate::{access, client::Liveness, failure::Failure, ports::number_of, websocket};
 
 /// How long a program may take to send its page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -22,7 +22,12 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_PAGE: usize = 4 << 20;
 
 pub(super) async fn read(call: &Call<'_>) -> Answer {
-    let port = call.arguments.number("port").unwrap_or_default().to_string();
+    let port = call.arguments.number("port").and_then(|port| u16::try_from(port).ok());
+    let mut port = port.unwrap_or_default();
+    if let Some(service) = call.arguments.given("service") {
+        port = number_of(call.client, call.space(), &service, port).await?;
+    }
+    let port = port.to_string();
     let path = call.arguments.text("path").trim_start_matches('/');
     if !path.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Failure::usage(

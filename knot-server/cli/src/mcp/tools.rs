@@ -396,6 +396,11 @@ const TOOLS: &[Tool] = &[
         parameters: &[
             SPACE,
             Parameter::required("port", Number(1, 65_535), "The port in the space."),
+            Parameter::optional(
+                "service",
+                Text,
+                "The service that has this port, if it is not the space's own.",
+            ),
             Parameter::optional("path", Text, "The path and query of the page; / by default."),
         ],
         run: |call| Box::pin(ports::read(call)),

@@ -32,6 +32,13 @@ pub struct Ports {
 }
 
 impl Ports {
+    /// Returns the number in the space of a port on which a service listens.
+    pub fn number_of(&self, service: &str, port: u16) -> Option<u16> {
+        let is_wanted =
+            |one: &&Port| one.service.as_deref() == Some(service) && one.service_port == Some(port);
+        self.ports.iter().find(is_wanted).map(|one| one.number)
+    }
+
     /// Returns whether a browser could open some of the ports, but the server gives them no URL.
     pub fn lack_urls(&self) -> bool {
         (self.any_port && self.any_url.is_none())
@@ -57,7 +64,7 @@ pub struct Port {
     /// Whether a program listens on it now. Only the space's users learn that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub listens: bool,
-    /// The name of that program, unless it runs in a service.
+    /// The name of that program, or of its service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
     /// Whether it is known not to speak HTTP. Users then reach it with `knot port-forward`.
@@ -75,6 +82,14 @@ impl Port {
     /// Returns its URL, unless a browser has no use for that.
     pub fn link(&self) -> Option<&str> {
         self.url.as_deref().filter(|_| !self.lacks_http)
+    }
+
+    /// Returns the program or service that listens, as `SERVICE:PORT` if the port has another number there.
+    pub fn listener(&self) -> Option<String> {
+        match (&self.service, self.service_port.filter(|port| *port != self.number)) {
+            (Some(service), Some(port)) => Some(format!("{service}:{port}")),
+            _ => self.service.clone().or_else(|| self.program.clone()),
+        }
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) const VOLUME_OPTIONS: &str =
 
 /// The reason for not publishing a port on the host.
 pub(crate) const UNPUBLISHED: &str =
-    "knot publishes no port on the host; open the container's port as a private port of the space";
+    "knot publishes no port on the host; `knot port list` shows how to open it";
 
 /// A point in the life of a space at which commands run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -127,6 +127,9 @@ pub(crate) struct Layer {
     /// Those of the `ports` that only `expose` names.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) exposed: BTreeSet<u16>,
+    /// The number under which each of the `ports` is published.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) published: BTreeMap<u16, u16>,
     /// Labels for ranges of ports, each with its first and last port.
     pub(crate) labels: Vec<(u16, u16, String)>,
     /// Ports that another container is expected to listen on, with its name.
@@ -272,9 +275,14 @@ impl Layer {
 
     /// Adds the container's ports of `[[ADDRESS:]PUBLISHED:]PORT[-PORT][/tcp]`.
     pub(crate) fn add_ports(&mut self, text: &str) -> Result<(), String> {
+        let published = text.rsplit(':').nth(1).and_then(port_range);
+        let mut published = published.into_iter().flat_map(|(first, last)| first..=last);
         for port in Self::ports_in(text)? {
             self.ports.insert(port, String::new());
             self.exposed.remove(&port);
+            if let Some(number) = published.next() {
+                self.published.entry(port).or_insert(number);
+            }
         }
         Ok(())
     }
@@ -308,7 +316,11 @@ impl Layer {
         match address.trim().trim_matches(['[', ']']).parse() {
             Ok(address) if is_host_name(name) => drop(self.hosts.insert(name.to_owned(), address)),
             _ if address == "host-gateway" => {
-                return Err("a repository gets no address of the space's host".to_owned());
+                return Err(
+                    "a repository gets no address of the space's host; a service reaches programs \
+                            in the space by the name of the space's own service"
+                        .to_owned(),
+                );
             }
             _ => return Err("invalid host: expected NAME:ADDRESS".to_owned()),
         }

@@ -1,6 +1,6 @@
 //! Which containers of a Compose file share an address, and which names and ports each has.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{layer::Container, recipe::Recipe};
 
@@ -18,6 +18,8 @@ pub struct Networking {
     pub names: Vec<String>,
     /// The ports in its `ports` and `expose`.
     pub ports: BTreeSet<u16>,
+    /// The number under which its Compose file publishes each port.
+    pub published: BTreeMap<u16, u16>,
     /// Its ports in `devcontainer.json`, such as those of `forwardPorts`.
     pub forwarded: BTreeSet<u16>,
     /// The services that must have started first. They may have been left out.
@@ -52,6 +54,7 @@ impl Recipe {
             group: self.group_of(container),
             names,
             ports: container.layer.ports.keys().copied().collect(),
+            published: container.layer.published.clone(),
             forwarded,
             started: container.started.clone(),
         }

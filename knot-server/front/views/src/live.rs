@@ -21,6 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const COUNT_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of characters of a program's name.
 const MAX_NAME_LEN: usize = 32;
+/// Maximum length of a service's name, which is a host name.
+const MAX_SERVICE_LEN: usize = 253;
 
 async fn ask<T: DeserializeOwned>(app: &App, space: &Doc<Space>, query: Query) -> Option<T> {
     // For an older agent, each query would count as use.
@@ -41,8 +43,14 @@ pub(crate) async fn listeners(app: &App, space: &Doc<Space>) -> Vec<Listener> {
     all.truncate(MAX_LISTENERS);
     for listener in &mut all {
         listener.program = knot_core::agent::workspace::line(&listener.program, MAX_NAME_LEN);
+        listener.service.take_if(|name| !is_service_name(name));
     }
     all
+}
+
+fn is_service_name(name: &str) -> bool {
+    (1..=MAX_SERVICE_LEN).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// Returns the work in the checkout: as it was recently, or at the stop.

@@ -30,6 +30,7 @@ mod images;
 mod labels;
 mod linked;
 mod loopback;
+mod name_server;
 mod names;
 mod network;
 mod ownership;

@@ -88,6 +88,8 @@ pub struct InstanceSpec {
     pub home: Option<HomeDirectory>,
     /// Further host names. Only used by `docker` and `podman`, like all of the following.
     pub hosts: BTreeMap<String, IpAddr>,
+    /// The names for which Docker's name server gives the other containers of the space this container's address.
+    pub own_names: BTreeSet<String>,
     /// The engine's runtime, if it is not the default one.
     pub runtime: Option<String>,
     /// Whether the instance has all rights of root on its host.

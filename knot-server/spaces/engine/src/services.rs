@@ -91,7 +91,7 @@ pub trait Services: Send + Sync {
         })
     }
 
-    /// Like [`Services::announce_services`], if some have addresses of their own.
+    /// Like [`Services::announce_services`], with the addresses of the services and the numbers of their ports.
     ///
     /// # Errors
     /// The engine fails.
@@ -311,12 +311,18 @@ pub struct Neighbourhood {
     pub services: Vec<Neighbour>,
     /// The name of the service that each declared port leads to; empty for the instance.
     pub owners: BTreeMap<u16, String>,
+    /// The service and the port inside it that further numbers lead to. These override `owners`.
+    #[serde(default)]
+    pub routes: BTreeMap<u16, (String, u16)>,
+    /// The service that declares each port, by the first service at its address; that is empty for the instance.
+    #[serde(default)]
+    pub declared: BTreeMap<String, BTreeMap<u16, String>>,
 }
 
 impl Neighbourhood {
     #[doc(hidden)]
     pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
-        Self { services, owners }
+        Self { services, owners, routes: BTreeMap::new(), declared: BTreeMap::new() }
     }
 }
 

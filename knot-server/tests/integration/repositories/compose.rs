@@ -69,6 +69,12 @@ services:
     command: sh -c 'until wget -qO name db:5432/name test-db:5432/name app:8000/name; do usleep 50000; done; exec httpd -fp 5432'
 ";
 const ASK_ALL: &str = "for host in db test-db testing replica; do wget -qO- $host:5432/name; done";
+/// Prints each name for which the name server returns an address of the right container.
+const ASK_NAME_SERVER: &str = "for host in app db testing; do
+  address=$(nslookup -type=a $host. 127.0.0.11 | tail -n +3 | grep -Eo '([0-9]+[.]){3}[0-9]+' | head -n 1)
+  port=5432; [ $host != app ] || port=8000
+  wget -qO- $address:$port/name | sed s/test-db/testing/
+done";
 const ANSWERS: &str = "db\ntest-db\ntest-db\ndb\ntest-db\napp\n";
 
 /// A project of Docker Compose on the scene's engine.
@@ -211,9 +217,16 @@ fn services_on_one_port_answer_under_their_names() {
     let compose = ONE_PORT.replace("IMAGE", &scene.image);
     let files = [(COMPOSE, compose.as_str())];
     scene.commit(&with_compose(json!({})), &files);
-    assert_eq!(shell(&scene, &scene.create_saved(), ASK_ALL), ANSWERS);
+    let space = scene.create_saved();
+    assert_eq!(shell(&scene, &space, ASK_ALL), ANSWERS);
+    assert_eq!(shell(&scene, &space, ASK_NAME_SERVER), "app\ndb\ntesting\n");
+    eventually("each service has a port", || {
+        let list = scene.knot(&format!("port list {space}"));
+        ["test-db:5432", "replica:5432"].iter().all(|one| list.contains(one)).then_some(())
+    });
     if let Some(judge) = Judge::up(&scene, &files) {
         assert_eq!(judge.shell(ASK_ALL), ANSWERS);
+        assert_eq!(judge.shell(ASK_NAME_SERVER), "app\ndb\ntesting\n");
     }
 }
 

@@ -35,6 +35,7 @@ const SPACE_FIELDS: &[&str] = &[
     "parameters",
     "placement",
     "port_access",
+    "port_services",
     "repository",
     "settled_copies",
     "shares",

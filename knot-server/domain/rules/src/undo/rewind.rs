@@ -325,6 +325,7 @@ fn is_internal(key: &str) -> bool {
             | "ended_sessions"
             | "former_names"
             | "former_owners"
+            | "port_services"
             | "rebuild"
             | "rebuilt"
             | "recoveries"

@@ -330,9 +330,11 @@ impl Translator<'_> {
         let text = || item.text().or_else(|| item.get("source").text()).ok_or("expected a string");
         match key {
             "ports" if item.is_map() => {
-                let [port, protocol] = ["target", "protocol"].map(|key| item.get(key).text());
+                let [published, port, protocol] =
+                    ["published", "target", "protocol"].map(|key| item.get(key).text());
                 layer.add_ports(&format!(
-                    "{}/{}",
+                    "{}:{}/{}",
+                    published.filter(|text| !text.contains('/')).unwrap_or_default(),
                     port.unwrap_or_default(),
                     protocol.unwrap_or("tcp")
                 ))?;

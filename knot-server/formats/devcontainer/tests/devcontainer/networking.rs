@@ -28,3 +28,16 @@ fn containers_share_an_address_exactly_by_network_mode() {
         serde_json::from_str(r#"{"project": {"services": [{"name": "db"}]}}"#).unwrap();
     assert_eq!(earlier.networking_of(Some("db")).group, None);
 }
+
+#[test]
+fn each_spelling_of_a_port_keeps_its_published_number() {
+    let compose = "services:
+  app: {image: i}
+  docs:
+    image: i
+    ports: ['8082:80', '[::1]:9001-9002:1-2/tcp', '127.0.0.1::3', 4, {target: 5, published: 9005}]";
+    let label = repository(r#""forwardPorts": [3000]"#, compose).label().unwrap();
+    let recipe: Recipe = serde_json::from_str(&label).unwrap();
+    let published = Vec::from_iter(recipe.networking_of(Some("docs")).published);
+    assert_eq!(published, [(1, 9001), (2, 9002), (5, 9005), (80, 8082)]);
+}

@@ -22,7 +22,7 @@ use knot_server_http::{
     ports::sharing,
 };
 use knot_server_state::{
-    access::{Caller, Lookup},
+    access::{Caller, Lookup, permissions::SpaceAction},
     app::{App, agent_stream},
     problem::Problem,
 };
@@ -87,7 +87,10 @@ async fn share(
     PathParam((key, port)): PathParam<(String, String)>,
     Body(SharePort { access }): Body<SharePort>,
 ) -> SpaceResult {
-    let committed = sharing::share(&app, &caller, &key, &port, access).await?;
+    let space = Lookup::new(&app).find_for(&caller, &key, SpaceAction::Share)?;
+    let ports = seen_by(&app, &caller, &space).await;
+    // This checks the right again, after the wait for the agent.
+    let committed = sharing::share(&app, &caller, &key, &port, access, &ports).await?;
     respond(&app, &caller, StatusCode::OK, &committed)
 }
 

@@ -1,6 +1,6 @@
 //! Access to the ports of a space: sharing them over HTTP, connections, and forwards between spaces.
 
-use knot_api::ports::{Access, SetForward};
+use knot_api::ports::{Access, Ports, SetForward};
 use knot_core::{
     model::{self, PortAccess, PortGrant, Space},
     names::Purpose,
@@ -18,18 +18,23 @@ use super::resolve::{Rules, may_forward};
 /// Maximum number of shared ports, and of forwarded ports, per space.
 const MAX_ENTRIES: usize = 200;
 
-/// Sets who may open a port of a space over HTTP.
+/// Sets who may open a port of a space over HTTP. If `ports` shows a service on it, the number stays with that service.
 pub async fn share(
     app: &App,
     caller: &Caller,
     key: &str,
     port: &str,
     access: Access,
+    ports: &Ports,
 ) -> Result<Committed<Space>, Problem> {
     let space = Lookup::new(app).find_for(caller, key, SpaceAction::Share)?;
     let rules = Rules::of(&app.replica, &space).await.map_err(disabled)?;
     let declared = PortName::parse(port).and_then(|port| rules.http_port(&port));
-    let number = declared.ok_or_else(|| port_closed(port))?.number.to_string();
+    let number = declared.ok_or_else(|| port_closed(port))?.number;
+    let mut listed = ports.ports.iter().filter(|one| one.number == number);
+    let service =
+        listed.find_map(|one| Some(format!("{}:{}", one.service.as_ref()?, one.service_port?)));
+    let number = number.to_string();
     if !space.port_access.contains_key(&number) && space.port_access.len() >= MAX_ENTRIES {
         return Err(too_many());
     }
@@ -38,7 +43,7 @@ pub async fn share(
         Access::SignedIn => PortAccess::SignedIn,
         Access::Public => PortAccess::Public,
     };
-    set_access(app, caller, &space, number, access).await
+    set_access(app, caller, &space, number, access, service).await
 }
 
 /// Restricts a port of a space to the space's users.
@@ -60,7 +65,7 @@ pub async fn unshare(
         None => None,
     };
     let number = number.ok_or_else(|| port_closed(port))?.to_string();
-    set_access(app, caller, &space, number, PortAccess::Owner).await
+    set_access(app, caller, &space, number, PortAccess::Owner, None).await
 }
 
 async fn set_access(
@@ -69,15 +74,21 @@ async fn set_access(
     space: &Doc<Space>,
     number: String,
     access: PortAccess,
+    service: Option<String>,
 ) -> Result<Committed<Space>, Problem> {
     let port = number.clone();
-    let committed = change(app, caller, space, move |edit| match access {
-        // In the document, removals override concurrent changes, even those that have not arrived.
-        PortAccess::Owner => {
+    let committed = change(app, caller, space, move |edit| {
+        let is_private = [access, edit.access_to_port(&number)].contains(&PortAccess::Owner);
+        if let Some(service) = service.clone().filter(|_| access != PortAccess::Owner) {
+            edit.put(Space::port_services, &number, service);
+        } else if is_private && edit.port_services.contains_key(&number) {
+            edit.remove_entry(Space::port_services, &number);
+        }
+        if access == PortAccess::Owner {
+            // In the document, removals override concurrent changes, even those that have not arrived.
             edit.remove_entry(Space::port_access, &number);
             edit.force();
-        }
-        access => {
+        } else {
             let ownership = edit.ownership;
             edit.put(Space::port_access, &number, PortGrant { access, ownership });
         }

@@ -175,6 +175,7 @@ fn is_known(kind: &str, field: &str) -> bool {
             "former_owners",
             "move_ended",
             "original",
+            "port_services",
             "rebuild",
             "rebuilt",
             "recoveries",

@@ -1,14 +1,17 @@
 //! The addresses and host names of services.
 //!
-//! A user's spaces share a network, so aliases on it could not tell two services `db` apart. The names are in the
-//! `/etc/hosts` of each network namespace instead.
+//! The names are in the `/etc/hosts` of each network namespace, on every engine. Docker's [`name_server`] knows them too.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use bollard::models::ContainerSummary;
 use knot_engine::{Error, ServiceSpec};
 
-use super::{Docker, container::Container};
+use super::{
+    Docker,
+    container::{Container, Role},
+    name_server,
+};
 
 /// The variable with the host names that a system gets at its boot: words of the form `NAME:ADDRESS`.
 const BOOT_HOSTS: &str = "KNOT_BOOT_HOSTS";
@@ -76,6 +79,11 @@ impl Docker {
                 }
                 container.host_name = Some(host_name(&space.host_name, &spec.name, hosts));
                 container.sysctls = self.loopback.settings(&space.network);
+                if let Role::Service { instance, .. } = container.role {
+                    let id = instance.labels.space.to_string();
+                    container.endpoint =
+                        name_server::endpoint(self.flavour, &space.network, &id, &spec.container);
+                }
                 container.network = space.network;
             }
         }

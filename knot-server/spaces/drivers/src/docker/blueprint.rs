@@ -7,7 +7,7 @@ use super::{
     Docker,
     agent::{AGENT_PATH, Source, gate_mount},
     container::{Container, Program, Role},
-    editor, image,
+    editor, image, name_server,
     ownership::Ownership,
     volume,
 };
@@ -44,9 +44,11 @@ impl Docker {
         // Without a network, an engine does not list it.
         let own_name = spec.outgoing.as_ref().map(|_| format!("{}:127.0.1.1", spec.slug(63)));
         let hosts = spec.hosts.iter().map(|(name, ip)| format!("{name}:{ip}")).chain(own_name);
+        let space = spec.launch.space.to_string();
         let role = Role::Instance { spec, machine_memory, visited };
         Container {
             network: network.to_owned(),
+            endpoint: name_server::endpoint(self.flavour, network, &space, spec),
             hosts: Some(hosts.collect()),
             sysctls: self.loopback.settings(network),
             ..Container::new(role, &image::full_name(&spec.image), program, mounts)

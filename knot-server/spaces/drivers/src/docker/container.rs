@@ -9,8 +9,9 @@ mod tests;
 use std::{collections::HashMap, net::IpAddr};
 
 use bollard::models::{
-    ContainerCreateBody, ContainerUpdateBody, DeviceMapping, HealthConfig, HostConfig,
-    HostConfigLogConfig, Mount, PortBinding, RestartPolicy, RestartPolicyNameEnum,
+    ContainerCreateBody, ContainerUpdateBody, DeviceMapping, EndpointSettings, HealthConfig,
+    HostConfig, HostConfigLogConfig, Mount, NetworkingConfig, PortBinding, RestartPolicy,
+    RestartPolicyNameEnum,
 };
 use knot_core::{
     agent::{trial::Limits, workspace::Restart},
@@ -54,6 +55,8 @@ pub(super) struct Container<'a> {
     pub(super) program: Program,
     /// The network mode, in the notation of engines.
     pub(super) network: String,
+    /// Its names in that network, for the engine's [name server](super::name_server).
+    pub(super) endpoint: Option<EndpointSettings>,
     /// Further host names, each `NAME:ADDRESS`.
     pub(super) hosts: Option<Vec<String>>,
     /// The host name of a service with its own address.
@@ -123,6 +126,7 @@ impl<'a> Container<'a> {
             image,
             program,
             network,
+            endpoint: None,
             hosts: None,
             host_name: None,
             sysctls: None,
@@ -149,6 +153,8 @@ impl<'a> Container<'a> {
         labels.retain(|name, _| !PER_START.contains(&name.as_str()));
         let mut body =
             ContainerCreateBody { image: None, labels: Some(labels), ..self.request(owner) };
+        // A stopped container can join its network again with other names.
+        body.networking_config = None;
         if let Some(host) = body.host_config.as_mut().filter(|_| self.is_adjustable) {
             (host.pids_limit, host.memory, host.memory_swap, host.nano_cpus) = Default::default();
         }
@@ -193,6 +199,9 @@ impl<'a> Container<'a> {
         });
         (host.network_mode, host.mounts) = (Some(self.network.clone()), Some(self.mounts.clone()));
         (host.extra_hosts, host.sysctls) = (self.hosts.clone(), self.sysctls.clone());
+        body.networking_config = self.endpoint.clone().map(|endpoint| NetworkingConfig {
+            endpoints_config: Some([(self.network.clone(), endpoint)].into()),
+        });
         body.hostname = self.host_name.clone().or(body.hostname);
         // Nothing reads the result of the image's check, and its runs would count as use.
         body.healthcheck =

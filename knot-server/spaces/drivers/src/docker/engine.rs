@@ -20,8 +20,8 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 pub(super) use bollard::errors::Error as Failure;
 use bollard::{
     models::{
-        Network, NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
-        NetworkInspect, SystemInfo, Volume, VolumeCreateRequest,
+        EndpointSettings, Network, NetworkConnectRequest, NetworkCreateRequest,
+        NetworkDisconnectRequest, NetworkInspect, SystemInfo, Volume, VolumeCreateRequest,
     },
     query_parameters::{
         ListNetworksOptionsBuilder, ListVolumesOptionsBuilder, RemoveVolumeOptions,
@@ -117,11 +117,16 @@ impl Client {
     }
 
     /// Gives a stopped container the network that has this name now.
-    pub(super) async fn reconnect(&self, id: &str, network: &str) -> EngineResult<()> {
+    pub(super) async fn reconnect(
+        &self,
+        id: &str,
+        network: &str,
+        endpoint_config: Option<EndpointSettings>,
+    ) -> EngineResult<()> {
         let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
         // An interrupted start may have done that.
         change(self.api.disconnect_network(network, request)).await.ok();
-        let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config: None };
+        let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
         change(self.api.connect_network(network, request)).await
     }
 

@@ -4,6 +4,7 @@
 //! until its address is known. If services share an address and declare the same port, the later
 //! one does not start.
 
+mod numbers;
 mod released;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,12 @@ pub(super) struct Addresses {
     pub(super) places: BTreeMap<String, Place>,
     /// The service with a [`Place::Own`] that each declared port leads to; empty for the space.
     pub(super) owners: BTreeMap<u16, String>,
+    /// The service with a [`Place::Own`], and the port inside it, that further numbers lead to. These override `owners`.
+    pub(super) routes: BTreeMap<u16, (String, u16)>,
+    /// The only service that declares a port at an address, by the [owner](Self::address_owner) of that address.
+    pub(super) declared: BTreeMap<String, BTreeMap<u16, String>>,
+    /// The host names for which the engine's name server returns the address of the space.
+    pub(super) own_names: BTreeSet<String>,
     pub(super) omissions: Vec<Omission>,
     /// The host names that mean the space's address in its network, and not loopback.
     pub(super) of_space: Vec<String>,
@@ -96,6 +103,12 @@ impl Addresses {
             let containers = services.iter().map(|one| &one.networking).chain([space]);
             let shared = containers.filter(|one| one.group == space.group);
             all.of_space = shared.flat_map(|one| one.names.clone()).collect();
+        }
+        if has_network && !services.is_empty() {
+            let shared = services.iter().filter(|one| !all.is_apart(&one.name));
+            let containers = shared.map(|one| &one.networking).chain([space]);
+            let names = BTreeSet::from_iter(containers.flat_map(|one| one.names.clone()));
+            all.own_names = names;
         }
         all.assign_ports(space, services);
         all
@@ -216,29 +229,22 @@ impl Addresses {
         self.claim("", &of_space);
         services.iter().for_each(|one| self.claim(&one.name, &one.networking.ports));
         services.iter().for_each(|one| self.claim(&one.name, &one.exposed));
-        for service in services {
-            let name = &service.name;
-            if matches!(self.places.get(name), Some(Place::Own(_) | Place::Beside(_)))
-                && let Some(port) = service.ports().intersection(&of_space).next()
-            {
-                let why = format!(
-                    "this number opens the space's own port; to open the service's, write \
-                     \"{name}:{port}\" in forwardPorts"
-                );
-                let why = knot_devcontainer::harmless(&why);
-                self.omit(service, format!("forwarding port {port}"), why);
-            }
-        }
     }
 
     fn claim(&mut self, service: &str, ports: &BTreeSet<u16>) {
-        let owner = match self.places.get(service) {
-            Some(Place::Own(_)) => service,
-            Some(Place::Beside(first)) => first.as_str(),
-            Some(Place::Shared | Place::Refused(_)) | None => "",
-        };
+        let owner = self.address_owner(service);
         for port in ports {
-            self.owners.entry(*port).or_insert_with(|| owner.to_owned());
+            self.owners.entry(*port).or_insert_with(|| owner.clone());
+        }
+    }
+
+    /// Returns the first service at the address of a service; empty for the space. An unknown service
+    /// stands for itself.
+    fn address_owner(&self, service: &str) -> String {
+        match self.places.get(service) {
+            Some(Place::Own(_)) | None => service.to_owned(),
+            Some(Place::Beside(first)) => first.clone(),
+            Some(Place::Shared | Place::Refused(_)) => String::new(),
         }
     }
 

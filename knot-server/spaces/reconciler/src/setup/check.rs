@@ -149,7 +149,7 @@ impl Setup<'_> {
             desired_change: _, home: _, shares_editor: _,
             // The layout derives these from the volumes and services.
             mounts: _, hosts: _, description: _, system: _, restart: _, checkout: _, read_only: _,
-            binds: _, new_sources: _,
+            binds: _, new_sources: _, own_names: _,
         } = &self.plain;
         let attached = volumes_of(&self.context.replica, self.space.id()).into_iter();
         let attached = attached.filter(|volume| volume.is_attached(volume.id()));

@@ -47,6 +47,7 @@ impl Directory<'_> {
                 let (mut spec, names) = (spec.clone(), names.clone());
                 spec.container.hosts = addresses.hosts_apart(&self.hosts);
                 spec.container.hosts.extend(names.iter().map(|name| (name.clone(), PENDING)));
+                spec.container.own_names = names.iter().cloned().collect();
                 let (service, address) =
                     engine.start_service_apart(instance, &spec, progress).await?;
                 let neighbour = Neighbour::new(spec.name, address, names);
@@ -112,11 +113,10 @@ impl Directory<'_> {
 
     /// Tells the agent that the services have started.
     pub(super) async fn announce(&self, ports: &ServicePorts) -> Result<(), Error> {
-        if self.neighbours.is_empty() {
-            return self.engine.announce_services(self.instance, ports).await;
-        }
         let services = self.neighbours.iter().map(|(one, _)| one.clone()).collect();
-        let all = Neighbourhood::new(services, self.addresses.owners.clone());
+        let mut all = Neighbourhood::new(services, self.addresses.owners.clone());
+        all.routes.clone_from(&self.addresses.routes);
+        all.declared.clone_from(&self.addresses.declared);
         self.engine.announce_neighbours(self.instance, ports, &all).await
     }
 }

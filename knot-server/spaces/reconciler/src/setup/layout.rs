@@ -184,6 +184,7 @@ impl Setup<'_> {
         let services = services.into_iter().zip(awaited).collect();
         let hosts = spec.hosts.clone();
         spec.hosts.extend(addresses.of_space.iter().map(|name| (name.clone(), PENDING)));
+        spec.own_names.clone_from(&addresses.own_names);
         Ok(Layout {
             spec,
             services: Startup {

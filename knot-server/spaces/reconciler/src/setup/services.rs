@@ -261,14 +261,14 @@ impl Setup<'_> {
             member.with_released_ports(&one.spec, one.is_of_repository)
         }));
         let has_network = self.driver.services().is_some_and(|one| one.gives_addresses(spec));
-        let addresses = Addresses::of(space, &members, has_network);
+        let mut addresses = Addresses::of(space, &members, has_network);
+        let allowed = BTreeSet::from_iter(self.template.ports.values().map(|port| port.number));
+        addresses.number_ports(self.space, &members, (!self.template.any_port).then_some(&allowed));
         self.reporter.omit(addresses.omissions.iter().cloned());
         // A port must not have the name of a service that it does not lead to.
         self.reporter.update(|status| {
             for (port, label) in &mut status.ports {
-                if addresses.is_apart(label)
-                    && addresses.owners.get(port).is_some_and(String::is_empty)
-                {
+                if addresses.is_apart(label) && !addresses.leads_to(*port, label) {
                     label.clear();
                 }
             }

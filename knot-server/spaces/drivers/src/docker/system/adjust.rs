@@ -1,6 +1,6 @@
 //! Decides whether the container of a system can serve another start, and changes what the engine can change in place.
 
-use bollard::models::{ContainerUpdateBody, NetworkInspect};
+use bollard::models::{ContainerUpdateBody, EndpointSettings, NetworkInspect};
 use knot_core::agent::workspace::digest;
 use knot_engine::Systems as _;
 use tracing::info;
@@ -10,6 +10,7 @@ use crate::docker::{
     Docker,
     container::Container,
     engine::{Client, EngineResult},
+    name_server,
 };
 
 /// The settings of a start.
@@ -20,6 +21,7 @@ pub(super) struct Wanted {
     all_settings: String,
     limits: ContainerUpdateBody,
     network: Option<NetworkInspect>,
+    endpoint: Option<EndpointSettings>,
 }
 
 impl Wanted {
@@ -46,15 +48,17 @@ impl Wanted {
         };
         let all_settings = hash(container)?;
         container.is_adjustable = driver.changes_limits_in_place();
-        Ok(Self { settings: hash(container)?, all_settings, limits: container.limits(), network })
+        let (settings, endpoint) = (hash(container)?, container.endpoint.clone());
+        Ok(Self { settings, all_settings, limits: container.limits(), network, endpoint })
     }
 
     /// Returns whether a stopped container has these settings afterwards.
     pub(super) async fn adjust(&self, client: &Client, kept: &Kept) -> bool {
-        if kept.settings() == self.all_settings {
+        let has_all = kept.settings() == self.all_settings;
+        if has_all && self.endpoint.is_none() {
             return true;
         }
-        kept.settings() == self.settings
+        (has_all || kept.settings() == self.settings)
             && self.change(client, &kept.container).await.unwrap_or_else(|failure| {
                 info!(container = kept.container, %failure, "changing a container in place failed");
                 false
@@ -81,8 +85,11 @@ impl Wanted {
         if let Some(NetworkInspect { name: Some(name), id: Some(current), .. }) = &self.network {
             // The id is empty until the first start.
             let known = joined.get(name).map(|one| one.network_id.as_deref().unwrap_or_default());
-            if known.is_none_or(|known| !known.is_empty() && known != current) {
-                client.reconnect(id, name).await?;
+            let names = joined.get(name).zip(self.endpoint.as_ref());
+            if known.is_none_or(|known| !known.is_empty() && known != current)
+                || names.is_some_and(|(found, wanted)| !name_server::has_names(found, wanted))
+            {
+                client.reconnect(id, name, self.endpoint.clone()).await?;
             }
         }
         Ok(true)

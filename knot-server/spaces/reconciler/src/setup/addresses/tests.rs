@@ -1,5 +1,6 @@
 //! Tests of the addresses of services.
 
+use knot_core::model::{PortAccess, PortGrant, Space};
 use knot_engine::ServiceSpec;
 
 use super::*;
@@ -46,7 +47,68 @@ fn a_forwarded_port_belongs_to_the_container_that_it_names() {
     test.networking.forwarded.insert(5432);
     let all = Addresses::of(&space, &[alone("charts", 3000), alone("db", 5432), test], true);
     assert_eq!([3000, 5432].map(|port| all.owners[&port].as_str()), ["", "test-db"]);
-    assert!(all.omissions[0].why.contains("charts:3000"));
+}
+
+/// Returns the addresses of two services that publish port 80 under different numbers.
+fn two_pages(space: &Space, allowed: Option<&[u16]>) -> Addresses {
+    let services = [("adminer", 8081), ("docs", 8082)].map(|(name, number)| {
+        let mut one = alone(name, 80);
+        one.networking.ports.insert(80);
+        one.networking.published.insert(80, number);
+        one
+    });
+    let mut all = Addresses::of(&alone("app", 1).networking, &services, true);
+    let allowed = allowed.map(|ports| BTreeSet::from_iter(ports.iter().copied()));
+    all.number_ports(space, &services, allowed.as_ref());
+    all
+}
+
+fn routes(all: &Addresses) -> Vec<String> {
+    all.routes.iter().map(|(number, (name, port))| format!("{number} {name}:{port}")).collect()
+}
+
+#[test]
+fn a_port_whose_number_is_taken_gets_its_published_one_within_the_limits_of_the_template() {
+    let space = Space::default();
+    for allowed in [None, Some([80_u16, 8082].as_slice())] {
+        let all = two_pages(&space, allowed);
+        assert_eq!(routes(&all), ["8082 docs:80"]);
+        assert!(all.leads_to(80, "adminer") && all.omissions.is_empty());
+    }
+    assert!(two_pages(&space, Some([8082].as_slice())).routes.is_empty());
+    let all = two_pages(&space, Some([80].as_slice()));
+    let why = &all.omissions[0].why;
+    assert!(why.contains("docs:80") && knot_devcontainer::as_harmless(why).is_none());
+}
+
+#[test]
+fn a_shared_number_keeps_its_service_even_if_that_is_gone() {
+    let mut space = Space::default();
+    for (number, destination) in [("80", "docs:80"), ("8081", "removed:80")] {
+        space.port_services.insert(number.to_owned(), destination.to_owned());
+    }
+    assert_eq!(routes(&two_pages(&space, None)), ["8082 docs:80"]);
+    for number in ["80", "8081"] {
+        let grant = PortGrant { access: PortAccess::Public, ownership: space.ownership };
+        space.port_access.insert(number.to_owned(), grant);
+    }
+    assert_eq!(routes(&two_pages(&space, None)), ["80 docs:80", "8081 removed:80"]);
+}
+
+#[test]
+fn a_port_at_a_shared_address_has_the_name_of_the_only_service_that_declares_it() {
+    let services = [
+        alone("db", 5432),
+        member("pool", Some("db"), 6432),
+        member("mail", Some("app"), 25),
+        member("cache", Some("app"), 6379),
+        member("second", Some("app"), 6379),
+    ];
+    let mut all = Addresses::of(&alone("app", 1).networking, &services, true);
+    all.number_ports(&Space::default(), &services, None);
+    assert_eq!(all.declared["db"][&6432], "pool");
+    assert_eq!(Vec::from_iter(all.declared[""].values().cloned()), ["mail"]);
+    assert_eq!(Vec::from_iter(all.own_names), ["app", "cache", "mail", "second"]);
 }
 
 #[test]
