@@ -47,7 +47,7 @@ crate::entity! {
     ///
     /// A volume that a template declares gets its id from the space and the name, see
     /// [`Volume::id_of`]. Other volumes have random ids.
-    pub struct Volume("volume", 7) {
+    pub struct Volume("volume", 8) {
         /// The name.
         name: Field<String>,
         /// The space that the volume belongs to; nil for none.
@@ -75,10 +75,18 @@ crate::entity! {
         keep: Field<bool>,
         /// Whether the volume holds only what can be fetched again. It is neither backed up nor moved.
         cache: Field<bool>,
-        /// Whether the template has declared the volume, but no longer did at the last start.
+        /// Whether a template or a repository has declared the volume, but no longer did at the last start.
         dropped: Field<bool>,
         /// The mount point, if the volume is for a `VOLUME` of the space's own image.
         image_path: Field<String>,
+        /// The service that has mounted the volume last; empty if none has.
+        service: Field<String>,
+        /// The mount point in that service.
+        service_path: Field<String>,
+        /// The name of the volume that was new when this one was dropped, and probably has its role.
+        successor: Field<String>,
+        /// The name of the volume that gets the files of this dropped one at the next start of the space.
+        replaces: Field<String>,
     }
 }
 

@@ -5,6 +5,7 @@
 //! server that a user chose. Archived volumes stay until a user discards them, or their document ends.
 
 mod archives;
+pub(crate) mod aside;
 mod copies;
 pub(crate) mod homes;
 pub(crate) mod missing;
@@ -186,13 +187,18 @@ async fn apply_documents(
     context: &Context,
     engine_volumes: &EngineVolumes,
 ) -> Result<(), EditError> {
-    for volume in context.replica.list::<Volume>() {
-        let id = volume.id();
+    for id in Vec::from_iter(context.replica.list::<Volume>().iter().map(Doc::id)) {
+        let turn = aside::Turn::take(context).await;
+        turn.settle_around(context, id).await?;
+        let Some(volume) = context.replica.get(id) else { continue };
         let Ok(platform) = volume.platform.parse::<Platform>() else { continue };
         let Some(driver) = context.engines.driver(platform) else { continue };
         let space =
             context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
         let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
+        if aside::is_superseded(context, &volume) {
+            continue;
+        }
         discard(context, &volume, spec.id, &**driver).await?;
         if !context.freshness.of(volume.space).may_act() {
             continue;

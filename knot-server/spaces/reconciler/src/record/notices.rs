@@ -125,6 +125,14 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
+pub(crate) fn volume_set_aside(space: &str, name: &str, aside: &str) -> SpaceNotice {
+    let message = format!(
+        "the former files of the volume {name} are in the unused volume {aside}: \
+         `knot volume reattach {space}:{aside} --to {name}` puts them back"
+    );
+    new(NoticeTopic::VolumeHidden, &Tree::Volume(aside.to_owned()).to_string(), message)
+}
+
 pub(crate) fn system_altered(message: &str) -> SpaceNotice {
     new(NoticeTopic::SystemAltered, message, message.to_owned())
 }
