@@ -8,7 +8,7 @@
 //! The response lists the sockets that listen: their number as `u16`, and for each the inode as `u64` and the port.
 //! That connection ends with the service, before an engine can give its address to another container.
 //!
-//! If a user kills the attendant, the service loses its names until the space restarts.
+//! If a user kills the attendant, the service loses its names until it restarts.
 
 use std::{
     env,

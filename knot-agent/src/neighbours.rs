@@ -2,11 +2,13 @@
 //!
 //! The agent keeps a connection to the `attendant` of each. When that ends, the service's names reach nothing.
 
+mod current;
+
 use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,6 +22,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
+use self::current::Current;
 use crate::hosts;
 
 /// The port with which the control connection to an attendant begins.
@@ -34,7 +37,7 @@ const PAUSE_LIMIT: Duration = Duration::from_secs(120);
 const MAX_REQUESTS: usize = 16;
 
 /// The neighbours of this space, once the home has announced them.
-pub(crate) static OF_SPACE: OnceLock<Arc<Neighbours>> = OnceLock::new();
+pub(crate) static OF_SPACE: Current = Current::new();
 
 /// The inodes and ports of listening sockets.
 type Sockets = Vec<(u64, u16)>;
@@ -50,7 +53,7 @@ pub(crate) struct Neighbourhood {
     owners: BTreeMap<u16, String>,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 struct Neighbour {
     name: String,
     address: IpAddr,
@@ -80,15 +83,28 @@ pub(crate) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Connects to the attendants in the background.
-    pub(crate) fn start(Neighbourhood { services, owners }: Neighbourhood) -> Arc<Self> {
-        let (senders, receivers): (Vec<_>, Vec<_>) =
-            services.iter().map(|_| mpsc::channel::<Request>(MAX_REQUESTS)).unzip();
-        let all = Arc::new(Self {
-            services: services.iter().cloned().zip(senders).collect(),
-            owners: Mutex::new(owners),
-        });
-        for (service, requests) in services.into_iter().zip(receivers) {
+    #[cfg(test)]
+    pub(crate) fn start(announced: Neighbourhood) -> Arc<Self> {
+        Self::succeed(None, announced)
+    }
+
+    /// Connects to new attendants in the background. An attendant ends with its connection, so the others keep theirs.
+    fn succeed(before: Option<&Self>, announced: Neighbourhood) -> Arc<Self> {
+        let Neighbourhood { services, mut owners } = announced;
+        let (mut linked, mut new) = (Vec::new(), Vec::new());
+        for service in services {
+            let known = before.and_then(|all| all.services.iter().find(|(one, _)| *one == service));
+            if let Some(known) = known {
+                linked.push(known.clone());
+            } else {
+                let (sender, requests) = mpsc::channel::<Request>(MAX_REQUESTS);
+                linked.push((service.clone(), sender));
+                new.push((service, requests));
+            }
+        }
+        owners.extend(before.map(|all| all.owners.lock().clone()).unwrap_or_default());
+        let all = Arc::new(Self { services: linked, owners: Mutex::new(owners) });
+        for (service, requests) in new {
             tokio::spawn(Arc::clone(&all).follow(service, requests));
         }
         all
@@ -102,7 +118,8 @@ impl Neighbours {
         // If the agent is not root, only the home can change the file.
         let own = names.clone();
         spawn_blocking(move || hosts::withdraw(&own)).await.ok();
-        for (_, other) in &self.services {
+        let all = OF_SPACE.get().unwrap_or(self);
+        for (_, other) in &all.services {
             timeout(PAUSE_LIMIT, other.send((names.clone(), oneshot::channel().0))).await.ok();
         }
     }
@@ -210,5 +227,27 @@ mod tests {
         drop(connection);
         all.services[1].1.closed().await;
         assert!(all.owner_of(5432).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_restarted_service_gets_a_new_connection_and_the_others_keep_theirs() {
+        let bind = || TcpListener::bind("127.0.0.1:0");
+        let (web, old, new) = (bind().await.unwrap(), bind().await.unwrap(), bind().await.unwrap());
+        let announced = |db: &TcpListener| {
+            let service = |name: &str, attendant: &TcpListener| {
+                let port = attendant.local_addr().unwrap().port();
+                serde_json::json!({"name": name, "address": "127.0.0.1", "attendant": port})
+            };
+            let services = [service("web", &web), service("db", db)];
+            let all = serde_json::json!({"services": services, "owners": {"5432": "db"}});
+            serde_json::from_value::<Neighbourhood>(all).unwrap()
+        };
+        let before = Neighbours::start(announced(&old));
+        drop(old.accept().await.unwrap());
+        before.services[1].1.closed().await;
+        let after = Neighbours::succeed(Some(&before), announced(&new));
+        let _connection = new.accept().await.unwrap();
+        assert_eq!(after.owner_of(5432).await.unwrap().name, "db");
+        assert!(after.services[0].1.same_channel(&before.services[0].1));
     }
 }

@@ -1,10 +1,12 @@
 //! The repository with three Compose services. Each time ends when all three have answered by their names.
 
+use std::{process::Command, time::Instant};
+
 use knot_test_support::{engine::remove_labelled, images::Layer};
 use serde_json::json;
 
-use super::{Bench, IS_FINISHED, Pair};
-use crate::{BenchResult, figures::print_ratio, table::Aim};
+use super::{Bench, IS_FINISHED, Pair, RESTARTS};
+use crate::{BenchResult, dev::run, figures::print_ratio, table::Aim};
 
 /// Asks each service until it listens.
 const ASK_ALL: &str = "for address in db:5432/name cache:6379/hostname web:8080/README; do
@@ -14,7 +16,7 @@ done";
 pub(super) fn measure(bench: &Bench, rounds: usize) -> BenchResult<()> {
     let script = format!("{}\n{ASK_ALL}", IS_FINISHED.join(" "));
     let command = ["timeout", "60", "sh", "-ec", script.as_str()];
-    let [mut first, mut second] = [(); 2].map(|()| Pair::default());
+    let [mut first, mut second, mut restart] = [(); 3].map(|()| Pair::default());
     for round in 0..rounds {
         // Compose would adopt another project of the same name.
         let [ours, theirs] =
@@ -24,6 +26,14 @@ pub(super) fn measure(bench: &Bench, rounds: usize) -> BenchResult<()> {
         for (pair, copy) in [(&mut first, "a"), (&mut second, "b")] {
             pair.knot.push(bench.create(&ours, &format!("{ours}-{copy}"), &command)?);
             pair.other.push(bench.reference(&theirs, &format!("{theirs}-{copy}"), &command)?);
+        }
+        for _ in 0..RESTARTS {
+            let began = Instant::now();
+            bench.knot(&["space", "restart", &format!("{ours}-b"), "--service", "db"])?;
+            restart.knot.push(began.elapsed());
+            let (project, began) = (format!("{theirs}-b_devcontainer"), Instant::now());
+            run(Command::new(&bench.compose).args(["--project-name", &project, "restart", "db"]))?;
+            restart.other.push(began.elapsed());
         }
         for copy in ["a", "b"] {
             bench.knot(&["space", "delete", &format!("{ours}-{copy}")])?;
@@ -42,6 +52,7 @@ pub(super) fn measure(bench: &Bench, rounds: usize) -> BenchResult<()> {
         second.knot.median(),
         second.other.median(),
     );
+    restart.print("The restart of a service", "`docker compose restart`", Aim::AtMost(1.3));
     Ok(())
 }
 

@@ -6,16 +6,13 @@ use std::{
     time::Duration,
 };
 
-use knot_protocol::agent::workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts};
+use knot_protocol::agent::workspace::{DEPENDENCIES_PATH, ServicePorts};
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 
-use crate::{
-    hosts, listeners,
-    neighbours::{self, Neighbourhood, Neighbours},
-};
+use crate::{hosts, listeners, neighbours};
 
 /// How long the home may take. It has shorter limits of its own, and reports what has failed.
 const HOME_LIMIT: Duration = Duration::from_secs(3_600);
@@ -23,6 +20,8 @@ const HOME_LIMIT: Duration = Duration::from_secs(3_600);
 const PORTS_LIMIT: Duration = Duration::from_secs(30);
 /// How often to check.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How often to look for a new announcement.
+const RESTARTS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Waits until the services that the container depends on are ready, or have failed.
 pub(super) async fn dependencies() {
@@ -41,11 +40,8 @@ pub(super) async fn dependencies() {
 pub(super) async fn started() -> ServicePorts {
     let started = async {
         loop {
-            let json = fs::read(SERVICES_PATH).unwrap_or_default();
-            if let Ok((ports, apart)) = announcement(&json) {
-                neighbours::OF_SPACE.get_or_init(|| Neighbours::start(apart));
-                // An agent that is not root may not remove it, and its container is never saved.
-                let _ = fs::remove_file(SERVICES_PATH);
+            if let Some(ports) = neighbours::OF_SPACE.read() {
+                tokio::spawn(follow_restarts());
                 return ports;
             }
             sleep(POLL_INTERVAL).await;
@@ -54,10 +50,12 @@ pub(super) async fn started() -> ServicePorts {
     timeout(HOME_LIMIT, started).await.unwrap_or_default()
 }
 
-/// Reads the ports of the services. If some have addresses of their own, the home writes a pair.
-fn announcement(json: &[u8]) -> serde_json::Result<(ServicePorts, Neighbourhood)> {
-    let plain = serde_json::from_slice::<ServicePorts>(json);
-    plain.map(|ports| (ports, Neighbourhood::default())).or_else(|_| serde_json::from_slice(json))
+/// Connects to the attendants of restarted services, also if nobody opens their ports.
+async fn follow_restarts() {
+    loop {
+        sleep(RESTARTS_INTERVAL).await;
+        neighbours::OF_SPACE.read();
+    }
 }
 
 /// Waits until each service listens on one of its ports. Many databases have no health check, or pass it

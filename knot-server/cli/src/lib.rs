@@ -78,6 +78,7 @@ mod prompt;
 mod providers;
 mod roles;
 mod secrets;
+mod services;
 mod sessions;
 mod silent;
 mod socket;

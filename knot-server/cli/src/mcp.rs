@@ -14,6 +14,7 @@ mod jobs;
 mod outputs;
 mod ports;
 mod rpc;
+mod services;
 mod session;
 mod spaces;
 mod terminals;

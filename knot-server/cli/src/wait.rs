@@ -1,6 +1,7 @@
 //! Waits for the outcome of a request to a space. Follows the server's events, and reconnects until
 //! a deadline.
 
+mod service;
 mod setup;
 
 use std::{cell::Cell, pin::pin, time::Duration};
@@ -9,6 +10,7 @@ use knot_protocol::backoff::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(crate) use self::service::service_of;
 pub(crate) use self::setup::{check_setup, is_unfinished, linger};
 use super::client::{ApiResponse, Client};
 use super::continuation;
@@ -72,6 +74,8 @@ pub(crate) struct Expectation {
     is_patient: bool,
     /// Whether a running space must also have ended its set-up.
     needs_setup: bool,
+    /// The service that restarts instead of the space.
+    service: Option<service::Restart>,
 }
 
 #[derive(Clone, Debug)]
@@ -105,7 +109,13 @@ impl Expectation {
             failure: (space.observed == Observed::Failed)
                 .then(|| (space.generation.clone(), space.since.clone())),
         });
-        Self { goal, before, is_patient: false, needs_setup: false }
+        Self { goal, before, is_patient: false, needs_setup: false, service: None }
+    }
+
+    /// Expects the restart of a service, in a space that was like `before`.
+    pub(crate) fn of_service(before: &Space, name: &str) -> Self {
+        let service = Some(service::Restart::new(before, name));
+        Self { service, ..Self::new(Goal::Restarted, Some(before)) }
     }
 
     /// Lets the wait exceed its time limit while a repository is cloned, built or set up.
@@ -130,6 +140,9 @@ impl Expectation {
     }
 
     fn evaluate(&self, space: &Space) -> WaitStatus {
+        if let Some(service) = &self.service {
+            return service.evaluate(space);
+        }
         match self.evaluate_goal(space) {
             WaitStatus::Reached if self.needs_setup && is_unfinished(space) => WaitStatus::Waiting,
             status => status,
@@ -185,6 +198,9 @@ impl Expectation {
 
     /// Returns the progress message for the current state.
     fn message(&self, space: &Space) -> String {
+        if let Some(service) = self.service.as_ref().filter(|_| space.home_reachable) {
+            return service.message(space);
+        }
         let state = space.observed.to_string();
         let step = space.setup.as_ref().and_then(Setup::current_step);
         if let Some(step) = step.filter(|_| is_being_set_up(space)) {
@@ -527,6 +543,32 @@ mod tests {
             let whole = plain.with_setup();
             assert_eq!(whole.evaluate(&early), WaitStatus::Waiting);
             assert_eq!(whole.evaluate(&done), WaitStatus::Reached);
+        }
+    }
+
+    #[test]
+    fn the_restart_of_a_service_ends_with_the_outcome_of_its_own_request() {
+        use knot_api::ServiceState::{Failed, Restarting, Running, Starting};
+        let with = |generation, restarts, state, refusal: Option<&str>| {
+            let mut db = knot_api::Service::default();
+            (db.name, db.restarts, db.state) = ("db".to_owned(), restarts, state);
+            db.refusal = refusal.map(str::to_owned);
+            let mut space = space(Desired::Running, Observed::Running, Some(generation));
+            space.setup.get_or_insert_default().service_states.push(db);
+            space
+        };
+        let before = with("1.1", 1, Failed, Some("earlier"));
+        let expectation = Expectation::of_service(&before, "db");
+        for now in [before, with("1.1", 2, Restarting, None), with("1.1", 2, Starting, None)] {
+            assert_eq!(expectation.evaluate(&now), WaitStatus::Waiting);
+        }
+        assert_eq!(expectation.evaluate(&with("1.1", 2, Running, None)), WaitStatus::Reached);
+        for now in [
+            with("1.1", 2, Failed, None),
+            with("1.1", 2, Running, Some("late")),
+            with("1.2", 0, Running, None),
+        ] {
+            assert!(matches!(expectation.evaluate(&now), WaitStatus::Refused(_)));
         }
     }
 

@@ -1,6 +1,6 @@
 //! The services of a running space: requests to restart one, and what the home has made of them.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -82,8 +82,8 @@ pub struct ServiceStatus {
     pub restarts: u64,
     /// The names of its volumes, without the checkout.
     pub volumes: Vec<String>,
-    /// The names of the volumes that the last request has emptied.
-    pub emptied: Vec<String>,
+    /// The volumes that the last request has emptied, each with the volume that has its former files.
+    pub emptied: BTreeMap<String, String>,
     /// Why the home has not done all that the last request has asked for.
     pub refusal: Option<String>,
 }

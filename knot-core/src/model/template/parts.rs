@@ -46,7 +46,18 @@ string_enum! {
 
 /// A port that a program in a space listens on, such as `8080/http`. `8080/tcp/2222` is also
 /// published as port 2222 of the engine's host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct Port {
     /// The port number; 0 for none.
     pub number: u16,

@@ -31,7 +31,7 @@ const SPACE: Overview = Overview {
     complete: "all commands and options",
     everyday: EVERYDAY,
     groups: &[
-        ("Inspect", &["show", "usage", "generations", "terminals"]),
+        ("Inspect", &["show", "usage", "generations", "terminals", "services"]),
         ("Enter", &["terminal", "forward", "agent-command"]),
         ("Change", &["edit", "parameters", "restart", "rebuild", "copy", "delete"]),
         ("More time", &["postpone", "extend"]),

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::input::{parse_seconds, parse_ttl};
 use crate::lasting::Reconnect;
 use crate::wait::Goal;
-use crate::{diagnostics, exec, logs, ports, ssh, terminal};
+use crate::{diagnostics, exec, logs, ports, services, ssh, terminal};
 
 const SSH_HELP: &str = "\
 Your API token signs you in, and the connection outlives servers, networks and sleep. With a server
@@ -92,8 +92,22 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Restart a space, with the newest revision of its template
-    Restart(Change),
+    /// Restart a space with the newest revision of its template, or only one of its services
+    Restart {
+        #[command(flatten)]
+        change: Change,
+        /// Restart only this service, as the space has started it; terminals keep running
+        #[arg(long, value_name = "NAME")]
+        service: Option<String>,
+        /// Give the service empty volumes, and set their files aside; services that share them restart too
+        #[arg(long, requires = "service")]
+        empty_volumes: bool,
+    },
+    /// List the services of a space, with their states, ports and volumes
+    Services {
+        /// Name or id of the space
+        name: String,
+    },
     /// Copy a space with its files, and start the copy
     #[command(mut_arg("timeout", transfer_timeout))]
     Copy {
@@ -367,7 +381,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             change_state(context, routes::START_SPACE, &query, Goal::Running, &change).await
         }
         Command::Stop { names, wait } => stop(context, names, &wait).await,
-        Command::Restart(change) => {
+        Command::Services { name } => services::list(context, &name).await,
+        Command::Restart { change, service: Some(service), empty_volumes } => {
+            services::restart(context, &change.name, &service, empty_volumes, &change.wait).await
+        }
+        Command::Restart { change, service: None, .. } => {
             change_state(context, routes::RESTART_SPACE, &[], Goal::Restarted, &change).await
         }
         Command::Rebuild { change, config } => {

@@ -1,6 +1,6 @@
 //! The services of a space: containers that run next to it.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -32,8 +32,8 @@ pub struct Service {
     pub volumes: Vec<String>,
     /// The number of requests to restart it that the home has taken up or refused since the space has started.
     pub restarts: u64,
-    /// The names of the volumes that the last of those requests has emptied.
-    pub emptied: Vec<String>,
+    /// The volumes that the last of those requests has emptied, each with the volume that has its former files.
+    pub emptied: BTreeMap<String, String>,
     /// Why the home has not done all that this request has asked for.
     pub refusal: Option<String>,
 }

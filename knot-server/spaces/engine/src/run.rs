@@ -15,6 +15,7 @@ use knot_core::{
     id::ChangeHash,
     model::{Port, PullPolicy},
 };
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Labels, Owner};
@@ -35,7 +36,8 @@ const MIN_DEFAULT_SHM_SIZE: u64 = 64 << 20;
 ///
 /// Like the types in `knot_core::model`, this struct may gain fields in any release. End its patterns with `..`,
 /// and its literals with `..Default::default()`.
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct InstanceSpec {
     /// What the agent is started with. Names the space and the generation.
     pub launch: Launch,
@@ -116,7 +118,7 @@ pub struct InstanceSpec {
 }
 
 /// A home directory that a platform keeps in addition to volumes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HomeDirectory {
     /// The one that this space uses.
     Current(Uuid),
@@ -133,7 +135,7 @@ impl HomeDirectory {
 }
 
 /// A host directory that is mounted into a space.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindMount {
     /// The absolute path on the host.
     pub source: String,
@@ -144,7 +146,7 @@ pub struct BindMount {
 }
 
 /// Credentials for an image registry.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistryAuth {
     /// The user.
     pub user: String,
@@ -159,7 +161,8 @@ impl fmt::Debug for RegistryAuth {
 }
 
 /// A volume to create or use.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct VolumeSpec {
     /// The id under which the engine knows the volume.
     pub id: Uuid,
@@ -173,7 +176,8 @@ pub struct VolumeSpec {
 }
 
 /// The system of an instance or a service.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct SystemSpec {
     /// The volume that stands for it.
     pub volume: VolumeSpec,
@@ -186,11 +190,11 @@ pub struct SystemSpec {
 }
 
 /// Thousandths of a CPU.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MilliCpus(pub u32);
 
 /// A volume and its mount path.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     /// The volume.
     pub volume: VolumeSpec,

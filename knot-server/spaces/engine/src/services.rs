@@ -1,10 +1,10 @@
 //! Operations on services: containers that run next to an instance.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{Probe, workspace::ServicePorts};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -129,6 +129,32 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Lets host names mean a running instance again: its loopback there, and its address in other services.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn share_hosts<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Stops the services of an instance that have these names, so that they can start again. Systems keep their files.
+    ///
+    /// # Errors
+    /// The engine fails, or cannot stop a single service.
+    fn stop_named_services<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+        _grace: Duration,
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        let cause = "this platform cannot restart a service; restart the space".to_owned();
+        Box::pin(async { Err(StartError::Network { cause }) })
+    }
+
     /// Runs the health check of a service once.
     ///
     /// # Errors
@@ -155,6 +181,17 @@ pub trait Services: Send + Sync {
         &'a self,
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>>;
+
+    /// Like [`Services::failed_services`], with those that have exited with success.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn ended_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
+        self.failed_services(instance)
+    }
 
     /// Returns the running services of an instance whose program keeps ending and starting again.
     ///
@@ -231,7 +268,8 @@ pub trait Services: Send + Sync {
 }
 
 /// A service to start.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ServiceSpec {
     /// The name, unique in the space.
     pub name: String,
@@ -253,7 +291,7 @@ pub struct ServiceSpec {
 }
 
 /// The health check of a service.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Check {
     /// The image's `HEALTHCHECK`, if it has one.
     #[default]
@@ -293,7 +331,7 @@ pub enum FailedCheck {
 }
 
 /// A service that has started.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     /// The engine's id of its container.
     pub id: String,
@@ -321,7 +359,7 @@ impl Neighbourhood {
 }
 
 /// A service with an address of its own.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Neighbour {
     /// Its name in the space.

@@ -65,6 +65,7 @@ pub(crate) use self::{
     old_services::find_old_services,
     saving::save,
     service_reports::{ServiceNews, report_services},
+    starter::Restarter,
 };
 use crate::context::{Context, builds::Turn};
 

@@ -91,6 +91,7 @@ const WITHOUT_STEP: [(&str, &[&str]); 10] = [
     (
         "it needs git, Nomad or a server in the space: `repositories`, `nomad` and `api` test it",
         &[
+            "POST /spaces/{space}/services/{service}/restart",
             "PATCH /me",
             "POST /nodes/{node}/recover",
             "POST /editor",

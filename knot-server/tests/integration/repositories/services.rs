@@ -106,6 +106,16 @@ services:
     ]);
     scene.docker(&["kill", cache.trim()]);
     assert_has(scene.wait_for_notice(&space), &["service cache exited with status 137", "restart"]);
+
+    // Only the services start again, and the one that has failed gets its name back.
+    scene.shell(&space, "touch /tmp/mark");
+    scene.knot(&format!("space restart {space} --service db"));
+    scene.knot(&format!("space restart {space} --service cache"));
+    assert_eq!(scene.shell(&space, "rm /tmp/mark; wget -qO- cache:6379/starts"), start.repeat(3));
+    assert_has(scene.knot(&format!("space show {space}")), &["cache (running), db (running)"]);
+    let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+    assert_has(emptied, &["knot volume reattach"]);
+    assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 
 #[test]

@@ -329,6 +329,7 @@ fn is_internal(key: &str) -> bool {
             | "rebuilt"
             | "recoveries"
             | "restart"
+            | "service_restarts"
             | "settled_copies"
             | "template_heads"
             | "variables_seen"

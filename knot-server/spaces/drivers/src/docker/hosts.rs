@@ -1,6 +1,9 @@
 //! Changes the host names in the running containers of a space.
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use knot_core::agent::workspace::SET_HOSTS;
@@ -60,6 +63,26 @@ impl Docker {
         let command = &hosts_command(names, address.ip);
         let named = self.ask("set the names of the space", move |client| async move {
             let output = self.run_as_root(&client, id, command, HOSTS_TIMEOUT).await?;
+            Ok(output.map(drop).map_err(std::io::Error::other)?)
+        });
+        named.await
+    }
+
+    /// Lets names mean loopback in an instance, and its address in the services that have their own.
+    pub(super) async fn share_names(
+        &self,
+        instance: &Instance,
+        names: &[String],
+    ) -> Result<(), Error> {
+        let (id, loopback) = (&instance.id.0, IpAddr::from(Ipv4Addr::LOCALHOST));
+        let address = self.address_of(id).await?.map_or(loopback, |address| address.ip);
+        let (outside, inside) = (&hosts_command(names, address), &hosts_command(names, loopback));
+        let named = self.ask("set the names of a service", move |client| async move {
+            let has_neighbours = running(&client, instance).await?.iter().any(may_be_apart);
+            if has_neighbours {
+                self.spread_names(&client, instance, outside, &[]).await?;
+            }
+            let output = self.run_as_root(&client, id, inside, HOSTS_TIMEOUT).await?;
             Ok(output.map(drop).map_err(std::io::Error::other)?)
         });
         named.await

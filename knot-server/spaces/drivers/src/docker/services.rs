@@ -53,8 +53,7 @@ impl Docker {
     ) -> EngineResult<()> {
         let services = of_instance(client, instance).await?;
         let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
-        try_join_all(ids.iter().map(|id| client.stop(id, grace))).await?;
-        dismiss_all(client, &ids).await
+        end_all(client, &ids, grace).await
     }
 
     async fn bring_up_service(
@@ -267,6 +266,35 @@ impl Services for Docker {
         }))
     }
 
+    fn share_hosts<'a>(
+        &'a self,
+        instance: &'a Instance,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.share_names(instance, names))
+    }
+
+    fn stop_named_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+        names: &'a [String],
+        grace: Duration,
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        Box::pin(async move {
+            let failed = self.failed("stop a service");
+            let client = self.client().await.map_err(failed)?;
+            let mut services = of_instance(&client, instance).await.map_err(failed)?;
+            services.retain(|one| label(one, SERVICE).is_some_and(|name| names.contains(name)));
+            let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
+            // A backup may have paused one.
+            let mut guards = Vec::new();
+            for id in &ids {
+                guards.push(self.paused.keep_running(id).await);
+            }
+            Ok(end_all(&client, &ids, grace).await.map_err(failed)?)
+        })
+    }
+
     fn check_service<'a>(
         &'a self,
         service: &'a Service,
@@ -295,8 +323,19 @@ impl Services for Docker {
         &'a self,
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
+        Box::pin(async move {
+            let mut all = self.ended_services(instance).await?;
+            all.retain(|one| one.ended.status != Some(0));
+            Ok(all)
+        })
+    }
+
+    fn ended_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
         Box::pin(self.ask("list services", move |client| async move {
-            let mut failed = Vec::new();
+            let mut all = Vec::new();
             for service in of_instance(&client, instance).await? {
                 let is_running = service.state == Some(ContainerSummaryStateEnum::RUNNING);
                 let (Some(id), Some(name), false) =
@@ -304,13 +343,11 @@ impl Services for Docker {
                 else {
                     continue;
                 };
-                if let Some(State::Ended(ended)) = client.state(id).await?
-                    && ended.status != Some(0)
-                {
-                    failed.push(FailedService { name: name.clone(), id: id.clone(), ended });
+                if let Some(State::Ended(ended)) = client.state(id).await? {
+                    all.push(FailedService { name: name.clone(), id: id.clone(), ended });
                 }
             }
-            Ok(failed)
+            Ok(all)
         }))
     }
 
@@ -411,6 +448,12 @@ impl Services for Docker {
             Ok(())
         }))
     }
+}
+
+/// Stops services at the same time, and dismisses them.
+async fn end_all(client: &Client, ids: &[String], grace: Duration) -> EngineResult<()> {
+    try_join_all(ids.iter().map(|id| client.stop(id, grace))).await?;
+    dismiss_all(client, ids).await
 }
 
 /// Dismisses services. Podman refuses to remove one while another has its network, so a failure is retried once.

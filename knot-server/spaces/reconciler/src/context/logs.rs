@@ -112,6 +112,24 @@ impl Logs {
         fs::read_to_string(self.secrets_file(space, generation)).ok()?.parse().ok()
     }
 
+    /// Stores how the newest generation has started its services. A crash leaves the old content or the new one.
+    pub(crate) fn store_services(&self, space: Uuid, sealed: &Sealed) {
+        let file = self.services_file(space);
+        let new = file.with_extension("new");
+        warn_on_error(&new, fs::remove_file(&new));
+        let written =
+            create_parent(&new).and_then(|()| append(&new, sealed.to_string().as_bytes()));
+        warn_on_error(&file, written.and_then(|()| fs::rename(&new, &file)));
+    }
+
+    pub(crate) fn services(&self, space: Uuid) -> Option<Sealed> {
+        fs::read_to_string(self.services_file(space)).ok()?.parse().ok()
+    }
+
+    fn services_file(&self, space: Uuid) -> PathBuf {
+        self.directory.join(space.to_string()).join("services")
+    }
+
     fn secrets_file(&self, space: Uuid, generation: Generation) -> PathBuf {
         self.directory.join(space.to_string()).join(format!("{generation}.secrets"))
     }

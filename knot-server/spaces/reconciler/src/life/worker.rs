@@ -11,6 +11,7 @@ mod journal;
 mod observe;
 mod revive;
 mod rival;
+mod service_restarts;
 mod services;
 mod shared;
 mod start;
@@ -68,6 +69,7 @@ pub(crate) struct Worker {
     /// The number of reports about the workspace that this generation has recorded.
     workspace_reports: (Generation, u32),
     services: Option<services::ServiceWatch>,
+    service_waits: service_restarts::ServiceWaits,
     gate: Option<gate::GateWatch>,
     journal: journal::JournalWatch,
     check: Option<start::RestartCheck>,
@@ -103,6 +105,7 @@ impl Worker {
             turn: None,
             workspace_reports: (Generation::default(), 0),
             services: None,
+            service_waits: service_restarts::ServiceWaits::new(),
             gate: None,
             journal: journal::JournalWatch::default(),
             check: None,
@@ -152,6 +155,9 @@ impl Worker {
             Progress::Done => return Next::Continue,
         };
         let Decision { chores, action, mut recheck, memory, stale } = decide(&seen);
+        let restarted = self.follow_restarted_services(&seen).await;
+        let again = restarted.map_or(Some(RETRY_DELAY), |is_new| is_new.then_some(Duration::ZERO));
+        recheck = recheck.into_iter().chain(again).min();
         self.memory = memory;
         self.context.engines.set_stale(self.space.uuid(), stale);
         self.turn.take_if(|_| seen.status.state != ObservedState::Starting);
@@ -200,6 +206,7 @@ impl Worker {
     }
 
     async fn carry_out(&mut self, action: Action, seen: Observation) -> Result<Next, EditError> {
+        let running = seen.running_instance().cloned();
         let Observation { space, status, instances, home, report, .. } = seen;
         match action {
             Action::SetDesired(desired, reason, schedule) => {
@@ -232,6 +239,11 @@ impl Worker {
             }
             Action::RefuseRestart(request, why) => self.refuse_restart(request, &why).await?,
             Action::WithdrawRebuild(request) => self.withdraw_rebuild(request).await?,
+            Action::RestartService(name, request) => {
+                if let Some((space, instance)) = space.zip(running) {
+                    self.restart_service(&space, &status, &instance, &name, request).await?;
+                }
+            }
             Action::SaveImage => return Ok(self.save_image(&status).await),
             Action::Revive(interruption) => {
                 self.revive(interruption, status, &instances.unwrap_or_default()).await?;

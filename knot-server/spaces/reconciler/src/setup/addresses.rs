@@ -15,6 +15,7 @@ use std::{
 
 use knot_core::model::Omission;
 use knot_devcontainer::Networking;
+use serde::{Deserialize, Serialize};
 
 pub(super) use self::released::as_released;
 
@@ -47,7 +48,7 @@ impl Member {
 }
 
 /// The address of a service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Place {
     /// That of the space.
     Shared,
@@ -60,7 +61,8 @@ pub(super) enum Place {
 }
 
 /// The addresses of a space's services.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Addresses {
     pub(super) places: BTreeMap<String, Place>,
     /// The service with a [`Place::Own`] that each declared port leads to; empty for the space.

@@ -7,7 +7,7 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     id::Id,
-    model::{Omission, SetupProblem, SetupProblemKind, Space, WorkspaceStatus},
+    model::{Omission, ServiceStatus, SetupProblem, SetupProblemKind, Space, WorkspaceStatus},
 };
 use knot_devcontainer::as_harmless;
 use knot_engine::Progress;
@@ -65,6 +65,21 @@ impl<'a> Reporter<'a> {
         if let Some(status) = &self.status {
             change(&mut status.lock());
         }
+    }
+
+    /// Like [`Reporter::update`], for a service that the record has.
+    pub(super) fn update_service(&self, name: &str, change: impl FnOnce(&mut ServiceStatus)) {
+        self.update(|status| {
+            if let Some(service) = status.service_states.get_mut(name) {
+                change(service);
+            }
+        });
+    }
+
+    /// Returns the name of the space, for commands in advice.
+    pub(super) fn space_name(&self) -> String {
+        let space = self.context.replica.get(self.space);
+        space.map_or_else(|| self.space.to_string(), |space| space.name.clone())
     }
 
     /// Returns the workspace's part of the record.

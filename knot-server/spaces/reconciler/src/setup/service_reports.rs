@@ -6,7 +6,7 @@ use knot_core::{
         workspace::{EXITED_PREFIX, KEEPS_ENDING_LINE, RECOVERED_LINE},
     },
     id::Id,
-    model::SetupProblemKind,
+    model::{ServicePhase, SetupProblemKind},
 };
 use knot_engine::{FailedService, Instance, Progress, Services};
 
@@ -24,6 +24,8 @@ pub(crate) enum ServiceNews {
     Restarting(FailedService),
     /// The service with this name no longer does so.
     Settled(String),
+    /// The service with this name has ended with success.
+    Finished(String),
 }
 
 /// Records the services of a running instance that have failed since their start, or that have recovered.
@@ -50,6 +52,9 @@ pub(crate) async fn report_services(
             ServiceNews::Restarting(FailedService { name, id, .. }) => {
                 record_restarts(&reporter, engine, &name, &id).await;
             }
+            ServiceNews::Finished(name) => {
+                reporter.update_service(&name, |own| own.phase = ServicePhase::Finished);
+            }
             ServiceNews::Settled(name) => reporter.update(|status| {
                 let kind = SetupProblemKind::ServiceRestarting;
                 status.home_problems.retain(|one| one.kind != kind || one.subject != name);
@@ -59,13 +64,20 @@ pub(crate) async fn report_services(
     reporter.publish().await;
 }
 
+fn usual_advice(reporter: &Reporter<'_>, service: &str) -> String {
+    let target = format!("{} --service {service}", reporter.space_name());
+    format!(
+        "read its log with `knot logs {target}`, and try again with `knot space restart {target}`"
+    )
+}
+
 pub(super) fn record_failure(
     reporter: &Reporter<'_>,
     name: &str,
     why: &str,
     advice: Option<String>,
 ) {
-    let advice = advice.as_deref().unwrap_or("a restart of the space tries again");
+    let advice = advice.unwrap_or_else(|| usual_advice(reporter, name));
     let message = format!("service {name} {why}; {advice}");
     reporter.problem(SetupProblemKind::ServiceFailed, name, message);
 }
@@ -78,7 +90,8 @@ pub(super) async fn record_restarts(
 ) {
     let output = log_output(engine, name, id, &reporter.progress(STEP)).await;
     let advice = memory_advice(engine, id, None).await;
-    let advice = advice.as_deref().unwrap_or("it starts again for half an hour");
+    let usual = || format!("it starts again for half an hour; {}", usual_advice(reporter, name));
+    let advice = advice.unwrap_or_else(usual);
     let message = format!("service {name} keeps ending{output}; {advice}");
     reporter.problem(SetupProblemKind::ServiceRestarting, name, message);
 }

@@ -1,5 +1,8 @@
 //! Starts the services of a space, each after those that it depends on.
 
+mod kept;
+mod restart;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::take,
@@ -11,15 +14,18 @@ use std::{
 use futures_util::future::join_all;
 use knot_core::{
     agent::{excerpt, workspace::ServicePorts},
-    model::{Omission, SetupProblemKind},
+    model::{Omission, ServicePhase, ServiceStatus, SetupProblemKind},
 };
 use knot_engine::{
-    Check, FailedCheck, Instance, Neighbour, Progress, Readiness, Service, ServiceSpec, Services,
+    Check, FailedCheck, Instance, Mount, Neighbour, Progress, Readiness, Service, ServiceSpec,
+    Services,
 };
 use knot_facts::failure::Failure;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+pub(crate) use self::restart::Restarter;
 use super::{
     Setup,
     addresses::{Addresses, NOWHERE},
@@ -41,7 +47,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const RESTARTS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The names of the services that a container waits for.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Dependencies {
     pub(super) healthy: Vec<String>,
     /// Those that must have ended with success.
@@ -54,7 +61,9 @@ impl Dependencies {
     }
 }
 
-/// The services of a space that are ready to be started.
+/// The services of a space that are ready to be started. The home stores them, also over its upgrades.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Startup {
     /// The services, in the order of their starts.
     pub(super) services: Vec<(ServiceSpec, Dependencies)>,
@@ -71,6 +80,21 @@ pub(crate) struct Startup {
     pub(super) hosts: BTreeMap<String, IpAddr>,
 }
 
+impl Startup {
+    /// Returns whether to wait for the health check of a service that nothing depends on. The first command may come
+    /// from outside, as soon as the space runs. But a worker may never pass the check that it inherits from the image of
+    /// a server.
+    fn checks(&self, spec: &ServiceSpec) -> bool {
+        self.has_commands || spec.check != Check::OfImage
+    }
+}
+
+/// Returns the volumes of a service, without the checkout.
+fn volumes_of_service(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let checkout = spec.container.checkout.as_ref().map(|mount| &mount.volume.name);
+    spec.container.mounts.iter().filter(move |mount| Some(&mount.volume.name) != checkout)
+}
+
 impl Setup<'_> {
     /// Starts the services beside the running instance, and then lets its agent continue. The space runs
     /// without those that fail.
@@ -82,6 +106,12 @@ impl Setup<'_> {
         let Some(engine) = self.driver.services().filter(|_| !startup.services.is_empty()) else {
             return Ok(());
         };
+        for (spec, _) in &startup.services {
+            let mut status = ServiceStatus::default();
+            let volumes = volumes_of_service(spec).map(|mount| mount.volume.name.clone());
+            status.volumes.extend(BTreeSet::from_iter(volumes));
+            self.reporter.update(|all| drop(all.service_states.insert(spec.name.clone(), status)));
+        }
         let step = self.reporter.begin(STEP).await;
         // The names also work with their pending address, so a failure stops nothing.
         if let names @ [_, ..] = startup.addresses.of_space.as_slice()
@@ -132,23 +162,23 @@ impl Setup<'_> {
             }
         }
         starter.start(batch).await;
-        // The first command may come from outside, as soon as the space runs. But a worker may never pass the
-        // check that it inherits from the image of a server.
         let mut healthy = Vec::new();
         for (spec, _) in &startup.services {
-            if startup.has_commands || spec.check != Check::OfImage {
+            if startup.checks(spec) {
                 healthy.push(spec.name.clone());
             }
         }
         starter.wait_for(&Dependencies { healthy, completed: Vec::new() }).await.ok();
         let ports = starter.ports();
         starter.directory.announce(&ports).await?;
+        kept::store(self.context, &starter);
         step.end(ports.len() == startup.services.len());
         Ok(())
     }
 }
 
 /// The state of a service during a start.
+#[derive(Clone, Serialize, Deserialize)]
 enum State {
     /// Nothing has waited for it yet.
     Started(Service),
@@ -249,6 +279,7 @@ impl Starter<'_> {
             Outcome::Reached(Readiness::Ended(0)) => {
                 self.progress.line(format!("{name} has finished"));
                 self.directory.release(name).await;
+                self.reporter.update_service(name, |own| own.phase = ServicePhase::Finished);
                 State::Completed
             }
             Outcome::Reached(Readiness::Ended(status)) => {

@@ -16,7 +16,8 @@ use knot_core::{
     generation::Generation,
     id::ServerId,
     model::{
-        DesiredState, NoticeTopic, ObservedState, ScheduleCursor, Space, SpaceStatus, Template,
+        DesiredState, NoticeTopic, ObservedState, ScheduleCursor, ServiceRestart, Space,
+        SpaceStatus, Template,
     },
 };
 use knot_engine::Instance;
@@ -89,6 +90,8 @@ pub(super) enum Action {
     CheckRestart(Request),
     /// End this request for this cause, and leave the space running.
     RefuseRestart(Request, String),
+    /// Restart the service with this name. Without a request, record that its restart was interrupted.
+    RestartService(String, Option<ServiceRestart>),
     /// End the request to rebuild this generation.
     WithdrawRebuild(Generation),
     /// Remove the instance that something outside the space has ended, and start the space again.
@@ -202,6 +205,9 @@ fn next_action(
         return Action::Revive(interruption);
     }
     if let Some(action) = seen.workspace_action(&step) {
+        return action;
+    }
+    if let Some(action) = seen.service_action(&step).filter(|_| may_edit) {
         return action;
     }
     let waits = matches!(step, Step::WaitFor(_))

@@ -72,12 +72,10 @@ impl Worker {
         }
         let driver = self.context.engines.driver(*platform)?;
         let engine = driver.services()?;
-        let answer = tokio::try_join!(
-            engine.failed_services(instance),
-            engine.restarting_services(instance)
-        );
+        let answer =
+            tokio::try_join!(engine.ended_services(instance), engine.restarting_services(instance));
         // An engine that does not respond is noticed elsewhere.
-        let states = answer.ok().map(|(failed, restarting)| ServiceStates { failed, restarting });
+        let states = answer.ok().map(|(ended, restarting)| ServiceStates { ended, restarting });
         // The systems of services have keys with a name.
         if seen.status.files.systems.keys.keys().any(|service| !service.is_empty()) {
             let start = || Measurement::start(Arc::clone(driver), instance.clone());
@@ -88,6 +86,13 @@ impl Worker {
         let next = SERVICE_CHECKS.delay(watch.checks);
         watch.due = Instant::now() + next;
         Some(ServiceCheck { next, states, changes })
+    }
+
+    /// Asks as often as after a start, because a service starts again.
+    pub(super) fn check_services_soon(&mut self) {
+        if let Some(watch) = &mut self.services {
+            (watch.due, watch.checks) = (Instant::now() + SERVICE_CHECKS.first, 0);
+        }
     }
 
     /// If the news cannot be recorded, the next check finds them again.

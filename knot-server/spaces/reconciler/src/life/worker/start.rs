@@ -233,7 +233,7 @@ impl Worker {
     }
 
     /// Returns whether the space should still run under the placement that it had `before`.
-    fn should_run(&self, before: &Space) -> bool {
+    pub(super) fn should_run(&self, before: &Space) -> bool {
         self.context.replica.get(self.space).is_some_and(|space| {
             space.desired == DesiredState::Running
                 && (space.placement, space.volumes_reset_at)

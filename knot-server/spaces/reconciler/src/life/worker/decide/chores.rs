@@ -5,7 +5,10 @@ use std::{ops::Deref, time::Duration};
 use knot_core::{
     agent::workspace::MAX_PROBLEMS,
     generation::Generation,
-    model::{ObservedState, SetupProblem, SetupProblemKind, Space, Template},
+    model::{
+        ObservedState, ServicePhase, SetupProblem, SetupProblemKind, Space, Template,
+        WorkspaceStatus,
+    },
 };
 use knot_input::outgoing::{Entry, destination};
 
@@ -69,7 +72,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             return;
         };
         decision.recheck_in(check.next);
-        let news = check.states.as_ref().map(|now| service_news(&workspace.home_problems, now));
+        let news = check.states.as_ref().map(|now| service_news(workspace, now));
         if let Some(news) = news.filter(|news| !news.is_empty()) {
             decision.chores.push(Chore::ReportServices(news));
         }
@@ -85,10 +88,11 @@ fn is_listed(template: &Template, refused: &str) -> bool {
     destination(refused, 0).is_some_and(|to| entries.any(|entry| entry.covers(&to)))
 }
 
-/// Compares the recorded problems with the engine. A service that has a problem gets no second one.
-fn service_news(problems: &[SetupProblem], now: &ServiceStates) -> Vec<ServiceNews> {
+/// Compares the recorded problems with the engine. A service that has a problem gets no second one. One that
+/// restarts has no news: its restart reports the outcome.
+fn service_news(workspace: &WorkspaceStatus, now: &ServiceStates) -> Vec<ServiceNews> {
     let (mut news, mut subjects) = (Vec::new(), Vec::new());
-    for SetupProblem { kind, subject, .. } in problems {
+    for SetupProblem { kind, subject, .. } in &workspace.home_problems {
         if *kind == SetupProblemKind::ServiceRestarting
             && now.restarting.iter().all(|one| one.name != *subject)
         {
@@ -97,11 +101,21 @@ fn service_news(problems: &[SetupProblem], now: &ServiceStates) -> Vec<ServiceNe
             subjects.push(subject);
         }
     }
-    let failed = now.failed.iter().map(|one| (&one.name, ServiceNews::Failed(one.clone())));
+    let is_settled = |name: &String| {
+        workspace.service_states.get(name).is_none_or(|one| one.phase == ServicePhase::Settled)
+    };
+    let (finished, failed): (Vec<_>, Vec<_>) =
+        now.ended.iter().partition(|one| one.ended.status == Some(0));
+    for one in finished {
+        if workspace.service_states.contains_key(&one.name) && is_settled(&one.name) {
+            news.push(ServiceNews::Finished(one.name.clone()));
+        }
+    }
+    let failed = failed.into_iter().map(|one| (&one.name, ServiceNews::Failed(one.clone())));
     let restarting =
         now.restarting.iter().map(|one| (&one.name, ServiceNews::Restarting(one.clone())));
     for (name, one) in failed.chain(restarting) {
-        if subjects.len() < MAX_PROBLEMS && !subjects.contains(&name) {
+        if subjects.len() < MAX_PROBLEMS && !subjects.contains(&name) && is_settled(name) {
             subjects.push(name);
             news.push(one);
         }

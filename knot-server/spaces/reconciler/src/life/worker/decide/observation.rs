@@ -131,10 +131,10 @@ pub(crate) struct ServiceCheck {
     pub(crate) changes: Option<u64>,
 }
 
-/// The services that do not run as they should.
+/// The services that do not run, or not for long.
 #[derive(Debug)]
 pub(crate) struct ServiceStates {
-    pub(crate) failed: Vec<FailedService>,
+    pub(crate) ended: Vec<FailedService>,
     pub(crate) restarting: Vec<FailedService>,
 }
 

@@ -1,4 +1,4 @@
-//! Decides what becomes of requests to restart or rebuild a space.
+//! Decides what becomes of requests to restart or rebuild a space, or to restart a service.
 //!
 //! The home ends a request that it does not carry out by taking it out of the space's document. So a server of any
 //! version can make the same request again.
@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use knot_core::{
     generation::Generation,
-    model::{DesiredState, ObservedState, Persist, Space, Template},
+    model::{DesiredState, ObservedState, Persist, ServicePhase, Space, Template},
 };
 
 use super::{Action, Observation, Verdict};
@@ -54,6 +54,23 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             Some(Verdict::Passed) => None,
             Some(Verdict::Failed(why)) => Some(Action::RefuseRestart(request, why.clone())),
         }
+    }
+
+    /// Returns what a service needs, if the plan has nothing else to do. So no request delays a stop.
+    pub(super) fn service_action(&self, step: &Step) -> Option<Action> {
+        let is_free = matches!(step, Step::Idle | Step::IdleFor(_))
+            && self.expects_agent()
+            && self.running_instance().is_some();
+        let space =
+            self.own_space().filter(|one| is_free && one.desired == DesiredState::Running)?;
+        self.status.workspace.as_ref()?.service_states.iter().find_map(|(name, service)| {
+            let request = space.service_restarts.get(name).copied();
+            let request = request.filter(|one| one.is_pending(self.status.generation, service));
+            // The worker decides nothing while it replaces a container.
+            let is_interrupted = service.phase == ServicePhase::Restarting;
+            (is_interrupted || request.is_some())
+                .then(|| Action::RestartService(name.clone(), request.filter(|_| !is_interrupted)))
+        })
     }
 
     /// Withdraws a rebuild that would otherwise reset the systems at a later start.

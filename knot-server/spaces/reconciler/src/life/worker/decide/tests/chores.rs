@@ -1,7 +1,7 @@
 use knot_core::{
     agent::workspace::MAX_PROBLEMS,
     model::{
-        SetupProblem,
+        ServicePhase, ServiceStatus, SetupProblem,
         SetupProblemKind::{self, ServiceFailed, ServiceRestarting},
     },
 };
@@ -60,7 +60,7 @@ fn news(
     failed: &[FailedService],
     restarting: &[FailedService],
 ) -> Vec<ServiceNews> {
-    let states = Some(ServiceStates { failed: failed.to_vec(), restarting: restarting.to_vec() });
+    let states = Some(ServiceStates { ended: failed.to_vec(), restarting: restarting.to_vec() });
     let mut seen =
         Seen { services: Some(ServiceCheck { states, ..Default::default() }), ..running() };
     let problems =
@@ -86,4 +86,48 @@ fn a_service_that_keeps_ending_recovers_or_fails() {
     assert_eq!(news(&recorded, &[], &[db()]), []);
     assert_eq!(news(&recorded, &[], &[]), [settled()]);
     assert_eq!(news(&recorded, &[db()], &[]), [settled(), ServiceNews::Failed(db())]);
+}
+
+/// A space with the service `db`.
+fn with_db(change: impl FnOnce(&mut ServiceStatus)) -> Seen {
+    let (mut seen, mut service) = (running(), ServiceStatus::default());
+    change(&mut service);
+    seen.status.workspace.get_or_insert_default().service_states.insert(db().name, service);
+    seen
+}
+
+#[test]
+fn a_request_restarts_a_service_once_and_delays_no_stop() {
+    let request = ServiceRestart::new(GENERATION, 0, Timestamp(0), false);
+    let action = |mut seen: Seen, desired| {
+        let space = seen.space.as_mut().unwrap();
+        space.desired = desired;
+        space.service_restarts.insert(db().name, request);
+        decide(&seen).action
+    };
+    let restart = |request| Action::RestartService(db().name, request);
+    let (runs, stops) = (DesiredState::Running, DesiredState::Stopped);
+    assert_eq!(action(with_db(|_| {}), runs), restart(Some(request)));
+    assert_eq!(
+        action(with_db(|_| {}), stops),
+        Action::Plan(Step::SetState(ObservedState::Stopping))
+    );
+    assert!(matches!(action(with_db(|one| one.restarts = 1), runs), Action::Plan(_)));
+    let interrupted = with_db(|one| (one.restarts, one.phase) = (1, ServicePhase::Restarting));
+    assert_eq!(action(interrupted, runs), restart(None));
+}
+
+#[test]
+fn a_service_finishes_once_and_has_no_news_while_it_restarts() {
+    let chores = |phase, status| {
+        let mut one = db();
+        one.ended.status = Some(status);
+        let states = Some(ServiceStates { ended: vec![one], restarting: Vec::new() });
+        let services = Some(ServiceCheck { states, ..Default::default() });
+        decide(&Seen { services, ..with_db(|one| one.phase = phase) }).chores
+    };
+    let finished = Chore::ReportServices(vec![ServiceNews::Finished(db().name)]);
+    assert_eq!(chores(ServicePhase::Settled, 0), [finished]);
+    assert_eq!(chores(ServicePhase::Finished, 0), []);
+    assert_eq!(chores(ServicePhase::Starting, 1), []);
 }

@@ -1,0 +1,149 @@
+//! Lists the services of a space, and restarts one.
+
+use std::time::Duration;
+
+use knot_api::{RestartService, Service, ServiceState, Services, Setup, Space, routes};
+
+use crate::client::{ApiResponse, Body, Client};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::progress::Progress;
+use crate::spaces::Wait;
+use crate::text::{Cell, Colour, clean, table};
+use crate::time::format_duration;
+use crate::wait::{Expectation, outcome, service_of};
+
+/// Lists the services of a space.
+pub(crate) async fn list(context: &Context, name: &str) -> Result<(), Failure> {
+    let client = context.client()?;
+    let space = read_space(&client, name).await?.value;
+    let response: ApiResponse<Services> =
+        client.get(&routes::LIST_SERVICES.at([&space.id])).await?;
+    context.output.show(&response.raw, |colour| {
+        let services = &response.value.services;
+        if services.is_empty() {
+            return format!("{} has no services\n", clean(&space.name));
+        }
+        let rows = services.iter().map(row).collect();
+        let mut text = table(["NAME", "STATE", "PORTS", "VOLUMES"], rows, colour);
+        for detail in services.iter().filter_map(|one| one.detail.as_deref()) {
+            text += &format!("\n{}\n", clean(detail));
+        }
+        text
+    })
+}
+
+fn row(service: &Service) -> [Cell; 4] {
+    let ports = service.ports.iter().map(|port| match port.service_port {
+        Some(inner) if inner != port.number => format!("{}:{inner}", port.number),
+        _ => port.number.to_string(),
+    });
+    let colour = match service.state {
+        ServiceState::Running | ServiceState::Finished => Some(Colour::Good),
+        ServiceState::Starting | ServiceState::Restarting => Some(Colour::Busy),
+        ServiceState::KeepsEnding | ServiceState::Failed => Some(Colour::Bad),
+        _ => None,
+    };
+    [
+        service.name.clone().into(),
+        Cell::coloured(service.state.to_string(), colour),
+        Vec::from_iter(ports).join(", ").into(),
+        service.volumes.join(", ").into(),
+    ]
+}
+
+/// Returns the services for `knot space show`. An older server has only their names.
+pub(crate) fn summary(setup: &Setup) -> String {
+    if setup.service_states.is_empty() {
+        return setup.services.join(", ");
+    }
+    let states = setup.service_states.iter().map(|one| format!("{} ({})", one.name, one.state));
+    Vec::from_iter(states).join(", ")
+}
+
+/// Reads a space. Fails if it has services, and the server is too old for them.
+async fn read_space(client: &Client, name: &str) -> Result<ApiResponse<Space>, Failure> {
+    let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([name])).await?;
+    let setup = space.value.setup.as_ref();
+    if setup.is_some_and(|setup| setup.service_states.len() < setup.services.len()) {
+        return Err(Failure::operation(
+            "the server is too old to list or restart services: ask an admin to upgrade it",
+        ));
+    }
+    Ok(space)
+}
+
+/// Restarts a service, and returns the space. With a `limit`, waits for the outcome.
+pub(crate) async fn request_restart(
+    client: &Client,
+    (name, service): (&str, &str),
+    empty_volumes: bool,
+    limit: Option<Duration>,
+    progress: &Progress,
+) -> Result<ApiResponse<Space>, Failure> {
+    let before = read_space(client, name).await?.value;
+    let mut request = RestartService::default();
+    request.empty_volumes = empty_volumes;
+    request.restarts = service_of(&before, service).map(|one| one.restarts);
+    let target = routes::RESTART_SERVICE.at([before.id.as_str(), service]);
+    let accepted: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
+    let Some(limit) = limit else { return Ok(accepted) };
+    let expectation = Expectation::of_service(&before, service);
+    let end = match outcome(client, &expectation, &accepted.value, limit, progress).await {
+        Ok(end) => end.unwrap_or(accepted),
+        // The volumes may be empty although the service has failed.
+        Err(failure) if empty_volumes => {
+            let now = read_space(client, &before.id).await;
+            let code = failure.code().to_owned();
+            let hints = now.map(|now| undoing(&now.value, service)).unwrap_or_default();
+            return Err(hints.iter().fold(failure, |failure, hint| failure.with_hint(&code, hint)));
+        }
+        Err(failure) => return Err(failure),
+    };
+    if empty_volumes && undoing(&end.value, service).is_empty() {
+        return Err(Failure::operation(format!(
+            "nothing was emptied: another request has restarted service {service} at the same time; try again"
+        )));
+    }
+    Ok(end)
+}
+
+/// Returns how to get back the files of each volume that the last restart of a service has emptied.
+pub(crate) fn undoing(space: &Space, service: &str) -> Vec<String> {
+    let (name, emptied) =
+        (&space.name, service_of(space, service).into_iter().flat_map(|one| &one.emptied));
+    let advice = |(volume, aside): (&String, &String)| {
+        format!(
+            "{volume} was emptied; to undo that, run `knot volume reattach {name}:{aside} --to {volume}`"
+        )
+    };
+    emptied.map(advice).collect()
+}
+
+/// Restarts a service, and prints the outcome.
+pub(crate) async fn restart(
+    context: &Context,
+    name: &str,
+    service: &str,
+    empty_volumes: bool,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    let (client, progress) = (context.client()?, Progress::new(name, context.shows_progress()));
+    let end =
+        request_restart(&client, (name, service), empty_volumes, wait.limit(), &progress).await?;
+    let elapsed = format_duration(progress.elapsed());
+    drop(progress);
+    context.output.show(&end.raw, |_| {
+        let (space, shown) = (&end.value, clean(service));
+        let name = clean(&space.name);
+        if wait.limit().is_none() {
+            return format!("Request accepted; follow it with `knot space services {name}`\n");
+        }
+        let state = service_of(space, service).map_or(ServiceState::Unknown, |one| one.state);
+        let mut text = format!("Restarted service {shown} of {name} in {elapsed}; it is {state}\n");
+        for advice in undoing(space, service) {
+            text += &format!("{}\n", clean(&advice));
+        }
+        text
+    })
+}

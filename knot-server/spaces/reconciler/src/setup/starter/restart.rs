@@ -1,0 +1,359 @@
+//! Restarts a service of a running space, with the steps and the settings of its first start.
+//!
+//! The worker replaces the containers itself. A task then waits for each health check, and leaves the record to the worker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knot_core::{
+    agent::workspace::{MAX_PROBLEM_LEN, line},
+    id::Id,
+    model::{ServicePhase, ServiceRestart, Space, SpaceStatus, Volume, WorkspaceStatus},
+    replica::{Doc, EditError},
+};
+use knot_engine::{Driver, Error, Instance, Mount, Progress, ServiceSpec, Services};
+use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
+
+use super::{
+    Starter, Startup, State,
+    kept::{self, Reached},
+    volumes_of_service,
+};
+use crate::{
+    context::Context,
+    files::volumes::aside,
+    record::{self, Event},
+    setup::{
+        addresses::{NOWHERE, Place},
+        basis,
+        directory::Directory,
+        reporter::Reporter,
+        service_reports::{STEP, names_of, record_failure},
+    },
+};
+
+/// The services of a running instance.
+#[derive(Clone, Copy)]
+pub(crate) struct Restarter<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) driver: &'a dyn Driver,
+    pub(crate) instance: &'a Instance,
+}
+
+impl<'a> Restarter<'a> {
+    fn reporter(self) -> Reporter<'a> {
+        let labels = &self.instance.labels;
+        Reporter::new(self.context, Id::from_uuid(labels.space), labels.generation, true)
+    }
+
+    fn load(self) -> Option<(&'a dyn Services, Startup, Reached)> {
+        let (startup, reached) = kept::load(self.context, self.instance)?;
+        Some((self.driver.services()?, startup, reached))
+    }
+
+    fn starter(
+        self,
+        engine: &'a dyn Services,
+        reporter: &'a Reporter<'a>,
+        progress: &'a Progress,
+        startup: &'a Startup,
+        (hosts, neighbours, states): Reached,
+    ) -> Starter<'a> {
+        let (instance, addresses) = (self.instance, &startup.addresses);
+        let directory = Directory { engine, instance, addresses, hosts, neighbours };
+        let start_deadline = self.context.options.start_deadline;
+        Starter { reporter, start_deadline, instance, startup, directory, engine, progress, states }
+    }
+
+    /// Takes up a request, or refuses it. Each service that has started again is then [`ServicePhase::Starting`].
+    pub(crate) async fn restart(
+        self,
+        space: &Doc<Space>,
+        status: &SpaceStatus,
+        name: &str,
+        request: ServiceRestart,
+    ) -> Result<(), EditError> {
+        let (context, reporter) = (self.context, self.reporter());
+        let publish = || record::write(context, space.id(), Event::SetUp(reporter.status()));
+        let refuse = |why: String| {
+            reporter.update_service(name, |own| own.refusal = Some(line(&why, MAX_PROBLEM_LEN)));
+        };
+        reporter.update_service(name, |own| {
+            (own.restarts, own.refusal) = (own.restarts.saturating_add(1), None);
+            own.emptied.clear();
+        });
+        let Some((engine, mut startup, reached)) = self.load() else {
+            refuse("the home no longer knows how it has started it; restart the space".to_owned());
+            return publish().await;
+        };
+        let (mut emptied, mut used) = (Vec::new(), Vec::new());
+        for (spec, _) in &startup.services {
+            if spec.name == name && request.empties_volumes {
+                emptied.extend(volumes_of_service(spec).cloned());
+            }
+        }
+        let group = startup.group_of(name, &emptied);
+        for (spec, _) in &startup.services {
+            if group.contains(&spec.name) {
+                used.extend(volumes_of_service(spec).map(|mount| mount.volume.name.clone()));
+            }
+        }
+        if let Some(why) = self.obstacle(space, status, request, &used, &emptied) {
+            refuse(why);
+            return publish().await;
+        }
+        for one in &group {
+            reporter.update_service(one, |own| own.phase = ServicePhase::Restarting);
+        }
+        reporter.update(|all| all.home_problems.retain(|one| !group.contains(&one.subject)));
+        publish().await?;
+
+        let (progress, grace) = (reporter.progress(STEP), context.options.stop_grace);
+        progress.line(format!("restarting {}", group.join(", ")));
+        if let Err(error) = engine.stop_named_services(self.instance, &group, grace).await {
+            for one in &group {
+                record_failure(&reporter, one, &format!("could not be stopped: {error}"), None);
+                reporter.update_service(one, |own| own.phase = ServicePhase::Settled);
+            }
+            return publish().await;
+        }
+        if !emptied.is_empty() {
+            let before = emptied.clone();
+            let result = aside::empty(context, space, self.driver, &mut emptied).await;
+            let asides = self.asides(space, &before);
+            reporter.update_service(name, |own| own.emptied = asides);
+            if let Err(Failure(why)) = result {
+                refuse(format!("emptying its volumes failed: {why}"));
+            }
+        }
+        // The documents know each exchange of files, also one that a crash has interrupted.
+        for mount in startup.services.iter_mut().flat_map(|(spec, _)| &mut spec.container.mounts) {
+            if let Some(volume) = context.replica.get(Volume::id_of(space.id(), &mount.volume.name))
+            {
+                mount.volume.id = engine_id(volume.id(), &volume, Some(&**space));
+            }
+        }
+        let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
+        let announced = starter.start_again(&group).await;
+        kept::store(context, &starter);
+        if let Err(error) = announced {
+            refuse(format!("the space has not learned its address: {error}; restart it again"));
+        }
+        publish().await
+    }
+
+    /// Returns why a request must not stop anything. Its services need the volumes that are `used`.
+    fn obstacle(
+        self,
+        space: &Doc<Space>,
+        status: &SpaceStatus,
+        request: ServiceRestart,
+        used: &[String],
+        emptied: &[Mount],
+    ) -> Option<String> {
+        let replica = &self.context.replica;
+        let rights = replica.get(space.template).map(|one| basis::rights(replica, space, &one));
+        let has_rights = (status.basis.as_deref().zip(rights))
+            .is_some_and(|(then, now)| !basis::has_lost_right(then, &now));
+        let only_theirs = &status.workspace.as_ref()?.service_volumes;
+        let mut names = emptied.iter().map(|mount| &mount.volume.name);
+        if request.has_expired(replica.now()) {
+            let why = "the request has reached the home too late; repeat it, and if that fails too, ask an admin to \
+                       check the servers' clocks";
+            Some(why.to_owned())
+        } else if !has_rights {
+            let why =
+                "the space has another owner or fewer rights than at its start; restart the space";
+            Some(why.to_owned())
+        } else if let Some(volume) = used.iter().find(|one| status.files.missing.contains(*one)) {
+            Some(format!(
+                "the volume {volume} has disappeared; restart the space, which restores it"
+            ))
+        } else {
+            let shared = names.find(|one| !only_theirs.contains(*one))?;
+            Some(format!(
+                "the space's own container also uses the volume {shared}, so nothing was emptied; delete its \
+                 files in a terminal"
+            ))
+        }
+    }
+
+    /// Returns the volumes that now have the files of these mounts, by the names that the files had.
+    fn asides(self, space: &Doc<Space>, before: &[Mount]) -> BTreeMap<String, String> {
+        let mut found = BTreeMap::new();
+        for volume in volumes_of(&self.context.replica, space.id()) {
+            let id = engine_id(volume.id(), &volume, Some(&**space));
+            if let Some(mount) = before.iter().find(|mount| mount.volume.id == id)
+                && volume.dropped
+                && !aside::is_superseded(self.context, &volume)
+            {
+                found.insert(mount.volume.name.clone(), volume.name.clone());
+            }
+        }
+        found
+    }
+
+    /// Waits for a restarted service as a start of the space does. Returns a record with the outcome for that service.
+    pub(crate) async fn settle(self, name: &str) -> WorkspaceStatus {
+        let reporter = self.reporter();
+        let progress = reporter.progress(STEP);
+        reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
+        if let Some((engine, startup, reached)) = self.load()
+            && let Some(State::Started(mut service)) = reached.2.get(name).cloned()
+        {
+            let (name, mut must_end, mut is_checked) = (name.to_owned(), false, false);
+            for (spec, dependencies) in &startup.services {
+                is_checked |= spec.name == name && startup.checks(spec);
+                is_checked |= dependencies.healthy.contains(&name);
+                must_end |= dependencies.completed.contains(&name);
+            }
+            is_checked |= startup.dependencies.healthy.contains(&name);
+            must_end |= startup.dependencies.completed.contains(&name);
+            if !is_checked {
+                service.check.clear();
+            }
+            let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
+            starter.settle(&name, service, must_end).await;
+        } else {
+            record_failure(&reporter, name, "could not be checked", None);
+        }
+        *reporter.status().unwrap_or_default()
+    }
+
+    /// Records a restart that the end of the server's process has cut short. It does not continue unasked.
+    pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
+        let reporter = self.reporter();
+        reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
+        record_failure(&reporter, name, "was interrupted in its restart", None);
+        let space = Id::from_uuid(self.instance.labels.space);
+        record::write(self.context, space, Event::SetUp(reporter.status())).await
+    }
+}
+
+impl Startup {
+    /// Returns a service, those that have the volumes to empty, and those that would lose their network with any of
+    /// them. They are in the order of their starts.
+    fn group_of(&self, service: &str, emptied: &[Mount]) -> Vec<String> {
+        let emptied = BTreeSet::from_iter(emptied.iter().map(|mount| &mount.volume.name));
+        let mut group = Vec::new();
+        for (spec, _) in &self.services {
+            let place = self.addresses.places.get(&spec.name);
+            if spec.name == service
+                || volumes_of_service(spec).any(|mount| emptied.contains(&mount.volume.name))
+                || matches!(place, Some(Place::Beside(owner)) if group.contains(owner))
+            {
+                group.push(spec.name.clone());
+            }
+        }
+        group
+    }
+}
+
+impl Starter<'_> {
+    /// Starts services whose containers are gone, and tells the agent.
+    async fn start_again(&mut self, group: &[String]) -> Result<(), Error> {
+        let (startup, mut gone) = (self.startup, Vec::new());
+        self.directory.neighbours.retain(|(one, _)| {
+            let is_gone = group.contains(&one.name);
+            if is_gone {
+                gone.extend_from_slice(&one.names);
+            }
+            !is_gone
+        });
+        self.directory.note(&gone, NOWHERE);
+        // The new containers must not get the addresses of services that have ended since the start.
+        for ended in self.engine.ended_services(self.instance).await.unwrap_or_default() {
+            self.directory.release(&ended.name).await;
+        }
+        for (spec, _) in &startup.services {
+            if !group.contains(&spec.name) {
+                continue;
+            }
+            if let Err(error) = self.restore_names(spec).await {
+                self.fail(&spec.name, &format!("did not get its host names: {error}"), None).await;
+            } else {
+                self.start(vec![spec]).await;
+            }
+            let has_started = matches!(self.states.get(&spec.name), Some(State::Started(_)));
+            let phase = if has_started { ServicePhase::Starting } else { ServicePhase::Settled };
+            self.reporter.update_service(&spec.name, |own| own.phase = phase);
+        }
+        let ports = self.ports();
+        self.directory.announce(&ports).await
+    }
+
+    /// Gives a service without an address of its own its names again. A failure has withdrawn them.
+    async fn restore_names(&mut self, spec: &ServiceSpec) -> Result<(), Error> {
+        let (engine, instance, startup) = (self.engine, self.instance, self.startup);
+        let names = names_of(self.reporter, &spec.name);
+        match startup.addresses.places.get(&spec.name) {
+            None | Some(Place::Shared) => {
+                engine.share_hosts(instance, &names).await?;
+                if !startup.addresses.of_space.is_empty() {
+                    engine.name_instance(instance, &startup.addresses.of_space).await?;
+                }
+                self.directory.hosts.retain(|name, _| !names.contains(name));
+                let first = startup.hosts.iter().filter(|(name, _)| names.contains(*name));
+                self.directory.hosts.extend(first.map(|(name, address)| (name.clone(), *address)));
+            }
+            Some(Place::Beside(owner)) => {
+                let found = self.directory.neighbours.iter().find(|(one, _)| one.name == *owner);
+                let address = found.map(|(one, _)| one.address);
+                if let Some(address) = address {
+                    engine.set_hosts(instance, &names, address).await?;
+                    self.directory.note(&names, address);
+                }
+            }
+            Some(Place::Own(_) | Place::Refused(_)) => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_engine::VolumeSpec;
+
+    use super::*;
+
+    fn mount(name: &str) -> Mount {
+        let volume = VolumeSpec { name: name.to_owned(), ..VolumeSpec::default() };
+        Mount { volume, path: format!("/{name}") }
+    }
+
+    /// `db` and `dump` share a volume, and `tunnel` has the network of `dump`. All have the checkout.
+    fn startup() -> Startup {
+        let mut startup = Startup::default();
+        for (name, volume) in
+            [("db", "rows"), ("dump", "rows"), ("tunnel", "keys"), ("web", "logs")]
+        {
+            let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
+            spec.container.mounts = vec![mount(volume), mount("checkout")];
+            spec.container.checkout = Some(mount("checkout"));
+            spec.container.environment.insert("PASSWORD".to_owned(), name.to_owned());
+            startup.services.push((spec, Default::default()));
+        }
+        startup.addresses.places.insert("tunnel".to_owned(), Place::Beside("dump".to_owned()));
+        startup.addresses.owners.insert(5432, "db".to_owned());
+        startup
+    }
+
+    #[test]
+    fn services_restart_together_if_they_share_a_network_or_an_emptied_volume() {
+        let startup = startup();
+        assert_eq!(startup.group_of("db", &[]), ["db"]);
+        assert_eq!(startup.group_of("tunnel", &[]), ["tunnel"]);
+        assert_eq!(startup.group_of("dump", &[]), ["dump", "tunnel"]);
+        let emptied = Vec::from_iter(volumes_of_service(&startup.services[0].0).cloned());
+        assert_eq!(emptied, [mount("rows")]);
+        assert_eq!(startup.group_of("db", &emptied), ["db", "dump", "tunnel"]);
+    }
+
+    #[test]
+    fn a_stored_start_has_the_settings_of_its_services() {
+        let before = startup();
+        let after: Startup = serde_json::from_slice(&serde_json::to_vec(&before).unwrap()).unwrap();
+        assert_eq!(after.services[1].0.container, before.services[1].0.container);
+        assert_eq!(after.addresses.places, before.addresses.places);
+        assert_eq!(after.addresses.owners, before.addresses.owners);
+    }
+}
