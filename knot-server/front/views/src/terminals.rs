@@ -18,6 +18,12 @@ use tokio::time::timeout;
 /// How long an agent may take to send its list.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Returns the path of the page with a terminal in a service. Neither a space's id nor a service's name needs escaping.
+#[doc(hidden)]
+pub fn service_page(space: &str, service: &str) -> String {
+    format!("/spaces/{space}/services/{service}/terminal")
+}
+
 /// Asks the agent of a space for its terminals.
 pub async fn of_space(app: &App, space: &Doc<model::Space>) -> Result<Vec<Terminal>, Problem> {
     let mut reader = request_agent(app, space, &Open::Terminals).await?;
