@@ -73,6 +73,11 @@ impl Family {
         Self { marks: mark..mark + 1, ..Self::of([child]) }
     }
 
+    /// Returns all descendants of this process.
+    pub(crate) fn descendants() -> Self {
+        Self { known: HashSet::from([getpid()]), marks: Range::default() }
+    }
+
     /// Returns the processes of all confined jobs; `None` if marks do not work in this space.
     pub(crate) fn confined() -> Option<Self> {
         let has_marks = soft_limit(getpid())? == "unlimited";

@@ -45,6 +45,7 @@ fn main() -> ExitCode {
         }
         Some(first) if first == session_leader::ARGUMENT => return session_leader::run(arguments),
         Some(first) if first == sessions::SFTP_ARGUMENT => return sessions::serve_sftp(),
+        Some(first) if first == system::SERVE_COMMAND => return sessions::serve_command(arguments),
         Some(first) if first == git_credential::ARGUMENT => return git_credential::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == disk_usage::ARGUMENT => return disk_usage::run(arguments),

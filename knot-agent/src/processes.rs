@@ -58,7 +58,9 @@ pub fn of_space() -> io::Result<Vec<Entry>> {
         let line = fs::read(format!("/proc/{id}/stat")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line);
         // A helper that reads the space's system is neither use of the space, nor part of its stop.
-        let is_helper = |one: &Entry| one.parent.is_none() && id != 1 && line.contains(" (agent) ");
+        let is_other = id != 1 && id != std::process::id();
+        let is_helper =
+            |one: &Entry| one.parent.is_none() && is_other && line.contains(" (agent) ");
         all.extend(parse(&line).filter(|one| !is_helper(one)));
     }
     Ok(if is_init() { all } else { tree(rustix::process::getpid(), all) })

@@ -118,13 +118,20 @@ pub struct CommandContext {
     probed: Arc<OnceLock<Environment>>,
     /// Variables to set or remove after those.
     overrides: BTreeMap<String, Option<String>>,
+    /// Whether commands run in a service, and so as with `docker exec`: without a login, and without defaults.
+    is_service: bool,
 }
 
 impl CommandContext {
     /// Creates the context for the space called `space`, with the agent's environment.
     pub fn new(space: String, environment: Environment) -> Self {
         let (user, folder, probed, overrides) = Default::default();
-        Self { space, environment, user, folder, probed, overrides }
+        Self { space, environment, user, folder, probed, overrides, is_service: false }
+    }
+
+    /// Creates the context for a service with these variables and this working directory.
+    pub(crate) fn of_service(environment: Environment, folder: Option<PathBuf>) -> Self {
+        Self { folder, is_service: true, ..Self::new(String::new(), environment) }
     }
 
     /// Runs commands as another user. The agent must be root.
@@ -197,7 +204,7 @@ impl CommandContext {
         [("home directory", &home)]
             .into_iter()
             .chain(folder)
-            .filter(|(_, path)| self.is_closed(path))
+            .filter(|(_, path)| !self.is_service && self.is_closed(path))
             .map(line)
             .collect()
     }
@@ -240,6 +247,8 @@ impl CommandContext {
         let shell_name = file.file_name().unwrap_or_default();
         let (name, arguments) = match words.first() {
             Some(line) => (shell_name.to_owned(), vec!["-c".to_owned(), line.clone()]),
+            // Many profiles would replace the `PATH` of the image.
+            None if self.is_service => (shell_name.to_owned(), Vec::new()),
             None => {
                 // A shell whose name starts with a dash reads its login files.
                 let mut name = OsString::from("-");
@@ -251,6 +260,12 @@ impl CommandContext {
     }
 
     fn environment(&self, spec: &CommandSpec, account: &Account) -> Environment {
+        if self.is_service {
+            let mut environment = self.environment.clone();
+            environment.extend(spec.terminal.map(|_| ("TERM".into(), DEFAULT_TERM.into())));
+            environment.extend(spec.environment.iter().map(|(k, v)| (k.into(), v.into())));
+            return environment;
+        }
         let of_machine = etc_environment::read().into_iter().map(|(k, v)| (k.into(), v.into()));
         let mut environment: Environment = of_machine.collect();
         environment.extend(self.environment.clone());

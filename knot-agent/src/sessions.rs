@@ -10,6 +10,7 @@ mod listen;
 mod ports;
 pub(crate) mod queries;
 mod run;
+mod service;
 mod sftp;
 mod sockets;
 mod terminals;
@@ -38,6 +39,8 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
+#[doc(hidden)]
+pub use self::service::serve_command;
 pub(crate) use self::sftp::rescue;
 pub use self::sftp::{SFTP_ARGUMENT, serve_sftp};
 use self::{

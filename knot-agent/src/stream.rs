@@ -1,4 +1,5 @@
 //! The halves of a session's stream. A *plain* one ends with its connection, and a *lasting* one does not.
+//! In a service, the stream is stdin and stdout.
 
 use std::{
     io,
@@ -9,14 +10,19 @@ use std::{
 use bytes::Bytes;
 use knot_lasting::{Reader, Stream, Writer};
 use knot_protocol::net::lanes::{self, Streams};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use tokio_util::either::Either;
+use tokio::{
+    fs::File,
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf},
+};
+use tokio_util::{either::Either, sync::CancellationToken};
 
 /// The half that writes. Dropping it ends its direction.
 #[derive(Debug)]
 pub(crate) enum Sender {
     Plain(lanes::Sender),
     Lasting(Writer),
+    /// The token is cancelled when the other end has left.
+    Stdout(File, CancellationToken),
 }
 
 /// The half that reads.
@@ -24,6 +30,7 @@ pub(crate) enum Sender {
 pub(crate) enum Receiver {
     Plain(lanes::Receiver),
     Lasting(Reader),
+    Stdin(DuplexStream),
 }
 
 /// Returns the halves of a plain stream.
@@ -36,7 +43,7 @@ impl Sender {
     /// Returns the stream, if it is a lasting one.
     pub(crate) fn lasting(&self) -> Option<&Stream> {
         match self {
-            Self::Plain(_) => None,
+            Self::Plain(_) | Self::Stdout(..) => None,
             Self::Lasting(writer) => Some(writer.stream()),
         }
     }
@@ -46,6 +53,7 @@ impl Sender {
         match self {
             Self::Plain(send) => send.write_all_chunks(parts).await,
             Self::Lasting(writer) => writer.write_all(&parts.concat()).await,
+            Self::Stdout(file, _) => file.write_all(&parts.concat()).await,
         }
     }
 
@@ -54,6 +62,7 @@ impl Sender {
         match self {
             Self::Plain(send) => send.finish()?,
             Self::Lasting(writer) => writer.finish(),
+            Self::Stdout(..) => {}
         }
         Ok(())
     }
@@ -68,7 +77,14 @@ impl Sender {
             }
             Self::Lasting(writer) => {
                 let delivered = writer.delivered();
-                Either::Right(async move { !delivered.await })
+                Either::Right(Either::Left(async move { !delivered.await }))
+            }
+            Self::Stdout(_, gone) => {
+                let gone = gone.clone();
+                Either::Right(Either::Right(async move {
+                    gone.cancelled().await;
+                    true
+                }))
             }
         }
     }
@@ -77,6 +93,7 @@ impl Sender {
         match self.get_mut() {
             Self::Plain(send) => Pin::new(send),
             Self::Lasting(writer) => Pin::new(writer),
+            Self::Stdout(file, _) => Pin::new(file),
         }
     }
 }
@@ -108,6 +125,7 @@ impl AsyncRead for Receiver {
         match self.get_mut() {
             Self::Plain(receive) => Pin::new(receive).poll_read(context, to),
             Self::Lasting(reader) => Pin::new(reader).poll_read(context, to),
+            Self::Stdin(input) => Pin::new(input).poll_read(context, to),
         }
     }
 }

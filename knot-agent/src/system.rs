@@ -26,14 +26,18 @@ use std::{
     process::ExitCode,
 };
 
-pub use knot_protocol::agent::system::{ENTER, JOB, MEASURE};
+pub use knot_protocol::agent::system::{ENTER, JOB, MEASURE, SERVE_COMMAND};
 use knot_protocol::agent::system::{MOUNTED_ROOT, ORIGIN_PATH, Origin, VISITED_ROOT};
 use rustix::{
     fs::{AtFlags, OFlags, unlinkat},
     io::Errno,
 };
 
-pub(crate) use self::{changes::size, enter::find_user, stream::read};
+pub(crate) use self::{
+    changes::size,
+    enter::{find_user, join_service},
+    stream::read,
+};
 pub use self::{enter::enter, job::carry_out};
 use crate::tree::directory;
 

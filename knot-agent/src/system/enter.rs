@@ -5,14 +5,20 @@ use std::{
     convert::Infallible,
     env,
     fs::{self, File},
-    io,
-    os::unix::{fs::fchown, process::CommandExt as _},
+    io::{self, Write as _},
+    os::unix::{
+        fs::{OpenOptionsExt as _, fchown},
+        process::CommandExt as _,
+    },
     path::Path,
     process::{Command, ExitCode},
     thread,
 };
 
-use knot_protocol::agent::system::{BOOT_PATH, Boot, START_LINE};
+use knot_protocol::agent::{
+    LAUNCH_VARIABLE,
+    system::{BOOT_PATH, Boot, START_LINE},
+};
 use rustix::{
     fs::OFlags,
     stdio::{stderr, stdout},
@@ -28,6 +34,9 @@ use crate::{
 
 /// The home directory that the driver gives to a user without one.
 const SPARE_HOME: &str = "/.knot/home";
+/// File with the [`Boot`] of a running service, which only root can read. Engines keep `/dev` in memory, so its secrets
+/// reach neither a disk nor a backup.
+const SERVICE_BOOT_PATH: &str = "/dev/.knot-boot";
 /// File with one byte that counts starts.
 const STARTS_PATH: &str = ".knot/starts";
 /// File with the ids that users had when they were last looked up, as JSON.
@@ -60,8 +69,33 @@ fn take_boot() -> Option<Boot> {
     {
         eprintln!("knot-agent: cannot add the other services to /etc/hosts: {error}");
     }
+    if let Some(run @ Boot::Run { environment, .. }) = &boot
+        && !environment.contains_key(LAUNCH_VARIABLE)
+        && let Err(error) = keep_boot(run)
+    {
+        eprintln!("knot-agent: cannot prepare the service for commands: {error}");
+    }
     fs::remove_file(BOOT_PATH).ok()?;
     boot
+}
+
+fn keep_boot(boot: &Boot) -> io::Result<()> {
+    let mut file =
+        File::options().write(true).create_new(true).mode(0o600).open(SERVICE_BOOT_PATH)?;
+    file.write_all(&serde_json::to_vec(boot)?)
+}
+
+/// Takes the user and the directory of the service in this system. Returns the variables that its container lacks.
+///
+/// The process must have only one thread.
+pub(crate) fn join_service() -> io::Result<BTreeMap<String, String>> {
+    let boot = serde_json::from_slice::<Boot>(&fs::read(SERVICE_BOOT_PATH)?).ok();
+    let Some(Boot::Run { user, directory, mut environment, .. }) = boot else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    let home = take_place(&user, &directory)?;
+    environment.entry("HOME".to_owned()).or_insert(home);
+    Ok(environment)
 }
 
 /// Like [`User::find`]. If the system's tables no longer have the user, it keeps the ids that it had.
@@ -89,13 +123,6 @@ fn run(
     directory: &str,
     environment: &BTreeMap<String, String>,
 ) -> io::Result<Infallible> {
-    let failed = |action: String| {
-        move |error: io::Error| {
-            io::Error::other(format!(
-                "cannot {action}: {error}; `knot space rebuild` resets the system"
-            ))
-        }
-    };
     let root = directory::open_root(Path::new("/"))?;
     Baseline::begin(&root);
     mounts::forget_take_overs(&root)?;
@@ -106,6 +133,23 @@ fn run(
         }
     }
     skip_process_ids(&root);
+    let home = take_place(name, directory)?;
+    let (program, arguments) =
+        command.split_first().ok_or_else(|| io::Error::other("the image has no command"))?;
+    let error = Command::new(program).args(arguments).env("HOME", home).envs(environment).exec();
+    Err(failed(format!("run {program}"))(error))
+}
+
+fn failed(action: String) -> impl Fn(io::Error) -> io::Error {
+    move |error| {
+        io::Error::other(format!(
+            "cannot {action}: {error}; `knot space rebuild` resets the system"
+        ))
+    }
+}
+
+/// Enters a directory, and becomes a user. Returns that user's home directory.
+fn take_place(name: &str, directory: &str) -> io::Result<String> {
     let become_user = || {
         let user = find_user(name).ok_or_else(|| io::Error::other("/etc/passwd lacks it"))?;
         if user != (User { uid: 0, gid: 0 }) {
@@ -121,14 +165,10 @@ fn run(
     }
     let user = become_user().map_err(failed(format!("become the user `{name}`")))?;
     let has_spare_home = !Account::is_listed(user.uid) || user.account().home == "/";
-    let home = match has_spare_home && Path::new(SPARE_HOME).is_dir() {
+    Ok(match has_spare_home && Path::new(SPARE_HOME).is_dir() {
         true => SPARE_HOME.to_owned(),
         false => user.account().home,
-    };
-    let (program, arguments) =
-        command.split_first().ok_or_else(|| io::Error::other("the image has no command"))?;
-    let error = Command::new(program).args(arguments).env("HOME", home).envs(environment).exec();
-    Err(failed(format!("run {program}"))(error))
+    })
 }
 
 /// Removes what the image did not have in a directory. Programs expect its own entries, such as `/run/postgresql`.

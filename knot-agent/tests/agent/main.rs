@@ -18,6 +18,7 @@ mod lifecycle;
 mod links;
 mod monitoring;
 mod pulse;
+mod services;
 mod sftp;
 mod terminals;
 mod viewers;

@@ -372,6 +372,8 @@ mod tests {
             "start shop --no-wait",
             "stop a b --copies 2",
             "exec shop --directory /tmp -- ls --json",
+            "exec shop --service db",
+            "exec shop --service db -it -- psql",
             "logs shop -f",
         ] {
             assert_eq!(shown(format!("knot {rest}")), shown(format!("knot space {rest}")));

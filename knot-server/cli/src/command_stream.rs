@@ -9,7 +9,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use knot_api::exec::{
     ClientMessage, ERROR_OUTPUT, Ended, OUTPUT, Open, ServerMessage, TerminalSize,
 };
-use knot_api::routes;
+use knot_api::routes::{self, Target};
 use knot_lasting::{Interruption, Reader, Remark, Stream, Writer};
 use knot_protocol::agent::{self, CommandSpec, Exit, FromAgent, Job, MAX_CHUNK, ToAgent};
 use knot_protocol::wire::{self, MAX_AGENT_FRAME};
@@ -75,8 +75,23 @@ pub(crate) enum Event {
 }
 
 impl CommandStream {
-    /// Starts a command in a space. Nothing has run if this fails.
-    pub(crate) async fn open(lasting: &Lasting, space: &str, open: &Open) -> Result<Self, Failure> {
+    /// Starts a command in a space, or in one of its services. Nothing has run if this fails.
+    pub(crate) async fn open(
+        lasting: &Lasting,
+        space: &str,
+        service: Option<&str>,
+        open: &Open,
+    ) -> Result<Self, Failure> {
+        if let Some(service) = service {
+            let target = routes::RUN_SERVICE_COMMAND.at([space, service]);
+            return match Self::plain(lasting.client(), &target, open).await {
+                Err(failure) if is_older_server(&failure) => Err(Failure::could_not_run(format!(
+                    "{} is too old to run a command in a service: upgrade it, or use another server",
+                    lasting.client().address()
+                ))),
+                opened => opened,
+            };
+        }
         let request = agent::Open::Exec(specification(open));
         // The plain route adds less to a command, so it accepts slightly longer ones.
         if wire::encode_frame(&request, MAX_COMMAND_LEN).is_ok() {
@@ -87,7 +102,7 @@ impl CommandStream {
                 Err(failure) => return Err(failure),
             }
         }
-        Self::plain(lasting.client(), space, open).await
+        Self::plain(lasting.client(), &routes::RUN_COMMAND.at([space]), open).await
     }
 
     fn lasting(opened: Opened, open: &Open) -> Self {
@@ -100,10 +115,9 @@ impl CommandStream {
         Self { input: Input::Lasting(writer), output, carrier }
     }
 
-    async fn plain(client: &Client, space: &str, open: &Open) -> Result<Self, Failure> {
-        let target = routes::RUN_COMMAND.at([space]);
+    async fn plain(client: &Client, target: &Target, open: &Open) -> Result<Self, Failure> {
         // The command cannot continue through another server, so it waits for this one.
-        let socket = websocket::open(client, &target, &[], Liveness::Gone).await?;
+        let socket = websocket::open(client, target, &[], Liveness::Gone).await?;
         let carrier = Carrier::Plain(socket.get_ref().watchdog().clone(), Arc::default());
         let (mut sink, messages) = socket.split();
         // After an error, the command may have arrived. The output then reports the loss.

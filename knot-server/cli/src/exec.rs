@@ -1,4 +1,4 @@
-//! `knot space exec`: runs a command in a space as if it were a local one.
+//! `knot space exec`: runs a command in a space or a service as if it were a local one.
 
 use std::io::{self, Write as _};
 
@@ -18,12 +18,13 @@ use knot_api::exec::{Ended, Open};
 pub(crate) async fn run(
     context: &Context,
     space: &str,
+    service: Option<&str>,
     open: Open,
     reconnect: Reconnect,
 ) -> Result<u8, Failure> {
     let lasting = Lasting::with_options(&context.client()?, reconnect)?;
     let work = async {
-        let command = connect(context, &lasting, space, &open).await?;
+        let command = connect(context, &lasting, space, service, &open).await?;
         let signals = Signals::to_forward()
             .map_err(|error| Failure::local(format!("cannot handle signals: {error}")))?;
         let end = socket::run(command, signals).await?;
@@ -37,6 +38,7 @@ pub(crate) async fn run(
 pub(crate) async fn run_on_terminal(
     context: &Context,
     space: &str,
+    service: Option<&str>,
     mut open: Open,
     reconnect: Reconnect,
 ) -> Result<u8, Failure> {
@@ -53,7 +55,7 @@ pub(crate) async fn run_on_terminal(
         }
     }
     let work = async {
-        let command = connect(context, &lasting, space, &open).await?;
+        let command = connect(context, &lasting, space, service, &open).await?;
         let failed =
             |error: io::Error| Failure::local(format!("cannot use this terminal: {error}"));
         let signals = Signals::for_terminal().map_err(failed)?;
@@ -76,11 +78,12 @@ async fn connect(
     context: &Context,
     lasting: &Lasting,
     space: &str,
+    service: Option<&str>,
     open: &Open,
 ) -> Result<CommandStream, Failure> {
     let entry = if open.terminal.is_some() { Entry::Interactive } else { Entry::Command };
     open_when_running(context, lasting.client(), space, entry, async || {
-        CommandStream::open(lasting, space, open).await
+        CommandStream::open(lasting, space, service, open).await
     })
     .await
 }

@@ -40,8 +40,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     Node,
     peer_queries::{
-        ask_for_files, ask_for_obstacle, ask_home, fetch_asset, fetch_journal, fetch_space, holds,
-        wait_for_members,
+        ask_for_files, ask_for_obstacle, ask_for_service, ask_home, fetch_asset, fetch_journal,
+        fetch_space, holds, wait_for_members,
     },
 };
 
@@ -139,6 +139,27 @@ impl AgentConnector for Agents {
             let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
             // It ends with the stream.
             tokio::spawn(async move { answers.rescue(space, user, theirs).await });
+            let (reader, writer) = tokio::io::split(ours);
+            Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
+        })
+    }
+
+    fn open_service(
+        &self,
+        home: ServerId,
+        space: Id<Space>,
+        service: String,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), String>> {
+        Box::pin(async move {
+            if home != self.node.replica.me() {
+                let opened = ask_for_service(&self.node.net, home, space, service).await;
+                return opened.map_err(|error| {
+                    format!("only the space's home can do that ({error}); try another server")
+                });
+            }
+            let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
+            // It ends with the stream.
+            tokio::spawn(async move { answers.enter_service(space, &service, theirs).await });
             let (reader, writer) = tokio::io::split(ours);
             Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
         })

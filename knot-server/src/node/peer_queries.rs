@@ -78,6 +78,8 @@ enum PeerQuery {
     Obstacle { space: Id<Space> },
     /// Asks for the files of a space that does not run. Continues like an SFTP session with an agent.
     Rescue { space: Id<Space>, user: Id<User> },
+    /// Asks for a way into a service. After an `Answer`, it continues like a command session with an agent.
+    ServiceCommand { space: Id<Space>, service: String },
     /// Continues with a request to this server's keeper. `lanes` is the id of the stream for its lanes.
     Kept { lanes: Option<Uuid> },
     /// Continues a `Kept`.
@@ -129,6 +131,9 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
         PeerQuery::Rescue { space, user } => {
             return spaces.rescue(space, user, tokio::io::join(receive, send)).await;
         }
+        PeerQuery::ServiceCommand { space, service } => {
+            return spaces.enter_service(space, &service, tokio::io::join(receive, send)).await;
+        }
         PeerQuery::Lane(lane) => return spaces.add_lane(lane, (send, receive)).await,
         PeerQuery::Kept { lanes } => return keeper.answer(peer, lanes, (send, receive)).await,
         PeerQuery::KeptLane { lane } => return keeper.add_lane(lane, (send, receive)).await,
@@ -152,6 +157,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
             PeerQuery::Editor { .. }
             | PeerQuery::Copy { .. }
             | PeerQuery::Rescue { .. }
+            | PeerQuery::ServiceCommand { .. }
             | PeerQuery::Kept { .. }
             | PeerQuery::KeptLane { .. }
             | PeerQuery::Lane(_) => return Ok(()),
@@ -211,8 +217,26 @@ pub(super) async fn ask_for_files(
     space: Id<Space>,
     user: Id<User>,
 ) -> Result<(AgentReader, AgentWriter), OpenStreamError> {
+    open_session(net, home, PeerQuery::Rescue { space, user }).await
+}
+
+/// Asks the home of a space for a way into a service. Releases up to 0.3 do not answer.
+pub(super) async fn ask_for_service(
+    net: &Net,
+    home: ServerId,
+    space: Id<Space>,
+    service: String,
+) -> Result<(AgentReader, AgentWriter), OpenStreamError> {
+    open_session(net, home, PeerQuery::ServiceCommand { space, service }).await
+}
+
+/// Sends a query after which both directions of the stream continue.
+async fn open_session(
+    net: &Net,
+    home: ServerId,
+    query: PeerQuery,
+) -> Result<(AgentReader, AgentWriter), OpenStreamError> {
     let RoutedStream { mut send, receive, .. } = net.open_routed_app_stream(home).await?;
-    let query = PeerQuery::Rescue { space, user };
     wire::write_frame(&mut send, &query, MAX_UNAUTHENTICATED_FRAME)
         .await
         .map_err(io::Error::other)?;

@@ -20,6 +20,11 @@ pub const JOB: &str = "--system-job";
 pub const LINK: &str = "link";
 /// The argument with which the agent's program prints the size of the changes, in bytes.
 pub const MEASURE: &str = "--measure-system";
+/// The argument with which the agent's program runs one command in a service. It writes an [`Answer`](super::Answer) to
+/// stdout, and then serves an [`Open::Exec`](super::Open::Exec) until stdin ends. In a system, it runs as root, and
+/// [`ENTER`] follows.
+#[doc(hidden)]
+pub const SERVE_COMMAND: &str = "--serve-command";
 /// File with a [`Boot`] as JSON. The start removes it.
 pub const BOOT_PATH: &str = "/.knot-boot";
 /// File that marks a system which is still equal to its image. The start removes it.

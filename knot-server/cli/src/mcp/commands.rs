@@ -68,7 +68,13 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
         )));
     }
     let prepare = async {
-        let (command, lasting) = (shell(call).await?, call.session.lasting()?);
+        let service = arguments.given("service");
+        let command = match service {
+            // Nothing can look for bash there without a command.
+            Some(_) => ["sh", "-c", arguments.text("command")].map(str::to_owned).into(),
+            None => shell(call).await?,
+        };
+        let (lasting, service) = (call.session.lasting()?, service.as_deref());
         let (environment, directory) =
             (arguments.texts("environment"), arguments.given("directory"));
         let open = Open {
@@ -78,7 +84,7 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
             terminal: None,
             timeout: Some(limit.as_secs()),
         };
-        call.enter(async || CommandStream::open(lasting, call.space(), &open).await).await
+        call.enter(async || CommandStream::open(lasting, call.space(), service, &open).await).await
     };
     let Some(command) = call.cancel.run_until_cancelled(prepare).await.transpose()? else {
         return Ok(json!({}));

@@ -216,6 +216,7 @@ const TOOLS: &[Tool] = &[
             COMMAND,
             DIRECTORY,
             ENVIRONMENT,
+            Parameter::optional("service", Text, "Runs it in this service of the space, with sh."),
             Parameter::optional("stdin", Text, "Its input, at most 64 KiB."),
             Parameter::optional(
                 "timeout",

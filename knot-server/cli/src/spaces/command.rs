@@ -238,6 +238,9 @@ pub(crate) enum Command {
     Exec {
         /// Name or id of the space
         name: String,
+        /// Run it in this service, with its user, variables and directory; by default a shell
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        service: Option<String>,
         /// Working directory [default: the checkout, or else the home directory]
         #[arg(long, short, value_name = "DIR")]
         workdir: Option<String>,
@@ -253,7 +256,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         reconnect: Reconnect,
         /// Command and its arguments, after --
-        #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
+        #[arg(
+            required_unless_present = "service",
+            trailing_var_arg = true,
+            value_name = "COMMAND"
+        )]
         command: Vec<String>,
     },
     /// Print the container's output, or the provisioning log
@@ -388,6 +395,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         }
         Command::Exec {
             name,
+            service,
             workdir: directory,
             env: environment,
             interactive: _,
@@ -395,11 +403,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             reconnect,
             command,
         } => {
-            let environment = environment.into_iter().collect();
+            let (service, environment) = (service.as_deref(), environment.into_iter().collect());
+            let terminal = terminal || (command.is_empty() && crate::tty::is_interactive());
             let open = Open { command, environment, directory, terminal: None, timeout: None };
             let result = match terminal {
-                true => exec::run_on_terminal(context, &name, open, reconnect).await,
-                false => exec::run(context, &name, open, reconnect).await,
+                true => exec::run_on_terminal(context, &name, service, open, reconnect).await,
+                false => exec::run(context, &name, service, open, reconnect).await,
             };
             return result.map_err(Failure::into_could_not_run);
         }

@@ -80,7 +80,7 @@ pub(super) async fn upload_pack(context: &Context, name: &str) -> Result<(), Fai
         terminal: None,
         timeout: None,
     };
-    match exec::run(context, name, open, Reconnect::default()).await? {
+    match exec::run(context, name, None, open, Reconnect::default()).await? {
         0 => Ok(()),
         code => Err(Failure::operation(format!("git has ended with exit code {code} in {name}"))),
     }

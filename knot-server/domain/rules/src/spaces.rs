@@ -28,6 +28,8 @@ pub mod recover;
 pub mod rehome;
 pub mod repository;
 pub mod resolve;
+#[doc(hidden)]
+pub mod service_commands;
 pub mod start;
 pub mod volumes;
 

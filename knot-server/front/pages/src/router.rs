@@ -52,6 +52,7 @@ pub fn router(app: &App) -> Router<App> {
         .route("/spaces/{space}/backups", get(space::backups))
         .route(outside::BACKUP_PAGE.path, get(space::backup))
         .route("/spaces/{space}/terminal", get(terminal::page))
+        .route("/spaces/{space}/services/{service}/terminal", get(terminal::in_service))
         .route("/templates", get(templates::list))
         .route("/templates/new", get(templates::new))
         .route("/templates/{template}", get(templates::about::page))

@@ -1,4 +1,4 @@
-//! The terminal page.
+//! The pages with terminals: those of a space, and one in a service.
 //!
 //! Agents do not know users. So the id of each terminal that the page creates begins with a *mark* of
 //! its user, by which any browser finds the user's terminals. A mark grants nothing.
@@ -11,7 +11,7 @@ use axum::{
 };
 use knot_core::{clock::Timestamp, id::Id, model::User};
 use knot_server_http::{
-    html::{headers::TERMINAL_POLICY, html_with_value},
+    html::{headers::TERMINAL_POLICY, html, html_with_value},
     http::extract::PathParam,
     ports::editor,
 };
@@ -95,6 +95,31 @@ pub(super) async fn page(
         apps: apps.take(MAX_APPS).collect(),
     }
     .respond(editor)
+}
+
+/// `/spaces/{id}/services/{service}/terminal`: one shell in a service, which ends with the page.
+#[derive(Template)]
+#[template(path = "service_terminal.html")]
+struct ServiceTerminalPage {
+    id: String,
+    name: String,
+    service: String,
+    banner: String,
+}
+
+pub(super) async fn in_service(
+    State(app): State<App>,
+    visitor: Visitor,
+    PathParam((key, service)): PathParam<(String, String)>,
+) -> Response {
+    let lookup = Lookup::new(&app);
+    let space = match lookup.find_to_enter(&visitor.caller, &key) {
+        Ok(space) => space,
+        Err(problem) => return visitor.show_problem(problem),
+    };
+    let knot_api::Space { id, name, .. } = SpaceViews::new(&app, &lookup).show(&space);
+    let page = ServiceTerminalPage { id, name, service, banner: visitor.chrome.banner };
+    ([(header::CONTENT_SECURITY_POLICY, TERMINAL_POLICY)], html(&page)).into_response()
 }
 
 /// Returns the id for a user who has no terminal yet. Windows that open at the same time get the same

@@ -40,6 +40,7 @@ mod pulled;
 mod rescue;
 mod scratch;
 mod separation;
+mod service_commands;
 mod service_lists;
 mod services;
 mod settings;

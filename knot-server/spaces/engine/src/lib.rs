@@ -19,6 +19,7 @@ pub mod instance;
 pub mod powers;
 pub mod rescue;
 pub mod run;
+mod service_commands;
 mod services;
 mod shared;
 mod shipping;
@@ -47,6 +48,7 @@ pub use self::{
         BindMount, HomeDirectory, INSTANCE_VARIABLE, InstanceSpec, InvalidSpec, MilliCpus, Mount,
         RegistryAuth, SystemSpec, VolumeSpec,
     },
+    service_commands::{CommandStream, NotEntered},
     services::{
         Check, FailedCheck, FailedService, Neighbour, Neighbourhood, Readiness, Service,
         ServiceSpec, Services,

@@ -8,7 +8,9 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Ended, Error, Instance, InstanceSpec, Progress, StartError};
+use super::{
+    CommandStream, Ended, Error, Instance, InstanceSpec, NotEntered, Progress, StartError,
+};
 
 /// The beginning of a check that the agent carries out in a service. The probe follows.
 const AGENT_PROBE: [&str; 2] = ["/.knot/agent", "probe"];
@@ -127,6 +129,17 @@ pub trait Services: Send + Sync {
         _address: IpAddr,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Opens a stream for one command in a running service, with the service's user, variables and directory.
+    /// The caller begins with [`Open::Exec`](knot_core::agent::Open::Exec).
+    #[doc(hidden)]
+    fn enter_service<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _name: &'a str,
+    ) -> BoxFuture<'a, Result<CommandStream, NotEntered>> {
+        Box::pin(async { Err(NotEntered::Unsupported) })
     }
 
     /// Runs the health check of a service once.

@@ -124,6 +124,19 @@ impl HomeQueryServer {
         }
     }
 
+    /// Serves one command in a service: an [`agent::Answer`], and then a session that begins with [`agent::Open::Exec`].
+    #[doc(hidden)]
+    pub async fn enter_service(
+        &self,
+        space: Id<Space>,
+        service: &str,
+        client: impl AsyncRead + AsyncWrite,
+    ) {
+        if let Err(error) = crate::service_commands::serve(&self.0, space, service, client).await {
+            tracing::debug!(%space, %error, "a session with a service broke");
+        }
+    }
+
     /// Returns why a space could not start on this engine after a restore or a move.
     #[doc(hidden)]
     pub async fn obstacle(&self, space: Id<Space>) -> Option<String> {

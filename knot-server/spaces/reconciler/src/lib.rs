@@ -16,6 +16,7 @@ pub mod life;
 pub mod plan;
 pub mod record;
 mod service;
+mod service_commands;
 mod setup;
 
 pub use self::{

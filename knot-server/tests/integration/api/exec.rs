@@ -95,6 +95,35 @@ const OPEN_SHELL: fn() -> Value =
     || json!({"command": [], "environment": {}, "directory": null, "terminal": null});
 
 #[tokio::test]
+async fn a_command_in_a_service_counts_as_use_and_reaches_only_a_home_that_is_ready() {
+    let (server, root) = server_with_space().await;
+    let home = async || {
+        let mut socket = connect(&server, "web/services/db", &[bearer(&root)]).await.unwrap();
+        let (_, mut agent) = server.agents.next_session().await;
+        let sign = within(wire::read_frame(&mut agent, MAX_AGENT_FRAME)).await.unwrap();
+        assert!(matches!(sign, Some(agent::Open::Rename { .. })), "{sign:?}");
+        socket.send(Message::text(OPEN_SHELL().to_string())).await.unwrap();
+        (socket, server.agents.next_session().await.1)
+    };
+    // An older home closes the stream.
+    let (mut socket, older) = home().await;
+    drop(older);
+    let last = last_message(&mut socket).await.to_string();
+    assert!(last.contains("in service db") && last.contains("upgrade"), "{last}");
+
+    let (mut socket, mut ready) = home().await;
+    wire::write_frame(&mut ready, &agent::Answer::Ready, MAX_AGENT_FRAME).await.unwrap();
+    let open = within(wire::read_frame(&mut ready, MAX_AGENT_FRAME)).await.unwrap();
+    assert_eq!(open, Some(agent::Open::Exec(agent::CommandSpec::default())));
+    send(&mut ready, FromAgent::Exit(Exit::Code(3))).await;
+    assert_eq!(last_message(&mut socket).await, json!({"exit": {"code": 3}}));
+
+    server.agents.fail_with(ReachError::NotRunning);
+    let (_, problem) = connect(&server, "web/services/db", &[bearer(&root)]).await.unwrap_err();
+    assert_eq!(problem["code"], "not_running");
+}
+
+#[tokio::test]
 async fn streams_and_the_exit_status_of_a_command_are_forwarded() {
     let (server, root) = server_with_space().await;
     let open = json!({

@@ -58,6 +58,7 @@ async fn pages_show_the_data_of_the_api() {
     for (path, texts) in [
         ("/", vec!["data-observed=\"created\"", "web", "rust"]),
         (&*format!("/spaces/{space}/terminal"), vec!["data-space", "through alpha"]),
+        ("/spaces/web/services/db/terminal", vec!["data-service=\"db\""]),
         (&*format!("/spaces/{space}"), vec!["Never started", "Details"]),
         ("/spaces/web/sharing", vec!["Share with"]),
         ("/spaces/web/settings", vec!["Recover"]),

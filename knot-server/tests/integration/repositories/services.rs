@@ -89,6 +89,8 @@ services:
     assert_eq!(scene.shell(&space, "cat /tmp/seen"), start);
     assert_eq!(scene.shell(&space, "pwd; id -un"), "/workspaces/app\ndev\n");
     push(&scene, &space, "first");
+    let in_db = |command: &str| scene.knot(&format!("exec {space} --service db -- {command}"));
+    assert_eq!(format!("{} {}", in_db("printenv WORD").trim(), in_db("id -un")), start);
 
     scene.knot(&format!("space stop {space}"));
     eventually("the containers to go", || scene.all("container").is_empty().then_some(()));

@@ -49,6 +49,23 @@ impl Recorder {
         Self(Session::new(app, caller, space).inspect(|session| session.begin(run)))
     }
 
+    /// Like [`Recorder::command`], in a service.
+    #[doc(hidden)]
+    pub fn service_command(
+        app: &App,
+        caller: &Caller,
+        space: &Doc<Space>,
+        service: &str,
+        run: &CommandSpec,
+    ) -> Self {
+        let mut session = Session::new(app, caller, space);
+        if let Some(session) = &mut session {
+            session.place = format!("service {}", quote(service));
+            session.begin(run);
+        }
+        Self(session)
+    }
+
     /// Records one link of a lasting command. The id of its stream joins the lines of all servers.
     pub fn lasting(app: &App, caller: &Caller, space: &Doc<Space>, stream: Uuid) -> Self {
         let mut session = Session::new(app, caller, space);

@@ -75,6 +75,18 @@ pub trait AgentConnector: Send + Sync {
         Box::pin(async { Err(ReachError::NotRunning) })
     }
 
+    /// Opens a stream to a service, through the home of its space. That sends an [`Answer`], and then expects
+    /// [`Open::Exec`]. An error says why, and what to do.
+    #[doc(hidden)]
+    fn open_service(
+        &self,
+        _home: ServerId,
+        _space: Id<Space>,
+        _service: String,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), String>> {
+        Box::pin(async { Err("this server reaches no services; use another one".to_owned()) })
+    }
+
     /// Returns why a space could not start again on its home's engine, once the home has the changes that were `seen`.
     #[doc(hidden)]
     fn obstacle(

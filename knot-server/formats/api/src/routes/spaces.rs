@@ -84,6 +84,12 @@ routes! {
         RUN_COMMAND = Get "/spaces/{space}/exec",
             action("run-command", "run a command in space {space} of {owner}"),
             for_confined();
+        RUN_SERVICE_COMMAND = Get "/spaces/{space}/services/{service}/exec",
+            action(
+                "run-service-command",
+                "run a command in service {service} of space {space} of {owner}"
+            ),
+            for_confined();
         OPEN_FILES = Get "/spaces/{space}/files",
             action("open-files", "open the files of space {space} of {owner}"),
             for_confined();

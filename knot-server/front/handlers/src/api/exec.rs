@@ -1,4 +1,4 @@
-//! Runs commands and shells: connects a WebSocket to one session of a space's agent.
+//! Runs commands and shells: connects a WebSocket to one session of a space's agent, or of a service.
 //!
 //! The bridge buffers at most one message and a few frames in each direction, so a slow reader
 //! slows down the writer at the other end. It ends with the command, with either connection, when
@@ -25,7 +25,7 @@ use knot_core::{
     wire::{self, MAX_AGENT_FRAME},
 };
 use knot_server_http::http::extract::PathParam;
-use knot_server_rules::review::Recorder;
+use knot_server_rules::{review::Recorder, spaces::service_commands};
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup},
     app::{AgentReader, AgentWriter, App, ReachError},
@@ -48,6 +48,12 @@ handlers! {
     /// with a byte that names the stream, 1 for stdout and 2 for stderr; the rest is data. The server's
     /// last message is its only text message, a `ServerMessage`.
     RUN_COMMAND => exec { responses((status = 101)) }
+
+    /// Runs a command, or a shell, in a service of a space, over a WebSocket.
+    ///
+    /// The messages are those of a command in the space. The command has the user, the variables and
+    /// the working directory of the service, and needs the space's home.
+    RUN_SERVICE_COMMAND => exec_in_service { responses((status = 101)) }
 }
 
 /// The signal that ends the command of a confined token that has lost its space.
@@ -76,15 +82,31 @@ async fn exec(
         };
         Problem::new(code, error.to_string())
     })?;
-    tracing::info!(%space, user = %caller.user, "command session opened");
-    let sessions = app.sessions.clone();
-    Ok(upgrade.limited(MAX_MESSAGE).on_upgrade(move |socket| {
-        sessions.track_future(async move {
-            let bridge = Bridge { app, caller, space: found };
-            bridge.run(socket, reader, writer).await;
-            tracing::info!(%space, "command session ended");
-        })
-    }))
+    Ok(Bridge { app, caller, space: found }.accept(upgrade, Place::Space(reader, writer)))
+}
+
+async fn exec_in_service(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, service)): PathParam<(String, String)>,
+    upgrade: Upgrade,
+) -> Result<Response, Problem> {
+    let space = Lookup::new(&app).find_to_enter(&caller, &key)?;
+    app.refuse_if_draining()?;
+    // The command itself does not need the space's agent.
+    if let Err(error @ ReachError::NotRunning) = service_commands::note_use(&app, space.id()).await
+    {
+        return Err(Problem::new(Code::NotRunning, error.to_string()));
+    }
+    Ok(Bridge { app, caller, space }.accept(upgrade, Place::Service(service)))
+}
+
+/// Where a command runs.
+enum Place {
+    /// In the space, through this stream to its agent.
+    Space(AgentReader, AgentWriter),
+    /// In the service with this name. Nothing starts there before the command is allowed.
+    Service(String),
 }
 
 struct Bridge {
@@ -102,14 +124,43 @@ enum End {
 }
 
 impl Bridge {
-    /// Runs the bridge until the command, a connection or the caller's access ends.
-    async fn run(self, mut socket: WebSocket, reader: AgentReader, mut writer: AgentWriter) {
-        let run = match receive_command(&mut socket).await {
-            Ok(run) => self.check_features(&run).await.map(|()| run),
-            Err(why) => Err(why),
+    fn accept(self, upgrade: Upgrade, place: Place) -> Response {
+        let (space, sessions) = (self.space.id(), self.app.sessions.clone());
+        tracing::info!(%space, user = %self.caller.user, "command session opened");
+        upgrade.limited(MAX_MESSAGE).on_upgrade(move |socket| {
+            sessions.track_future(async move {
+                self.run(socket, place).await;
+                tracing::info!(%space, "command session ended");
+            })
+        })
+    }
+
+    /// Receives and checks the command. Returns it with the stream to its place.
+    async fn prepare(
+        &self,
+        socket: &mut WebSocket,
+        place: Place,
+    ) -> Result<(agent::CommandSpec, (AgentReader, AgentWriter)), String> {
+        let run = receive_command(socket).await?;
+        self.check_features(&run).await?;
+        let halves = match place {
+            Place::Space(reader, writer) => (reader, writer),
+            Place::Service(name) => {
+                service_commands::open(&self.app, &self.space, &name, &run).await?
+            }
         };
-        let mut run = match run {
-            Ok(run) => run,
+        Ok((run, halves))
+    }
+
+    /// Runs the bridge until the command, a connection or the caller's access ends.
+    async fn run(self, mut socket: WebSocket, place: Place) {
+        let service = match &place {
+            Place::Space(..) => None,
+            Place::Service(name) => Some(name.clone()),
+        };
+        let prepared = self.prepare(&mut socket, place).await;
+        let (mut run, (reader, mut writer)) = match prepared {
+            Ok(prepared) => prepared,
             Err(why) => {
                 let (sink, stream) = socket.split();
                 return close(sink, stream, ServerMessage::Failed(why)).await;
@@ -119,14 +170,19 @@ impl Bridge {
         if self.caller.is_confined() {
             knot_server_rules::spaces::confined::claim_command(&mut run);
         }
-        let recorder = Recorder::command(&self.app, &self.caller, &self.space, &run);
+        let recorder = match &service {
+            None => Recorder::command(&self.app, &self.caller, &self.space, &run),
+            Some(name) => {
+                Recorder::service_command(&self.app, &self.caller, &self.space, name, &run)
+            }
+        };
         let (mut sink, mut stream) = socket.split();
         let activity = ClientActivity::default();
         let (sender, mut frames) = mpsc::channel(FRAME_QUEUE_CAPACITY);
         let reader = AbortOnDropHandle::new(tokio::spawn(read_frames(reader, sender)));
         let last = {
             let input = copy_input(&mut stream, &mut writer, run, &activity, &recorder);
-            let output = self.copy_output(&mut sink, &mut frames, &activity);
+            let output = self.copy_output(&mut sink, &mut frames, &activity, service.as_deref());
             let revoked = async {
                 tokio::select! {
                     reason = self.app.drained() => End::Failed(reason.message().to_owned()),
@@ -192,6 +248,7 @@ impl Bridge {
         sink: &mut Sink,
         frames: &mut Frames,
         activity: &ClientActivity,
+        service: Option<&str>,
     ) -> Result<ServerMessage, End> {
         let mut pings = tokio::time::interval(PING_INTERVAL);
         pings.tick().await;
@@ -202,8 +259,8 @@ impl Bridge {
                     Some(Ok(FromAgent::Stderr(data))) => binary(ERROR_OUTPUT, &data),
                     Some(Ok(FromAgent::Exit(exit))) => return Ok(ServerMessage::Exit(ended(exit))),
                     Some(Ok(FromAgent::Failed(why))) => return Ok(ServerMessage::Failed(why)),
-                    Some(Err(error)) => return Err(agent_lost(&error.to_string())),
-                    None => return Err(agent_lost("the agent closed the stream")),
+                    Some(Err(error)) => return Err(agent_lost(service, &error.to_string())),
+                    None => return Err(agent_lost(service, "the agent closed the stream")),
                 },
                 _ = pings.tick() => Message::Ping(Bytes::new()),
             };
@@ -221,10 +278,16 @@ async fn kill(writer: &mut AgentWriter, frames: &mut Frames) {
     }
 }
 
-fn agent_lost(why: &str) -> End {
-    End::Failed(format!(
-        "lost the connection to the space's agent ({why}): the command may still be running"
-    ))
+fn agent_lost(service: Option<&str>, why: &str) -> End {
+    End::Failed(match service {
+        None => format!(
+            "lost the connection to the space's agent ({why}): the command may still be running"
+        ),
+        Some(name) => format!(
+            "lost the connection to service {name}: unless that has ended or restarted, the command may \
+             still be running"
+        ),
+    })
 }
 
 /// Waits for the client's first message, and returns the command in it.

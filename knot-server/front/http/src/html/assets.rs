@@ -67,6 +67,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "random.js",
     "renew.js",
     "repeat.js",
+    "service-terminal.js",
     "session.js",
     "sign-in-dialog.js",
     "sign-in-form.js",

@@ -13,8 +13,9 @@ use knot_core::agent::{
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts},
 };
 use knot_engine::{
-    Check, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount, Neighbour,
-    Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services, StartError, State,
+    Check, CommandStream, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount,
+    Neighbour, Neighbourhood, NotEntered, Progress, Readiness, Service, ServiceSpec, Services,
+    StartError, State,
 };
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -90,10 +91,8 @@ impl Docker {
         authorities::set_variables(container.program.env.get_or_insert_default(), of_image);
         // A system has the agent anyway, and gets its command at each start.
         let is_supervised = supervision::is_wanted(spec) && system.is_none();
-        // In a network of its own, the agent changes the service's host names.
-        let needs_agent = matches!(place, Place::Own(_)) || spec.check.needs_agent();
-        let agent = (is_supervised || (needs_agent && system.is_none()))
-            .then(|| self.agent_source(&spec.container, &Ownership::default()));
+        let agent =
+            system.is_none().then(|| self.agent_source(&spec.container, &Ownership::default()));
         if is_supervised {
             container.program.entrypoint = Some(supervision::command(spec, &image));
             container.program.cmd = Some(Vec::new());
@@ -265,6 +264,14 @@ impl Services for Docker {
         Box::pin(self.ask("change the names of a service", move |client| async move {
             self.spread_names(&client, instance, &hosts_command(names, address), &[]).await
         }))
+    }
+
+    fn enter_service<'a>(
+        &'a self,
+        instance: &'a Instance,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<CommandStream, NotEntered>> {
+        Box::pin(self.open_service_command(instance, name))
     }
 
     fn check_service<'a>(

@@ -145,6 +145,7 @@ impl Requests {
             "node" => {}
             "host" => return "git.example".to_owned(),
             "port" => return "80".to_owned(),
+            "service" => return "db".to_owned(),
             "terminal" => return Uuid::new_v4().to_string(),
             "backup" => return self.backup.give_to(&self.server, &earlier["space"]).await,
             "space" if route.path.ends_with("/backups") => {

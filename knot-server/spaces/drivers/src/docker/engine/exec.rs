@@ -1,12 +1,14 @@
 //! Runs programs in containers.
 
-use std::time::Duration;
+use std::{future::ready, io, time::Duration};
 
-use bollard::{exec::StartExecResults, models::ExecConfig};
+use bollard::{container::LogOutput, exec::StartExecResults, models::ExecConfig};
 use futures_util::StreamExt as _;
+use knot_engine::CommandStream;
 use tokio::time::sleep;
+use tokio_util::io::StreamReader;
 
-use super::{Client, EngineResult, query, within};
+use super::{Client, EngineResult, failure::refusal, query, within};
 
 /// How often to ask whether a program has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -36,6 +38,30 @@ pub(crate) async fn run(
     let (cmd, attached) = (Some(command.to_vec()), Some(true));
     let config = ExecConfig { cmd, attach_stdout: attached, attach_stderr: attached, ..like };
     within(limit, attend(client, container, config)).await
+}
+
+/// Starts a program, and returns its stdout and its stdin. Its stdin ends when both are dropped.
+pub(crate) async fn attach(
+    client: &Client,
+    container: &str,
+    like: ExecConfig,
+) -> EngineResult<CommandStream> {
+    let on = Some(true);
+    let config = ExecConfig { attach_stdin: on, attach_stdout: on, attach_stderr: on, ..like };
+    let id = query(client.api.create_exec(container, config)).await?.id;
+    let started = query(client.api.start_exec(&id, None)).await?;
+    let StartExecResults::Attached { output, input } = started else {
+        return Err(refusal("the engine has not attached the program"));
+    };
+    let stdout = output.filter_map(|chunk| {
+        ready(match chunk {
+            Ok(LogOutput::StdOut { message }) => Some(Ok(message)),
+            Ok(_) => None,
+            Err(failure) => Some(Err(io::Error::other(failure))),
+        })
+    });
+    let stream: CommandStream = (Box::pin(StreamReader::new(stdout)), input);
+    Ok(stream)
 }
 
 async fn attend(
