@@ -30,6 +30,7 @@ pub mod repository;
 pub mod resolve;
 #[doc(hidden)]
 pub mod service_commands;
+pub mod services;
 pub mod start;
 pub mod volumes;
 
