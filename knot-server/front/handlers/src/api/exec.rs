@@ -149,6 +149,10 @@ impl Bridge {
                 service_commands::open(&self.app, &self.space, &name, &run).await?
             }
         };
+        // The way into a service may have taken long.
+        if !self.caller.may_still_enter(&self.app, self.space.id()) {
+            return Err("you may no longer enter this space: nothing was run".to_owned());
+        }
         Ok((run, halves))
     }
 
