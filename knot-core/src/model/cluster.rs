@@ -190,6 +190,9 @@ pub struct ServerStatus {
     /// restore one.
     #[serde(default)]
     pub knows_copies: bool,
+    /// Whether the server acts on [`Volume::replaces`](struct@super::Volume).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exchanges_volumes: bool,
     /// The state of the network around the server. Servers do not publish this field: the one that
     /// reports on the cluster derives it from other records.
     #[serde(default, skip_serializing_if = "Option::is_none")]

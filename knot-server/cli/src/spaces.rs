@@ -290,7 +290,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("State", state(&space)),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
             (
-                "Cause",
+                if space.observed == Observed::Running { "Notice" } else { "Cause" },
                 Cell::coloured(space.cause.clone().unwrap_or_default(), cause_colour(&space)),
             ),
             ("Delayed", space.setback.clone().unwrap_or_default().into()),

@@ -1,16 +1,23 @@
 //! `knot volume`: manages volumes.
 
+use std::time::Duration;
+
 use clap::Subcommand;
 use serde_json::json;
 
 use super::client::{ApiResponse, Body, Client, EMPTY};
 use super::context::Context;
 use super::failure::Failure;
+use super::progress::Progress;
 use super::text::{Cell, Colour, clean, table};
+use super::wait::{self, Expectation, Goal};
 use knot_api::{
-    AttachVolume, CreateVolume, DiscardVolume, EditVolume, Orphan, ReattachVolume, Volume, Volumes,
-    routes,
+    AttachVolume, CreateVolume, Desired, DiscardVolume, EditVolume, Orphan, ReattachVolume,
+    ReattachVolumeTo, Space, Volume, Volumes, routes,
 };
+
+/// How long to wait for the restart of a space whose repository is not being set up.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -65,13 +72,16 @@ pub(crate) enum Command {
         /// Name or id of the volume
         name: String,
     },
-    /// Reattach an archived volume to a stopped space, and archive the current one
+    /// Give a space the files of an archived or unused volume back, and keep the replaced ones
     Reattach {
         /// SPACE:NAME, or the engine id of the archived volume
         name: String,
         /// Engine id of the archived volume, if there are several
         #[arg(long)]
         engine_id: Option<String>,
+        /// Volume that gets the files of the unused volume NAME; a running space restarts
+        #[arg(long, value_name = "VOLUME", conflicts_with = "engine_id")]
+        to: Option<String>,
     },
     /// Delete a volume and its content
     #[command(visible_alias = "rm")]
@@ -121,7 +131,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             client.send(&routes::DETACH_VOLUME.at([&name]), EMPTY).await?,
             "will be detached as soon as its space is stopped",
         ),
-        Command::Reattach { name, engine_id } => {
+        Command::Reattach { name, to: Some(to), .. } => {
+            reattach_unused(context, &client, &name, to).await?
+        }
+        Command::Reattach { name, engine_id, to: None } => {
             let request = ReattachVolume { engine_id };
             (
                 client.send(&routes::REATTACH_VOLUME.at([&name]), Body::Json(&request)).await?,
@@ -147,6 +160,32 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             clean(&response.value.server)
         )
     })
+}
+
+/// Reattaches an unused volume. If `name` has its space and that should run, waits for the restart.
+async fn reattach_unused(
+    context: &Context,
+    client: &Client,
+    name: &str,
+    to: String,
+) -> Result<(ApiResponse<Volume>, &'static str), Failure> {
+    let before: Option<ApiResponse<Space>> = match name.split_once(':') {
+        Some((space, _)) => Some(client.get(&routes::GET_SPACE.at([space])).await?),
+        None => None,
+    };
+    let mut request = ReattachVolumeTo::default();
+    request.to = to;
+    let response: ApiResponse<Volume> =
+        client.send(&routes::REATTACH_VOLUME_TO.at([name]), Body::Json(&request)).await?;
+    let Some(before) = before.filter(|space| space.value.desired == Desired::Running) else {
+        return Ok((response, "will be reattached at the space's next start"));
+    };
+    let progress = Progress::new(&before.value.name, context.shows_progress());
+    let expectation = Expectation::new(Goal::Restarted, Some(&before.value)).patient();
+    let accepted: ApiResponse<Space> =
+        client.get(&routes::GET_SPACE.at([&before.value.id])).await?;
+    wait::outcome(client, &expectation, &accepted.value, RESTART_TIMEOUT, &progress).await?;
+    Ok((response, "is reattached, and its space has restarted"))
 }
 
 async fn list(context: &Context, client: &Client, orphans: bool) -> Result<(), Failure> {

@@ -25,3 +25,4 @@ mod secrets;
 mod services;
 pub(crate) mod site;
 pub(crate) mod systems;
+mod volumes;

@@ -30,7 +30,11 @@ use knot_protocol::{
     },
     wire::{self, MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use rustix::{io::Errno, process::geteuid};
+use rustix::{
+    io::Errno,
+    process::{Uid, geteuid},
+    thread::set_thread_res_uid,
+};
 use tokio::{io::AsyncWriteExt as _, runtime::Handle, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -90,6 +94,8 @@ struct Rescue {
     files: Files,
     view: View,
     rights: Rights,
+    /// The helper's directories in which root reads for a user.
+    readable: Vec<PathBuf>,
     /// The open directories, by their handles. These are longer than the handles of files.
     listings: HashMap<Bytes, Listing>,
     listings_opened: u64,
@@ -115,13 +121,44 @@ impl Rescue {
     fn new(layout: &Layout, directories: &BTreeMap<Uuid, PathBuf>) -> io::Result<Self> {
         let (view, rights) = (View::new(layout, directories), layout.rights);
         let files = Files::new(Path::new("/"), CancellationToken::new())?;
+        let readable = layout.readable.iter().filter_map(|tree| directories.get(tree).cloned());
+        let readable = Vec::from_iter(readable);
         if let Rights::User(uid, gid) = rights {
+            // With readable trees, the user changes for each request. The highest id is invalid, and fails here.
+            let uid = if readable.is_empty() || uid == u32::MAX { uid } else { 0 };
             user::become_ids(&format!("{uid},{gid},{gid}"))?;
         }
-        Ok(Self { files, view, rights, listings: HashMap::new(), listings_opened: 0 })
+        Ok(Self { files, view, rights, readable, listings: HashMap::new(), listings_opened: 0 })
     }
 
     fn answer(&mut self, request: Request) -> Result<Response, Failed> {
+        if let (Rights::User(uid, _), false) = (self.rights, self.readable.is_empty()) {
+            set_thread_res_uid(None, Uid::ROOT, None)?;
+            if !self.only_reads_readable(&request) {
+                set_thread_res_uid(None, Uid::from_raw(uid), None)?;
+            }
+        }
+        self.carry_out(request)
+    }
+
+    /// Returns whether a request changes nothing, and its path is in a readable tree once all links are resolved.
+    fn only_reads_readable(&self, request: &Request) -> bool {
+        let path = match request {
+            Request::Open { path, flags, .. } if *flags == OpenFlags::READ => {
+                self.view.resolve(path).ok()
+            }
+            Request::Realpath { path } | Request::Stat { path } | Request::Opendir { path } => {
+                self.view.resolve(path).ok()
+            }
+            Request::Lstat { path } | Request::Readlink { path } => self.view.entry(path).ok(),
+            Request::Readdir { handle } => self.listings.get(handle).map(|one| one.path.clone()),
+            _ => None,
+        };
+        let real = path.and_then(|path| self.view.real(&path).ok());
+        real.is_some_and(|real| self.readable.iter().any(|top| real.starts_with(top)))
+    }
+
+    fn carry_out(&mut self, request: Request) -> Result<Response, Failed> {
         let view = &self.view;
         let translated = match request {
             Request::Init => {

@@ -3,7 +3,7 @@
 //! The home sends its helper [`Open::Sftp`](super::Open::Sftp) and then one [`Layout`]. The stream continues as for
 //! the agent of a space. Both are of the same version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -18,6 +18,9 @@ pub struct Layout {
     pub home: Option<String>,
     /// The rights of the session.
     pub rights: Rights,
+    /// The trees in which the session can read every file, whatever its rights.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub readable: BTreeSet<Uuid>,
 }
 
 /// The rights of a session with a helper.

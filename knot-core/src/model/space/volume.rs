@@ -79,7 +79,8 @@ crate::entity! {
         dropped: Field<bool>,
         /// The mount point, if the volume is for a `VOLUME` of the space's own image.
         image_path: Field<String>,
-        /// The service that has mounted the volume last; empty if none has.
+        /// The service that has mounted the volume last; empty if none has. Previous changes have one if the next
+        /// rebuild replaces them.
         service: Field<String>,
         /// The mount point in that service.
         service_path: Field<String>,

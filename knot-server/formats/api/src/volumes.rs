@@ -114,3 +114,11 @@ pub struct ReattachVolume {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine_id: Option<String>,
 }
+
+/// The volume that gets the files of an unused one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ReattachVolumeTo {
+    /// The name of a volume that the same space uses.
+    pub to: String,
+}

@@ -142,7 +142,7 @@ impl Recipe {
         let (place, omissions) = (&place.opening(&project.path), &mut project.omissions.clone());
         let layers = &project.layers(&self.inherited);
         let last = || layers.iter().rev();
-        let mut mounts = Mounts::new(place, ceiling, project.binding);
+        let mut mounts = Mounts::new(place, ceiling, project);
         let workspace = mounts.of_space(project, layers, docker, omissions);
 
         let unset = Unset::default();

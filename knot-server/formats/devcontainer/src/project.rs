@@ -69,6 +69,9 @@ pub(crate) struct Stored {
     pub(crate) omissions: Omissions,
     #[serde(skip_serializing_if = "Binding::is_earlier")]
     pub(crate) binding: Binding,
+    /// Whether each container has its own limit of volumes. In earlier recipes they share one, until a rebuild.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) limits_each_container: bool,
 }
 
 impl Project {

@@ -55,6 +55,7 @@ impl Recipe {
     pub fn new(project: &Project, image: &ImageConfig, features: &Features) -> Self {
         let mut stored = project.stored.clone();
         stored.binding = Binding::Links;
+        stored.limits_each_container = true;
         stored.services.retain(|service| project.services.contains_key(&service.name));
         stored.omissions.extend(&features.omissions);
         let mut inherited = project.layers_of(image, &mut stored.omissions);

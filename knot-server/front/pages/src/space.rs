@@ -7,6 +7,7 @@ pub(super) mod review;
 pub(super) mod settings;
 mod setup;
 mod start;
+mod unused_volumes;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

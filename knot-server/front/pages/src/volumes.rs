@@ -16,7 +16,9 @@ use knot_core::{
 use knot_engine::Platform;
 use knot_facts::indexes::{placed_with, volumes_of};
 use knot_server_http::{html::html, http::extract::QueryParams};
-use knot_server_rules::spaces::volumes::{is_declared, may_change, may_see, sees_all};
+use knot_server_rules::spaces::volumes::{
+    is_declared, may_change, may_see, sees_all, unused::is_unused,
+};
 use knot_server_state::{
     access::{
         Caller, Lookup,
@@ -246,7 +248,7 @@ fn allowed_actions(
         resize: volume.platform.parse().is_ok_and(Platform::bounds_volumes),
         reattach: declared && app.replica.get(volume.space).is_some(),
         detach: attached && !declared,
-        delete: app.replica.get(volume.space).is_none(),
+        delete: app.replica.get(volume.space).is_none() || is_unused(app, volume),
         attach,
     }
 }

@@ -12,7 +12,7 @@ use knot_core::{
 use knot_server_http::http::causality::recent;
 use knot_server_rules::spaces::{
     repository::implied_volumes,
-    volumes::{expected_engine_id, may_see, records, visible},
+    volumes::{expected_engine_id, may_see, records, unused::is_unused, visible},
 };
 use knot_server_state::{
     access::{
@@ -97,6 +97,7 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
     };
     let cause = cause
         .or_else(|| unreachable.then(|| "its server is unreachable from this server".to_owned()));
+    let cause = cause.or_else(|| is_unused(app, volume).then(|| "nothing mounts it".to_owned()));
     let template = owner_space.and_then(|space| app.replica.get(space.template));
     let path = owner_space.zip(template).and_then(|(space, template)| {
         let implied = implied_volumes(app, space, &template).remove(&volume.name);

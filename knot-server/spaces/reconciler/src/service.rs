@@ -346,6 +346,7 @@ async fn publish_status(context: Arc<Context>) {
                 memory: context.options.memory,
                 features: Template::FEATURES.iter().map(ToString::to_string).collect(),
                 knows_copies: true,
+                exchanges_volumes: true,
                 stale_spaces: snapshot.stale_spaces.clone(),
                 outages: Vec::new(),
                 local_isolation: local.map(|driver| driver.isolation()).unwrap_or_default(),

@@ -33,6 +33,7 @@ mod services;
 mod shared_volumes;
 mod starter;
 mod systems;
+mod unused_volumes;
 mod wildcards;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -108,6 +108,7 @@ pub(crate) async fn start_server_on(
                 platforms,
                 local_isolation: LocalIsolation::Full,
                 knows_copies: true,
+                exchanges_volumes: true,
                 features: Template::FEATURES.iter().map(ToString::to_string).collect(),
                 ..ServerStatus::default()
             },

@@ -297,3 +297,33 @@ async fn only_admins_see_orphaned_volumes() {
     let orphan = json!({"server": "alpha", "platform": "docker", "engine_id": "knot-x-1"});
     assert_eq!(server.root().await.get("/volumes").await.ok()["orphans"], json!([orphan]));
 }
+
+#[tokio::test]
+async fn only_an_unused_volume_takes_the_place_of_one_in_use() {
+    let (server, anna, bert) = server_with_users().await;
+    let (space, data) = space_with_archived(&server, &anna, &[]).await;
+    let (old, me) = (Volume::id_of(space, "old"), server.replica.me());
+    let put = server.replica.put(old, Author::Server(me), move |edit| {
+        edit.set(Volume::name, "old".to_owned());
+        edit.set(Volume::space, space);
+        edit.set(Volume::platform, "docker".to_owned());
+        edit.set(Volume::dropped, true);
+        Ok(())
+    });
+    put.await.unwrap();
+    let (path, to) = (format!("/volumes/{old}/reattach-to"), |name: &str| json!({"to": name}));
+    anna.post(&path, to("data")).await.problem("volume_in_use");
+    let engine_id = Some(Volume::engine_id_of(old, Placement { term: 1, server: me }).to_string());
+    let status = VolumeStatus { engine_id, ..VolumeStatus::default() };
+    server.replica.publish_record(old, &status).await.unwrap();
+
+    bert.post(&path, to("data")).await.problem("not_found");
+    anna.post(&format!("/volumes/{data}/reattach-to"), to("old")).await.problem("volume_in_use");
+    for name in ["old", "", "none"] {
+        anna.post(&path, to(name)).await.problem("invalid_value");
+    }
+    assert_eq!(anna.post(&path, to("web:data")).await.ok()["cause"], "nothing mounts it");
+    assert_eq!(server.replica.get(old).unwrap().replaces, "data");
+    assert_eq!(anna.delete("/volumes/web:old").await.status, StatusCode::NO_CONTENT);
+    assert_eq!(server.replica.get(old).unwrap().replaces, "");
+}

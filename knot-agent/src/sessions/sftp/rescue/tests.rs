@@ -23,7 +23,8 @@ fn fixture(rights: Rights) -> (TempDir, Rescue) {
     }
     let [system, volume] = [1, 2].map(Uuid::from_u128);
     let trees = [("/".to_owned(), system), ("/home/ada".to_owned(), volume)].into();
-    let layout = Layout { trees, home: Some("/home/ada".to_owned()), rights };
+    let (home, readable) = (Some("/home/ada".to_owned()), [volume].into());
+    let layout = Layout { trees, home, rights, readable };
     let rescue = Rescue::new(&layout, &[(system, at("system")), (volume, at("volume"))].into());
     (top, rescue.unwrap())
 }
@@ -91,4 +92,19 @@ fn an_unknown_user_changes_only_volumes() {
     assert!(open(&mut rescue, "motd", OpenFlags::WRITE).is_none());
     rescue.answer(Request::Remove { path: "/etc/motd".into() }).unwrap_err();
     assert!(open(&mut rescue, "new", OpenFlags::WRITE | OpenFlags::CREATE).is_some());
+}
+
+#[test]
+fn root_reads_for_a_user_only_inside_a_readable_tree() {
+    let (_top, rescue) = fixture(Rights::All);
+    let is_for_root = |path: &'static str, flags| {
+        let attributes = Attributes::default();
+        rescue.only_reads_readable(&Request::Open { path: path.into(), flags, attributes })
+    };
+    assert!(is_for_root("notes", OpenFlags::READ));
+    assert!(!is_for_root("notes", OpenFlags::READ | OpenFlags::WRITE));
+    for path in ["motd", "key", "up", "/etc/motd"] {
+        assert!(!is_for_root(path, OpenFlags::READ), "{path}");
+    }
+    assert!(!rescue.only_reads_readable(&Request::Remove { path: "notes".into() }));
 }

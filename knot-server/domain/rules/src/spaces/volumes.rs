@@ -4,6 +4,7 @@
 mod archived;
 pub mod attach;
 pub mod reattach;
+pub mod unused;
 
 use knot_api::{CreateVolume, EditVolume};
 use knot_core::{
@@ -33,6 +34,10 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 use uuid::Uuid;
+
+/// How a declared volume becomes unused.
+const ONCE_DROPPED: &str =
+    "if the template has dropped it, restart the space first; if the repository has, rebuild it";
 
 /// Returns whether the template of a space has declared the volume.
 pub fn is_declared(volume: &Doc<Volume>) -> bool {
@@ -130,6 +135,7 @@ pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<CausalityTo
         let discard = change(app, caller, &volume, move |edit| {
             edit.set(Volume::dropped, true);
             edit.insert(Volume::discard, &engine);
+            edit.set_sparse(Volume::replaces, String::new());
         });
         let discard = discard.await?;
         tracing::info!(volume = %volume.id(), user = %caller.user, "dropped volume deleted");
@@ -138,12 +144,15 @@ pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<CausalityTo
     if app.replica.get(volume.space).is_some() {
         let reason = match !volume.is_attached(volume.id()) {
             true if SystemVolume::parse(&volume.name).is_some() => {
-                "is a system of its space: `knot space rebuild` resets it"
+                "is a system of its space: `knot space rebuild` resets it".to_owned()
             }
-            true => {
-                "is in use by its space: if the template has dropped it, restart the space first"
-            }
-            false => "is attached: detach it, or delete the space",
+            true if !volume.service.is_empty() => format!(
+                "is in use by its space: `knot space restart SPACE --service {} --empty-volumes` empties it; \
+                 {ONCE_DROPPED}",
+                volume.service
+            ),
+            true => format!("is in use by its space: {ONCE_DROPPED}"),
+            false => "is attached: detach it, or delete the space".to_owned(),
         };
         return Err(in_use(format!("{} {reason}", volume.name)));
     }

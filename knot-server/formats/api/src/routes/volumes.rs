@@ -25,5 +25,8 @@ routes! {
         REATTACH_VOLUME = Post "/volumes/{volume}/reattach",
             action("reattach-volume", "reattach volume {volume}"),
             describe(&[("volume", "The volume's id, `SPACE:NAME`, or the archived volume's name on its engine.")]);
+        REATTACH_VOLUME_TO = Post "/volumes/{volume}/reattach-to",
+            action("reattach-unused-volume", "reattach unused volume {volume}"),
+            describe(&[("volume", "The unused volume's id, or `SPACE:NAME`.")]);
     }
 }

@@ -42,6 +42,8 @@ pub(super) struct Model {
 pub(super) struct Defined {
     /// The files that define the service.
     pub(super) source: String,
+    /// The number of services that the files define before it.
+    pub(super) position: usize,
     /// Its settings, each in its [one form](normal).
     pub(super) merged: Node,
     /// Why it cannot run: a setting needs a variable that is not set, or `extends` fails.
@@ -240,7 +242,9 @@ impl Loader<'_> {
                 continue;
             }
             let is_replaced = matches!(written, Node::Override(_));
+            let position = earlier.as_ref().map_or(self.model.services.len(), |one| one.position);
             let mut defined = earlier.filter(|_| !is_replaced).unwrap_or_default();
+            defined.position = position;
             defined.source +=
                 &format!("{}{path}", if defined.source.is_empty() { "" } else { ", " });
             match self.definition(document, name, &mut defined, 0) {

@@ -14,7 +14,7 @@ use crate::{
     report::Omissions,
 };
 
-/// Maximum number of volumes of a repository, in all containers of a space.
+/// Maximum number of volumes that a repository gives one container.
 const MAX_VOLUMES: usize = 16;
 /// Maximum number of mounts of one container.
 const MAX_MOUNTS: usize = 64;
@@ -76,13 +76,15 @@ pub(super) struct Mounts<'a> {
     place: &'a Place,
     ceiling: &'a Ceiling,
     binding: Binding,
-    /// The names of the volumes so far.
+    limits_each_container: bool,
+    /// The names of the volumes that count towards the limit so far.
     names: BTreeSet<String>,
 }
 
 impl<'a> Mounts<'a> {
-    pub(super) fn new(place: &'a Place, ceiling: &'a Ceiling, binding: Binding) -> Self {
-        Self { place, ceiling, binding, names: BTreeSet::new() }
+    pub(super) fn new(place: &'a Place, ceiling: &'a Ceiling, project: &Stored) -> Self {
+        let (binding, limits_each_container) = (project.binding, project.limits_each_container);
+        Self { place, ceiling, binding, limits_each_container, names: BTreeSet::new() }
     }
 
     pub(super) fn of_space(
@@ -165,6 +167,9 @@ impl<'a> Mounts<'a> {
 
     pub(super) fn of_service(&mut self, service: &Container, omissions: &mut Omissions) -> Mounted {
         let (mut mounted, layer) = (Mounted::default(), &service.layer);
+        if self.limits_each_container {
+            self.names.clear();
+        }
         let all =
             by_target(layer.mounts.iter().map(|mount| (layer.source.as_str(), mount)), omissions);
         for (source, mount) in &all {
@@ -259,7 +264,8 @@ impl<'a> Mounts<'a> {
                 ),
             };
         if self.names.len() == MAX_VOLUMES && !self.names.contains(&name) {
-            return Err(format!("a repository gets at most {MAX_VOLUMES} volumes"));
+            let holder = if self.limits_each_container { "container" } else { "repository" };
+            return Err(format!("a {holder} gets at most {MAX_VOLUMES} volumes"));
         } else if let Some(other) = mounted.volumes.iter().find(|volume| volume.name == name) {
             return Err(format!("the container has this volume only at {}", other.path));
         }

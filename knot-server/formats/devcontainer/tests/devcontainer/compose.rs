@@ -190,6 +190,20 @@ fn services_run_if_they_are_chosen_or_needed() {
 }
 
 #[test]
+fn the_limits_spare_a_database_at_the_top_of_the_file() {
+    let others: String = (0..8).map(|n| format!("\n  a{n}: {{image: i}}")).collect();
+    let modules = Vec::from_iter((0..17).map(|n| format!("/modules/{n}"))).join(", ");
+    let compose = format!(
+        "services:\n  postgres: {{image: i, volumes: ['rows:/data']}}\n  \
+         app: {{image: i, volumes: [{modules}]}}{others}\nvolumes: {{rows: {{}}}}"
+    );
+    let plan = repository("", &compose).plan();
+    assert!(omitted(&plan).contains(&"service a7"), "{:?}", omitted(&plan));
+    assert_eq!((names(&plan)[0], plan.services[0].volumes.len()), ("postgres", 1));
+    assert_eq!(plan.volumes.len(), 16);
+}
+
+#[test]
 fn the_recipe_has_the_order_and_the_restart_policies() {
     let compose = "services:
   app:

@@ -39,7 +39,7 @@ handlers! {
     /// Changes a volume: its size limit, and whether to keep it when its space is deleted.
     CHANGE_VOLUME => edit { request_body = EditVolume, responses((status = 200, body = Volume)) }
 
-    /// Permanently deletes a volume that belongs to no space, with all its data.
+    /// Permanently deletes a volume that is unused or belongs to no space, with all its data.
     DELETE_VOLUME => delete { responses((status = 204)) }
 
     /// Deletes an archived volume, which was left behind when its space moved or was recovered.

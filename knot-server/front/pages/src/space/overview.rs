@@ -75,7 +75,7 @@ pub(crate) async fn page(
         Some((id.to_string(), name))
     };
     let mut volumes = volumes::of_space(&app, &lookup, caller, space.id());
-    volumes.retain(|volume| !volume.is_archived());
+    volumes.retain(|volume| !volume.is_archived() && volume.state != "removed");
     let tab = OverviewTab {
         start: start(&app, &visit, &logs),
         by_hand: is_manual && visit.may(SpaceAction::AgentCommand),
@@ -134,6 +134,7 @@ fn setup(app: &App, visit: &SpaceVisit, logs: &Logs) -> SetupView {
     SetupView {
         start_millis: status.and_then(took).unwrap_or_default(),
         consent: consent_banner(app, &visit.visitor.caller, &visit.space),
+        unused_volumes: super::unused_volumes::banners(app, &visit.visitor.caller, &visit.space),
         snippet: snippet.unwrap_or_default(),
         may_configure: visit.may(SpaceAction::Parameters)
             && app.replica.get(visit.space.template).is_some_and(|template| template.devcontainer),

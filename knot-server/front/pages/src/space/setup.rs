@@ -16,6 +16,8 @@ const STEP_LINES: usize = 100;
 pub(super) struct SetupView {
     /// The finished HTML of the banner about the owner's secrets.
     pub(super) consent: String,
+    /// The finished HTML of the banners about unused volumes.
+    pub(super) unused_volumes: String,
     /// The link that fills in the form for a space of the same repository, in Markdown.
     pub(super) snippet: String,
     /// Whether the user may choose another configuration.

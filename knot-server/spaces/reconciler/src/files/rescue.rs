@@ -225,7 +225,13 @@ async fn layout(
         Some(home) => fill(home),
         None => of_image.map_or_else(|| declared.remove(HOME_VOLUME), |user| user.home),
     };
-    Ok(Layout { trees: paths, home, rights })
+    // No service is left to read them. The owner can get the same files from a backup.
+    let is_unused = |tree: &Tree| {
+        let volume = replica.get(tree.volume(space.id()));
+        as_system(tree).is_none() && volume.is_some_and(|one| one.dropped && one.path.is_empty())
+    };
+    let readable = trees.iter().filter(|(tree, _)| is_unused(tree)).map(|(_, one)| one.id());
+    Ok(Layout { trees: paths, home, rights, readable: readable.collect() })
 }
 
 /// Returns the ids of the trees by their paths. `declared` has mount points by volume name.

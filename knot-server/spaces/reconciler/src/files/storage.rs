@@ -209,11 +209,8 @@ impl<'a> Storage<'a> {
 
     fn volumes(&self) -> Vec<(Tree, Doc<Volume>)> {
         let mut volumes = knot_facts::indexes::volumes_of(&self.context.replica, self.space.id());
-        volumes.retain(|volume| {
-            volume.platform == self.driver.platform().as_str()
-                && !volume.cache
-                && !volumes::aside::is_superseded(self.context, volume)
-        });
+        volumes
+            .retain(|volume| volume.platform == self.driver.platform().as_str() && !volume.cache);
         volumes.into_iter().map(|volume| (volume.tree(volume.id()), volume)).collect()
     }
 

@@ -40,7 +40,7 @@ pub(crate) use self::{
     mount::{mark_dropped, mount},
     trees::{
         attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
-        note_image_path, replace, spec_of,
+        note_image_path, note_service, note_successor, replace, spec_of,
     },
     undeleted::pass_to,
 };
@@ -187,17 +187,15 @@ async fn apply_documents(
     context: &Context,
     engine_volumes: &EngineVolumes,
 ) -> Result<(), EditError> {
-    for id in Vec::from_iter(context.replica.list::<Volume>().iter().map(Doc::id)) {
-        let turn = aside::Turn::take(context).await;
-        turn.settle_around(context, id).await?;
-        let Some(volume) = context.replica.get(id) else { continue };
+    for volume in context.replica.list::<Volume>() {
+        let id = volume.id();
         let Ok(platform) = volume.platform.parse::<Platform>() else { continue };
         let Some(driver) = context.engines.driver(platform) else { continue };
         let space =
             context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
         let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
-        if aside::is_superseded(context, &volume) {
-            continue;
+        if volume.reattach.is_some() {
+            aside::release(context, id).await?;
         }
         discard(context, &volume, spec.id, &**driver).await?;
         if !context.freshness.of(volume.space).may_act() {

@@ -125,12 +125,26 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
-pub(crate) fn volume_set_aside(space: &str, name: &str, aside: &str) -> SpaceNotice {
+/// Like [`volume_hidden`], if the files may belong into the volume `successor`.
+pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> SpaceNotice {
     let message = format!(
-        "the former files of the volume {name} are in the unused volume {aside}: \
-         `knot volume reattach {space}:{aside} --to {name}` puts them back"
+        "the volume {name} is no longer mounted, so its files are hidden: put them back with \
+         `knot volume reattach {space}:{name} --to {successor}`, or run `knot volume delete {space}:{name}`"
     );
-    new(NoticeTopic::VolumeHidden, &Tree::Volume(aside.to_owned()).to_string(), message)
+    new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
+}
+
+pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {
+    let message = format!("service {service} has the new, empty volume {name} at {path}");
+    new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
+}
+
+/// The subject is the mount point, because a service can have the same new volume.
+pub(crate) fn checkout_covered(name: &str, path: &str, files: &str) -> SpaceNotice {
+    let message = format!(
+        "the new volume {name} covers {path}: any files of the checkout there are in {files}"
+    );
+    new(NoticeTopic::VolumeHidden, path, message)
 }
 
 pub(crate) fn system_altered(message: &str) -> SpaceNotice {
@@ -164,7 +178,8 @@ pub(crate) fn system_reset(
 
 /// One notice stands for all services, because a rebuild resets each of them.
 pub(crate) fn services_rebuilt() -> SpaceNotice {
-    let message = "each service was reset, because of the rebuild: any changes are in /.previous-*";
+    let message = "each service was reset, because of the rebuild: files outside its volumes are in \
+                   /.previous-*, until the next rebuild";
     new(NoticeTopic::SystemReset, "services", message.to_owned())
 }
 

@@ -72,14 +72,17 @@ fn is_hidden(spec: &InstanceSpec, checkout: &str, path: &str) -> bool {
     points.any(|point| point.len() > checkout.len() && Path::new(path).starts_with(point))
 }
 
-/// Lets backups and copies read the files that a bind hides. The agent uses a volume at its last mount point,
-/// so that must not be read-only either.
+/// Lets backups and copies read the files that a bind hides, and users those of the checkout that a volume hides.
+/// The agent uses a volume at its last mount point, so that must not be read-only either.
 fn uncover_volumes(spec: &mut InstanceSpec) {
     let mut covered = spec.mounts.clone();
     covered.retain(|mount| {
         // A link in the image can lead any target into the checkout.
         let is_checkout = spec.checkout.as_ref() == Some(mount);
+        let is_inside =
+            |other: &Mount| other != mount && Path::new(&other.path).starts_with(&mount.path);
         spec.read_only.contains(&mount.path)
+            || (is_checkout && spec.mounts.iter().any(is_inside))
             || spec.binds.keys().any(|one| is_checkout || Path::new(one).starts_with(&mount.path))
     });
     for mount in &covered {
@@ -120,5 +123,11 @@ mod tests {
         spec.read_only.insert("/home".into());
         uncover_volumes(&mut spec);
         assert_eq!(spec.mounts[3..], [mount("home", "/.volumes/home")]);
+
+        let mounts = vec![mount("checkout", "/w"), mount("storage", "/w/storage")];
+        let checkout = mounts.first().cloned();
+        let mut spec = InstanceSpec { mounts, checkout, ..InstanceSpec::default() };
+        uncover_volumes(&mut spec);
+        assert_eq!(spec.mounts[2..], [mount("checkout", "/.volumes/checkout")]);
     }
 }

@@ -90,8 +90,10 @@ impl Setup<'_> {
         };
         draft.spec.environment.extend(self.grants.variables.clone());
         let of_image = self.add_image_volumes(&mut draft, progress).await?;
-        self.examine_services(&mut draft.services, &mut draft.caches).await;
-        self.add_volumes(&mut draft);
+        let has_images = self.examine_services(&mut draft.services, &mut draft.caches).await;
+        self.add_volumes(&mut draft, has_images && !self.is_makeshift(origin));
+        let used = BTreeSet::from_iter(draft.volumes.keys().cloned());
+        volumes::aside::reattach(self.context, self.space, &used).boxed().await?;
         let Draft {
             mut spec,
             mut volumes,
@@ -144,11 +146,12 @@ impl Setup<'_> {
         let new = Vec::from_iter(volumes.keys().filter(|name| !self.has_existed(name)).cloned());
         let template = Template { volumes, ..self.template.template.clone() };
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
-        let dropped = volumes::mark_dropped(self.context, self.space, &template).await?;
-        let hidden =
-            dropped.iter().map(|name| notices::volume_hidden(&self.space.name, name)).collect();
-        record::renew_warnings(self.context, self.space.id(), NoticeTopic::VolumeHidden, hidden)
-            .await?;
+        let mut created = new.clone();
+        created.retain(|name| !caches.contains(name));
+        let unused = self.review_volumes(&template, &services, &created, &checkout).boxed().await?;
+        if self.images().is_some() {
+            spec.mounts.extend(unused);
+        }
         for name in &caches {
             volumes::mark_as_cache(self.context, self.space.id(), name).await?;
         }
@@ -384,8 +387,9 @@ impl Setup<'_> {
         });
     }
 
-    /// Adds the checkout, and the volumes that only services or earlier configurations use.
-    fn add_volumes(&self, draft: &mut Draft) {
+    /// Adds the checkout, and the volumes that only services use. Unless the start `is_complete`, it cannot tell which
+    /// volumes the configuration needs, so all earlier ones stay.
+    fn add_volumes(&self, draft: &mut Draft, is_complete: bool) {
         let Draft { spec, volumes, caches, services, container, checkout, .. } = draft;
         let needs_checkout =
             self.space.repository.is_some() && self.driver.platform().runs_containers();
@@ -404,7 +408,8 @@ impl Setup<'_> {
                 .collect();
             let earlier = volumes_of(&self.context.replica, self.space.id()).into_iter();
             let earlier = earlier.filter(|one| {
-                one.is_declared(one.id())
+                !is_complete
+                    && one.is_declared(one.id())
                     && !one.cache
                     && !one.dropped
                     && SystemVolume::parse(&one.name).is_none()

@@ -200,17 +200,21 @@ impl Setup<'_> {
         Dependencies { healthy: conduct.healthy.clone(), completed }
     }
 
-    /// Provides the images of services, and gives each service the volumes that its image needs.
+    /// Provides the images of services, and gives each service the volumes that its image needs. Returns whether it has
+    /// all images.
     pub(super) async fn examine_services(
         &self,
         services: &mut [Wanted],
         caches: &mut BTreeSet<String>,
-    ) {
-        let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else { return };
-        let progress = self.reporter.progress(STEP);
+    ) -> bool {
+        let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else {
+            return true;
+        };
+        let (progress, mut has_all) = (self.reporter.progress(STEP), true);
         for service in services {
             // The start of the service reports a failure.
             let Ok(image) = images.provide(&service.spec.container, &progress).await else {
+                has_all = false;
                 continue;
             };
             service.spec.container.pull = Some(PullPolicy::Never);
@@ -242,6 +246,7 @@ impl Setup<'_> {
             }
             service.exposed.extend(image.ports);
         }
+        has_all
     }
 
     /// Decides the addresses of the services of a space, and records what users must know of them.

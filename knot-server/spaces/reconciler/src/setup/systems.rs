@@ -1,6 +1,7 @@
 //! Gives a space and its services their systems, and resets those that cannot go with this start's images.
 //!
-//! A reset destroys nothing: it first writes the changes into a volume, which the space then mounts.
+//! A reset first writes the changes into a volume, which the space then mounts. For a service with other storage, each
+//! rebuild uses the same volume.
 //!
 //! If a new name turns out to be the same image, the system stays. If the host policy denies an
 //! image of a repository, the space runs the template's image, and its systems wait unused. A
@@ -66,9 +67,7 @@ impl Setup<'_> {
         if spec.system.is_none() && known.is_empty() {
             return Ok(Additions::default());
         }
-        let has_config = matches!(origin, Origin::Repository { .. });
-        let is_makeshift =
-            self.reporter.problems().iter().any(|one| may_change_images(one.kind, has_config));
+        let is_makeshift = self.is_makeshift(origin);
         let is_rebuild = self.space.rebuild > self.space.rebuilt && !is_makeshift;
         let (mut record, mut additions) = (self.systems_record(), Additions::default());
         if is_rebuild {
@@ -84,6 +83,12 @@ impl Setup<'_> {
             else {
                 continue;
             };
+            // Without a volume or a bind, the system of a service has all its data.
+            let is_brief = is_rebuild
+                && services.iter().any(|one| {
+                    one.spec.name == service
+                        && !(one.volumes.is_empty() && one.spec.copies.is_empty())
+                });
             let user = match service {
                 "" => Some(&mut *spec),
                 _ => services
@@ -128,8 +133,9 @@ impl Setup<'_> {
             let next = user.as_deref().and_then(|one| Some(one.system.as_ref()?.key.as_str()));
             let dormant = if is_rebuild { None } else { self.as_dormant(service, next).await? };
             if let Some(name) =
-                self.set_aside(engine, service, &why, &helper_image, progress).await?
+                self.set_aside(engine, (service, is_brief), &why, &helper_image, progress).await?
             {
+                record.previous.remove(&name);
                 record.dormant.extend(dormant.map(|dormant| (name, dormant)));
                 self.write_systems(&record).await?;
                 engine.reset(&self.system_of(service)).await?;
@@ -164,6 +170,12 @@ impl Setup<'_> {
         self.add_previous(&mut record, &mut additions).await?;
         self.write_systems(&record).await?;
         Ok(additions)
+    }
+
+    /// Returns whether a problem may keep this start from running what the space should run.
+    pub(super) fn is_makeshift(&self, origin: &Origin) -> bool {
+        let has_config = matches!(origin, Origin::Repository { .. });
+        self.reporter.problems().iter().any(|one| may_change_images(one.kind, has_config))
     }
 
     /// Returns whether a system would be reset unasked if its container did not get the image that the repository describes.
@@ -274,10 +286,12 @@ impl Setup<'_> {
     }
 
     /// Writes the changes of a system into a new volume, and returns its name; `None` if the system is new.
+    ///
+    /// If `is_brief`, they replace the last such changes of their service, so that rebuilds pile up no volumes.
     async fn set_aside(
         &self,
         engine: &dyn Systems,
-        service: &str,
+        (service, is_brief): (&str, bool),
         why: &str,
         image: &str,
         progress: &Progress,
@@ -285,13 +299,18 @@ impl Setup<'_> {
         let system = SystemVolume::Current(service);
         let all = volumes_of(&self.context.replica, self.space.id());
         let last = all.iter().filter_map(|one| number_of(&one.name)).max().unwrap_or(0);
-        let previous = SystemVolume::Previous(last.saturating_add(1), service);
+        let brief = all.iter().filter(|one| is_brief && one.service == service && !one.dropped);
+        let reused = brief.filter_map(|one| number_of(&one.name)).max();
+        let previous = SystemVolume::Previous(reused.unwrap_or(last.saturating_add(1)), service);
         let (current, aside) = (self.system_of(service), self.volume_named(&previous.to_string()));
         progress.line(format!("resetting {}, because {why}", system.describe()));
         if !engine.set_aside(current.id, &aside, image).await? {
             return Ok(None);
         }
         volumes::declare(self.context, self.space, self.template, &aside).await?;
+        if is_brief {
+            volumes::note_service(self.context, self.space.id(), &aside.name, service, "/").await?;
+        }
         let path =
             if service.is_empty() { PREVIOUS_PATH.to_owned() } else { format!("/{previous}") };
         let notice = match !service.is_empty() && self.space.rebuild > self.space.rebuilt {

@@ -63,3 +63,27 @@ fn a_dropped_volume_is_hidden_until_it_is_attached_or_deleted() {
         assert!(!fs::exists(old).unwrap());
     });
 }
+
+#[test]
+fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
+    play(4, async |world| {
+        world.start().await;
+        world.write("work", "thesis");
+        world.oracle.lock().chosen(world.space.uuid(), Files::new());
+        world.declare(&[("other", "/data")]).await;
+        world.restart_space().await;
+        world.write("work", "draft");
+        for (unused, content) in [("data", "thesis"), ("other-old-1", "draft")] {
+            world.reattach_to(unused, "other").await;
+            world.oracle.lock().chosen(world.space.uuid(), files(&[("work", content)]));
+            world.restart_space().await;
+            world.assert_files(&[("work", content)]);
+            assert_eq!(world.volume_status(unused, 0).engine_id, None);
+            assert!(world.volume_status("other", 0).archived.is_empty());
+        }
+        assert!(world.notice().contains("dev:other-old-2 --to other"), "{}", world.notice());
+        world.discard("other-old-2").await;
+        world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
+        world.assert_files(&[("work", "draft")]);
+    });
+}

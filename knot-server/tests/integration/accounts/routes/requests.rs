@@ -355,6 +355,7 @@ impl Requests {
                 json!({})
             }
             "POST /volumes/{volume}/discard" => json!({"engine_id": ARCHIVED}),
+            "POST /volumes/{volume}/reattach-to" => json!({"to": "other"}),
             _ => json!({}),
         }
     }
@@ -394,18 +395,23 @@ impl Requests {
     /// Creates a volume of `anna`, and returns its id. An older one is archived.
     async fn volume(&self, route: &Route) -> String {
         let Server { replica, .. } = &self.server;
-        let volume: Id<Volume> = if route.path.ends_with("/reattach") {
+        let volume: Id<Volume> = if route.path.contains("/reattach") {
             // Only volumes of a template can be reattached.
             let space: Id<Space> = self.space().await.parse().unwrap();
-            let (id, server) = (Volume::id_of(space, "data"), Id::from_uuid(replica.me().0));
-            let declared = replica.put(id, self.server.author(), move |edit| {
-                edit.set(Volume::name, "data".to_owned());
-                edit.set(Volume::space, space);
-                edit.set(Volume::platform, "docker".to_owned());
-                edit.set(Volume::server, server);
-                Ok(())
-            });
-            declared.await.unwrap().id
+            let server = Id::from_uuid(replica.me().0);
+            for (name, is_dropped) in [("data", route.path.ends_with("-to")), ("other", false)] {
+                let id = Volume::id_of(space, name);
+                let declared = replica.put(id, self.server.author(), move |edit| {
+                    edit.set(Volume::name, name.to_owned());
+                    edit.set(Volume::space, space);
+                    edit.set(Volume::platform, "docker".to_owned());
+                    edit.set(Volume::server, server);
+                    edit.set(Volume::dropped, is_dropped);
+                    Ok(())
+                });
+                declared.await.unwrap();
+            }
+            Volume::id_of(space, "data")
         } else {
             let volume = json!({"name": self.new_name(), "server": "alpha", "platform": "docker"});
             let created = self.anna.post("/volumes", volume).await.ok();

@@ -41,7 +41,7 @@ pub async fn attach(
     } else if !is_dropped && !volume.space.uuid().is_nil() {
         let remedy = match volume.is_attached(volume.id()) {
             true => "detach it first",
-            false => "if the template has dropped it, restart the space first",
+            false => super::ONCE_DROPPED,
         };
         return Err(in_use(format!("{} belongs to a space: {remedy}", volume.name)));
     }
@@ -127,7 +127,7 @@ pub async fn detach(app: &App, caller: &Caller, key: &str) -> Result<Committed<V
         return change(app, caller, &volume, |edit| edit.set(Volume::path, String::new())).await;
     } else if is_declared(&volume) {
         return Err(in_use(format!(
-            "{} belongs to its space's template or repository: it is deleted with the space",
+            "{} belongs to its space's template or repository: you can delete it once nothing mounts it",
             volume.name
         )));
     }

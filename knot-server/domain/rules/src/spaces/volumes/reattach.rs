@@ -103,6 +103,12 @@ fn archived(
             space.name,
             server_name(app, home)
         ))),
+        (None, _, None) if named.is_none() && super::unused::is_unused(app, volume) => {
+            Err(in_use(format!(
+                "{} is unused, and has no archive: name the volume that gets its files, with `--to`",
+                volume.name
+            )))
+        }
         (None, _, None) => {
             let what = named.unwrap_or_else(|| volume.name.clone());
             Err(Problem::not_found("archived volume", &what))

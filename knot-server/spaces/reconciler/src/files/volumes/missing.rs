@@ -83,6 +83,16 @@ pub(crate) fn has_existed(context: &Context, space: &Space, volume: &Doc<Volume>
             || is_recorded(context, id, engine_id(id, volume, Some(space))))
 }
 
+/// Returns whether a volume [has existed](has_existed), and is neither lost nor deleted by its owner.
+pub(super) fn has_files(context: &Context, space: &Space, volume: &Doc<Volume>) -> bool {
+    let engine = engine_id(volume.id(), volume, Some(space));
+    let is_deleted = volume.dropped && volume.discard.contains(&engine.to_string());
+    let is_cached = volume.cache && is_recorded(context, volume.id(), engine);
+    (has_existed(context, space, volume) || is_cached)
+        && !is_deleted
+        && !status(context, volume.id()).lost
+}
+
 async fn find_home(
     context: &Context,
     space: &Doc<Space>,

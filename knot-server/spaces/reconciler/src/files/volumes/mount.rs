@@ -3,7 +3,7 @@
 
 use knot_core::{
     id::{Author, ServerId},
-    model::{Space, SpaceStatus, SystemVolume, Template, Tree, Volume, VolumeStatus},
+    model::{Space, SpaceStatus, SystemVolume, Template, Tree, Volume},
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, InstanceSpec, Mount, VolumeSpec};
@@ -16,7 +16,7 @@ use knot_facts::{
 
 use super::{
     missing::{self, Missing},
-    record_volume, spec, status,
+    record_volume, spec,
     trees::{declare, spec_of},
 };
 use crate::context::Context;
@@ -90,15 +90,15 @@ fn attached(
     Ok(spec(volume, engine_id(volume.id(), volume, Some(space))))
 }
 
-/// Marks the volumes that an earlier start has declared and this `template` does not. Returns the names of
-/// those that have files, and that the space does not mount.
+/// Marks the volumes that an earlier start has declared and this `template` does not. Returns those that have
+/// files and no mount point, as they were before.
 ///
 /// The files of such a volume stay on the engine and in backups, until its owner deletes it.
 pub(crate) async fn mark_dropped(
     context: &Context,
     space: &Doc<Space>,
     template: &Template,
-) -> Result<Vec<String>, EditError> {
+) -> Result<Vec<Doc<Volume>>, EditError> {
     let mut hidden = Vec::new();
     for volume in volumes_of(&context.replica, space.id()) {
         let id = volume.id();
@@ -113,10 +113,10 @@ pub(crate) async fn mark_dropped(
             });
             edit.await?;
         }
-        let VolumeStatus { engine_id, lost, .. } = status(context, id);
-        let exists = engine_id.is_some() && !lost;
-        if exists && volume.path.is_empty() && !volume.cache {
-            hidden.push(volume.name.clone());
+        if missing::has_files(context, space, &volume) && volume.path.is_empty() && !volume.cache {
+            // The record may be that of a former home with the same engine.
+            record_volume(context, id, &spec(&volume, engine_id(id, &volume, Some(space)))).await?;
+            hidden.push(volume);
         }
     }
     Ok(hidden)

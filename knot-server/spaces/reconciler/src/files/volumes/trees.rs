@@ -129,6 +129,42 @@ pub(crate) async fn note_image_path(
     edit.await.map(drop)
 }
 
+/// Records the service that a declared volume is for, and the mount point there.
+pub(crate) async fn note_service(
+    context: &Context,
+    space: Id<Space>,
+    name: &str,
+    service: &str,
+    path: &str,
+) -> Result<(), EditError> {
+    let id = Volume::id_of(space, name);
+    if context.replica.get(id).is_none_or(|one| one.service == service && one.service_path == path)
+    {
+        return Ok(());
+    }
+    let (service, path) = (service.to_owned(), path.to_owned());
+    let edit = context.replica.edit(id, Author::Server(context.me), move |edit| {
+        edit.set(Volume::service, service);
+        edit.set(Volume::service_path, path);
+        Ok(())
+    });
+    edit.await.map(drop)
+}
+
+/// Records the volume to suggest for the files of a dropped one.
+pub(crate) async fn note_successor(
+    context: &Context,
+    id: Id<Volume>,
+    name: &str,
+) -> Result<(), EditError> {
+    let name = name.to_owned();
+    let edit = context.replica.edit(id, Author::Server(context.me), move |edit| {
+        edit.set(Volume::successor, name);
+        Ok(())
+    });
+    edit.await.map(drop)
+}
+
 /// Replaces a volume that a user has attached by its copy on this server.
 pub(crate) async fn attach_copy(
     context: &Context,

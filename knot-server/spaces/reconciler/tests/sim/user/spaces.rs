@@ -246,6 +246,11 @@ impl World {
         self.edit_volume(name, move |edit| edit.set(Volume::path, path.to_owned())).await;
     }
 
+    /// Gives the volume `to` the files of a dropped one at the next start.
+    pub(crate) async fn reattach_to(&self, name: &str, to: &'static str) {
+        self.edit_volume(name, move |edit| edit.set(Volume::replaces, to.to_owned())).await;
+    }
+
     /// Deletes a dropped volume.
     pub(crate) async fn discard(&self, name: &str) {
         let volume = self.volume(name);

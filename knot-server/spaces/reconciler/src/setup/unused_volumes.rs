@@ -1,0 +1,131 @@
+//! Tells users which volumes a start no longer mounts, and which new ones can look like lost files.
+
+use std::path::Path;
+
+use knot_core::model::{NoticeTopic, Repository, SpaceNotice, SystemVolume, Template};
+use knot_engine::Mount;
+use knot_facts::failure::Failure;
+
+use super::{Setup, services::Wanted};
+use crate::{
+    files::volumes::{self, OTHER_VOLUMES},
+    record::{self, notices},
+};
+
+/// A volume at its mount point in a service.
+#[derive(Clone, Copy)]
+struct Use<'a> {
+    volume: &'a str,
+    service: &'a str,
+    path: &'a str,
+}
+
+impl Setup<'_> {
+    /// Drops the volumes that `template` no longer has, and renews the notices. `new` are those that this start has
+    /// created. Returns mounts in `/.volumes` for the dropped volumes that have files.
+    pub(super) async fn review_volumes(
+        &self,
+        template: &Template,
+        services: &[Wanted],
+        new: &[String],
+        checkout: &str,
+    ) -> Result<Vec<Mount>, Failure> {
+        let (context, space) = (self.context, self.space);
+        let mut uses = uses(services);
+        for one in &uses {
+            volumes::note_service(context, space.id(), one.volume, one.service, one.path).await?;
+        }
+        let unused = volumes::mark_dropped(context, space, template).await?;
+        let is_new = |name: &str| new.iter().any(|one| one == name);
+        uses.retain(|one| is_new(one.volume));
+        let (mut all, mut mounts) = (Vec::new(), Vec::new());
+        // At the first start, every volume is new.
+        let is_older = |name: &String| name != Repository::VOLUME && !is_new(name);
+        if !unused.is_empty() || template.volumes.keys().any(is_older) {
+            let empty = |one: &Use<'_>| notices::volume_new(one.volume, one.service, one.path);
+            all.extend(uses.iter().map(empty));
+            let mounted = template.volumes.iter().filter(|(name, _)| is_new(name));
+            let mounted = mounted.filter(|_| self.images().is_some());
+            all.extend(mounted.filter_map(|(name, path)| covering(name, path, checkout)));
+        }
+        for volume in unused {
+            let name = &volume.name;
+            // An earlier start has decided for a volume that was dropped already.
+            let heir = successor(&volume.service, &volume.service_path, &uses);
+            let heir = heir.filter(|_| !volume.dropped);
+            if let Some(heir) = heir {
+                volumes::note_successor(context, volume.id(), heir).await?;
+            }
+            all.push(match heir.unwrap_or(&volume.successor) {
+                heir if template.volumes.contains_key(heir) => {
+                    notices::volume_replaced(&space.name, name, heir)
+                }
+                _ if services.is_empty() => notices::volume_hidden(&space.name, name),
+                _ => notices::volume_replaced(&space.name, name, "VOLUME"),
+            });
+            if volume.platform == template.platform {
+                let path = format!("{OTHER_VOLUMES}/{name}");
+                mounts.push(Mount { volume: self.volume_named(name), path });
+            }
+        }
+        record::renew_warnings(context, space.id(), NoticeTopic::VolumeHidden, all).await?;
+        Ok(mounts)
+    }
+}
+
+/// Returns the first use of each volume of these services, except for the checkout.
+fn uses(services: &[Wanted]) -> Vec<Use<'_>> {
+    let mut all = Vec::<Use<'_>>::new();
+    for service in services {
+        for (path, volume) in &service.volumes {
+            if volume != Repository::VOLUME && all.iter().all(|one| one.volume != volume) {
+                all.push(Use { volume, service: &service.spec.name, path });
+            }
+        }
+    }
+    all
+}
+
+/// Returns the notice for a new volume, if its mount point is inside the checkout.
+fn covering(name: &str, path: &str, checkout: &str) -> Option<SpaceNotice> {
+    let rest = Path::new(path).strip_prefix(checkout).ok()?.to_str()?;
+    let files = format!("{OTHER_VOLUMES}/{}/{rest}", Repository::VOLUME);
+    (!rest.is_empty() && SystemVolume::parse(name).is_none())
+        .then(|| notices::checkout_covered(name, path, &files))
+}
+
+/// Returns the new volume to suggest for the files that a service had at a path: the only one with that path, or else
+/// of that service. Earlier releases have recorded neither.
+fn successor<'a>(service: &str, path: &str, new: &[Use<'a>]) -> Option<&'a str> {
+    let only = |fits: &dyn Fn(&Use<'a>) -> bool| {
+        let mut found = new.iter().filter(|one| fits(one));
+        found.next().filter(|_| found.next().is_none()).map(|one| one.volume)
+    };
+    only(&|one| one.service == service && one.path == path)
+        .or_else(|| only(&|one| one.path == path))
+        .or_else(|| only(&|one| one.service == service || service.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_has_the_same_path_or_service_and_no_rival() {
+        let new = [("a", "postgres", "/pg"), ("b", "redis", "/data"), ("c", "queue", "/data")]
+            .map(|(volume, service, path)| Use { volume, service, path });
+        assert_eq!(successor("db", "/pg", &new), Some("a"));
+        assert_eq!(successor("postgres", "/pg/data", &new), Some("a"));
+        assert_eq!(successor("queue", "/data", &new), Some("c"));
+        assert_eq!(successor("cache", "/data", &new), None);
+        assert_eq!(successor("mail", "/spool", &new[..1]), None);
+        assert_eq!(successor("", "", &new[..1]), Some("a"));
+    }
+
+    #[test]
+    fn only_a_volume_inside_the_checkout_covers_its_files() {
+        let notice = covering("repo-storage", "/w/storage", "/w").unwrap();
+        assert!(notice.message.ends_with("/.volumes/checkout/storage"), "{}", notice.message);
+        assert!(covering("checkout", "/w", "/w").or(covering("other", "/work", "/w")).is_none());
+    }
+}

@@ -1,0 +1,55 @@
+//! Volumes that a rebuild no longer mounts.
+
+use knot_test_support::{images::Layer, wait::eventually};
+use serde_json::json;
+
+use super::{
+    scene::{COMPOSE, Scene, assert_has},
+    services::with_compose,
+};
+
+#[test]
+#[ignore = "slow"]
+fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
+    let Some(scene) = Scene::shared() else { return };
+    let image =
+        scene.registry.push_image("rows", &[Layer::Base], json!({"Volumes": {"/data": {}}}));
+    let compose = |service: &str| {
+        format!(
+            "services:
+  app:
+    image: '{}'
+    command: sleep 9999
+    volumes: ['..:/workspaces/app']
+  {service}:
+    image: {image}
+    command: sh -c 'echo {service} >> /data/rows; exec busybox httpd -fp 8000 -h /data'
+",
+            scene.image
+        )
+    };
+    scene.commit(&with_compose(json!({})), &[(COMPOSE, &*compose("db"))]);
+    let space = scene.create_saved();
+    let rows = |service: &str| {
+        let read = format!("wget -qO- {service}:8000/rows");
+        eventually("the service", || scene.try_shell(&space, &read).ok())
+    };
+    let follow_notice = || {
+        let shown = scene.space(&space)["cause"].as_str().unwrap().to_owned();
+        let command = shown.split('`').find(|part| part.starts_with("knot volume reattach"));
+        scene.knot(command.expect(&shown).trim_start_matches("knot "));
+    };
+    assert_eq!(rows("db"), "db\n");
+
+    scene.write(&space, COMPOSE, compose("postgres"));
+    scene.rebuild(&space);
+    scene.wait_until_saved(&space);
+    assert_eq!(rows("postgres"), "postgres\n");
+    let parts = ["service postgres has the new, empty volume", "the volume image-db-data-"];
+    assert_has(scene.knot(&format!("space show {space}")), &parts);
+    follow_notice();
+    assert_eq!(rows("postgres"), "db\npostgres\n");
+    // The replaced files are now the unused ones.
+    follow_notice();
+    assert_eq!(rows("postgres"), "postgres\npostgres\n");
+}
