@@ -54,11 +54,11 @@ impl Listeners {
         let known: BTreeSet<_> = self.sockets.lock().keys().copied().collect();
         let (sockets, mut owners) = spawn_blocking(move || look(&known)).await.unwrap_or_default();
         let (services, mut apart) = (neighbours::OF_SPACE.get(), HashMap::<u64, Socket>::new());
-        if let Some(services) = services {
+        if let Some(services) = &services {
             let taken = BTreeSet::from_iter(sockets.values().map(SocketAddr::port));
             apart.extend(services.sockets(&taken).await.into_iter().map(|one| (one.inode, one)));
         }
-        let declarer = |first: &str, port: u16| services?.declarer(first, port);
+        let declarer = |first: &str, port: u16| services.as_ref()?.declarer(first, port);
         let mut all = self.sockets.lock();
         all.retain(|inode, _| sockets.contains_key(inode) || apart.contains_key(inode));
         for (inode, address) in sockets {

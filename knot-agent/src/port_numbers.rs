@@ -11,6 +11,7 @@ const FIRST_SPARE: u16 = 61_000;
 pub(crate) type Destination = (String, u16);
 
 /// The destination of each number that has one.
+#[derive(Clone)]
 pub(crate) struct PortNumbers(BTreeMap<u16, Destination>);
 
 impl PortNumbers {

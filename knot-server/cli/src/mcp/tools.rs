@@ -15,7 +15,7 @@ use super::{
     call::{self, Answer, Call},
     commands, files,
     outputs::{self, Output},
-    ports,
+    ports, services,
     session::Session,
     spaces, terminals,
 };
@@ -174,6 +174,35 @@ const TOOLS: &[Tool] = &[
         run: |call| Box::pin(spaces::stop(call)),
     },
     Tool {
+        name: "list_services",
+        title: "List services",
+        description: "Lists the containers that run next to a space, such as a database, with their states and ports.",
+        effect: Effect::Reads,
+        traits: &[],
+        output: &[("array", &["services"])],
+        parameters: &[SPACE],
+        run: |call| Box::pin(services::list(call)),
+    },
+    Tool {
+        name: "restart_service",
+        title: "Restart a service",
+        description: "Restarts one service, and waits for its health check. Your commands keep running.",
+        effect: Effect::Changes,
+        traits: &[OpenWorld],
+        output: &[("string", &["service", "state"]), ("array", &["emptied"])],
+        parameters: &[
+            SPACE,
+            Parameter::required("service", Text, "Its name, from list_services."),
+            Parameter::optional(
+                "empty_volumes",
+                Switch,
+                "Whether it gets empty volumes. A confined token may not ask for that.",
+            ),
+            WAIT,
+        ],
+        run: |call| Box::pin(services::restart(call)),
+    },
+    Tool {
         name: "extend_space",
         title: "Extend the life of a space",
         description: "Postpones the deletion of a space, within the limits of your token and its template.",
@@ -216,6 +245,7 @@ const TOOLS: &[Tool] = &[
             COMMAND,
             DIRECTORY,
             ENVIRONMENT,
+            Parameter::optional("service", Text, "Runs it in this service of the space, with sh."),
             Parameter::optional("stdin", Text, "Its input, at most 64 KiB."),
             Parameter::optional(
                 "timeout",

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::input::{parse_seconds, parse_ttl};
 use crate::lasting::Reconnect;
 use crate::wait::Goal;
-use crate::{diagnostics, exec, logs, ports, ssh, terminal};
+use crate::{diagnostics, exec, logs, ports, services, ssh, terminal};
 
 const SSH_HELP: &str = "\
 Your API token signs you in, and the connection outlives servers, networks and sleep. With a server
@@ -92,8 +92,22 @@ pub(crate) enum Command {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Restart a space, with the newest revision of its template
-    Restart(Change),
+    /// Restart a space with the newest revision of its template, or only one of its services
+    Restart {
+        #[command(flatten)]
+        change: Change,
+        /// Restart only this service, as the space has started it; terminals keep running
+        #[arg(long, value_name = "NAME")]
+        service: Option<String>,
+        /// Give the service empty volumes, and set their files aside; services that share them restart too
+        #[arg(long, requires = "service")]
+        empty_volumes: bool,
+    },
+    /// List the services of a space, with their states, ports and volumes
+    Services {
+        /// Name or id of the space
+        name: String,
+    },
     /// Copy a space with its files, and start the copy
     #[command(mut_arg("timeout", transfer_timeout))]
     Copy {
@@ -238,6 +252,9 @@ pub(crate) enum Command {
     Exec {
         /// Name or id of the space
         name: String,
+        /// Run it in this service, with its user, variables and directory; by default a shell
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        service: Option<String>,
         /// Working directory [default: the checkout, or else the home directory]
         #[arg(long, short, value_name = "DIR")]
         workdir: Option<String>,
@@ -253,7 +270,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         reconnect: Reconnect,
         /// Command and its arguments, after --
-        #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
+        #[arg(
+            required_unless_present = "service",
+            trailing_var_arg = true,
+            value_name = "COMMAND"
+        )]
         command: Vec<String>,
     },
     /// Print the container's output, or the provisioning log
@@ -367,7 +388,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             change_state(context, routes::START_SPACE, &query, Goal::Running, &change).await
         }
         Command::Stop { names, wait } => stop(context, names, &wait).await,
-        Command::Restart(change) => {
+        Command::Services { name } => services::list(context, &name).await,
+        Command::Restart { change, service: Some(service), empty_volumes } => {
+            services::restart(context, &change.name, &service, empty_volumes, &change.wait).await
+        }
+        Command::Restart { change, service: None, .. } => {
             change_state(context, routes::RESTART_SPACE, &[], Goal::Restarted, &change).await
         }
         Command::Rebuild { change, config } => {
@@ -388,6 +413,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         }
         Command::Exec {
             name,
+            service,
             workdir: directory,
             env: environment,
             interactive: _,
@@ -395,11 +421,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             reconnect,
             command,
         } => {
-            let environment = environment.into_iter().collect();
+            let (service, environment) = (service.as_deref(), environment.into_iter().collect());
+            let terminal = terminal || (command.is_empty() && crate::tty::is_interactive());
             let open = Open { command, environment, directory, terminal: None, timeout: None };
             let result = match terminal {
-                true => exec::run_on_terminal(context, &name, open, reconnect).await,
-                false => exec::run(context, &name, open, reconnect).await,
+                true => exec::run_on_terminal(context, &name, service, open, reconnect).await,
+                false => exec::run(context, &name, service, open, reconnect).await,
             };
             return result.map_err(Failure::into_could_not_run);
         }

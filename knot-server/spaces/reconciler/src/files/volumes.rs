@@ -5,6 +5,7 @@
 //! server that a user chose. Archived volumes stay until a user discards them, or their document ends.
 
 mod archives;
+pub(crate) mod aside;
 mod copies;
 pub(crate) mod homes;
 pub(crate) mod missing;
@@ -39,7 +40,7 @@ pub(crate) use self::{
     mount::{mark_dropped, mount},
     trees::{
         attach_copy, declare, discard_declared, forget, incoming, is_recorded, mark_as_cache,
-        note_image_path, replace, spec_of,
+        note_image_path, note_service, note_successor, replace, spec_of,
     },
     undeleted::pass_to,
 };
@@ -193,6 +194,9 @@ async fn apply_documents(
         let space =
             context.replica.get(volume.space).or_else(|| context.replica.deleted(volume.space));
         let spec = spec(&volume, engine_id(id, &volume, space.as_deref()));
+        if volume.reattach.is_some() {
+            aside::release(context, id).await?;
+        }
         discard(context, &volume, spec.id, &**driver).await?;
         if !context.freshness.of(volume.space).may_act() {
             continue;

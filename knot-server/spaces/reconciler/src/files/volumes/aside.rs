@@ -1,0 +1,170 @@
+//! Gives a declared volume other files, and keeps the replaced ones as a dropped volume of the space.
+//!
+//! No file is copied: documents exchange their ids on the engine, in one commit. So after a crash, all files have exactly
+//! one name. Records follow later, and [`release`] corrects those that have not.
+
+use std::collections::BTreeSet;
+
+use knot_core::{
+    id::{Author, Id},
+    model::{Reattach, Repository, Space, Volume, VolumeStatus},
+    replica::{Batch, Doc, EditError},
+};
+use knot_engine::{Driver, Mount};
+use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
+use uuid::Uuid;
+
+use super::{change, clear_status, missing::has_files, spec};
+use crate::{
+    context::Context,
+    record::{self, notices},
+};
+
+/// Maximum length of the part of a new name that comes from the old one.
+const MAX_STEM_LEN: usize = 52;
+
+/// Replaces the volumes of these mounts by new, empty ones. The checkout stays. Only the space's worker may call this.
+///
+/// No program may be writing to them. The space's container may have them in `/.volumes`: its agent serves trees by their
+/// ids on the engine, so it reads the old files under their new name, and a helper reads the new volumes.
+pub(crate) async fn empty(
+    context: &Context,
+    space: &Doc<Space>,
+    driver: &dyn Driver,
+    mounts: &mut [Mount],
+) -> Result<(), Failure> {
+    let mut names = BTreeSet::from_iter(mounts.iter().map(|mount| mount.volume.name.clone()));
+    names.remove(Repository::VOLUME);
+    for name in names {
+        let Some(target) = context.replica.get(Volume::id_of(space.id(), &name)) else { continue };
+        let aside = free_name(context, space.id(), &name);
+        // That document will lead to the old files, so its own id is free. A second attempt finds the same volume.
+        let id = Volume::engine_id_of(Volume::id_of(space.id(), &aside), space.volumes_reset_at);
+        driver.ensure_volume(&spec(&target, id)).await?;
+        exchange(context, space, &target, id, Batch::new(Author::Server(context.me))).await?;
+        for mount in mounts.iter_mut().filter(|mount| mount.volume.name == name) {
+            mount.volume.id = id;
+        }
+        let notice = notices::volume_replaced(&space.name, &aside, &name);
+        record::warn(context, space.id(), notice).await?;
+    }
+    Ok(())
+}
+
+/// Fulfils the requests to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
+/// no longer fits ends, and its volume stays as it is.
+pub(crate) async fn reattach(
+    context: &Context,
+    space: &Doc<Space>,
+    used: &BTreeSet<String>,
+) -> Result<(), EditError> {
+    let mut sources = volumes_of(&context.replica, space.id());
+    sources.retain(|source| !source.replaces.is_empty());
+    for source in sources {
+        let is_free = !used.contains(&source.name)
+            && source.path.is_empty()
+            && has_files(context, space, &source);
+        let target = context.replica.get(Volume::id_of(space.id(), &source.replaces));
+        let target = target
+            .filter(|one| is_free && used.contains(&one.name) && one.platform == source.platform);
+        let (is_due, volumes_reset_at) = (target.is_some(), space.volumes_reset_at);
+        let mut batch = Batch::new(Author::Server(context.me));
+        batch.edit(source.id(), move |edit| {
+            edit.set(Volume::replaces, String::new());
+            if is_due {
+                // No volume on the engine has this id. The name can be declared again, and then starts empty.
+                let engine = Uuid::new_v4();
+                edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+                edit.set(Volume::dropped, true);
+            }
+            Ok(())
+        });
+        let Some(target) = target else {
+            context.replica.commit(batch).await?;
+            continue;
+        };
+        let engine = engine_id(source.id(), &source, Some(space));
+        exchange(context, space, &target, engine, batch).await?;
+        release(context, source.id()).await?;
+    }
+    Ok(())
+}
+
+/// Removes the ids that another volume of its space has by now from this server's record of a volume. Users could
+/// otherwise delete those files as an archive.
+pub(super) async fn release(context: &Context, id: Id<Volume>) -> Result<(), EditError> {
+    let replica = &context.replica;
+    // The documents are read under the lock of the records, so that no exchange gets in between.
+    let keep_own = |status: &mut VolumeStatus| {
+        let Some(space) = replica.get(id).and_then(|volume| replica.get(volume.space)) else {
+            return;
+        };
+        let others = volumes_of(replica, space.id()).into_iter().filter(|one| one.id() != id);
+        let taken = others.map(|one| engine_id(one.id(), &one, Some(&space)).to_string());
+        let taken = BTreeSet::from_iter(taken);
+        status.archived.retain(|name| !taken.contains(name));
+        if status.engine_id.as_ref().is_some_and(|name| taken.contains(name)) {
+            clear_status(status);
+        }
+    };
+    change(context, id, keep_own).await
+}
+
+/// Commits a batch, in which `target` also gets the files with this id on the engine. Its own ones get a new document.
+async fn exchange(
+    context: &Context,
+    space: &Doc<Space>,
+    target: &Doc<Volume>,
+    engine: Uuid,
+    mut batch: Batch,
+) -> Result<(), EditError> {
+    let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
+    if has_files(context, space, target) {
+        let (name, old) = (free_name(context, space.id(), &target.name), target.clone());
+        let (id, engine) =
+            (Volume::id_of(space.id(), &name), engine_id(old.id(), &old, Some(space)));
+        // First, because only a record shows that a dropped volume has files.
+        hold(context, id, engine).await?;
+        batch.put(id, move |edit| {
+            edit.set(Volume::name, name);
+            edit.set(Volume::space, old.space);
+            edit.set(Volume::owner, old.owner);
+            edit.set(Volume::platform, old.platform.clone());
+            edit.set(Volume::server, Id::from_uuid(me.0));
+            edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+            edit.set(Volume::dropped, true);
+            edit.set(Volume::successor, old.name.clone());
+            edit.set_sparse(Volume::size, old.size);
+            edit.set_sparse(Volume::keep, old.keep);
+            edit.set_sparse(Volume::cache, old.cache);
+            edit.set_sparse(Volume::service, old.service.clone());
+            edit.set_sparse(Volume::service_path, old.service_path.clone());
+            Ok(())
+        });
+    }
+    batch.edit(target.id(), move |edit| {
+        edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+        Ok(())
+    });
+    context.replica.commit(batch).await?;
+    hold(context, target.id(), engine).await
+}
+
+/// Records the id of a volume on the engine. The one before it does not become an archive.
+async fn hold(context: &Context, id: Id<Volume>, engine: Uuid) -> Result<(), EditError> {
+    let held = |status: &mut VolumeStatus| {
+        clear_status(status);
+        status.engine_id = Some(engine.to_string());
+    };
+    change(context, id, held).await
+}
+
+/// Returns a name for the former files of a volume. No volume of the space has had it.
+fn free_name(context: &Context, space: Id<Space>, name: &str) -> String {
+    let is_taken = |name: &str| {
+        let id = Volume::id_of(space, name);
+        context.replica.get(id).is_some() || context.replica.tombstone(id).is_some()
+    };
+    let mut names = (1..=u32::MAX).map(|number| format!("{name:.MAX_STEM_LEN$}-old-{number}"));
+    names.find(|name| !is_taken(name)).unwrap_or_default()
+}
