@@ -318,7 +318,7 @@ impl Layer {
             _ if address == "host-gateway" => {
                 return Err(
                     "a repository gets no address of the space's host; a service reaches programs \
-                            in the space by the name of the space's own service"
+                     in the space by the name of the space's own service"
                         .to_owned(),
                 );
             }

@@ -79,7 +79,7 @@ async fn set_access(
     let port = number.clone();
     let committed = change(app, caller, space, move |edit| {
         let is_private = [access, edit.access_to_port(&number)].contains(&PortAccess::Owner);
-        if let Some(service) = service.clone().filter(|_| access != PortAccess::Owner) {
+        if let Some(service) = service.filter(|_| access != PortAccess::Owner) {
             edit.put(Space::port_services, &number, service);
         } else if is_private && edit.port_services.contains_key(&number) {
             edit.remove_entry(Space::port_services, &number);
