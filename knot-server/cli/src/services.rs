@@ -13,6 +13,9 @@ use crate::text::{Cell, Colour, clean, table};
 use crate::time::format_duration;
 use crate::wait::{Expectation, outcome, service_of};
 
+/// Extends the default wait, so that it outlasts the home's wait for a health check, and has its cause.
+const MARGIN: Duration = Duration::from_secs(60);
+
 /// Lists the services of a space.
 pub(crate) async fn list(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
@@ -129,14 +132,15 @@ pub(crate) async fn restart(
     wait: &Wait,
 ) -> Result<(), Failure> {
     let (client, progress) = (context.client()?, Progress::new(name, context.shows_progress()));
-    let end =
-        request_restart(&client, (name, service), empty_volumes, wait.limit(), &progress).await?;
+    let margin = if wait.is_patient() { MARGIN } else { Duration::ZERO };
+    let limit = wait.limit().map(|limit| limit + margin);
+    let end = request_restart(&client, (name, service), empty_volumes, limit, &progress).await?;
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
     context.output.show(&end.raw, |_| {
         let (space, shown) = (&end.value, clean(service));
         let name = clean(&space.name);
-        if wait.limit().is_none() {
+        if limit.is_none() {
             return format!("Request accepted; follow it with `knot space services {name}`\n");
         }
         let state = service_of(space, service).map_or(ServiceState::Unknown, |one| one.state);

@@ -34,6 +34,7 @@ pub(crate) mod repositories;
 mod revisions;
 mod secrets;
 mod servers;
+mod services;
 mod sessions;
 mod setbacks;
 mod sharing;

@@ -14,9 +14,10 @@ use crate::api::fixture::{Client, within};
 const METHODS: [Method; 5] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
 /// Routes that fail for admins too. This server has neither Nomad nor an SSH gateway, only an owner
-/// can consent or copy, no admin is confined, and no home stores an editor or plans a stop. The others need a browser: the modules
+/// can consent or copy, no admin is confined, and no home stores an editor, runs a service or plans a stop. The others need a browser: the modules
 /// `passkeys` and `openid` test them. A store has replaced the keepers, whose drills `api::keeper_admin` tests.
-const UNAVAILABLE: [&str; 15] = [
+const UNAVAILABLE: [&str; 16] = [
+    "POST /spaces/{space}/services/{service}/restart",
     "POST /keepers/drills",
     "GET /me/confinement",
     "POST /editor",

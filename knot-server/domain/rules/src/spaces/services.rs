@@ -67,6 +67,12 @@ pub async fn restart(
         );
         return Err(refuse(Code::NotRunning, &why));
     }
+    if space.moving_to().is_some() {
+        return Err(refuse(
+            Code::NotRunning,
+            "the space is moving, which restarts all its services",
+        ));
+    }
     if !matches!(status.driver.parse(), Ok(Platform::Docker | Platform::Podman)) {
         let why = format!("platform {} runs no services; Docker and Podman do", status.driver);
         return Err(refuse(Code::NotSupported, &why));

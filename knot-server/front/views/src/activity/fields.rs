@@ -181,7 +181,6 @@ fn is_known(kind: &str, field: &str) -> bool {
             "recoveries",
             "restart",
             "restored_copy",
-            "service_restarts",
             "settled_copies",
             "takeovers_seen",
             "template_heads",

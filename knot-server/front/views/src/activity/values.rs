@@ -7,7 +7,7 @@ use knot_core::{
     id::{DocId, Id},
     model::{
         Amount, Consent, Forward, Group, Move, MovedVolumes, Ownership, Placement, PortGrant, Role,
-        Server, Space, Template, User, UserKey,
+        Server, ServiceRestart, Space, Template, User, UserKey,
     },
     schema::{Entity, FieldValue as _, Scalar},
 };
@@ -35,6 +35,7 @@ pub(super) fn value(
             ("space", "port_access") => visitors(text),
             ("space", "repository") => Some(text.trim_end().to_owned()),
             ("space", "forwards") => forward(text, names),
+            ("space", "service_restarts") => service_restart(text),
             ("space", "template") => name::<Template>(text, names),
             ("volume", "space") => name::<Space>(text, names),
             ("volume", "owner") => name::<User>(text, names),
@@ -96,6 +97,13 @@ fn name<E: Entity>(id: &str, names: Names<'_>) -> Option<String> {
 
 fn name_of(doc: DocId, names: Names<'_>) -> String {
     if doc.uuid.is_nil() { String::new() } else { names(doc) }
+}
+
+/// Only this tells whether a restart has emptied volumes.
+fn service_restart(request: &str) -> Option<String> {
+    let request = request.parse::<ServiceRestart>().ok()?;
+    let volumes = if request.empties_volumes { "empty volumes" } else { "its volumes" };
+    Some(format!("restart {} with {volumes}", request.restarts.saturating_add(1)))
 }
 
 fn owner(ownership: &str, names: Names<'_>) -> Option<String> {

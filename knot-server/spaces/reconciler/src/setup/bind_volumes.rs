@@ -4,7 +4,7 @@
 //! service's data. Release 0.2.0 has also put some binds into volumes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{
         Arc,
@@ -21,7 +21,7 @@ use knot_engine::{Images, Progress};
 use knot_facts::failure::Failure;
 use tokio::time::timeout;
 
-use super::{BUILD_DEADLINE, Setup, builder::Builder, saved::Saved};
+use super::{BUILD_DEADLINE, Origin, Setup, builder::Builder, saved::Saved};
 use crate::{
     context::own_images,
     files::volumes::{self, OTHER_VOLUMES},
@@ -157,6 +157,18 @@ impl Setup<'_> {
             }
         }
         Ok(all)
+    }
+
+    /// Returns the names of the volumes that replace binds in a start.
+    pub(super) fn substitute_names(&self, origin: &Origin) -> BTreeSet<String> {
+        let Origin::Repository { saved, .. } = origin else { return BTreeSet::new() };
+        let mut names = BTreeSet::new();
+        for (service, asked) in self.services_with_binds(saved) {
+            let bound =
+                service.volumes.into_iter().filter(|one| asked.binds.contains_key(&one.path));
+            names.extend(bound.map(|volume| volume.name));
+        }
+        names
     }
 
     /// Returns each service that asks for binds: as the recipe plans it, and with all of them as mounts.

@@ -197,6 +197,7 @@ impl Setup<'_> {
                 has_commands,
                 addresses,
                 exposed,
+                substitutes: self.substitute_names(origin),
                 hosts,
             },
         })

@@ -76,6 +76,8 @@ pub(crate) struct Startup {
     pub(super) addresses: Addresses,
     /// The ports that the image of the space declares.
     pub(super) exposed: BTreeSet<u16>,
+    /// The names of the volumes that replace binds of the checkout.
+    pub(super) substitutes: BTreeSet<String>,
     /// The host names of the space.
     pub(super) hosts: BTreeMap<String, IpAddr>,
 }
@@ -87,12 +89,14 @@ impl Startup {
     fn checks(&self, spec: &ServiceSpec) -> bool {
         self.has_commands || spec.check != Check::OfImage
     }
-}
 
-/// Returns the volumes of a service, without the checkout.
-fn volumes_of_service(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let checkout = spec.container.checkout.as_ref().map(|mount| &mount.volume.name);
-    spec.container.mounts.iter().filter(move |mount| Some(&mount.volume.name) != checkout)
+    /// Returns the volumes of a service, without those that have files of the checkout.
+    fn volumes_of<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Mount> {
+        let checkout = spec.container.checkout.as_ref().map(|mount| &mount.volume.name);
+        spec.container.mounts.iter().filter(move |mount| {
+            Some(&mount.volume.name) != checkout && !self.substitutes.contains(&mount.volume.name)
+        })
+    }
 }
 
 impl Setup<'_> {
@@ -108,7 +112,7 @@ impl Setup<'_> {
         };
         for (spec, _) in &startup.services {
             let mut status = ServiceStatus::default();
-            let volumes = volumes_of_service(spec).map(|mount| mount.volume.name.clone());
+            let volumes = startup.volumes_of(spec).map(|mount| mount.volume.name.clone());
             status.volumes.extend(BTreeSet::from_iter(volumes));
             self.reporter.update(|all| drop(all.service_states.insert(spec.name.clone(), status)));
         }

@@ -16,7 +16,6 @@ use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
 use super::{
     Starter, Startup, State,
     kept::{self, Reached},
-    volumes_of_service,
 };
 use crate::{
     context::Context,
@@ -85,16 +84,16 @@ impl<'a> Restarter<'a> {
             refuse("the home no longer knows how it has started it; restart the space".to_owned());
             return publish().await;
         };
-        let (mut emptied, mut used) = (Vec::new(), Vec::new());
+        let (mut emptied, mut used) = (Vec::<Mount>::new(), Vec::<String>::new());
         for (spec, _) in &startup.services {
             if spec.name == name && request.empties_volumes {
-                emptied.extend(volumes_of_service(spec).cloned());
+                emptied.extend(startup.volumes_of(spec).cloned());
             }
         }
         let group = startup.group_of(name, &emptied);
         for (spec, _) in &startup.services {
             if group.contains(&spec.name) {
-                used.extend(volumes_of_service(spec).map(|mount| mount.volume.name.clone()));
+                used.extend(spec.container.mounts.iter().map(|mount| mount.volume.name.clone()));
             }
         }
         if let Some(why) = self.obstacle(space, status, request, &used, &emptied) {
@@ -184,7 +183,6 @@ impl<'a> Restarter<'a> {
             let id = engine_id(volume.id(), &volume, Some(&**space));
             if let Some(mount) = before.iter().find(|mount| mount.volume.id == id)
                 && volume.dropped
-                && !aside::is_superseded(self.context, &volume)
             {
                 found.insert(mount.volume.name.clone(), volume.name.clone());
             }
@@ -238,7 +236,7 @@ impl Startup {
         for (spec, _) in &self.services {
             let place = self.addresses.places.get(&spec.name);
             if spec.name == service
-                || volumes_of_service(spec).any(|mount| emptied.contains(&mount.volume.name))
+                || self.volumes_of(spec).any(|mount| emptied.contains(&mount.volume.name))
                 || matches!(place, Some(Place::Beside(owner)) if group.contains(owner))
             {
                 group.push(spec.name.clone());
@@ -320,19 +318,20 @@ mod tests {
         Mount { volume, path: format!("/{name}") }
     }
 
-    /// `db` and `dump` share a volume, and `tunnel` has the network of `dump`. All have the checkout.
+    /// `db` and `dump` share a volume, and `tunnel` has the network of `dump`. All have the checkout, and a bind.
     fn startup() -> Startup {
         let mut startup = Startup::default();
         for (name, volume) in
             [("db", "rows"), ("dump", "rows"), ("tunnel", "keys"), ("web", "logs")]
         {
             let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
-            spec.container.mounts = vec![mount(volume), mount("checkout")];
+            spec.container.mounts = vec![mount(volume), mount("checkout"), mount("bound")];
             spec.container.checkout = Some(mount("checkout"));
             spec.container.environment.insert("PASSWORD".to_owned(), name.to_owned());
             startup.services.push((spec, Default::default()));
         }
         startup.addresses.places.insert("tunnel".to_owned(), Place::Beside("dump".to_owned()));
+        startup.substitutes.insert("bound".to_owned());
         startup.addresses.owners.insert(5432, "db".to_owned());
         startup
     }
@@ -343,7 +342,7 @@ mod tests {
         assert_eq!(startup.group_of("db", &[]), ["db"]);
         assert_eq!(startup.group_of("tunnel", &[]), ["tunnel"]);
         assert_eq!(startup.group_of("dump", &[]), ["dump", "tunnel"]);
-        let emptied = Vec::from_iter(volumes_of_service(&startup.services[0].0).cloned());
+        let emptied = Vec::from_iter(startup.volumes_of(&startup.services[0].0).cloned());
         assert_eq!(emptied, [mount("rows")]);
         assert_eq!(startup.group_of("db", &emptied), ["db", "dump", "tunnel"]);
     }

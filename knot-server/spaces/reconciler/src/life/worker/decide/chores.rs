@@ -10,6 +10,7 @@ use knot_core::{
         WorkspaceStatus,
     },
 };
+use knot_engine::FailedService;
 use knot_input::outgoing::{Entry, destination};
 
 use super::{
@@ -104,7 +105,7 @@ fn service_news(workspace: &WorkspaceStatus, now: &ServiceStates) -> Vec<Service
     let is_settled = |name: &String| {
         workspace.service_states.get(name).is_none_or(|one| one.phase == ServicePhase::Settled)
     };
-    let (finished, failed): (Vec<_>, Vec<_>) =
+    let (finished, failed): (Vec<&FailedService>, Vec<&FailedService>) =
         now.ended.iter().partition(|one| one.ended.status == Some(0));
     for one in finished {
         if workspace.service_states.contains_key(&one.name) && is_settled(&one.name) {
