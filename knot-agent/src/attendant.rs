@@ -8,7 +8,7 @@
 //! The response lists the sockets that listen: their number as `u16`, and for each the inode as `u64` and the port.
 //! That connection ends with the service, before an engine can give its address to another container.
 //!
-//! If a user kills the attendant, the service loses its names until the space restarts.
+//! If a user kills the attendant, the service loses its names until it restarts.
 
 use std::{
     env,
@@ -191,14 +191,16 @@ mod tests {
         let at = own.local_addr().unwrap();
         tokio::spawn(serve(own, space));
         let service = json!({"name": "web", "address": "127.0.0.1", "attendant": at.port()});
-        let all =
-            Neighbours::start(serde_json::from_value(json!({"services": [service]})).unwrap());
         let port = program.local_addr().unwrap().port();
+        let announced = json!({"services": [service], "routes": {"1": ["web", port]}});
+        let all = Neighbours::start(serde_json::from_value(announced).unwrap());
         assert!(!all.ports_at(space).await.unwrap().contains(&port));
         let mut stream = all.connect(port).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), at);
         program.accept().await.unwrap().0.write_u8(7).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), 7);
+        let _renumbered = all.connect(1).await.unwrap();
+        program.accept().await.unwrap();
         assert!(all.connect(at.port()).await.is_none());
     }
 }

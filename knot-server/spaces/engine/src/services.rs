@@ -1,14 +1,16 @@
 //! Operations on services: containers that run next to an instance.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{Probe, workspace::ServicePorts};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Ended, Error, Instance, InstanceSpec, Progress, StartError};
+use super::{
+    CommandStream, Ended, Error, Instance, InstanceSpec, NotEntered, Progress, StartError,
+};
 
 /// The beginning of a check that the agent carries out in a service. The probe follows.
 const AGENT_PROBE: [&str; 2] = ["/.knot/agent", "probe"];
@@ -91,7 +93,7 @@ pub trait Services: Send + Sync {
         })
     }
 
-    /// Like [`Services::announce_services`], if some have addresses of their own.
+    /// Like [`Services::announce_services`], with the addresses of the services and the numbers of their ports.
     ///
     /// # Errors
     /// The engine fails.
@@ -129,6 +131,43 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Lets host names mean a running instance again: its loopback there, and its address in other services.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn share_hosts<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Stops the services of an instance that have these names, so that they can start again. Systems keep their files.
+    ///
+    /// # Errors
+    /// The engine fails, or cannot stop a single service.
+    fn stop_named_services<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+        _grace: Duration,
+    ) -> BoxFuture<'a, Result<(), StartError>> {
+        let cause = "this platform cannot restart a service; restart the space".to_owned();
+        Box::pin(async { Err(StartError::Network { cause }) })
+    }
+
+    /// Opens a stream for one command in a running service, with the service's user, variables and directory.
+    /// The caller begins with [`Open::Exec`](knot_core::agent::Open::Exec).
+    #[doc(hidden)]
+    fn enter_service<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _name: &'a str,
+    ) -> BoxFuture<'a, Result<CommandStream, NotEntered>> {
+        Box::pin(async { Err(NotEntered::Unsupported) })
+    }
+
     /// Runs the health check of a service once.
     ///
     /// # Errors
@@ -155,6 +194,17 @@ pub trait Services: Send + Sync {
         &'a self,
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>>;
+
+    /// Like [`Services::failed_services`], with those that have exited with success.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn ended_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<Vec<FailedService>, Error>> {
+        self.failed_services(instance)
+    }
 
     /// Returns the running services of an instance whose program keeps ending and starting again.
     ///
@@ -231,7 +281,8 @@ pub trait Services: Send + Sync {
 }
 
 /// A service to start.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ServiceSpec {
     /// The name, unique in the space.
     pub name: String,
@@ -253,7 +304,7 @@ pub struct ServiceSpec {
 }
 
 /// The health check of a service.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Check {
     /// The image's `HEALTHCHECK`, if it has one.
     #[default]
@@ -293,7 +344,7 @@ pub enum FailedCheck {
 }
 
 /// A service that has started.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     /// The engine's id of its container.
     pub id: String,
@@ -311,17 +362,23 @@ pub struct Neighbourhood {
     pub services: Vec<Neighbour>,
     /// The name of the service that each declared port leads to; empty for the instance.
     pub owners: BTreeMap<u16, String>,
+    /// The service and the port inside it that further numbers lead to. These override `owners`.
+    #[serde(default)]
+    pub routes: BTreeMap<u16, (String, u16)>,
+    /// The service that declares each port, by the first service at its address; that is empty for the instance.
+    #[serde(default)]
+    pub declared: BTreeMap<String, BTreeMap<u16, String>>,
 }
 
 impl Neighbourhood {
     #[doc(hidden)]
     pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
-        Self { services, owners }
+        Self { services, owners, routes: BTreeMap::new(), declared: BTreeMap::new() }
     }
 }
 
 /// A service with an address of its own.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Neighbour {
     /// Its name in the space.

@@ -33,6 +33,7 @@ mod services;
 mod shared_volumes;
 mod starter;
 mod systems;
+mod unused_volumes;
 mod wildcards;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -65,6 +66,7 @@ pub(crate) use self::{
     old_services::find_old_services,
     saving::save,
     service_reports::{ServiceNews, report_services},
+    starter::Restarter,
 };
 use crate::context::{Context, builds::Turn};
 

@@ -89,6 +89,8 @@ services:
     assert_eq!(scene.shell(&space, "cat /tmp/seen"), start);
     assert_eq!(scene.shell(&space, "pwd; id -un"), "/workspaces/app\ndev\n");
     push(&scene, &space, "first");
+    let in_db = |command: &str| scene.knot(&format!("exec {space} --service db -- {command}"));
+    assert_eq!(format!("{} {}", in_db("printenv WORD").trim(), in_db("id -un")), start);
 
     scene.knot(&format!("space stop {space}"));
     eventually("the containers to go", || scene.all("container").is_empty().then_some(()));
@@ -106,6 +108,16 @@ services:
     ]);
     scene.docker(&["kill", cache.trim()]);
     assert_has(scene.wait_for_notice(&space), &["service cache exited with status 137", "restart"]);
+
+    // Only the services start again, and the one that has failed gets its name back.
+    scene.shell(&space, "touch /tmp/mark");
+    scene.knot(&format!("space restart {space} --service db"));
+    scene.knot(&format!("space restart {space} --service cache"));
+    assert_eq!(scene.shell(&space, "rm /tmp/mark; wget -qO- cache:6379/starts"), start.repeat(3));
+    assert_has(scene.knot(&format!("space show {space}")), &["cache (running), db (running)"]);
+    let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+    assert_has(emptied, &["knot volume reattach"]);
+    assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 
 #[test]

@@ -200,17 +200,21 @@ impl Setup<'_> {
         Dependencies { healthy: conduct.healthy.clone(), completed }
     }
 
-    /// Provides the images of services, and gives each service the volumes that its image needs.
+    /// Provides the images of services, and gives each service the volumes that its image needs. Returns whether it has
+    /// all images.
     pub(super) async fn examine_services(
         &self,
         services: &mut [Wanted],
         caches: &mut BTreeSet<String>,
-    ) {
-        let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else { return };
-        let progress = self.reporter.progress(STEP);
+    ) -> bool {
+        let Some(images) = self.driver.images().filter(|_| !services.is_empty()) else {
+            return true;
+        };
+        let (progress, mut has_all) = (self.reporter.progress(STEP), true);
         for service in services {
             // The start of the service reports a failure.
             let Ok(image) = images.provide(&service.spec.container, &progress).await else {
+                has_all = false;
                 continue;
             };
             service.spec.container.pull = Some(PullPolicy::Never);
@@ -242,6 +246,7 @@ impl Setup<'_> {
             }
             service.exposed.extend(image.ports);
         }
+        has_all
     }
 
     /// Decides the addresses of the services of a space, and records what users must know of them.
@@ -261,14 +266,14 @@ impl Setup<'_> {
             member.with_released_ports(&one.spec, one.is_of_repository)
         }));
         let has_network = self.driver.services().is_some_and(|one| one.gives_addresses(spec));
-        let addresses = Addresses::of(space, &members, has_network);
+        let mut addresses = Addresses::of(space, &members, has_network);
+        let allowed = BTreeSet::from_iter(self.template.ports.values().map(|port| port.number));
+        addresses.number_ports(self.space, &members, (!self.template.any_port).then_some(&allowed));
         self.reporter.omit(addresses.omissions.iter().cloned());
         // A port must not have the name of a service that it does not lead to.
         self.reporter.update(|status| {
             for (port, label) in &mut status.ports {
-                if addresses.is_apart(label)
-                    && addresses.owners.get(port).is_some_and(String::is_empty)
-                {
+                if addresses.is_apart(label) && !addresses.leads_to(*port, label) {
                     label.clear();
                 }
             }
