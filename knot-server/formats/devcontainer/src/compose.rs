@@ -211,8 +211,8 @@ fn choose<'a>(
     };
     let active: Vec<_> = model.services.iter().filter(is_active).map(|(it, _)| &**it).collect();
     let mut chosen = if listed.is_list() { Vec::new() } else { active.clone() };
-    // The limit leaves out the last ones, and files begin with what matters most.
-    if chosen.len() > MAX_SERVICES {
+    // The limit leaves out the last ones, so follow the files. One of these services is the space.
+    if chosen.len() > MAX_SERVICES + 1 {
         chosen.sort_by_key(|name| model.services.get(*name).map(|service| service.position));
     }
     for name in listed.items().iter().filter_map(Node::text) {

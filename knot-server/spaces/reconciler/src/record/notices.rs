@@ -125,7 +125,7 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
-/// Like [`volume_hidden`], if the files may belong into the volume `successor`.
+/// Like [`volume_hidden`], if the files may belong in the volume `successor`.
 pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> SpaceNotice {
     let message = format!(
         "the volume {name} is no longer mounted, so its files are hidden: put them back with \

@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use knot_core::model::{NoticeTopic, Repository, SpaceNotice, SystemVolume, Template};
+use knot_core::{
+    generation::Generation,
+    model::{NoticeTopic, Repository, SpaceNotice, Template},
+};
 use knot_engine::Mount;
 use knot_facts::failure::Failure;
 
@@ -40,8 +43,7 @@ impl Setup<'_> {
         uses.retain(|one| is_new(one.volume));
         let (mut all, mut mounts) = (Vec::new(), Vec::new());
         // At the first start, every volume is new.
-        let is_older = |name: &String| name != Repository::VOLUME && !is_new(name);
-        if !unused.is_empty() || template.volumes.keys().any(is_older) {
+        if !unused.is_empty() || space.rebuild > Generation::default() {
             let empty = |one: &Use<'_>| notices::volume_new(one.volume, one.service, one.path);
             all.extend(uses.iter().map(empty));
             let mounted = template.volumes.iter().filter(|(name, _)| is_new(name));
@@ -90,8 +92,7 @@ fn uses(services: &[Wanted]) -> Vec<Use<'_>> {
 fn covering(name: &str, path: &str, checkout: &str) -> Option<SpaceNotice> {
     let rest = Path::new(path).strip_prefix(checkout).ok()?.to_str()?;
     let files = format!("{OTHER_VOLUMES}/{}/{rest}", Repository::VOLUME);
-    (!rest.is_empty() && SystemVolume::parse(name).is_none())
-        .then(|| notices::checkout_covered(name, path, &files))
+    (!rest.is_empty()).then(|| notices::checkout_covered(name, path, &files))
 }
 
 /// Returns the new volume to suggest for the files that a service had at a path: the only one with that path, or else

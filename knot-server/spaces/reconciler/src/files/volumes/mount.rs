@@ -115,7 +115,10 @@ pub(crate) async fn mark_dropped(
         }
         if missing::has_files(context, space, &volume) && volume.path.is_empty() && !volume.cache {
             // The record may be that of a former home with the same engine.
-            record_volume(context, id, &spec(&volume, engine_id(id, &volume, Some(space)))).await?;
+            if volume.platform == template.platform {
+                record_volume(context, id, &spec(&volume, engine_id(id, &volume, Some(space))))
+                    .await?;
+            }
             hidden.push(volume);
         }
     }
