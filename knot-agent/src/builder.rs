@@ -63,7 +63,9 @@ pub(crate) async fn run(
         Credentials::install(&workspace.git, Some(&path), servers, owner, &mut environment)
             .inspect_err(|error| tracing::warn!(%error, "git gets no credentials"))
     });
-    let context = CommandContext::new(launch.name.clone(), environment);
+    // Without a workspace, the builder changes an image.
+    let context =
+        CommandContext::new(launch.name.clone(), environment).bare(launch.workspace.is_none());
     let shell = Shell { context, children: Children::default() };
     let builder = Builder { shell, wanted, path, credentials: credentials.and_then(Result::ok) };
     let credentials = async {

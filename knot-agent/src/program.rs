@@ -118,13 +118,20 @@ pub struct CommandContext {
     probed: Arc<OnceLock<Environment>>,
     /// Variables to set or remove after those.
     overrides: BTreeMap<String, Option<String>>,
+    /// Whether commands get only the container's variables, like the instructions of a Dockerfile.
+    is_bare: bool,
 }
 
 impl CommandContext {
     /// Creates the context for the space called `space`, with the agent's environment.
     pub fn new(space: String, environment: Environment) -> Self {
         let (user, folder, probed, overrides) = Default::default();
-        Self { space, environment, user, folder, probed, overrides }
+        Self { space, environment, user, folder, probed, overrides, is_bare: false }
+    }
+
+    /// Chooses whether commands lack the variables of knot and those of a login.
+    pub(crate) fn bare(self, is_bare: bool) -> Self {
+        Self { is_bare, ..self }
     }
 
     /// Runs commands as another user. The agent must be root.
@@ -251,6 +258,15 @@ impl CommandContext {
     }
 
     fn environment(&self, spec: &CommandSpec, account: &Account) -> Environment {
+        if self.is_bare {
+            let mut environment = self.environment.clone();
+            environment.retain(|name, _| !name.as_encoded_bytes().starts_with(b"KNOT_"));
+            environment.extend(spec.environment.iter().map(|(k, v)| (k.into(), v.into())));
+            environment.entry("HOME".into()).or_insert_with(|| account.home.as_str().into());
+            environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
+            environment.extend(self.ids());
+            return environment;
+        }
         let of_machine = etc_environment::read().into_iter().map(|(k, v)| (k.into(), v.into()));
         let mut environment: Environment = of_machine.collect();
         environment.extend(self.environment.clone());
@@ -290,8 +306,13 @@ impl CommandContext {
         let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
         environment.insert(PATH_VARIABLE.into(), path);
         environment.remove(OsStr::new(IDS_VARIABLE));
-        environment.extend(self.user.as_ref().map(|user| (IDS_VARIABLE.into(), user.ids().into())));
+        environment.extend(self.ids());
         environment
+    }
+
+    /// Returns the variable that makes a command run as its user.
+    fn ids(&self) -> Option<(OsString, OsString)> {
+        self.user.as_ref().map(|user| (IDS_VARIABLE.into(), user.ids().into()))
     }
 }
 
@@ -416,6 +437,14 @@ mod tests {
         let program = resolve(&spec).unwrap();
         assert_eq!(value(&program, "A"), Some("session"));
         assert_eq!(value(&program, "TERM"), Some(DEFAULT_TERM));
+    }
+
+    #[test]
+    fn a_bare_command_gets_only_the_variables_of_its_container() {
+        let environment = [("A".into(), "image".into()), (PATH_VARIABLE.into(), "/bin".into())];
+        let context = CommandContext::new(String::new(), environment.into()).bare(true);
+        let program = context.resolve(&command(&["sh"])).unwrap();
+        assert_eq!(Vec::from_iter(program.environment.into_keys()), ["A", "HOME", "PATH"]);
     }
 
     #[test]

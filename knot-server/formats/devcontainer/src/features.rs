@@ -230,9 +230,9 @@ impl Feature {
         let mut layer = properties::read(source, &self.metadata, Kind::Feature, scope, omissions);
         layer.origin.clone_from(&layer.source);
         for (name, value) in self.metadata.get("containerEnv").entries() {
-            layer.environment.extend(
-                value.text().map(|text| (name.clone(), Late::Feature(scope.substitute(text)))),
-            );
+            // As in the reference implementation, a backslash escapes nothing.
+            let text = value.text().map(|text| scope.substitute(text).replace('\\', r"\\"));
+            layer.environment.extend(text.map(|text| (name.clone(), Late::Feature(text))));
         }
         let declared = self.metadata.get("options").entries().iter();
         let defaults = declared
@@ -297,6 +297,11 @@ impl Features {
     /// Returns the Features and the options that were left out. A plan has them too.
     pub fn omissions(&self) -> &[Omission] {
         &self.omissions.0
+    }
+
+    /// Returns the options of each Feature as variables, in the order of their installation.
+    pub fn options(&self) -> Vec<&BTreeMap<String, String>> {
+        self.ordered.iter().map(|feature| &feature.options).collect()
     }
 
     /// Returns the steps that install the Features into an image.

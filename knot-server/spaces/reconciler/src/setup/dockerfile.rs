@@ -16,7 +16,6 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::{builder::Builder, construct::Construction, downloads::advise, notices::converted};
-use crate::context::own_images;
 
 /// Maximum size of the archive of a context, in bytes.
 const MAX_CONTEXT: usize = 2 << 30;
@@ -107,11 +106,13 @@ impl Construction<'_> {
         secret: BTreeMap<String, String>,
         progress: &Progress,
     ) -> Result<ImageDetails, Failure> {
-        let (context, arguments) = (builder.read_context(build, None).await?, &build.arguments);
+        let (context, like) =
+            (builder.read_context(build, None).await?, &self.setup.builder_spec());
+        let arguments = &BTreeMap::from_iter(build.arguments.clone().into_iter().chain(secret));
+        let target = build.target.as_deref();
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
-        let inputs = (&build.dockerfile, arguments, &build.target, ids, &context);
-        let inputs = [serde_json::to_vec(&inputs)?, self.setup.outbound_inputs()].concat();
-        let short = own_images::of_inputs(self.setup.space, &inputs);
+        let inputs = (&build.dockerfile, arguments, target, ids, &context);
+        let short = self.setup.cache_name(like, &inputs)?;
         if let Some(cached) = self.images.inspect(&self.images.own_name(&short)).await? {
             progress.line("an earlier build had the same inputs");
             return Ok(cached);
@@ -121,8 +122,6 @@ impl Construction<'_> {
         let (sender, mut chunks) = mpsc::channel(QUEUE_CAPACITY);
         let first = stream::iter([first_entries(&dockerfile, &build.dockerfile)]);
         let archive = first.chain(stream::poll_fn(move |task| chunks.poll_recv(task))).boxed();
-        let (like, target) = (&self.setup.builder_spec(), build.target.as_deref());
-        let arguments = &BTreeMap::from_iter(arguments.clone().into_iter().chain(secret));
         let spec = BuildSpec { like, dockerfile: &dockerfile, arguments, target, short: &short };
         let built = async { Ok(self.images.build(spec, archive, progress).await?) };
         let sent = async move {

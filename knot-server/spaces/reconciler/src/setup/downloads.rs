@@ -43,14 +43,6 @@ impl Setup<'_> {
         }
     }
 
-    /// Returns the further inputs of a cached image. It keeps the CAs, and a script may have stored the password.
-    pub(super) fn outbound_inputs(&self) -> Vec<u8> {
-        let setting = self.outbound();
-        let password = setting.proxy.as_ref().and_then(Proxy::password);
-        let has_login = password.is_some() && self.disclosure() == Disclosure::Login;
-        setting.authorities.bytes().chain(has_login.then_some(1)).collect()
-    }
-
     /// Completes the variables of a container. It reaches the `local` names directly.
     pub(super) fn add_outbound(&self, own: &mut Variables, local: &[String]) {
         outbound::add_proxy(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use knot_core::{
-    agent::builder::{Pack, Request},
+    agent::builder::Pack,
     model::{EngineAccess, Omission, PullPolicy},
 };
 use knot_devcontainer::{Features, ImageConfig, Install, Project, Resolver, Source};
@@ -14,27 +14,15 @@ use knot_facts::{failure::Failure, host_policy};
 use tokio::task::spawn_blocking;
 
 use super::{
-    builder::Builder,
     construct::Construction,
     downloads::advise,
+    feature_script,
     features::{self, Fetcher, Package},
     notices::Notices,
 };
-use crate::context::own_images;
 
 /// Maximum size of the archives of all Features in the repository itself, in bytes.
 const MAX_LOCAL: usize = 64 << 20;
-/// Where a Feature is unpacked.
-const DIRECTORY: &str = "/tmp/knot-feature";
-/// Runs a Feature's script. An earlier Feature may have created the users whose home directories it gets.
-const SCRIPT: &str = r#"home() {
-    while IFS=: read -r name _ id _ _ directory _; do
-        if [ "$name" = "$1" ] || [ "$id" = "$1" ]; then echo "$directory"; return; fi
-    done </etc/passwd
-    if [ "$1" = root ]; then echo /root; else echo "/home/$1"; fi
-}
-export _REMOTE_USER_HOME="$(home "$_REMOTE_USER")" _CONTAINER_USER_HOME="$(home "$_CONTAINER_USER")"
-chmod +x install.sh && ./install.sh"#;
 
 /// Archives by their digests.
 type Archives = BTreeMap<String, Bytes>;
@@ -58,7 +46,8 @@ impl Construction<'_> {
         let step = self.setup.reporter.begin("features").await;
         let install = async |(features, archives): (Features, Archives)| {
             let steps = features.installs(project, config).steps;
-            let image = self.install_all(base.clone(), steps, &archives, &step.progress).await?;
+            let image =
+                self.install_all(base.clone(), &features, steps, &archives, &step.progress).await?;
             Ok::<_, Failure>((features, image))
         };
         let added = async {
@@ -127,6 +116,7 @@ impl Construction<'_> {
     async fn install_all(
         &self,
         base: String,
+        features: &Features,
         steps: Vec<Install>,
         archives: &Archives,
         progress: &Progress,
@@ -135,27 +125,34 @@ impl Construction<'_> {
             return Ok(base);
         }
         let Self { setup, images, .. } = *self;
-        let inputs: Vec<_> = steps.iter().map(|step| (&step.digest, &step.environment)).collect();
-        let mut inputs = serde_json::to_vec(&(&base, inputs))?;
-        inputs.extend(setup.outbound_inputs());
-        let short = own_images::of_inputs(setup.space, &inputs);
+        let (environment, description) = (setup.proxies(), Some(String::new()));
+        let pull = Some(PullPolicy::Never);
+        let spec =
+            InstanceSpec { image: base, pull, environment, description, ..setup.builder_spec() };
+        let mut work = Vec::new();
+        for (position, (step, options)) in steps.iter().zip(features.options()).enumerate() {
+            let archive = archives.get(&step.digest).cloned().unwrap_or_default();
+            work.push((step, options, feature_script::requests(position, step, options, archive)?));
+        }
+        // The digest and the options stand for the archives that follow the requests.
+        let inputs = Vec::from_iter(work.iter().map(|(step, options, requests)| {
+            (&step.digest, options, Vec::from_iter(requests.iter().map(|(request, _)| request)))
+        }));
+        let short = setup.cache_name(&spec, &inputs)?;
         let name = images.own_name(&short);
         if let Some(cached) = images.inspect(&name).await? {
             progress.line("an earlier build had the same image and Features");
             return Ok(cached.id);
         }
-        let (environment, description) = (setup.proxies(), Some(String::new()));
-        let pull = Some(PullPolicy::Never);
-        let spec =
-            InstanceSpec { image: base, pull, environment, description, ..setup.builder_spec() };
         let builder = setup.start_builder(spec).await?;
-        for step in steps {
-            let id = step.id.clone();
+        for (Install { id, .. }, _, requests) in work {
             progress.line(format!("installing {id}"));
-            let installed = install(&builder, step, archives, progress).await;
-            installed.map_err(|Failure(why)| {
-                advise(&format!("installing Feature {id} failed: {why}"))
-            })?;
+            for (request, input) in requests {
+                builder.perform(request, &input, progress).await.map_err(|Failure(why)| {
+                    advise(&format!("installing Feature {id} failed: {why}"))
+                })?;
+            }
+            builder.perform(feature_script::clean_up(), &[], progress).await.ok();
         }
         images.save(builder.helper.id, &short).await?;
         let saved = images.inspect(&name).await?;
@@ -163,22 +160,4 @@ impl Construction<'_> {
             .map(|image| image.id)
             .ok_or_else(|| Failure("the image with the Features was removed at once".to_owned()))
     }
-}
-
-async fn install(
-    builder: &Builder,
-    step: Install,
-    archives: &Archives,
-    progress: &Progress,
-) -> Result<(), Failure> {
-    let archive = archives.get(&step.digest).cloned().unwrap_or_default();
-    let directory = || DIRECTORY.to_owned();
-    builder.perform(Request::Unpack { directory: directory() }, &archive, progress).await?;
-    let removal = step.obstacle().map(|path| format!("rm -f {path}\n")).unwrap_or_default();
-    let programs = vec![vec!["/bin/sh".to_owned(), "-c".to_owned(), removal + SCRIPT]];
-    let run = Request::Run { programs, environment: step.environment, directory: directory() };
-    builder.perform(run, &[], progress).await?;
-    // A script may clean up `/tmp` by itself.
-    builder.perform(Request::Remove { directory: directory() }, &[], progress).await.ok();
-    Ok(())
 }
