@@ -89,6 +89,7 @@ pub enum Error {
 /// # Errors
 /// Fails if the system refuses a socket or a signal handler, or if the agent cannot enrol.
 pub async fn run(mut settings: Settings) -> Result<(), Error> {
+    crate::open_files::raise();
     let main = settings.take_main();
     let Settings { mut launch, secret, trees, mut environment, .. } = settings;
     let address = gate::addressing(&launch);

@@ -39,6 +39,7 @@ use crate::{
     processes,
     script::{Error, Shell},
     stream::Receiver,
+    temporary::IN_MEMORY,
 };
 
 /// The place of its settings and extensions, below a directory that outlasts a stop.
@@ -53,8 +54,6 @@ const START_PATIENCE: Duration = Duration::from_secs(20);
 const ACCEPT_LIMIT: Duration = Duration::from_secs(180);
 /// Maximum number of starts in a row. On a busy machine, code-server gives up waiting for its second process.
 const MAX_STARTS: u8 = 3;
-/// The parent of the scratch directory in a container. It outlasts `rm -rf /tmp/*`.
-const IN_MEMORY: &str = "/dev/shm";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// knot checks the rights, and serves the space's other ports. The editor asks nothing of other hosts by itself.
 const FLAGS: &str = "--auth=none --socket-mode=600 --disable-proxy --disable-telemetry --disable-update-check \

@@ -1,7 +1,7 @@
 //! Chooses the program that runs a script: the one in its `#!` line, or `/bin/sh`.
 
 use std::{
-    env, fs,
+    fs,
     io::{self, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
@@ -10,14 +10,12 @@ use std::{
 use knot_protocol::agent::{Command, CommandSpec};
 use uuid::Uuid;
 
-use crate::program::CommandContext;
+use crate::{program::CommandContext, temporary};
 
 /// The interpreter of scripts that name none.
 const DEFAULT: &str = "/bin/sh";
 /// If the image lacks one of these shells, [`DEFAULT`] may still understand the script.
 const SHELLS: [&str; 6] = ["sh", "ash", "bash", "dash", "ksh", "zsh"];
-/// Directories for files in addition to the usual one, for images without it. None is in a volume.
-const OTHER_DIRECTORIES: [&str; 2] = ["/tmp", "/dev/shm"];
 
 /// A script that is ready to be started. Its file is removed on drop.
 #[derive(Debug)]
@@ -81,7 +79,7 @@ impl TemporaryFile {
     /// Writes a new file in the first directory for temporary files that accepts it.
     ///
     /// # Errors
-    /// Fails with the error of the usual directory if none accepts it.
+    /// Fails with the error of the first directory if none accepts it.
     pub fn create(content: &str) -> io::Result<Self> {
         let create_in = |directory: &Path| {
             let path = directory.join(format!("knot-{}", Uuid::new_v4().simple()));
@@ -90,10 +88,7 @@ impl TemporaryFile {
             let created = Self(path);
             file.write_all(content.as_bytes()).map(|()| created)
         };
-        create_in(&env::temp_dir()).or_else(|error| {
-            let mut others = OTHER_DIRECTORIES.iter().map(Path::new);
-            others.find_map(|directory| create_in(directory).ok()).ok_or(error)
-        })
+        temporary::create(create_in)
     }
 
     /// Returns the path of the file.

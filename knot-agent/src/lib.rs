@@ -84,6 +84,7 @@ pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
 mod neighbours;
+mod open_files;
 pub mod output;
 pub mod ownership;
 pub mod probe;
@@ -108,6 +109,7 @@ mod stream;
 pub mod supervisor;
 #[doc(hidden)]
 pub mod system;
+mod temporary;
 mod tree;
 #[doc(hidden)]
 pub mod trial;

@@ -31,6 +31,13 @@ impl Entry {
         pid(line.rsplit_once(')')?.1.split_ascii_whitespace().nth(3)?)
     }
 
+    /// Returns whether the process runs, or waits for a CPU or a disk.
+    pub(crate) fn is_busy(&self) -> bool {
+        let line = fs::read(format!("/proc/{}/stat", self.id)).unwrap_or_default();
+        let line = String::from_utf8_lossy(&line);
+        line.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'D']))
+    }
+
     /// Returns whether the process provides a terminal for others, as `tmux` does.
     pub fn provides_terminal(&self) -> bool {
         let files = fs::read_dir(format!("/proc/{}/fd", self.id)).into_iter().flatten().flatten();

@@ -21,7 +21,7 @@ use rustix::{
 use crate::{
     account::Account,
     etc_environment,
-    user::{IDS_VARIABLE, User},
+    user::{IDS_VARIABLE, User, named::Named},
 };
 
 /// Environment variables.
@@ -112,6 +112,8 @@ pub struct CommandContext {
     environment: Environment,
     /// The user that commands run as, if that is not the agent's.
     user: Option<User>,
+    /// That user's current ids, if they can change. Clones share them.
+    named: Option<Arc<Named>>,
     /// The directory in which commands begin, if that is not the home directory.
     folder: Option<PathBuf>,
     /// The variables of the user's login shell, once they are known. Clones share them.
@@ -126,7 +128,7 @@ impl CommandContext {
     /// Creates the context for the space called `space`, with the agent's environment.
     pub fn new(space: String, environment: Environment) -> Self {
         let (user, folder, probed, overrides) = Default::default();
-        Self { space, environment, user, folder, probed, overrides, is_bare: false }
+        Self { space, environment, user, folder, probed, overrides, named: None, is_bare: false }
     }
 
     /// Chooses whether commands lack the variables of knot and those of a login.
@@ -136,7 +138,23 @@ impl CommandContext {
 
     /// Runs commands as another user. The agent must be root.
     pub(crate) fn with_user(self, user: Option<User>) -> Self {
-        Self { user, ..self }
+        Self { user, named: None, ..self }
+    }
+
+    /// Runs commands with the ids that this user has at the time.
+    pub(crate) fn with_named(self, named: Option<Arc<Named>>) -> Self {
+        Self { named, ..self }
+    }
+
+    /// Looks the user up again, as `docker exec` does for each command.
+    pub(crate) async fn refresh_user(&self) {
+        if let Some(named) = self.named.clone() {
+            named.refresh().await;
+        }
+    }
+
+    fn user(&self) -> Option<User> {
+        self.named.as_ref().map(|named| named.current()).or(self.user)
     }
 
     /// Begins commands in another directory than the home directory, as long as it exists.
@@ -156,7 +174,7 @@ impl CommandContext {
 
     /// Returns the ids of the user and the group that commands run as, unless they are the agent's.
     pub(crate) fn owner(&self) -> Option<(u32, u32)> {
-        self.user.as_ref().map(|user| (user.uid, user.gid))
+        self.user().map(|user| (user.uid, user.gid))
     }
 
     /// Gives a file that the agent has created to the user that commands run as.
@@ -166,7 +184,7 @@ impl CommandContext {
 
     /// Returns the account that commands run as.
     pub(crate) fn account(&self) -> Account {
-        self.user.as_ref().map_or_else(Account::current, User::account)
+        self.user().as_ref().map_or_else(Account::current, User::account)
     }
 
     /// Returns the home directory of commands.
@@ -312,7 +330,7 @@ impl CommandContext {
 
     /// Returns the variable that makes a command run as its user.
     fn ids(&self) -> Option<(OsString, OsString)> {
-        self.user.as_ref().map(|user| (IDS_VARIABLE.into(), user.ids().into()))
+        self.user().map(|user| (IDS_VARIABLE.into(), user.ids().into()))
     }
 }
 

@@ -19,7 +19,7 @@ use rustix::{
     termios::isatty,
 };
 
-use crate::{family, program::Program, user};
+use crate::{family, open_files, program::Program, user};
 
 /// The first argument that selects this mode. The program's file, name and arguments follow.
 pub const ARGUMENT: &str = "session-leader";
@@ -35,6 +35,8 @@ const OOM_SCORE: &str = "1000";
 const OOM_SCORE_BESIDE_ENGINE: &str = "50";
 /// The argument before the program's file that says that the space has such an engine.
 const BESIDE_ENGINE: &str = "--beside-engine";
+/// The argument after that one, which the program's soft limit of open files follows.
+const OPEN_FILES: &str = "--open-files";
 
 static HAS_ENGINE: AtomicBool = AtomicBool::new(false);
 
@@ -54,6 +56,11 @@ pub fn command(program: &Program) -> Command {
         .arg0("knot-agent")
         .arg(ARGUMENT)
         .args(HAS_ENGINE.load(Relaxed).then_some(BESIDE_ENGINE))
+        .args(
+            open_files::of_programs()
+                .into_iter()
+                .flat_map(|limit| [OPEN_FILES.to_owned(), limit.to_string()]),
+        )
         .arg(&program.file)
         .arg(&program.name)
         .args(&program.arguments);
@@ -66,6 +73,10 @@ pub fn command(program: &Program) -> Command {
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let mut arguments = arguments.peekable();
     let score = arguments.next_if_eq(BESIDE_ENGINE).map_or(OOM_SCORE, |_| OOM_SCORE_BESIDE_ENGINE);
+    let limit = arguments.next_if_eq(OPEN_FILES).and_then(|_| arguments.next());
+    if let Some(limit) = limit.and_then(|limit| limit.to_str()?.parse().ok()) {
+        open_files::set(limit);
+    }
     let (Some(file), Some(name)) = (arguments.next(), arguments.next()) else {
         return failed(OsStr::new(ARGUMENT), &io::ErrorKind::InvalidInput.into());
     };

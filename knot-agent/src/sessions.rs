@@ -319,6 +319,9 @@ impl Shared {
                 _ => refuse(send, Refused { refusal: Refusal::TooMany, why }).await,
             };
         };
+        if matches!(open, Open::Exec(_) | Open::Attach(_) | Open::Sftp | Open::Listen { .. }) {
+            self.context.refresh_user().await;
+        }
         if let Some(query) = Query::of(&open).zip(self.sources.get()) {
             return self.query(query, send, receive).await;
         }

@@ -2,6 +2,8 @@
 //!
 //! The agent passes the ids in [`IDS_VARIABLE`] to the copy of itself that becomes a command.
 
+pub(crate) mod named;
+
 use std::{env, io, os::unix::fs::fchown, thread};
 
 use rustix::{

@@ -19,6 +19,7 @@ mod volumes;
 pub(crate) mod work;
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     future::pending,
     path::{Path, PathBuf},
@@ -41,10 +42,11 @@ use crate::{
     editor::preferences::Preferences,
     forwards::ServerLinks,
     interpreter::TemporaryFile,
+    profile,
     program::{CommandContext, Environment},
     reception::Reception,
     script::Shell,
-    user::User,
+    user::{User, named::Named},
 };
 
 /// How often to look at the checkout's branch, and at the files that its set-up came from.
@@ -100,6 +102,9 @@ impl Workspace {
         let folder = folder.or_else(|| checkout.clone());
         let customizations =
             environment::export(&container, folder.as_deref(), &plain, &mut environment);
+        if let Some(Some(path)) = container.remote_environment.get("PATH") {
+            profile::keep_first(path, &mut environment);
+        }
         let servers = Servers::Links(links.clone());
         let (git, owner) = (&settings.git, plain.owner());
         let credentials =
@@ -109,7 +114,9 @@ impl Workspace {
             report.folder = folder.clone().unwrap_or_else(|| plain.home()).display().to_string();
             report.user = plain.account().name;
         });
+        let named = user.map(|user| follow(user, &container, checkout.as_deref()));
         let context = context_of(user, &environment)
+            .with_named(named)
             .with_folder(folder.clone())
             .with_overrides(container.remote_environment.clone());
         let shell_of = |context| Shell { context, children: children.clone() };
@@ -235,6 +242,8 @@ impl Workspace {
     async fn watch(&self) -> Infallible {
         while self.checkout.is_some() {
             sleep(WATCH_INTERVAL).await;
+            // The container's command needs the checkout even if no session begins.
+            self.context().refresh_user().await;
             self.look().await;
         }
         pending().await
@@ -255,6 +264,18 @@ impl Workspace {
             self.journal.update(|report| (report.head, report.changed) = (head, changed));
         }
     }
+}
+
+/// Returns the user of terminals. If its ids change, its checkout and volumes follow.
+fn follow(user: User, container: &DevContainer, checkout: Option<&Path>) -> Arc<Named> {
+    let name = container.remote_user.clone();
+    let owned = container.owned.iter().map(PathBuf::from).chain(checkout.map(Path::to_owned));
+    let owned = BTreeSet::from_iter(owned);
+    let handover = move |from: User, to: User| {
+        tracing::info!("the user now has the ids {}:{}, and keeps its files", to.uid, to.gid);
+        volumes::hand_over(&owned, (from.uid, from.gid), (to.uid, to.gid));
+    };
+    Named::new(user, Box::new(move || User::find(&name)), Box::new(handover))
 }
 
 /// Returns the container's user and that of terminals. `None` is root.

@@ -1,7 +1,6 @@
 //! A temporary directory, for sockets and for the configuration of programs such as git and `ssh`.
 
 use std::{
-    env,
     fs::{self, File, Permissions},
     io,
     os::{
@@ -15,7 +14,7 @@ use rustix::process::getuid;
 use tokio::net::UnixListener;
 use uuid::Uuid;
 
-use crate::processes;
+use crate::temporary;
 
 /// Maximum length of the path of a socket, in bytes.
 const MAX_SOCKET_PATH: usize = 107;
@@ -35,20 +34,11 @@ impl Directory {
 
     /// Like [`Directory::create`], with this name. It never uses a directory that exists.
     pub(crate) fn named(name: &str) -> io::Result<Self> {
-        let mut parents = [env::temp_dir(), "/tmp".into(), "/dev/shm".into()];
-        // In a container, this is not part of a saved image, and outlasts `rm -rf /tmp/*`.
-        if processes::is_init() {
-            parents.rotate_right(1);
-        }
-        let mut created = Err(io::ErrorKind::NotFound.into());
-        for parent in parents {
-            created = created.or_else(|_: io::Error| {
-                let path = std::path::absolute(parent.join(name))?;
-                fs::DirBuilder::new().mode(0o700).create(&path)?;
-                Ok(Self { handle: File::open(&path)?, path })
-            });
-        }
-        created
+        temporary::create(|parent| {
+            let path = std::path::absolute(parent.join(name))?;
+            fs::DirBuilder::new().mode(0o700).create(&path)?;
+            Ok(Self { handle: File::open(&path)?, path })
+        })
     }
 
     /// Creates a socket that only `owner` can connect to, and returns its path too.

@@ -138,14 +138,14 @@ impl Drop for Socket {
 /// Creates the `usual` directory, or a new one if something else has its name.
 fn private_directory(usual: Option<PathBuf>) -> io::Result<PathBuf> {
     let create = |directory: &Path| fs::DirBuilder::new().mode(0o700).create(directory);
-    let base = std::env::temp_dir();
-    fs::create_dir_all(&base)?;
     if let Some(usual) = usual.filter(|usual| create(usual).is_ok()) {
         return Ok(usual);
     }
-    let directory = base.join(format!("knot-{}", Uuid::new_v4().simple()));
-    create(&directory)?;
-    Ok(directory)
+    crate::temporary::create(|parent| {
+        fs::create_dir_all(parent)?;
+        let directory = parent.join(format!("knot-{}", Uuid::new_v4().simple()));
+        create(&directory).map(|()| directory)
+    })
 }
 
 fn identity(path: &Path) -> io::Result<(u64, u64)> {

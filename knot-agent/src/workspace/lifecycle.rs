@@ -3,6 +3,7 @@
 use std::{convert::Infallible, fs, future::pending, path::Path, pin::pin, time::Duration};
 
 use knot_protocol::agent::workspace::{DevContainer, ServicePorts, Stage, Step};
+use rustix::process::getpid;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -11,7 +12,12 @@ use super::{
     runner::{Output, Task},
     services,
 };
-use crate::{script::Error, supervisor::Restarts, system::CREATED_PATH};
+use crate::{
+    processes,
+    script::{Error, Shell},
+    supervisor::Restarts,
+    system::CREATED_PATH,
+};
 
 /// How long the creation commands may take, each.
 const CREATION_LIMIT: Duration = Duration::from_secs(3_600);
@@ -19,6 +25,10 @@ const CREATION_LIMIT: Duration = Duration::from_secs(3_600);
 const ENTRYPOINT_PATIENCE: Duration = Duration::from_secs(60);
 /// How long `postStartCommand` counts as a part of the set-up. It may be a server, which never ends.
 const START_PATIENCE: Duration = Duration::from_secs(1);
+/// How long the commands wait for the container's command to come to rest.
+const REST_PATIENCE: Duration = Duration::from_secs(2);
+/// How often to check that.
+const REST_INTERVAL: Duration = Duration::from_millis(5);
 /// The limit of commands that need never end.
 const UNLIMITED: Duration = Duration::MAX;
 
@@ -37,6 +47,14 @@ impl Workspace {
             self.as_use(services::dependencies()).await;
         }
         let hooks = async {
+            let is_root = |shell: &Shell| shell.context.owner().is_none();
+            if !container.command.is_empty()
+                && is_root(&self.container_shell)
+                && !is_root(&self.shell)
+            {
+                timeout(REST_PATIENCE, until_rest()).await.ok();
+            }
+            self.context().refresh_user().await;
             self.run_hooks(container).await;
             self.finish();
             self.reception.set_ready();
@@ -195,5 +213,21 @@ impl Workspace {
                 self.reception.warn(&warning);
             }
         }
+    }
+}
+
+/// Waits until all other processes sleep. The container's command may begin by changing the user's ids, which
+/// `usermod` refuses to do while that user runs a program.
+async fn until_rest() {
+    let is_busy = |process: &processes::Entry| process.id != getpid() && process.is_busy();
+    // A new process can hide from one check.
+    let mut calm = 0;
+    while calm < 2 {
+        sleep(REST_INTERVAL).await;
+        calm = if processes::of_space().unwrap_or_default().iter().any(is_busy) {
+            0
+        } else {
+            calm + 1
+        };
     }
 }

@@ -66,6 +66,7 @@ impl<'a> Task<'a> {
 impl Runner {
     /// Waits for all programs, and returns the first failure. What they leave running keeps its output.
     pub(crate) async fn run(&self, task: Task<'_>) -> Result<(), Error> {
+        self.shell.context.refresh_user().await;
         let (mut running, mut failure) = (Vec::new(), None);
         for words in task.programs.iter().filter(|words| !words.is_empty()) {
             let spec = CommandSpec {

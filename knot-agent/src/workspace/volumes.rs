@@ -3,15 +3,23 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
-    os::unix::fs::{MetadataExt as _, lchown},
+    fs::{self, Metadata},
+    io,
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{MetadataExt as _, chown, lchown},
+    },
     path::{Path, PathBuf},
 };
 
 use knot_protocol::agent::workspace::DevContainer;
+use rustix::{
+    fs::{Mode, OFlags},
+    io::Errno,
+};
 
 use super::binds::Binds;
-use crate::{engine, image_files, program::CommandContext};
+use crate::{engine, image_files, program::CommandContext, temporary};
 
 /// Prepares all volumes and binds. Returns the problems.
 pub(super) fn prepare(
@@ -78,30 +86,83 @@ fn uncovered<'a>(volume: &'a Path, mounts: &'a BTreeSet<PathBuf>) -> &'a Path {
         .unwrap_or(volume)
 }
 
-/// Gives what belongs to one user to another, without following a link or entering a mount.
+/// Gives a user's files to the user's new ids: those in its `volumes`, and the agent's own.
+pub(super) fn hand_over(volumes: &BTreeSet<PathBuf>, from: (u32, u32), to: (u32, u32)) {
+    let mounts = current_mounts();
+    let owner = |path: &Path| fs::symlink_metadata(path).map(|file| file.uid()).ok();
+    // An entrypoint may have changed only the top.
+    let volumes = volumes.iter().filter(|path| [Some(from.0), Some(to.0)].contains(&owner(path)));
+    let in_memory = fs::read_dir(temporary::IN_MEMORY).into_iter().flatten().flatten();
+    let own =
+        in_memory.filter(|one| one.file_name().to_string_lossy().starts_with(temporary::PREFIX));
+    let volumes = volumes.map(|path| uncovered(path, &mounts).to_owned());
+    for path in own.map(|entry| entry.path()).chain(volumes) {
+        let given = give_entry(&path, from, to).and_then(|file| match file.is_dir() {
+            true => give_content(&path, &file, from, to, &mounts),
+            false => Ok(()),
+        });
+        if let Err(error) = given {
+            tracing::warn!(%error, "cannot give {} to the user: use `chown -R`", path.display());
+        }
+    }
+}
+
+/// Gives a directory to a user, with all in it that belongs to another.
 fn give_tree(
     top: &Path,
     from: (u32, u32),
     to: (u32, u32),
     mounts: &BTreeSet<PathBuf>,
 ) -> io::Result<()> {
-    let top = top.canonicalize()?;
-    let mut directories = vec![top.clone()];
-    while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory)? {
-            let (path, file) = entry.and_then(|entry| Ok((entry.path(), entry.metadata()?)))?;
+    give_content(top, &fs::metadata(top)?, from, to, mounts)?;
+    chown(top, Some(to.0), Some(to.1))
+}
+
+/// Gives what belongs to one user to another, without following a link or entering a mount. `seen` describes `top`.
+///
+/// Programs may change the tree meanwhile. So this works in open directories, and only in those that it has listed.
+fn give_content(
+    top: &Path,
+    seen: &Metadata,
+    from: (u32, u32),
+    to: (u32, u32),
+    mounts: &BTreeSet<PathBuf>,
+) -> io::Result<()> {
+    let identity = |file: &Metadata| (file.dev(), file.ino());
+    let mut directories = vec![(top.canonicalize()?, identity(seen))];
+    while let Some((directory, listed)) = directories.pop() {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let handle = match rustix::fs::open(&directory, flags, Mode::empty()) {
+            Err(Errno::NOENT | Errno::NOTDIR) => continue,
+            opened => opened?,
+        };
+        let open = format!("/proc/self/fd/{}", handle.as_raw_fd());
+        if identity(&fs::metadata(&open)?) != listed {
+            continue;
+        }
+        for entry in fs::read_dir(open)? {
+            let entry = entry?;
+            let path = directory.join(entry.file_name());
             if mounts.contains(&path) {
                 continue;
             }
-            if file.uid() == from.0 {
-                lchown(&path, Some(to.0), (file.gid() == from.1).then_some(to.1))?;
-            }
-            if file.is_dir() {
-                directories.push(path);
+            match give_entry(&entry.path(), from, to) {
+                Ok(file) if file.is_dir() => directories.push((path, identity(&file))),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
             }
         }
     }
-    lchown(top, Some(to.0), Some(to.1))
+    Ok(())
+}
+
+/// Gives one file to another user if it belongs to `from`. Returns what it was.
+fn give_entry(path: &Path, from: (u32, u32), to: (u32, u32)) -> io::Result<Metadata> {
+    let file = fs::symlink_metadata(path)?;
+    if file.uid() == from.0 {
+        lchown(path, Some(to.0), (file.gid() == from.1).then_some(to.1))?;
+    }
+    Ok(file)
 }
 
 /// Returns the mount points in the text of `/proc/self/mountinfo`.
