@@ -269,7 +269,11 @@ impl<'a> Order<'a> {
 /// Lists what Compose warns of in a service.
 fn list_warnings(name: &str, defined: &Defined, dotenv: &str, omissions: &mut Omissions) {
     for (key, variables) in &defined.unset {
-        for variable in variables {
+        // A later volume replaces the one with the same target. Those that remain have their spelling.
+        let volumes = (key == "volumes").then(|| defined.merged.get(key).to_json().to_string());
+        let is_used =
+            |name: &&String| volumes.as_ref().is_none_or(|all| all.contains(name.as_str()));
+        for variable in variables.iter().filter(is_used) {
             let what = format!("{name}: {key}: ${{{variable}}}");
             omissions.add(&defined.source, &what, &explain_unset(variable, dotenv));
         }

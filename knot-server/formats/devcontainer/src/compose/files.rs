@@ -281,6 +281,7 @@ impl Loader<'_> {
         }
         let (mut own, mut mended) = (Vec::new(), written.clone());
         schema::SERVICE.make_lists(&mut mended);
+        let mut missed = Missed::new();
         for (key, value) in mended.entries() {
             let unset = Unset::default();
             let normal = normal::setting(key, value.plain(), directory, self.scope.noting(&unset));
@@ -290,7 +291,7 @@ impl Loader<'_> {
             });
             for name in unset.take() {
                 self.scope.budget.spend(name.len()).map_err(failure)?;
-                defined.unset.entry(key.clone()).or_default().insert(name);
+                missed.entry(key.clone()).or_default().insert(name);
             }
             let replaces = matches!(value, Node::Override(_));
             own.push((key.clone(), if replaces { replacing(normal) } else { normal }));
@@ -309,6 +310,15 @@ impl Loader<'_> {
                 self.definition(Document { path: file, root, directory }, base, defined, depth + 1)?
             }
         };
+        for (key, value) in own.entries() {
+            // Only lists and maps keep something of their earlier values.
+            if !matches!(value, Node::Null | Node::List(_) | Node::Map(_)) {
+                defined.unset.remove(key);
+            }
+        }
+        for (key, names) in missed {
+            defined.unset.entry(key).or_default().extend(names);
+        }
         let mut checker = Checker::new(self.scope);
         let (location, earlier) = (format!("services.{}", quote(name)), [&merged, &defined.merged]);
         let checked = checker.check(&location, written, &schema::SERVICE, earlier);

@@ -85,7 +85,10 @@ impl Compose {
                 assert_eq!(mistakes(&plan), "", "only knot finds a mistake{context}");
                 let recipe = serde_json::from_str(&repository.label().unwrap()).unwrap();
                 values::compare(config, &repository.project().unwrap(), (&recipe, &plan), &context);
-                compare_warnings(&stderr, &plan, &context);
+                let is_unused = |name: &str| {
+                    self.config(&repository.clone().secret(name, "x")).0.as_ref() == Some(config)
+                };
+                compare_warnings(&stderr, &plan, &is_unused, &context);
             }
             (Some(_), Err(error)) => panic!("only knot refuses it: {error}{context}"),
             (None, Ok(plan)) => {
@@ -97,15 +100,17 @@ impl Compose {
     }
 }
 
-/// Checks that each warning has a notice, and that knot asks for no other secret.
-fn compare_warnings(stderr: &str, plan: &Plan, context: &str) {
+/// Checks that each warning has a notice, unless its variable has no effect, and that knot asks for no other secret.
+fn compare_warnings(stderr: &str, plan: &Plan, is_unused: &dyn Fn(&str) -> bool, context: &str) {
     let is_listed = |text: &str| plan.omissions.iter().any(|it| it.what.contains(text));
     let mut unset = BTreeSet::new();
     for warning in stderr.lines().filter(|line| !line.contains("`version` is obsolete")) {
         let quoted = warning.split("\\\"").nth(1).unwrap_or_default();
         let has_notice = if warning.contains("variable is not set") {
             unset.insert(quoted.to_owned());
-            plan.missing_secrets.iter().any(|name| name == quoted) || is_listed(quoted)
+            plan.missing_secrets.iter().any(|name| name == quoted)
+                || is_listed(quoted)
+                || is_unused(quoted)
         } else if warning.contains("for boolean") {
             is_listed(&format!(": {quoted}"))
         } else {

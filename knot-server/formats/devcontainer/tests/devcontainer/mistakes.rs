@@ -70,6 +70,21 @@ fn a_variable_of_a_stored_compose_setting_is_listed_with_its_remedy() {
 }
 
 #[test]
+fn a_variable_of_a_replaced_value_is_not_listed() {
+    let base = "services: {app: {image: i, user: $WHO, volumes: ['${UPLOAD}/a:/a']}}";
+    for (later, expected) in [
+        ("user: dev, volumes: !override ['b:/b']", 0),
+        ("user: !reset null, volumes: ['b:/a']", 0),
+        ("user: dev, volumes: ['b:/b']", 1),
+        ("user: $OTHER, volumes: !reset []", 1),
+    ] {
+        let plan = repository("", &format!("{base}\n---\nservices: {{app: {{{later}}}}}")).plan();
+        let unset = plan.omissions.iter().filter(|it| it.why.contains("is not set"));
+        assert_eq!(unset.count(), expected, "{later}: {:#?}", plan.omissions);
+    }
+}
+
+#[test]
 fn a_local_variable_of_a_stored_property_is_listed_with_its_remedy() {
     let config = json!({
         "name": "${localEnv:NAME}",

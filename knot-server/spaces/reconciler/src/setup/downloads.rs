@@ -19,15 +19,28 @@ type Variables = BTreeMap<String, String>;
 /// How many characters a long failure keeps at each end. An engine quotes the whole command, and records are short.
 const KEPT_LEN: usize = 300;
 
-/// Adds the advice for a failed step that may have downloaded something.
+/// The words before a program's exit status, in the errors of the agent, of Docker and of Podman.
+const BEFORE_STATUS: [&str; 3] = ["exited with status ", "non-zero code: ", "exit status "];
+
+/// Adds the advice for a failed step that may have downloaded something. Only a program can have done so.
 pub(super) fn advise(why: &str) -> Failure {
+    let status = BEFORE_STATUS.into_iter().find_map(|words| {
+        let (_, rest) = why.rsplit_once(words)?;
+        rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse::<u8>().ok()
+    });
+    let advice = match status {
+        None => String::new(),
+        Some(126) => "; a file is not executable: check its mode".to_owned(),
+        Some(127) => "; a command was not found: install it first, or correct its name".to_owned(),
+        Some(137) => "; the program was killed, perhaps for lack of memory".to_owned(),
+        Some(_) => format!("; if a download failed, {ADVICE}"),
+    };
     let mut text = Vec::from_iter(why.chars());
     if text.len() > 2 * KEPT_LEN {
         let end = text.len() - KEPT_LEN;
         text.splice(KEPT_LEN..end, ['…']);
     }
-    let why = String::from_iter(text);
-    Failure(format!("{why}; if a download failed, {ADVICE}"))
+    Failure(String::from_iter(text) + &advice)
 }
 
 impl Setup<'_> {
@@ -135,5 +148,28 @@ fn remove_empty(spec: &mut InstanceSpec, services: &mut [Wanted]) {
     if let Some(container) = spec.launch.workspace.as_mut().and_then(|one| one.container.as_mut()) {
         let remote = &mut container.remote_environment;
         remote.retain(|name, value| !is_proxy(name) || value.as_deref() != Some(""));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_program_that_has_run_may_have_lacked_the_proxy() {
+        for (why, expected) in [
+            ("The command '/bin/sh -c curl a' returned a non-zero code: 6; the step", ADVICE),
+            (
+                "The command '/bin/sh -c crul a' returned a non-zero code: 127; the step",
+                "not found",
+            ),
+            ("while running runtime: exit status 127", "not found"),
+            ("installing Feature a failed: exited with status 126: exit status 1", "executable"),
+            ("COPY failed: file not found", "failed: file not found"),
+        ] {
+            let Failure(text) = advise(why);
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(text.contains(ADVICE), expected == ADVICE, "{text}");
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Records why services have failed, during their start or later.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     agent::{
         excerpt,
@@ -109,6 +111,14 @@ fn is_from_supervisor(line: &str) -> bool {
         || status.is_some_and(|status| status.trim_end().parse::<u8>().is_ok())
 }
 
+/// Returns the lines that a service has printed itself. Each run may repeat a line, so only its last copy stays.
+fn own_lines(output: &str) -> String {
+    let mut seen = BTreeSet::new();
+    let lines = output.split_inclusive('\n').rev();
+    let own = lines.filter(|line| !is_from_supervisor(line) && seen.insert(line.trim_end()));
+    Vec::from_iter(own).into_iter().rev().collect()
+}
+
 /// Copies the last output of a service to the log, and returns the end of its own lines as a part of a message.
 pub(super) async fn log_output(
     engine: &dyn Services,
@@ -119,9 +129,22 @@ pub(super) async fn log_output(
     let output = engine.service_log(id).await.unwrap_or_default();
     let output = String::from_utf8_lossy(&output);
     output.lines().for_each(|line| progress.line(format!("{name}: {line}")));
-    let own = output.split_inclusive('\n').filter(|line| !is_from_supervisor(line));
-    match own.collect::<String>().as_bytes() {
+    match own_lines(&output).as_bytes() {
         [] => String::new(),
         own => format!(" (last output: {})", excerpt(own)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_has_each_line_of_a_service_once() {
+        let run = format!("starting\nno database\n{EXITED_PREFIX}1\n");
+        assert_eq!(
+            own_lines(&format!("first\n{}", run.repeat(6))),
+            "first\nstarting\nno database\n"
+        );
     }
 }
