@@ -1,8 +1,10 @@
 //! Features from registries and from the repository.
 
+mod reference;
+
 use std::net::Ipv4Addr;
 
-use knot_test_support::forge::Forge;
+use knot_test_support::{forge::Forge, images::Layer};
 use serde_json::json;
 
 use super::scene::{CONFIG, DOCKERFILE, Scene, assert_has, omission};
@@ -64,6 +66,31 @@ fn features_are_installed_in_order_with_their_options_and_once_for_two_spaces() 
         assert_has(&omission(&scene.space(&space), &forbidden)["why"], &["registry:127.0.0.1"]);
     }
     assert_eq!(scene.forge.requests("installed").len(), 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn sessions_keep_their_user_and_their_path_whatever_the_image_does_at_its_start() {
+    let Some(scene) = Scene::shared() else { return };
+    let profile = "mkdir /etc/profile.d; echo 'PATH=/usr/bin:$PATH' > /etc/profile.d/00-restore.sh; \
+                   echo 'for file in /etc/profile.d/*.sh; do . $file; done' > /etc/profile";
+    let start = "sed -i s/^dev:x:1500/dev:x:1000/ /etc/passwd; chown -R 1000 /home/dev; rm -rf /tmp/*; \
+                 exec sleep 1000";
+    let settings = json!({"Cmd": ["sh", "-c", start], "Env": ["PATH=/usr/bin:/bin"]});
+    let config = json!({
+        "image": scene.registry.push_image("changing", &[Layer::Base], settings),
+        "features": {scene.registry.push_feature("profile", json!({}), profile).id: {}},
+        "overrideCommand": false,
+        "remoteUser": "dev",
+        "remoteEnv": {"PATH": "/venv:${containerEnv:PATH}"},
+        "customizations": {"tool": {"on": true}},
+        "postCreateCommand": "id -u > created",
+    });
+    scene.commit(&config, &[]);
+    let space = scene.create_saved();
+    let facts = "id -un; cat created; stat -c %u README $KNOT_SOCKET; grep -c tool $KNOT_CUSTOMIZATIONS; \
+                 sh -lc 'echo ${PATH%%:*}'";
+    assert_eq!(scene.shell(&space, facts), "dev\n1000\n1000\n1000\n1\n/venv\n");
 }
 
 #[test]
