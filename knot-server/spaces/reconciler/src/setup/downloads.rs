@@ -40,7 +40,7 @@ pub(super) fn advise(why: &str) -> Failure {
         let end = text.len() - KEPT_LEN;
         text.splice(KEPT_LEN..end, ['…']);
     }
-    Failure(String::from_iter(text) + &advice)
+    Failure(String::from_iter(text) + advice.as_str())
 }
 
 impl Setup<'_> {
