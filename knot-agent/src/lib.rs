@@ -85,6 +85,7 @@ pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
 mod neighbours;
+mod open_files;
 pub mod output;
 pub mod ownership;
 mod port_numbers;
@@ -110,6 +111,7 @@ mod stream;
 pub mod supervisor;
 #[doc(hidden)]
 pub mod system;
+mod temporary;
 mod tree;
 #[doc(hidden)]
 pub mod trial;

@@ -21,7 +21,7 @@ use rustix::{
 use crate::{
     account::Account,
     etc_environment,
-    user::{IDS_VARIABLE, User},
+    user::{IDS_VARIABLE, User, named::Named},
 };
 
 /// Environment variables.
@@ -112,6 +112,8 @@ pub struct CommandContext {
     environment: Environment,
     /// The user that commands run as, if that is not the agent's.
     user: Option<User>,
+    /// That user's current ids, if they can change. Clones share them.
+    named: Option<Arc<Named>>,
     /// The directory in which commands begin, if that is not the home directory.
     folder: Option<PathBuf>,
     /// The variables of the user's login shell, once they are known. Clones share them.
@@ -120,13 +122,16 @@ pub struct CommandContext {
     overrides: BTreeMap<String, Option<String>>,
     /// Whether commands run in a service, and so as with `docker exec`: without a login, and without defaults.
     is_service: bool,
+    /// Whether commands get only the container's variables, like the instructions of a Dockerfile.
+    is_bare: bool,
 }
 
 impl CommandContext {
     /// Creates the context for the space called `space`, with the agent's environment.
     pub fn new(space: String, environment: Environment) -> Self {
         let (user, folder, probed, overrides) = Default::default();
-        Self { space, environment, user, folder, probed, overrides, is_service: false }
+        let (named, is_service, is_bare) = Default::default();
+        Self { space, environment, user, folder, probed, overrides, named, is_service, is_bare }
     }
 
     /// Creates the context for a service with these variables and this working directory.
@@ -134,9 +139,30 @@ impl CommandContext {
         Self { folder, is_service: true, ..Self::new(String::new(), environment) }
     }
 
+    /// Chooses whether commands lack the variables of knot and those of a login.
+    pub(crate) fn bare(self, is_bare: bool) -> Self {
+        Self { is_bare, ..self }
+    }
+
     /// Runs commands as another user. The agent must be root.
     pub(crate) fn with_user(self, user: Option<User>) -> Self {
-        Self { user, ..self }
+        Self { user, named: None, ..self }
+    }
+
+    /// Runs commands with the ids that this user has at the time.
+    pub(crate) fn with_named(self, named: Option<Arc<Named>>) -> Self {
+        Self { named, ..self }
+    }
+
+    /// Looks the user up again, as `docker exec` does for each command.
+    pub(crate) async fn refresh_user(&self) {
+        if let Some(named) = self.named.clone() {
+            named.refresh().await;
+        }
+    }
+
+    fn user(&self) -> Option<User> {
+        self.named.as_ref().map(|named| named.current()).or(self.user)
     }
 
     /// Begins commands in another directory than the home directory, as long as it exists.
@@ -156,7 +182,7 @@ impl CommandContext {
 
     /// Returns the ids of the user and the group that commands run as, unless they are the agent's.
     pub(crate) fn owner(&self) -> Option<(u32, u32)> {
-        self.user.as_ref().map(|user| (user.uid, user.gid))
+        self.user().map(|user| (user.uid, user.gid))
     }
 
     /// Gives a file that the agent has created to the user that commands run as.
@@ -166,7 +192,7 @@ impl CommandContext {
 
     /// Returns the account that commands run as.
     pub(crate) fn account(&self) -> Account {
-        self.user.as_ref().map_or_else(Account::current, User::account)
+        self.user().as_ref().map_or_else(Account::current, User::account)
     }
 
     /// Returns the home directory of commands.
@@ -266,6 +292,15 @@ impl CommandContext {
             environment.extend(spec.environment.iter().map(|(k, v)| (k.into(), v.into())));
             return environment;
         }
+        if self.is_bare {
+            let mut environment = self.environment.clone();
+            environment.retain(|name, _| !name.as_encoded_bytes().starts_with(b"KNOT_"));
+            environment.extend(spec.environment.iter().map(|(k, v)| (k.into(), v.into())));
+            environment.entry("HOME".into()).or_insert_with(|| account.home.as_str().into());
+            environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
+            environment.extend(self.ids());
+            return environment;
+        }
         let of_machine = etc_environment::read().into_iter().map(|(k, v)| (k.into(), v.into()));
         let mut environment: Environment = of_machine.collect();
         environment.extend(self.environment.clone());
@@ -305,8 +340,13 @@ impl CommandContext {
         let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
         environment.insert(PATH_VARIABLE.into(), path);
         environment.remove(OsStr::new(IDS_VARIABLE));
-        environment.extend(self.user.as_ref().map(|user| (IDS_VARIABLE.into(), user.ids().into())));
+        environment.extend(self.ids());
         environment
+    }
+
+    /// Returns the variable that makes a command run as its user.
+    fn ids(&self) -> Option<(OsString, OsString)> {
+        self.user().map(|user| (IDS_VARIABLE.into(), user.ids().into()))
     }
 }
 
@@ -431,6 +471,14 @@ mod tests {
         let program = resolve(&spec).unwrap();
         assert_eq!(value(&program, "A"), Some("session"));
         assert_eq!(value(&program, "TERM"), Some(DEFAULT_TERM));
+    }
+
+    #[test]
+    fn a_bare_command_gets_only_the_variables_of_its_container() {
+        let environment = [("A".into(), "image".into()), (PATH_VARIABLE.into(), "/bin".into())];
+        let context = CommandContext::new(String::new(), environment.into()).bare(true);
+        let program = context.resolve(&command(&["sh"])).unwrap();
+        assert_eq!(Vec::from_iter(program.environment.into_keys()), ["A", "HOME", "PATH"]);
     }
 
     #[test]
