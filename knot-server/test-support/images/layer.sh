@@ -40,7 +40,7 @@ base() {
 postgres() {
     local versions=(/usr/lib/postgresql/*/bin/postgres)
     local prefix=${versions[-1]%/bin/postgres}
-    programs "$prefix"/bin/{postgres,initdb,psql,pg_isready} "$prefix"/lib/{plpgsql,dict_snowball}.so
+    programs "$prefix"/bin/{postgres,initdb,psql,pg_dump,pg_isready} "$prefix"/lib/{plpgsql,dict_snowball}.so
     copy "/usr/share/postgresql/${prefix##*/}"/{*.*,timezonesets,tsearch_data,extension/plpgsql*} /usr/share/zoneinfo/UTC
     mkdir -p usr/local/bin var/lib/postgresql/data
     chown 70:70 var/lib/postgresql/data

@@ -2,12 +2,14 @@
 //!
 //! `project/shop` is its repository, whose script `check` has the assertions. The test reads all of `project` at run time.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+mod second_week;
+
+use std::{fs, process::Command, time::Duration};
 
 use knot_test_support::{
-    commands::stdout, daemon::Daemon, files::path, images::Layer, tools::tool, wait::bounded_by,
+    commands::stdout, images::Layer, tools::tool, wait::bounded_by,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::repositories::{
     scene::{APP, Scene},
@@ -28,11 +30,7 @@ const IMAGES: [(&str, Layer); 4] = [
 #[test]
 #[ignore = "run it with `.ci/release project`"]
 fn a_real_project_works_and_outlasts_a_rebuild_and_a_move() {
-    let (Some(programs), Some(_)) = (tool("docker-28/usr"), tool("project/installed")) else {
-        return;
-    };
-    let site = Site::machines_with(2, "docker", |prefix| start_engine(prefix, &programs));
-    let Some(mut scene) = Scene::new(site, &read("template.yaml")) else { return };
+    let Some(mut scene) = start() else { return };
     publish(&scene);
 
     let space = scene.create();
@@ -48,6 +46,12 @@ fn a_real_project_works_and_outlasts_a_rebuild_and_a_move() {
     scene.through = 1;
     scene.wait_until(&space, "the new home", |shown| shown["home"] == "beta");
     check(&scene, &space, "moved");
+}
+
+/// Starts two servers, each with its own Docker 28, unless a program is missing.
+fn start() -> Option<Scene> {
+    tool("project/installed")?;
+    Scene::new(Site::docker_28(2), &read("template.yaml"))
 }
 
 /// Runs `knot`, which must succeed, and shows its progress.
@@ -81,15 +85,6 @@ fn publish(scene: &Scene) {
     let mut files: Vec<_> = names.lines().zip(contents.iter().map(String::as_str)).collect();
     files.push((".devcontainer/.env", variables.as_str()));
     scene.forge.commit(APP, &files);
-}
-
-/// Starts Docker from these programs, on the machine that a prefix of commands selects.
-fn start_engine(mut prefix: Vec<String>, programs: &Path) -> Daemon {
-    let machine = format!("{TESTS}/files/pair/machine.sh");
-    let enter =
-        ["unshare", "--mount", "--propagation=slave", machine.as_str(), "--usr", path(programs)];
-    prefix.extend(enter.map(str::to_owned));
-    Daemon::start_with(prefix, json!({"features": {"containerd-snapshotter": true}}))
 }
 
 fn read(file: &str) -> String {

@@ -12,14 +12,20 @@ use knot_test_support::{
     cluster::{Server, TestCluster},
     daemon::Daemon,
     engine::{Bridge, have_docker, have_programs, labelled, remove_labelled},
+    files::path,
     namespaces::Switch,
     nomad::Nomad,
     podman,
+    tools::tool,
 };
 use parking_lot::Mutex;
+use serde_json::json;
 
 /// The value of the variable `SERVER_SECRET` of all servers.
 const SERVER_SECRET: &str = "only-the-server-knows";
+/// The script that gives an engine other programs.
+const MACHINE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/files/pair/machine.sh");
 /// The address of the test on a [`Switch`].
 const SWITCH: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 254));
 
@@ -103,6 +109,20 @@ impl Site {
         start_engine: impl Fn(Vec<String>) -> Daemon,
     ) -> Option<Arc<Self>> {
         Self::on_machines(servers, platform, start_engine, false)
+    }
+
+    /// Like [`Site::machines`] on the Docker of `.ci/docker-28 install`, with the containerd image store.
+    pub(crate) fn docker_28(servers: usize) -> Option<Arc<Self>> {
+        let programs = tool("docker-28/usr")?;
+        Self::machines_with(servers, "docker", |mut prefix| {
+            let enter =
+                ["unshare", "--mount", "--propagation=slave", MACHINE, "--usr", path(&programs)];
+            prefix.extend(enter.map(str::to_owned));
+            // The machines reach no name server. With this one, the lookup of an unknown name fails at once.
+            let settings =
+                json!({"features": {"containerd-snapshotter": true}, "dns": ["127.0.0.1"]});
+            Daemon::start_with(prefix, settings)
+        })
     }
 
     /// Like [`Site::machines`] on Docker, with keepers in place of the store.

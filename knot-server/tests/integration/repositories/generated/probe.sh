@@ -7,7 +7,8 @@
 # The container's own command answers, so the report shows its view, and a project needs only one exec.
 
 serve() {
-    export PROBE_NAME="$1"
+    read -r PROBE_START </proc/sys/kernel/random/uuid
+    export PROBE_NAME="$1" PROBE_START
     control=$2
     shift 2
     mkdir -p /tmp/probe
@@ -21,7 +22,7 @@ serve() {
 
 ask() {
     # Containers may still be starting. All requests share these retries.
-    retries=150
+    retries=300
     for line; do
         rest=${line#* }
         until echo "${rest#* }" | nc -w 5 "${line%% *}" "${rest%% *}" 2>/dev/null; do
@@ -57,6 +58,36 @@ call() { # host:port…
         page=$(printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 5 "${address%:*}" "${address#*:}")
         case $page in *answer=*) echo "reaches $address ${page##*answer=}" ;; esac
     done
+}
+
+# Prints who answers each name, and who has the address that the engine's name server returns for it.
+look_up() { # port, name…
+    port=$1
+    shift
+    for name; do
+        call "$name:$port"
+        nslookup -type=a "$name" 127.0.0.11 | while read -r label address; do
+            # The line with the server's own address has a port.
+            case $label$address in Address:*:*) ;; Address:*)
+                answer=$(call "$address:$port")
+                [ -z "$answer" ] || echo "resolves $name:$port ${answer##* }"
+                ;;
+            esac
+        done
+    done
+}
+
+describe() { # file…
+    read -r image </image
+    echo "started $PROBE_START"
+    echo "has the files of $image, IMAGE=$IMAGE and EDITION=$EDITION"
+    grep -H . "$@" | sed 's/^/reads /'
+}
+
+append() { # file, row…
+    file=$1
+    shift
+    printf '%s\n' "$@" >>"$file" || echo "cannot write $file"
 }
 
 "$@"

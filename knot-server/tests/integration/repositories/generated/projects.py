@@ -6,7 +6,9 @@ from random import Random
 from typing import Any
 
 COMPOSE = ".devcontainer/compose.yaml"
+CONFIG = ".devcontainer/devcontainer.json"
 WORKSPACE = "/workspaces/app"
+CONFIG_TEXT = json.dumps({"dockerComposeFile": "compose.yaml", "service": "app", "workspaceFolder": WORKSPACE})
 # There are few ports, sources and targets, so that services often choose the same.
 PORTS = [3000, 5432, 6380]
 TARGETS = ["/app", "/data", "/srv/web", "/var/lib/store", "/var/log/app"]
@@ -61,8 +63,7 @@ class Project:
             self.add_builds(*self.random.sample(self.services, 2))
         services = {service.name: service.settings for service in self.services}
         self.files[COMPOSE] = json.dumps({"services": services, "volumes": {name: {} for name in self.volumes}}, indent=2)
-        config = {"dockerComposeFile": "compose.yaml", "service": "app", "workspaceFolder": WORKSPACE}
-        self.files[".devcontainer/devcontainer.json"] = json.dumps(config)
+        self.files[CONFIG] = CONFIG_TEXT
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability

@@ -55,28 +55,47 @@ class Site:
     git_url: str
 
     def prepare(self) -> None:
-        """Publishes the images, and applies the template."""
+        """Publishes the images of the projects, and applies their template."""
+        for name, instructions in IMAGES.items():
+            self.publish(name, instructions, {path: f"image {path}\n" for path in IMAGE_FILES})
+        self.apply(TEMPLATE, {"backup": {"enabled": False}})
+
+    def publish(self, name: str, instructions: list[str], files: dict[str, str]) -> None:
+        """Publishes an image with BusyBox, the probe and these files."""
         with TemporaryDirectory() as directory:
             root, archive = Path(directory, "root"), Path(directory, "root.tar")
-            write(root, {path: f"image {path}\n" for path in IMAGE_FILES})
-            write(root, {"etc/passwd": "root:x:0:0::/root:/bin/sh\n", "etc/group": "root:x:0:\n"})
-            for name in ["bin", "root", "tmp"]:
-                (root / name).mkdir()
-            for name in run("/bin/busybox", "--list").split():
-                if name != "busybox":
-                    (root / "bin" / name).symlink_to("busybox")
+            write(root, files | {"etc/passwd": "root:x:0:0::/root:/bin/sh\n", "etc/group": "root:x:0:\n"})
+            for path in ["bin", "root", "tmp"]:
+                (root / path).mkdir()
+            for program in run("/bin/busybox", "--list").split():
+                if program != "busybox":
+                    (root / "bin" / program).symlink_to("busybox")
             shutil.copy("/bin/busybox", root / "bin")
             shutil.copy(Path(__file__).with_name("probe.sh"), root / "bin/probe")
-            run("tar", "-cf", archive, "-C", root, ".")
-            for name, instructions in IMAGES.items():
-                run("docker", "import", *(f"--change={line}" for line in instructions), archive, f"{self.registry}/{name}")
-                run("docker", "push", f"{self.registry}/{name}")
-            template = {
-                "name": TEMPLATE, "platform": "docker", "image": self.template_image, "repositories": [self.git_url],
-                "devcontainer": True, "allow_sudo": True, "backup": {"enabled": False},
-            }
-            write(directory, {"template.yaml": json.dumps(template)})
+            run("tar", "-cf", archive, "--mtime=2026-01-01", "-C", root, ".")
+            run("docker", "import", *(f"--change={line}" for line in instructions), archive, f"{self.registry}/{name}")
+            run("docker", "push", f"{self.registry}/{name}")
+
+    def apply(self, name: str, settings: dict[str, object]) -> None:
+        """Applies a template for development containers, with further settings."""
+        template = {
+            "name": name, "platform": "docker", "image": self.template_image, "repositories": [self.git_url],
+            "devcontainer": True, "allow_sudo": True,
+        }
+        with TemporaryDirectory() as directory:
+            write(directory, {"template.yaml": json.dumps(template | settings)})
             run(self.knot, "template", "apply", Path(directory, "template.yaml"))
+
+    def commit(self, name: str, files: dict[str, str]) -> Path:
+        """Creates a repository on the git host, and returns its directory."""
+        repository = Path(self.git_directory, name)
+        with TemporaryDirectory() as directory:
+            write(directory, files)
+            run("git", "init", "--bare", "--initial-branch=main", "--template=", repository)
+            git = ["git", "-C", directory, f"--git-dir={repository}", "--work-tree=."]
+            run(*git, "add", ".")
+            run(*git, "-c", "user.name=test", "-c", "user.email=test@example.test", "commit", "--message", name)
+        return repository
 
     def with_compose(self, project: Project) -> Report:
         with TemporaryDirectory() as directory:
@@ -96,13 +115,7 @@ class Site:
                     run("docker", "rmi", "--force", *project.built_images)
 
     def with_knot(self, project: Project) -> Report:
-        name, repository = project.name, Path(self.git_directory, project.name)
-        with TemporaryDirectory() as directory:
-            write(directory, project.files)
-            run("git", "init", "--bare", "--initial-branch=main", "--template=", repository)
-            git = ["git", "-C", directory, f"--git-dir={repository}", "--work-tree=."]
-            run(*git, "add", ".")
-            run(*git, "-c", "user.name=test", "-c", "user.email=test@example.test", "commit", "--message", name)
+        name, repository = project.name, self.commit(project.name, project.files)
         space = [self.knot, "space"]
         try:
             try:

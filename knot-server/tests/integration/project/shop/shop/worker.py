@@ -19,3 +19,4 @@ build = Path("/etc/build").read_text().strip()
 while True:
     if job := redis.blpop("orders", timeout=2):
         orders.filter(pk=int(job[1])).update(packed_by=build)
+        print(f"packed order {int(job[1])}")

@@ -1,0 +1,32 @@
+"""The deliberate differences from Compose that a history can meet. `docs/src/compose.md` names each one."""
+
+from histories import PORT, Service, Services, Volume
+
+
+def restarting_with(restarted: list[Service], services: Services) -> list[str]:
+    """Returns the further services that knot restarts. Under Compose, they would lose their network."""
+    return [one.name for one in services if one not in restarted and any(one.host == host.name for host in restarted)]
+
+
+def comparable(facts: set[str], services: Services) -> set[str]:
+    """Leaves out who answers the name of a service that shares an address. Only knot knows such a name."""
+    return {fact for fact in facts if not any(one.host and f" {one.name}:{PORT} " in fact for one in services)}
+
+
+def compose_keeps_a_removed_mount(before: Services, after: Services) -> bool:
+    """Returns whether a named volume leaves the path of an image's `VOLUME`.
+
+    A new container of Compose inherits the mount there, so it has the volume twice. knot follows the files, as Compose
+    does after `down`.
+    """
+    named = {(one.name, one.named[1]) for one in before if one.named}
+    return any((volume.service, volume.path) in named for volume in anonymous_volumes(after))
+
+
+def returning_volumes(before: Services, after: Services) -> set[Volume]:
+    """Returns the anonymous volumes that Compose creates. knot gives them the rows that they last had, if any."""
+    return anonymous_volumes(after) - anonymous_volumes(before)
+
+
+def anonymous_volumes(services: Services) -> set[Volume]:
+    return {volume for one in services for volume in one.volumes().values() if not volume.name}
