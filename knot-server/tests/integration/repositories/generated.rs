@@ -2,7 +2,7 @@
 //! and rebuilds. Each container reports who answers each name and port, and which files it sees.
 //!
 //! `KNOT_PROJECTS_SEED` sets the seed of the first project, and `KNOT_PROJECTS_COUNT` the number of projects.
-//! `KNOT_HISTORIES_SEED` and `KNOT_HISTORIES_COUNT` do that for histories, of which `KNOT_HISTORIES_JOBS` run at once.
+//! `KNOT_HISTORIES_SEED` and `KNOT_HISTORIES_COUNT` do that for histories; `KNOT_HISTORIES_JOBS` run at once.
 //! This file only starts the servers: the generators, the probe and the comparisons are scripts in `generated/`.
 
 use std::{env, path::Path, process::Command};

@@ -16,6 +16,8 @@ from projects import COMPOSE, WORKSPACE
 from runs import Failure, Site, run, write
 
 SERVERS = ["alpha", "beta"]
+# The cause of an unused volume.
+UNUSED = "nothing mounts it"
 # A script that writes pairs of a path and a text until `--`, and then runs the rest of its arguments.
 WRITE_FILES = 'while [ "$1" != -- ]; do printf %s "$2" >"$1"; shift 2; done; shift; exec "$@"'
 
@@ -192,8 +194,12 @@ class KnotSide:
         return facts | {f"problem: {problem}" for problem in space["setup"]["problems"]}
 
     def unused_rows(self) -> set[str]:
-        """Returns the rows that the owner can read in the volumes that knot names as unused."""
-        raise NotImplementedError
+        """Returns the rows that the owner can read in the volumes that both the space and the list name as unused."""
+        space, volumes = self.show(), json.loads(run(self.site.knot, "volume", "ls", "--json"))["volumes"]
+        unused = {one["name"] for one in volumes if one["space_id"] == space["id"] and one["cause"] == UNUSED}
+        named = unused & set(re.findall(r"[\w-]+", json.dumps(space)))
+        files = [f"/.volumes/{name}/rows" for name in named]
+        return set(self.space("exec", "--", "sh", "-c", 'cat /dev/null "$@" || true', "sh", *files).split())
 
 
 @contextmanager
