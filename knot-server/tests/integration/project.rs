@@ -6,9 +6,7 @@ mod second_week;
 
 use std::{fs, process::Command, time::Duration};
 
-use knot_test_support::{
-    commands::stdout, images::Layer, tools::tool, wait::bounded_by,
-};
+use knot_test_support::{commands::stdout, images::Layer, tools::tool, wait::bounded_by};
 use serde_json::Value;
 
 use crate::repositories::{
