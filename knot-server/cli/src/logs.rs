@@ -19,14 +19,23 @@ const TAIL_LEN: usize = 4 * 1024;
 /// Maximum number of connections in a row that bring nothing new.
 const MAX_RECONNECTS: usize = 3;
 
+/// Returns the route for the log of a space, or of one of its services.
+pub(crate) fn target(space: &str, service: Option<&str>) -> Target {
+    match service {
+        Some(service) => routes::GET_SERVICE_LOGS.at([space, service]),
+        None => routes::GET_LOGS.at([space]),
+    }
+}
+
 /// Prints a log as it arrives. With `--json`, prints one JSON object at the end, unless the log is
 /// followed. A terminal gets only text and colours; a file or pipe gets the bytes unchanged.
 pub(crate) async fn run(
     context: &Context,
     name: &str,
+    service: Option<&str>,
     query: &[(&str, &str)],
 ) -> Result<(), Failure> {
-    let (client, target) = (context.client()?, routes::GET_LOGS.at([name]));
+    let (client, target) = (context.client()?, target(name, service));
     let stream = client.stream(&target, query).await?;
     let generation = stream.headers().get("knot-generation");
     let generation =
@@ -107,9 +116,11 @@ impl Printed {
     }
 
     /// Returns the length of the part of a log that was printed. The home omits the middle of a
-    /// long log, so the offset may have changed.
+    /// long log, so the offset may have changed. The log of a restarted service begins within the printed text.
     fn find_in(&mut self, log: &[u8]) -> usize {
-        let ends_at = |end: &usize| log.get(..*end).is_some_and(|log| log.ends_with(&self.tail));
+        let ends_at = |end: &usize| {
+            log.get(..*end).is_some_and(|log| log.ends_with(&self.tail) || self.tail.ends_with(log))
+        };
         self.offset = (0..=self.offset.min(log.len())).rev().find(ends_at).unwrap_or(0);
         self.offset
     }
@@ -131,6 +142,7 @@ mod tests {
         assert_eq!(find("", "a\n"), "a\n");
         assert_eq!(find("a\na\n", "a\na\na\n"), "a\n");
         assert_eq!(find(&lines(0..9_000), &(lines(0..9) + &lines(5_000..9_002))), "9000\n9001\n");
+        assert_eq!(find("old run\nnew run\n", "new run\nmore\n"), "more\n");
         assert_eq!(find(&lines(0..9_000), "all of it is new\n"), "all of it is new\n");
     }
 }

@@ -19,7 +19,7 @@ use knot_core::{
 };
 use knot_engine::Platform;
 use knot_facts::{
-    home_queries::HomeQuery,
+    home_queries::{HomeQuery, ServiceLogQuery},
     journal::Line,
     placement::roll_call::{self, Question},
     servers::watch_stalled,
@@ -40,8 +40,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     Node,
     peer_queries::{
-        ask_for_files, ask_for_obstacle, ask_home, fetch_asset, fetch_journal, fetch_space, holds,
-        wait_for_members,
+        ask_for_files, ask_for_obstacle, ask_for_service_log, ask_home, fetch_asset, fetch_journal,
+        fetch_space, holds, wait_for_members,
     },
 };
 
@@ -54,7 +54,17 @@ pub(super) struct Agents {
 /// Reply of this server to itself. Dropping it ends the task that writes the reply.
 struct LocalReply {
     stream: DuplexStream,
-    _task: AbortOnDropHandle<()>,
+    _task: AbortOnDropHandle<io::Result<()>>,
+}
+
+impl LocalReply {
+    /// Starts the task that writes a reply. It fails only if the reader has gone.
+    fn spawn<F: Future<Output = io::Result<()>> + Send + 'static>(
+        write: impl FnOnce(DuplexStream) -> F,
+    ) -> AgentReader {
+        let (stream, theirs) = tokio::io::duplex(BUFFER_SIZE);
+        Box::new(Self { stream, _task: AbortOnDropHandle::new(tokio::spawn(write(theirs))) })
+    }
 }
 
 impl AsyncRead for LocalReply {
@@ -151,22 +161,39 @@ impl AgentConnector for Agents {
     ) -> BoxFuture<'_, Result<AgentReader, ReachError>> {
         Box::pin(async move {
             if home == self.node.replica.me() {
-                let (stream, mut theirs) = tokio::io::duplex(BUFFER_SIZE);
                 let answers = self.answers.clone();
-                let task = tokio::spawn(async move {
-                    // Fails only if the reader has gone.
-                    let _ = answers.answer(&query, &mut theirs).await;
-                });
-                let own = LocalReply { stream, _task: AbortOnDropHandle::new(task) };
-                return Ok(Box::new(own) as AgentReader);
+                let write =
+                    |mut to: DuplexStream| async move { answers.answer(&query, &mut to).await };
+                return Ok(LocalReply::spawn(write));
             }
-            ask_home(&self.node.net, home, query).await.map_err(|error| match error {
-                OpenStreamError::NotLinked => ReachError::NoAgent {
-                    why: "this server cannot reach its home: try another server".to_owned(),
-                },
-                error => ReachError::Failed(error.to_string()),
-            })
+            ask_home(&self.node.net, home, query).await.map_err(unreached_home)
         })
+    }
+
+    fn ask_for_service_log(
+        &self,
+        home: ServerId,
+        query: ServiceLogQuery,
+    ) -> BoxFuture<'_, Result<AgentReader, ReachError>> {
+        Box::pin(async move {
+            if home == self.node.replica.me() {
+                let answers = self.answers.clone();
+                let write = |mut to: DuplexStream| async move {
+                    answers.service_log(&query, &mut to).await
+                };
+                return Ok(LocalReply::spawn(write));
+            }
+            ask_for_service_log(&self.node.net, home, query).await.map_err(unreached_home)
+        })
+    }
+}
+
+fn unreached_home(error: OpenStreamError) -> ReachError {
+    match error {
+        OpenStreamError::NotLinked => ReachError::NoAgent {
+            why: "this server cannot reach its home: try another server".to_owned(),
+        },
+        error => ReachError::Failed(error.to_string()),
     }
 }
 

@@ -19,7 +19,7 @@ use knot_core::{
     wire::{self, MAX_PEER_FRAME, MAX_UNAUTHENTICATED_FRAME},
 };
 use knot_facts::{
-    home_queries::HomeQuery,
+    home_queries::{HomeQuery, ServiceLogQuery},
     journal::{self, Line},
 };
 use knot_reconciler::home_queries::HomeQueryServer;
@@ -55,6 +55,8 @@ const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 enum PeerQuery {
     /// Answered with a [`knot_facts::home_queries::HomeReply`].
     Home(HomeQuery),
+    /// Answered like `Home`, with the log of a service.
+    ServiceLog { query: ServiceLogQuery },
     /// Answered with the files of a moving space. `knot_reconciler` sends this variant itself.
     Copy { request: knot_reconciler::CopyRequest },
     /// Continues a `Copy`. `knot_reconciler` sends this variant itself.
@@ -138,6 +140,7 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
     let reply = async {
         let frame = match query {
             PeerQuery::Home(query) => return spaces.answer(&query, &mut send).await,
+            PeerQuery::ServiceLog { query } => return spaces.service_log(&query, &mut send).await,
             PeerQuery::Image { request } => return spaces.send_image(&request, &mut send).await,
             PeerQuery::Editor { checksum } if is_checksum(&checksum) => {
                 let archive =
@@ -202,6 +205,15 @@ pub(super) async fn ask_home(
     query: HomeQuery,
 ) -> Result<AgentReader, OpenStreamError> {
     ask(net, home, &PeerQuery::Home(query)).await
+}
+
+/// Asks the home of a space for the log of a service. Older releases send nothing.
+pub(super) async fn ask_for_service_log(
+    net: &Net,
+    home: ServerId,
+    query: ServiceLogQuery,
+) -> Result<AgentReader, OpenStreamError> {
+    ask(net, home, &PeerQuery::ServiceLog { query }).await
 }
 
 /// Asks the home of a space that does not run for its files.

@@ -78,6 +78,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "knot space logs",
         &[
             "knot logs shop --follow",
+            "knot logs shop --service worker",
             "knot logs shop --provision    # why a start has failed",
             "knot logs shop --previous     # the start before this one",
         ],

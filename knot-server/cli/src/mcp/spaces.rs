@@ -20,6 +20,7 @@ use crate::{
     create,
     failure::{Exit, Failure},
     input::parse_ttl,
+    logs,
     wait::{Expectation, Goal, is_unfinished},
 };
 
@@ -140,11 +141,19 @@ pub(super) async fn delete(call: &Call<'_>) -> Answer {
 }
 
 pub(super) async fn read_logs(call: &Call<'_>) -> Answer {
-    let kind = if call.arguments.switch("setup") { "provision" } else { "container" };
-    let log = repeat(async || {
-        call.client.bytes(&routes::GET_LOGS.at([call.space()]), &[("kind", kind)]).await
-    })
-    .await?;
+    let service = call.arguments.given("service");
+    let query = match (&service, call.arguments.switch("setup")) {
+        (Some(_), true) => {
+            return Err(Failure::usage(
+                "a service has no log of its set-up: omit `setup` or `service`",
+            ));
+        }
+        (Some(_), false) => Vec::new(),
+        (None, true) => vec![("kind", "provision")],
+        (None, false) => vec![("kind", "container")],
+    };
+    let target = logs::target(call.space(), service.as_deref());
+    let log = repeat(async || call.client.bytes(&target, &query).await).await?;
     let mut excerpt = Excerpt::default();
     excerpt.add(&log);
     Ok(json!({ "log": excerpt.plain_text(), "cut": excerpt.is_cut() }))

@@ -383,6 +383,7 @@ const TOOLS: &[Tool] = &[
                 Switch,
                 "Whether to read instead how knot has prepared its container.",
             ),
+            Parameter::optional("service", Text, "A service whose output to read instead."),
         ],
         run: |call| Box::pin(spaces::read_logs(call)),
     },

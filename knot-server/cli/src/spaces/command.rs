@@ -256,10 +256,13 @@ pub(crate) enum Command {
         #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
         command: Vec<String>,
     },
-    /// Print the container's output, or the provisioning log
+    /// Print the output of the container or of a service, or the provisioning log
     Logs {
         /// Name or id of the space
         name: String,
+        /// Print the output of this service
+        #[arg(long, value_name = "NAME", conflicts_with = "provision")]
+        service: Option<String>,
         /// Print the provisioning log
         #[arg(long)]
         provision: bool,
@@ -404,15 +407,16 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
             return result.map_err(Failure::into_could_not_run);
         }
         Command::Generations { name } => diagnostics::generations(context, &name).await,
-        Command::Logs { name, provision, generation, previous, follow } => {
+        Command::Logs { name, service, provision, generation, previous, follow } => {
             let generation = match previous {
                 true => Some(diagnostics::previous(context, &name, provision).await?),
                 false => generation,
             };
-            let mut query = vec![("kind", if provision { "provision" } else { "container" })];
+            let kind = if provision { "provision" } else { "container" };
+            let mut query = Vec::from_iter(service.is_none().then_some(("kind", kind)));
             query.extend(generation.as_deref().map(|generation| ("generation", generation)));
             query.extend(follow.then_some(("follow", "true")));
-            logs::run(context, &name, &query).await
+            logs::run(context, &name, service.as_deref(), &query).await
         }
         Command::Agent { name } => diagnostics::agent_command(context, &name).await,
         Command::Usage { name } => diagnostics::usage(context, &name).await,

@@ -41,6 +41,7 @@ mod rescue;
 mod scratch;
 mod separation;
 mod service_lists;
+mod service_logs;
 mod services;
 mod settings;
 mod shipped;

@@ -19,6 +19,7 @@ pub mod instance;
 pub mod powers;
 pub mod rescue;
 pub mod run;
+pub mod service_logs;
 mod services;
 mod shared;
 mod shipping;

@@ -207,6 +207,12 @@ pub trait Services: Send + Sync {
     /// The engine fails.
     fn service_log<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
 
+    /// Returns the reader of the logs that users ask for, if the engine keeps them.
+    #[doc(hidden)]
+    fn log_reader(&self) -> Option<&dyn super::service_logs::ServiceLogs> {
+        None
+    }
+
     /// Tells the agent of an instance that its services have started.
     ///
     /// # Errors

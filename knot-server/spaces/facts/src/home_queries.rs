@@ -29,6 +29,22 @@ pub enum HomeQuery {
     Launch(Uuid),
 }
 
+/// A query for the log of a service, which is answered like [`HomeQuery::Logs`].
+///
+/// It is not a [`HomeQuery`], because programs may rely on that enum being complete. An older home does not
+/// understand it, and sends nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceLogQuery {
+    /// The space.
+    pub space: Uuid,
+    /// The name of the service.
+    pub service: String,
+    /// The generation; `None` for the newest one.
+    pub generation: Option<Generation>,
+    /// Whether to keep sending until the generation ends.
+    pub follow: bool,
+}
+
 /// The first frame of a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HomeReply {

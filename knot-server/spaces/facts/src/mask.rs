@@ -9,6 +9,8 @@ use knot_core::agent::{Report, Startup};
 const PIECE_LEN: usize = 12;
 /// The length of the shortest value that is replaced, in bytes.
 const MIN_LEN: usize = 4;
+/// How much of an unfinished line a [`LineMask`] holds back, in addition to the longest value, in bytes.
+const MAX_HELD: usize = 64 << 10;
 const REPLACEMENT: &[u8] = b"***";
 
 /// The byte sequences to replace.
@@ -49,13 +51,23 @@ impl Mask {
         if self.sequences.is_empty() {
             return output;
         }
-        let (mut masked, mut hidden_until) = (Vec::with_capacity(output.len()), None);
-        for (at, byte) in output.iter().enumerate() {
+        self.replace(&output, output.len(), &mut None)
+    }
+
+    /// Returns a mask for output that arrives in parts.
+    pub fn lines(&self) -> LineMask<'_> {
+        LineMask { mask: self, held: Vec::new(), hidden_until: None }
+    }
+
+    /// Masks the first `count` bytes of an output. `hidden_until` is the end of the last value that was found.
+    fn replace(&self, output: &[u8], count: usize, hidden_until: &mut Option<usize>) -> Vec<u8> {
+        let mut masked = Vec::with_capacity(count);
+        for (at, byte) in output.iter().enumerate().take(count) {
             if let Some(length) = self.longest_at(output.get(at..).unwrap_or_default()) {
                 if hidden_until.is_none_or(|end| end < at) {
                     masked.extend_from_slice(REPLACEMENT);
                 }
-                hidden_until = hidden_until.max(Some(at + length));
+                *hidden_until = (*hidden_until).max(Some(at + length));
             } else if hidden_until.is_none_or(|end| end <= at) {
                 masked.push(*byte);
             }
@@ -73,6 +85,38 @@ impl Mask {
     /// Like [`Self::bytes`], for a string.
     pub fn text(&self, text: &str) -> String {
         String::from_utf8_lossy(&self.bytes(text.into())).into_owned()
+    }
+}
+
+/// Masks output whose parts may end within a value. It holds back the unfinished line.
+pub struct LineMask<'a> {
+    mask: &'a Mask,
+    held: Vec<u8>,
+    /// The end of the last value that was found, as an offset in `held`.
+    hidden_until: Option<usize>,
+}
+
+impl LineMask<'_> {
+    /// Returns the lines that a part completes. A very long line is returned in pieces.
+    pub fn push(&mut self, part: &[u8]) -> Vec<u8> {
+        let last_break = part.iter().rposition(|byte| *byte == b'\n');
+        let complete = last_break.map(|at| self.held.len() + at + 1);
+        self.held.extend_from_slice(part);
+        // No value that begins before this offset can reach beyond the output so far.
+        let settled = self.held.len().saturating_sub(*self.mask.lengths.last().unwrap_or(&0));
+        self.release(complete.unwrap_or(if settled > MAX_HELD { settled } else { 0 }))
+    }
+
+    /// Returns the unfinished line, with a line break.
+    pub fn finish(&mut self) -> Vec<u8> {
+        if self.held.is_empty() { Vec::new() } else { self.push(b"\n") }
+    }
+
+    fn release(&mut self, count: usize) -> Vec<u8> {
+        let masked = self.mask.replace(&self.held, count, &mut self.hidden_until);
+        self.hidden_until = self.hidden_until.and_then(|end| end.checked_sub(count));
+        self.held.drain(..count);
+        masked
     }
 }
 
@@ -111,6 +155,23 @@ mod tests {
             ("no secret, hunter", "no secret, hunter"),
         ] {
             assert_eq!(mask.text(output), expected);
+        }
+    }
+
+    #[test]
+    fn a_value_is_replaced_wherever_a_long_line_is_cut() {
+        let mut mask = Mask::default();
+        mask.add_pieces("npm_0123456789abcdef");
+        mask.add_whole("ghp_0123456789ABCDEF");
+        let output = "npm_0123456789abcdef ghp_0123456789ABCDEF ".repeat(4_000);
+        for length in [7, 1_000, 16_384, 16_391] {
+            let (mut lines, mut shown) = (mask.lines(), Vec::new());
+            for part in output.as_bytes().chunks(length) {
+                shown.extend(lines.push(part));
+                assert!(lines.held.len() <= MAX_HELD + 20);
+            }
+            shown.extend(lines.finish());
+            assert!(shown == ("*** *** ".repeat(4_000) + "\n").as_bytes());
         }
     }
 

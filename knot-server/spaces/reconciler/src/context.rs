@@ -10,6 +10,7 @@ pub(crate) mod outbound;
 pub(crate) mod own_images;
 pub(crate) mod places;
 pub(crate) mod rounds;
+pub(crate) mod service_logs;
 pub(crate) mod task;
 pub mod usage;
 

@@ -1,5 +1,7 @@
 //! Answers queries about what only the home of a space has: its logs, resource usage and files.
 
+mod service_log;
+
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use knot_core::{

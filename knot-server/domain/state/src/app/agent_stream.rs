@@ -11,7 +11,7 @@ use knot_core::{
     replica::{CausalityToken, Doc},
     wire::{self, MAX_AGENT_FRAME},
 };
-use knot_facts::home_queries::HomeQuery;
+use knot_facts::home_queries::{HomeQuery, ServiceLogQuery};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -96,6 +96,16 @@ pub trait AgentConnector: Send + Sync {
         home: ServerId,
         query: HomeQuery,
     ) -> BoxFuture<'_, Result<AgentReader, ReachError>>;
+
+    /// Like [`AgentConnector::ask`], for the log of a service. An older home sends nothing.
+    #[doc(hidden)]
+    fn ask_for_service_log(
+        &self,
+        _home: ServerId,
+        _query: ServiceLogQuery,
+    ) -> BoxFuture<'_, Result<AgentReader, ReachError>> {
+        Box::pin(async { Ok(Box::new(tokio::io::empty()) as AgentReader) })
+    }
 }
 
 /// Why no stream to an agent could be opened.

@@ -50,6 +50,7 @@ routes! {
         DISMISS_COPY = Post "/spaces/{space}/dismiss-copy",
             action("dismiss-copy", "dismiss the other copy of space {space} of {owner}");
         GET_LOGS = Get "/spaces/{space}/logs", for_confined();
+        GET_SERVICE_LOGS = Get "/spaces/{space}/services/{service}/logs", for_confined();
         GET_AGENT_COMMAND = Get "/spaces/{space}/agent-command";
         GET_USAGE = Get "/spaces/{space}/usage", for_confined();
         LIST_GENERATIONS = Get "/spaces/{space}/generations"

@@ -8,7 +8,7 @@ use knot_core::{
     wire::{self, MAX_PEER_FRAME},
 };
 use knot_facts::{
-    home_queries::{HomeQuery, HomeReply},
+    home_queries::{HomeQuery, HomeReply, ServiceLogQuery},
     logs::Kind,
     usage::Sample,
 };
@@ -29,6 +29,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a log the space's page shows, in bytes. Homes keep less than that.
 const MAX_LOG_SIZE: u64 = 1 << 20;
 
+/// The longest name of a service that is sent to a home, in bytes. A query must fit into a small frame.
+const MAX_SERVICE_LEN: usize = 255;
+
 /// Selects a log.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -46,15 +49,29 @@ pub struct LogQuery {
 impl LogQuery {
     /// Returns the query for the space's home.
     pub fn for_home(&self, space: &Doc<model::Space>, follow: bool) -> Result<HomeQuery, Problem> {
-        let generation = self.generation.as_deref().map(str::parse::<Generation>).transpose();
-        let generation =
-            generation.map_err(|error| Problem::new(Code::MalformedRequest, error.to_string()))?;
+        let generation = parse_generation(self.generation.as_deref())?;
         let kind = match self.kind {
             LogKind::Provision => Kind::Provision,
             LogKind::Container => Kind::Container,
         };
         Ok(HomeQuery::Logs { space: space.id().uuid(), generation, kind, follow })
     }
+}
+
+/// Selects a log of a service.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ServiceLogOptions {
+    /// The generation, such as `1.3`; by default, the latest.
+    pub generation: Option<String>,
+    /// Whether to keep the response open and send new lines, also after a restart of the service.
+    #[serde(default)]
+    pub follow: bool,
+}
+
+fn parse_generation(text: Option<&str>) -> Result<Option<Generation>, Problem> {
+    let generation = text.map(str::parse::<Generation>).transpose();
+    generation.map_err(|error| Problem::new(Code::MalformedRequest, error.to_string()))
 }
 
 /// The kind of a log.
@@ -98,7 +115,33 @@ pub async fn log_text(
     wanted: &LogQuery,
 ) -> Result<(String, String), Problem> {
     let query = wanted.for_home(space, false)?;
-    let (reply, reader) = query_home(app, space, query).await?;
+    text_of(query_home(app, space, query).await?).await
+}
+
+/// Like [`query_home`], for the log of a service.
+pub async fn query_service_log(
+    app: &App,
+    space: &Doc<model::Space>,
+    service: &str,
+    wanted: &ServiceLogOptions,
+) -> Result<(HomeReply, AgentReader), Problem> {
+    if service.len() > MAX_SERVICE_LEN {
+        return Err(Problem::new(Code::NotFound, "the space has no service with such a long name"));
+    }
+    let query = ServiceLogQuery {
+        space: space.id().uuid(),
+        service: service.to_owned(),
+        generation: parse_generation(wanted.generation.as_deref())?,
+        follow: wanted.follow,
+    };
+    let silence = "it has sent no log; if it runs an older release, ask an admin to upgrade it";
+    first_frame(app.reach.ask_for_service_log(space.placement.server, query), silence).await
+}
+
+/// Returns the generation and the text of a home's reply with a log that is not followed.
+pub async fn text_of(
+    (reply, reader): (HomeReply, AgentReader),
+) -> Result<(String, String), Problem> {
     let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
     let mut log = Vec::new();
     let read = timeout(RESPONSE_TIMEOUT, reader.take(MAX_LOG_SIZE).read_to_end(&mut log)).await;
@@ -124,6 +167,18 @@ pub async fn query_home(
     space: &Doc<model::Space>,
     query: HomeQuery,
 ) -> Result<(HomeReply, AgentReader), Problem> {
+    first_frame(
+        app.reach.ask(space.placement.server, query),
+        "it has closed the connection; try again",
+    )
+    .await
+}
+
+/// Reads the first frame of a home's reply. `silence` explains a reply without one.
+async fn first_frame(
+    asked: impl Future<Output = Result<AgentReader, ReachError>>,
+    silence: &str,
+) -> Result<(HomeReply, AgentReader), Problem> {
     let problem = |error: &ReachError| {
         let why = match error {
             ReachError::NoAgent { why } => why.clone(),
@@ -135,10 +190,10 @@ pub async fn query_home(
         )
     };
     let reply = async {
-        let mut reader = app.reach.ask(space.placement.server, query).await?;
+        let mut reader = asked.await?;
         match wire::read_frame(&mut reader, MAX_PEER_FRAME).await {
             Ok(Some(reply)) => Ok((reply, reader)),
-            Ok(None) => Err(ReachError::Failed("its home closed the connection".to_owned())),
+            Ok(None) => Err(ReachError::NoAgent { why: silence.to_owned() }),
             Err(error) => Err(ReachError::Failed(error.to_string())),
         }
     };

@@ -378,6 +378,10 @@ impl Services for Docker {
         Box::pin(self.ask("read a service's output", move |_| self.read_log(id, MAX_OUTPUT)))
     }
 
+    fn log_reader(&self) -> Option<&dyn knot_engine::service_logs::ServiceLogs> {
+        Some(self)
+    }
+
     fn announce_services<'a>(
         &'a self,
         instance: &'a Instance,

@@ -6,6 +6,7 @@
 //! nothing.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, OpenOptions},
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
@@ -56,8 +57,9 @@ impl Logs {
             for kind in [Kind::Provision, Kind::Container] {
                 self.log(space, old, kind).clear();
             }
-            let secrets = self.secrets_file(space, old);
-            warn_on_error(&secrets, fs::remove_file(&secrets));
+            for file in [self.secrets_file(space, old), self.services_file(space, old)] {
+                warn_on_error(&file, fs::remove_file(&file));
+            }
         }
         self.log(space, generation, kind)
     }
@@ -101,11 +103,7 @@ impl Logs {
 
     /// Stores the values to mask in the logs of a generation. They are removed with these logs.
     pub(crate) fn store_secrets(&self, space: Uuid, generation: Generation, sealed: &Sealed) {
-        let file = self.secrets_file(space, generation);
-        warn_on_error(&file, fs::remove_file(&file));
-        let stored =
-            create_parent(&file).and_then(|()| append(&file, sealed.to_string().as_bytes()));
-        warn_on_error(&file, stored);
+        overwrite(&self.secrets_file(space, generation), sealed.to_string().as_bytes());
     }
 
     pub(crate) fn secrets(&self, space: Uuid, generation: Generation) -> Option<Sealed> {
@@ -114,6 +112,29 @@ impl Logs {
 
     fn secrets_file(&self, space: Uuid, generation: Generation) -> PathBuf {
         self.directory.join(space.to_string()).join(format!("{generation}.secrets"))
+    }
+
+    /// Stores the masked logs of a generation's services, by their names. Those of other services stay.
+    pub(crate) fn store_services(
+        &self,
+        space: Uuid,
+        generation: Generation,
+        logs: &BTreeMap<String, String>,
+    ) {
+        let mut all = self.services(space, generation);
+        all.extend(logs.clone());
+        let json = serde_json::to_vec(&all).unwrap_or_default();
+        overwrite(&self.services_file(space, generation), &json);
+    }
+
+    /// Returns the stored logs of a generation's services, by their names.
+    pub(crate) fn services(&self, space: Uuid, generation: Generation) -> BTreeMap<String, String> {
+        let json = fs::read(self.services_file(space, generation)).unwrap_or_default();
+        serde_json::from_slice(&json).unwrap_or_default()
+    }
+
+    fn services_file(&self, space: Uuid, generation: Generation) -> PathBuf {
+        self.directory.join(space.to_string()).join(format!("{generation}.services"))
     }
 
     fn log(&self, space: Uuid, generation: Generation, kind: Kind) -> Log {
@@ -209,6 +230,11 @@ fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(bytes)
 }
 
+fn overwrite(file: &Path, bytes: &[u8]) {
+    warn_on_error(file, fs::remove_file(file));
+    warn_on_error(file, create_parent(file).and_then(|()| append(file, bytes)));
+}
+
 fn warn_on_error(path: &Path, result: io::Result<()>) {
     if let Err(error) = result
         && error.kind() != io::ErrorKind::NotFound
@@ -233,9 +259,13 @@ mod tests {
     fn logs_of_the_last_generations_are_kept() {
         let directory = tempfile::tempdir().unwrap();
         let logs = Logs::new(directory.path().join("logs"));
+        let services = BTreeMap::from([("../db".to_owned(), "ready\n".to_owned())]);
         for n in 1..=7 {
+            logs.store_services(SPACE, generation(n), &services);
             logs.open(SPACE, generation(n), Kind::Provision).line(&format!("start {n}"));
         }
+        assert!(logs.services(SPACE, generation(2)).is_empty());
+        assert_eq!(logs.services(SPACE, generation(3)), services);
         let kept: Vec<_> = (3..=7).map(generation).collect();
         assert_eq!(logs.generations(SPACE, Kind::Provision), kept);
         assert!(logs.generations(SPACE, Kind::Container).is_empty());

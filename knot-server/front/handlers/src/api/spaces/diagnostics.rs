@@ -13,7 +13,7 @@ use axum::{
 };
 use futures_util::{StreamExt as _, stream};
 use knot_api::{Generations, SpaceUsage};
-use knot_core::names::Purpose;
+use knot_core::{id::Id, model::Space, names::Purpose};
 use knot_facts::home_queries::{HomeQuery, HomeReply};
 use knot_server_http::http::{
     causality::{WithToken, document_token},
@@ -22,10 +22,12 @@ use knot_server_http::http::{
 };
 use knot_server_state::{
     access::{Caller, Lookup, permissions::SpaceAction},
-    app::App,
+    app::{AgentReader, App},
     problem::Problem,
 };
-use knot_server_views::spaces::diagnostics::{LogQuery, generations_of, query_home, usage_of};
+use knot_server_views::spaces::diagnostics::{
+    LogQuery, ServiceLogOptions, generations_of, query_home, query_service_log, usage_of,
+};
 use tokio_util::io::ReaderStream;
 
 use crate::api::endpoint::handlers;
@@ -37,6 +39,15 @@ handlers! {
     GET_LOGS => logs {
         responses((status = 200, body = String, content_type = "text/plain")),
         params(LogQuery),
+    }
+
+    /// Returns the last 256 KiB of a service's output as text, with secrets masked.
+    ///
+    /// The log of a service that has ended stays until its next start. Of a stopped space, the home keeps the last
+    /// 64 KiB before the stop. The response header `knot-generation` names the generation.
+    GET_SERVICE_LOGS => service_logs {
+        responses((status = 200, body = String, content_type = "text/plain")),
+        params(ServiceLogOptions),
     }
 
     /// Returns the shell command that starts the agent of a space, for spaces on platform `manual`.
@@ -65,13 +76,34 @@ async fn logs(
 ) -> Result<Response, Problem> {
     let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
     let query = wanted.for_home(&space, wanted.follow)?;
-    let (reply, reader) = query_home(&app, &space, query).await?;
+    let reply = query_home(&app, &space, query).await?;
+    stream_log(app, caller, space.id(), reply)
+}
+
+async fn service_logs(
+    State(app): State<App>,
+    caller: Caller,
+    PathParam((key, service)): PathParam<(String, String)>,
+    QueryParams(wanted): QueryParams<ServiceLogOptions>,
+) -> Result<Response, Problem> {
+    let space = Lookup::new(&app).find(&caller, &key, Purpose::Reading)?;
+    let reply = query_service_log(&app, &space, &service, &wanted).await?;
+    stream_log(app, caller, space.id(), reply)
+}
+
+/// Passes on the log in a home's reply, for as long as the caller may see the space.
+fn stream_log(
+    app: App,
+    caller: Caller,
+    space: Id<Space>,
+    (reply, reader): (HomeReply, AgentReader),
+) -> Result<Response, Problem> {
     let HomeReply::Text(generation) = reply else { return Err(Problem::internal()) };
     let drain = app.drain.clone();
     let revoked = async move {
         tokio::select! {
             () = app.drain.cancelled() => {}
-            () = caller.sight_revoked(&app, space.id()) => {}
+            () = caller.sight_revoked(&app, space) => {}
         }
     };
     // Without an error, clients would take the log for complete, and not ask another server.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bollard::{
+    container::LogOutput,
     models::{
         ContainerCreateBody, ContainerInspectResponse, ContainerState,
         ContainerStateStatusEnum as Status, ContainerSummary, ContainerUpdateBody,
@@ -195,6 +196,18 @@ impl Client {
             last.drain(..last.len().saturating_sub(bytes));
         }
         Ok(last.into())
+    }
+
+    /// Returns a container's output from a second on. Each message begins with its time and a space.
+    pub(crate) fn timed_output(
+        &self,
+        id: &str,
+        since: i64,
+        follow: bool,
+    ) -> BoxStream<'static, EngineResult<LogOutput>> {
+        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true);
+        let options = options.since(i32::try_from(since).unwrap_or(0)).follow(follow).tail("all");
+        self.api.logs(id, Some(options.build())).boxed()
     }
 
     /// Returns some `earlier` lines of a container's stderr, and all further ones until it ends.

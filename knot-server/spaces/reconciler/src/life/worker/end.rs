@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     backups,
-    context::{given_secrets, own_images},
+    context::{given_secrets, own_images, service_logs},
     files::{origins, volumes},
     plan::{self, Cause, restart},
     record::{Event, FilesEvent, notices},
@@ -58,6 +58,7 @@ impl Worker {
         else {
             return StopOutcome { last_line: None, result: Ok(()) };
         };
+        service_logs::store(&self.context, &**driver, instance).await;
         let output = match self.stop_with_driver(&**driver, instance, status).await {
             Ok(output) => output,
             Err(failure) => return StopOutcome { last_line: None, result: Err(failure) },
