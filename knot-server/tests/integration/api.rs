@@ -34,6 +34,7 @@ pub(crate) mod repositories;
 mod revisions;
 mod secrets;
 mod servers;
+pub(crate) mod service_logs;
 mod sessions;
 mod setbacks;
 mod sharing;

@@ -45,6 +45,7 @@ pub fn router(app: &App) -> Router<App> {
         .route("/spaces/new", get(new_space::page))
         .route("/spaces/{space}", get(space::overview::page))
         .route("/spaces/{space}/logs", get(space::logs))
+        .route("/spaces/{space}/services/{service}/logs", get(space::services::log))
         .route("/spaces/{space}/review", get(space::review::page))
         .route("/spaces/{space}/activity", get(space::activity))
         .route("/spaces/{space}/sharing", get(space::settings::sharing))

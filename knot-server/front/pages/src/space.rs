@@ -4,6 +4,7 @@ mod chart;
 mod log;
 pub(super) mod overview;
 pub(super) mod review;
+pub(super) mod services;
 pub(super) mod settings;
 mod setup;
 mod start;
@@ -17,7 +18,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use knot_api::{
-    BackupDirectory, SpaceBackups,
+    BackupDirectory, GenerationLogs, SpaceBackups,
     ports::{Access, Ports},
     review::Review,
     terminals::Terminal,
@@ -288,7 +289,7 @@ pub(super) struct SpaceVisit {
     visitor: Visitor,
     space: Doc<Space>,
     row: SpaceRow,
-    /// Empty, except on the overview.
+    /// Empty, except on the overview and with the log of a service.
     setup: SetupView,
 }
 
@@ -364,7 +365,12 @@ impl SpaceVisit {
             if may_enter(app, &caller, &space) { editor::url(app, &space).await } else { None };
         let page = html_with_values(
             &page,
-            &[("template", &about.unwrap_or_default()), ("setup", &setup), ("editor", &editor)],
+            &[
+                ("template", &about.unwrap_or_default()),
+                ("setup", &setup),
+                ("editor", &editor),
+                ("service", &setup.logged_service),
+            ],
         );
         caller.answer(page, &document_token(&space)).into_response()
     }
@@ -384,16 +390,26 @@ pub(super) async fn logs(
         promptly(diagnostics::log_text(&app, &visit.space, &query)),
         promptly(diagnostics::generations_of(&app, &visit.space))
     );
+    show_log(&app, visit, query, log, starts.unwrap_or_default()).await
+}
+
+async fn show_log(
+    app: &App,
+    visit: SpaceVisit,
+    query: LogQuery,
+    log: Result<(String, String), Problem>,
+    starts: Vec<GenerationLogs>,
+) -> Response {
     let tab = LogsTab {
         kind: match query.kind {
             LogKind::Provision => "provision",
             LogKind::Container => "container",
         },
         chosen: query.generation,
-        earlier: starts.into_iter().flatten().skip(1).map(|start| start.generation).collect(),
+        earlier: starts.into_iter().skip(1).map(|start| start.generation).collect(),
         log: log.map_err(|problem| problem.detail),
     };
-    visit.show(&app, Ok(Tab::Logs(tab))).await
+    visit.show(app, Ok(Tab::Logs(tab))).await
 }
 
 pub(super) async fn activity(

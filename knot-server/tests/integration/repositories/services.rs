@@ -75,7 +75,7 @@ services:
     health: wget -qO- 127.0.0.1:5432/starts
   cache:
     image: {image}
-    command: [sh, -c, 'wget -qO /tmp/starts 127.0.0.1:5432/starts && exec httpd -f -p 6379 -h /tmp']
+    command: [sh, -c, 'echo warm; wget -qO /tmp/starts 127.0.0.1:5432/starts && exec httpd -f -p 6379 -h /tmp']
     depends_on: [db]
     health: wget -qO- 127.0.0.1:6379/starts
 "
@@ -94,6 +94,7 @@ services:
     eventually("the containers to go", || scene.all("container").is_empty().then_some(()));
     scene.knot(&format!("space start {space}"));
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start.repeat(2));
+    assert_eq!(scene.knot(&format!("logs {space} --service cache --previous")), "warm\n");
 
     let label = format!("label=knot.service.space={}", shown["id"].as_str().unwrap());
     let cache = scene.docker(&[
@@ -106,6 +107,7 @@ services:
     ]);
     scene.docker(&["kill", cache.trim()]);
     assert_has(scene.wait_for_notice(&space), &["service cache exited with status 137", "restart"]);
+    assert_eq!(scene.knot(&format!("logs {space} --service cache")), "warm\n");
 }
 
 #[test]

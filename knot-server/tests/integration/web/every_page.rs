@@ -8,7 +8,10 @@ use std::fs;
 use knot_test_support::{dev::DevCluster, files::path, programs::knot_server, tools::tool};
 use serde_json::json;
 
-use crate::e2e::browser::{Browser, display::TOO_WIDE};
+use crate::{
+    api::{fixture::PASSWORD, service_logs::server_with_service},
+    e2e::browser::{Browser, display::TOO_WIDE},
+};
 
 /// Collects exceptions, files that do not load, and violations of the policy.
 const WATCH: &str = "globalThis.faults = [];
@@ -165,4 +168,31 @@ async fn every_page_is_accessible_and_keeps_to_its_policy() {
     let inject = "document.head.append(Object.assign(document.createElement('script'), { text: 'ran = 1' }))";
     inspector.browser.value(inject).await;
     inspector.browser.until("faults.includes('script-src-elem') && !globalThis.ran").await;
+}
+
+/// The platform of the cluster above runs no services, so this test has a fake home.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_controls_of_a_service_are_accessible_and_work() {
+    let Some(mut inspector) = Inspector::start().await else { return };
+    let (server, _, id) = server_with_service().await;
+    inspector.browser.sign_in_as(&server.url("/spaces/web"), "root", PASSWORD).await;
+    inspector.browser.loaded("#service-db").await;
+    inspector.check("services").await;
+
+    inspector.browser.click("#empty-service-db button").await;
+    let asks = "document.querySelector('#ask-empty-volumes[open]')?.innerText.includes('db-data')";
+    inspector.browser.until(asks).await;
+    inspector.check("services-empty").await;
+    assert!(server.space(&id).service_restarts.is_empty());
+    inspector.browser.click("#ask-empty-volumes [value=go]").await;
+    let restarts = "document.querySelector('#service-db').innerText.includes('Restarting')";
+    inspector.browser.until(restarts).await;
+    assert!(server.space(&id).service_restarts["db"].empties_volumes);
+
+    inspector.browser.open(&server.url("/spaces/web/services/db/logs")).await;
+    let shows = "document.querySelector('[data-log]')?.innerText.includes('db: <b>ready</b>')";
+    inspector.browser.until(shows).await;
+    inspector.check("services-log").await;
+    assert!(inspector.findings.is_empty(), "{}", inspector.findings.join("\n"));
 }

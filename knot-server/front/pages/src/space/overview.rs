@@ -22,7 +22,7 @@ use knot_server_views::{
 use serde::Deserialize;
 
 use super::{
-    SpaceVisit, promptly,
+    SpaceVisit, promptly, services,
     setup::{LoggedStep, SetupView},
 };
 use crate::{
@@ -76,6 +76,7 @@ pub(crate) async fn page(
     };
     let mut volumes = volumes::of_space(&app, &lookup, caller, space.id());
     volumes.retain(|volume| !volume.is_archived());
+    let services = services::rows(&visit, &ports);
     let tab = OverviewTab {
         start: start(&app, &visit, &logs),
         by_hand: is_manual && visit.may(SpaceAction::AgentCommand),
@@ -87,7 +88,7 @@ pub(crate) async fn page(
         volumes: volumes.into_iter().map(|volume| volume.name).collect(),
         depends_on: space.depends_on.iter().filter_map(name).collect(),
     };
-    visit.setup = SetupView { work, memory, destination, ..setup(&app, &visit, &logs) };
+    visit.setup = SetupView { work, memory, destination, services, ..setup(&app, &visit, &logs) };
     visit.show(&app, Ok(Tab::Overview(tab))).await
 }
 

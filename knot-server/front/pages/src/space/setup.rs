@@ -6,7 +6,10 @@ use knot_api::{SetupStep, Work};
 use knot_core::agent::workspace::Step;
 use knot_server_monitoring::health::span;
 
-use super::log::{self, Line};
+use super::{
+    log::{self, Line},
+    services::ServiceRow,
+};
 
 /// How many of a step's last lines the page shows.
 const STEP_LINES: usize = 100;
@@ -28,6 +31,9 @@ pub(super) struct SetupView {
     pub(super) memory: Vec<u64>,
     /// The URL of the port that the user was opening, once the space runs.
     pub(super) destination: Option<String>,
+    pub(super) services: Vec<ServiceRow>,
+    /// The service whose log the tab *Logs* shows; empty for a log of the space.
+    pub(super) logged_service: String,
 }
 
 impl SetupView {

@@ -46,11 +46,14 @@ impl HomeQueryServer {
         let mask = given_secrets::mask(&self.0, Id::from_uuid(space), generation);
         let open = |id: &String| Reader::new(engine, &instance, id.clone(), &mask);
         let mut reader = containers.get(name).map(open);
-        let is_starting = self.is_starting(space, generation);
+        let is_declared =
+            self.status(space).workspace.is_some_and(|one| one.services.contains(&query.service));
         let log = match &mut reader {
             Some(reader) => latest(reader).await,
-            None if is_starting && query.follow => Ok(Vec::new()),
-            None if is_starting => Err(format!("service `{name}` has not started yet")),
+            None if is_declared && query.follow => Ok(Vec::new()),
+            None if is_declared => Err(format!(
+                "service `{name}` has not started: try again, or see the provisioning log"
+            )),
             None => Err(unknown(name, &containers)),
         };
         match log {
@@ -115,14 +118,14 @@ impl HomeQueryServer {
         } else if generation.n == 0 {
             "the space has no logs yet: it was never started".to_owned()
         } else if driver.is_some_and(|driver| driver.services().is_none()) {
-            format!("there is no log of a service: platform `{name}` runs no services")
+            format!("cannot read the log: platform `{name}` runs no services; Docker and Podman do")
         } else if !self.0.engines.responds(platform) {
             "cannot read the service's log: the engine does not respond; try again later".to_owned()
         } else if self.is_starting(*space, generation) {
             format!("service `{service}` has not started yet")
         } else {
             format!(
-                "there is no log of service `{service}` in generation {generation}: it did not run, or its log was not kept"
+                "service `{service}` has no log in generation {generation}: it did not run, or its log was not kept"
             )
         };
         self.refuse(why, to).await
@@ -154,8 +157,8 @@ async fn latest(reader: &mut Reader<'_>) -> Result<Vec<u8>, String> {
 fn unknown(name: &str, with_logs: &BTreeMap<String, String>) -> String {
     match Vec::from_iter(with_logs.keys().map(String::as_str)).join(", ") {
         others if others.is_empty() => {
-            format!("there is no log of service `{name}`: no service of the space has started")
+            format!("service `{name}` has no log: no service of the space has started")
         }
-        others => format!("there is no log of service `{name}`, only of {others}"),
+        others => format!("service `{name}` has no log: expected one of {others}"),
     }
 }
