@@ -1,6 +1,8 @@
 //! Containers next to a space: from its template, and from Compose files.
 
-use knot_test_support::{images::private, registry::PASSWORD, wait::eventually};
+use knot_test_support::{
+    images::private, registry::PASSWORD, terminal_user::TerminalUser, wait::eventually,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -108,6 +110,20 @@ services:
     scene.docker(&["kill", cache.trim()]);
     assert_has(scene.wait_for_notice(&space), &["service cache exited with status 137", "restart"]);
     assert_eq!(scene.knot(&format!("logs {space} --service cache")), "warm\n");
+    let mut follower =
+        TerminalUser::at(&mut scene.command(&["logs", space.as_str(), "--service", "cache", "-f"]));
+    follower.sees("warm\r\n");
+
+    // Only the services start again, and the one that has failed gets its name back.
+    scene.shell(&space, "touch /tmp/mark");
+    scene.knot(&format!("space restart {space} --service db"));
+    scene.knot(&format!("space restart {space} --service cache"));
+    assert_eq!(follower.sees("warm\r\n"), "warm\r\n");
+    assert_eq!(scene.shell(&space, "rm /tmp/mark; wget -qO- cache:6379/starts"), start.repeat(3));
+    assert_has(scene.knot(&format!("space show {space}")), &["cache (running), db (running)"]);
+    let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+    assert_has(emptied, &["knot volume reattach"]);
+    assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 
 #[test]

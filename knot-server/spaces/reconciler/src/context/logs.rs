@@ -57,7 +57,7 @@ impl Logs {
             for kind in [Kind::Provision, Kind::Container] {
                 self.log(space, old, kind).clear();
             }
-            for file in [self.secrets_file(space, old), self.services_file(space, old)] {
+            for file in [self.secrets_file(space, old), self.service_logs_file(space, old)] {
                 warn_on_error(&file, fs::remove_file(&file));
             }
         }
@@ -110,30 +110,52 @@ impl Logs {
         fs::read_to_string(self.secrets_file(space, generation)).ok()?.parse().ok()
     }
 
+    /// Stores how the newest generation has started its services. A crash leaves the old content or the new one.
+    pub(crate) fn store_services(&self, space: Uuid, sealed: &Sealed) {
+        let file = self.services_file(space);
+        let new = file.with_extension("new");
+        warn_on_error(&new, fs::remove_file(&new));
+        let written =
+            create_parent(&new).and_then(|()| append(&new, sealed.to_string().as_bytes()));
+        warn_on_error(&file, written.and_then(|()| fs::rename(&new, &file)));
+    }
+
+    pub(crate) fn services(&self, space: Uuid) -> Option<Sealed> {
+        fs::read_to_string(self.services_file(space)).ok()?.parse().ok()
+    }
+
+    fn services_file(&self, space: Uuid) -> PathBuf {
+        self.directory.join(space.to_string()).join("services")
+    }
+
     fn secrets_file(&self, space: Uuid, generation: Generation) -> PathBuf {
         self.directory.join(space.to_string()).join(format!("{generation}.secrets"))
     }
 
     /// Stores the masked logs of a generation's services, by their names. Those of other services stay.
-    pub(crate) fn store_services(
+    pub(crate) fn store_service_logs(
         &self,
         space: Uuid,
         generation: Generation,
         logs: &BTreeMap<String, String>,
     ) {
-        let mut all = self.services(space, generation);
+        let mut all = self.service_logs(space, generation);
         all.extend(logs.clone());
         let json = serde_json::to_vec(&all).unwrap_or_default();
-        overwrite(&self.services_file(space, generation), &json);
+        overwrite(&self.service_logs_file(space, generation), &json);
     }
 
     /// Returns the stored logs of a generation's services, by their names.
-    pub(crate) fn services(&self, space: Uuid, generation: Generation) -> BTreeMap<String, String> {
-        let json = fs::read(self.services_file(space, generation)).unwrap_or_default();
+    pub(crate) fn service_logs(
+        &self,
+        space: Uuid,
+        generation: Generation,
+    ) -> BTreeMap<String, String> {
+        let json = fs::read(self.service_logs_file(space, generation)).unwrap_or_default();
         serde_json::from_slice(&json).unwrap_or_default()
     }
 
-    fn services_file(&self, space: Uuid, generation: Generation) -> PathBuf {
+    fn service_logs_file(&self, space: Uuid, generation: Generation) -> PathBuf {
         self.directory.join(space.to_string()).join(format!("{generation}.services"))
     }
 
@@ -261,11 +283,11 @@ mod tests {
         let logs = Logs::new(directory.path().join("logs"));
         let services = BTreeMap::from([("../db".to_owned(), "ready\n".to_owned())]);
         for n in 1..=7 {
-            logs.store_services(SPACE, generation(n), &services);
+            logs.store_service_logs(SPACE, generation(n), &services);
             logs.open(SPACE, generation(n), Kind::Provision).line(&format!("start {n}"));
         }
-        assert!(logs.services(SPACE, generation(2)).is_empty());
-        assert_eq!(logs.services(SPACE, generation(3)), services);
+        assert!(logs.service_logs(SPACE, generation(2)).is_empty());
+        assert_eq!(logs.service_logs(SPACE, generation(3)), services);
         let kept: Vec<_> = (3..=7).map(generation).collect();
         assert_eq!(logs.generations(SPACE, Kind::Provision), kept);
         assert!(logs.generations(SPACE, Kind::Container).is_empty());

@@ -45,7 +45,7 @@ pub(crate) async fn store(context: &Context, driver: &dyn Driver, instance: &Ins
         Some(BTreeMap::from_iter(join_all(reads).await.into_iter().flatten()))
     };
     if let Ok(Some(logs)) = timeout(STORE_TIMEOUT, read_all).await {
-        context.logs.store_services(space, generation, &logs);
+        context.logs.store_service_logs(space, generation, &logs);
     }
 }
 

@@ -39,7 +39,7 @@ impl HomeQueryServer {
         };
         // The services of a stopping space are gone before its instance.
         if !containers.contains_key(name)
-            && self.0.logs.services(space, generation).contains_key(name)
+            && self.0.logs.service_logs(space, generation).contains_key(name)
         {
             return self.stored_service_log(query, generation, to).await;
         }
@@ -106,7 +106,7 @@ impl HomeQueryServer {
         generation: Generation,
         to: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<()> {
-        let stored = self.0.logs.services(*space, generation);
+        let stored = self.0.logs.service_logs(*space, generation);
         if let Some(log) = stored.get(service) {
             return self.write_log(generation, log.as_bytes(), to).await;
         }
