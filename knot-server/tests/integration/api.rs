@@ -35,6 +35,7 @@ mod revisions;
 mod secrets;
 mod servers;
 mod services;
+pub(crate) mod service_logs;
 mod sessions;
 mod setbacks;
 mod sharing;

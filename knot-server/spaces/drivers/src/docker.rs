@@ -43,6 +43,7 @@ mod scratch;
 mod separation;
 mod service_commands;
 mod service_lists;
+mod service_logs;
 mod services;
 mod settings;
 mod shipped;

@@ -20,6 +20,7 @@ pub mod powers;
 pub mod rescue;
 pub mod run;
 mod service_commands;
+pub mod service_logs;
 mod services;
 mod shared;
 mod shipping;
