@@ -42,7 +42,7 @@ fn surroundings(spec: &InstanceSpec) -> serde_json::Value {
         // No builder whose result is cached has these.
         config_hash: _, entrypoint: _, command: _, shm_size: _, mounts: _, bind_mounts: _, published: _,
         devices: _, job: _, desired_change: _, home: _, hosts: _, privileged: _, system: _,
-        shares_editor: _, restart: _, checkout: _, read_only: _, binds: _, new_sources: _,
+        shares_editor: _, restart: _, checkout: _, read_only: _, binds: _, new_sources: _, own_names: _,
     } = spec;
     // Only the gate sees its other rules.
     let allowed = outgoing.as_ref().map(|rules| &rules.allowed);
