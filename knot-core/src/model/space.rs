@@ -337,7 +337,7 @@ crate::entity! {
         takeovers_seen: Map<Id<User>, u64> [LargestWins],
         /// The generation after which users have allowed one start to replace missing volumes by empty ones.
         empty_after: Field<Generation> [LargestWins],
-        /// The last value of `rebuild` for which a home has reset the space's systems.
+        /// The last value of `rebuild` that a home has carried out. Releases up to 0.3 write it only if they reset systems.
         rebuilt: Field<Generation> [LargestWins],
         /// The space whose files this one began with. See [`Space::awaited_original`].
         original: Field<Option<Id<Space>>>,

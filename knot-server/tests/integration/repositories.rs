@@ -3,6 +3,7 @@
 //! A test with a short name, such as `killed_mid_clone`, plays the failure schedule of that name.
 
 mod addresses;
+mod applied;
 mod binds;
 mod ceiling;
 mod checkouts;

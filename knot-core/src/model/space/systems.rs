@@ -1,7 +1,7 @@
 //! The systems of a space and of its services: their files outside volumes.
 //!
 //! To documents and backups, a system is a declared volume with a name that no template can give. So are the
-//! changes that a reset has set aside.
+//! changes that a reset has set aside, and the applied recipe of a repository.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -18,6 +18,8 @@ pub enum SystemVolume<'a> {
     Current(&'a str),
     /// The changes that the system of a service had before a reset. Later ones have higher numbers.
     Previous(u64, &'a str),
+    /// The recipe that the last build has applied. It describes the images of the systems.
+    Recipe,
 }
 
 impl<'a> SystemVolume<'a> {
@@ -27,6 +29,7 @@ impl<'a> SystemVolume<'a> {
         match split(name) {
             (".system", service) => Some(Self::Current(service)),
             (".previous", rest) => Some(Self::Previous(split(rest).0.parse().ok()?, split(rest).1)),
+            (".recipe", "") => Some(Self::Recipe),
             _ => None,
         }
     }
@@ -36,6 +39,7 @@ impl<'a> SystemVolume<'a> {
         match self {
             Self::Current("") => "the system".to_owned(),
             Self::Current(service) => format!("the system of service {service}"),
+            Self::Recipe => "the applied configuration".to_owned(),
             Self::Previous(_, service) => {
                 format!("the previous changes to {}", Self::Current(service).describe())
             }
@@ -47,6 +51,7 @@ impl fmt::Display for SystemVolume<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let service = match *self {
             Self::Current(service) => f.write_str(".system").map(|()| service)?,
+            Self::Recipe => return f.write_str(".recipe"),
             Self::Previous(number, service) => write!(f, ".previous-{number}").map(|()| service)?,
         };
         if service.is_empty() { Ok(()) } else { write!(f, "-{service}") }
@@ -102,7 +107,7 @@ mod tests {
 
     #[test]
     fn names_are_read_back() {
-        for one in [Current(""), Current("my-db"), Previous(1, ""), Previous(12, "3-db")] {
+        for one in [Current(""), Current("my-db"), Previous(1, ""), Previous(12, "3-db"), Recipe] {
             assert_eq!(SystemVolume::parse(&one.to_string()), Some(one));
         }
         for ordinary in ["system", ".systems", ".previous", ".previous-x", "home"] {

@@ -57,6 +57,12 @@ pub struct WorkspaceStatus {
     pub config: Option<String>,
     /// The generation that found no such file. Later starts do not look again, until a rebuild.
     pub without_config: Option<Generation>,
+    /// Names the applied recipe and its volume, once a start of this term has read or written that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied: Option<String>,
+    /// Whether the space runs without its system, so that a stop keeps only volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_system: bool,
     /// The last known state of the checkout; `None` until the clone is complete.
     pub head: Option<Head>,
     /// The steps of the home. Their lines are in the log of the provisioning.

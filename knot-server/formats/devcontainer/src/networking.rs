@@ -64,6 +64,12 @@ impl Recipe {
         earlier.map(|one| one.name.clone()).collect()
     }
 
+    /// Returns the names of the services that have an image of their own.
+    #[doc(hidden)]
+    pub fn service_names(&self) -> Vec<String> {
+        self.project.services.iter().map(|service| service.name.clone()).collect()
+    }
+
     fn containers(&self) -> impl Iterator<Item = &Container> {
         self.project.main.iter().chain(&self.project.services)
     }

@@ -132,6 +132,32 @@ pub trait Images: Send + Sync {
     /// The engine fails.
     fn keep<'a>(&'a self, image: &'a str, short: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 
+    /// Reads a text file at the top of a volume. Returns `None` if it is missing, or has more than about `max` bytes.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn read_text<'a>(
+        &'a self,
+        _volume: Uuid,
+        _name: &'a str,
+        _max: usize,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Writes a text file of root at the top of an existing volume. A driver that cannot read it does nothing.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn write_text<'a>(
+        &'a self,
+        _volume: Uuid,
+        _name: &'a str,
+        _text: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Returns the operations that carry images to other engines, if the engine has them.
     fn shipping(&self) -> Option<&dyn Shipping> {
         None

@@ -12,7 +12,7 @@ use crate::{indexes::volumes_of, resolved_template::public_values};
 /// Returns the sorted paths whose files survive a stop, by the current template and attached volumes.
 /// `~` is the home directory, and `/` the whole system. Returns `None` if knot does not manage the space's files.
 ///
-/// A path keeps its expressions if they need a variable or a secret.
+/// If a space runs without its system, only its volumes count. A path keeps its expressions if they need a variable or a secret.
 pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<String>> {
     let template = replica.get(space.template)?;
     match template.platform.parse().ok()? {
@@ -21,7 +21,10 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
         Platform::Local => return Some(vec!["~".to_owned()]),
         Platform::Docker | Platform::Podman | Platform::Nomad => {}
     }
-    if template.persist == Persist::All {
+    let status: SpaceStatus =
+        replica.record(space.id(), space.placement.server).unwrap_or_default();
+    let (runs, workspace) = (status.is_usable(), status.workspace.unwrap_or_default());
+    if template.persist == Persist::All && !(runs && workspace.lacks_system) {
         return Some(vec!["/".to_owned()]);
     }
     let names = public_values(replica, space, &template);
@@ -37,8 +40,6 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
             paths.push(volume.image_path.clone());
         }
     }
-    let status: Option<SpaceStatus> = replica.record(space.id(), space.placement.server);
-    let workspace = status.and_then(|status| status.workspace).unwrap_or_default();
     let is_own = |(name, _): &(&String, &String)| !workspace.service_volumes.contains(name);
     paths.extend(workspace.volumes.iter().filter(is_own).map(|(_, path)| path.clone()));
     paths.sort();

@@ -1,6 +1,7 @@
 //! Brings the images of a space to this server: from its engine, from a registry, or else from a keeper or a former home.
 
 mod arrival;
+mod built;
 mod duty;
 mod holders;
 mod keep;
@@ -140,7 +141,7 @@ impl<'a> Supply<'a> {
 
     /// Lets a copy of a system or of previous changes hold the image that its source holds on this engine.
     pub(crate) async fn inherit(&self, volume: &VolumeSpec) -> Result<(), Failure> {
-        if SystemVolume::parse(&volume.name).is_some()
+        if SystemVolume::parse(&volume.name).is_some_and(|one| one != SystemVolume::Recipe)
             && let Some(origin) = self.shipping.origin(volume.id).await?
             && needs_image(&origin)
         {

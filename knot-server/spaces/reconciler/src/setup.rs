@@ -2,8 +2,11 @@
 //!
 //! A repository is hostile, and the template is the ceiling of what it gets. Whatever it gets wrong, the
 //! space still starts, from an earlier image or the template's, and its record names the cause.
+//!
+//! Only the first start and a rebuild read the checkout. All others use the [applied] recipe.
 
 mod addresses;
+mod applied;
 pub(crate) mod basis;
 mod bind_volumes;
 mod binds;
@@ -18,7 +21,6 @@ pub(crate) mod editor_copies;
 pub(crate) mod features;
 mod image_files;
 mod image_volumes;
-mod inherited;
 mod initialize;
 mod install;
 mod layout;
@@ -26,6 +28,7 @@ mod limits;
 mod notices;
 mod old_services;
 mod reporter;
+mod resume;
 mod saved;
 mod saving;
 mod service_reports;
@@ -59,7 +62,10 @@ use knot_templates::powers::{self, Power};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use self::{builder::Builder, reporter::Reporter, saved::Saved};
+use self::{
+    applied::Applied, builder::Builder, construct::Again, reporter::Reporter, resume::Unusable,
+    saved::Saved,
+};
 pub(crate) use self::{
     layout::Layout,
     old_services::find_old_services,
@@ -85,6 +91,8 @@ pub(crate) struct Setup<'a> {
     reporter: Reporter<'a>,
     /// The builder that has done its work. Removing it would delay the start of the space's container.
     builder: Mutex<Option<Builder>>,
+    /// The recipe that this start has read from the checkout, until the systems are ready for it.
+    unapplied: Mutex<Option<Applied>>,
 }
 
 /// The image that a space starts from.
@@ -143,6 +151,7 @@ impl<'a> Setup<'a> {
             grants,
             reporter,
             builder: Mutex::default(),
+            unapplied: Mutex::default(),
         }
     }
 
@@ -173,26 +182,47 @@ impl<'a> Setup<'a> {
         if let Some(cause) = crash {
             return self.retreat(&format!("the last start failed: {cause}"));
         }
-        let previous =
-            Saved::find(images, self.space).await.filter(|(saved, _)| self.is_granted(saved));
-        let previous = match previous {
-            Some((saved, image)) if saved.is_current(self.space, self.template) => {
-                self.initialize_again(images, &saved).boxed().await;
-                return Origin::Repository { saved, image, is_new: false };
+        self.read_or_resume(images, repository).boxed().await
+    }
+
+    /// Reads the checkout if that is due. Otherwise, and if that fails, continues with the applied recipe.
+    async fn read_or_resume(&self, images: &dyn Images, repository: &Repository) -> Origin {
+        let (found, mut watched) = (self.find_applied(images).boxed().await, Watched::new());
+        let previous = found.as_ref().ok().and_then(|found| found.as_ref()?.saved.as_deref());
+        let mut failure = None;
+        if matches!(found, Ok(None)) || self.is_rebuild_asked(previous) {
+            match self.build(images, repository, previous, None, &mut watched).await {
+                Ok((origin, applied)) => {
+                    self.reporter.update(|status| status.applied = None);
+                    *self.unapplied.lock() = Some(applied);
+                    return origin;
+                }
+                Err(Failure(why)) => failure = Some(why),
             }
-            previous => previous,
+        }
+        let resumed = match found {
+            Ok(Some(found)) => self.resume(images, repository, found).boxed().await.map(Some),
+            Ok(None) => Ok(None),
+            Err(failure) => Err(Unusable::from(failure)),
         };
-        if self
-            .reporter
-            .read(|status| status.without_config)
-            .is_some_and(|at| at > self.space.rebuild)
-        {
-            return Origin::unread(true);
+        if let Some(why) = failure {
+            let instead = match &resumed {
+                Ok(Some(Origin::Repository { .. })) => "its previous image",
+                _ => "the template's image",
+            };
+            // Each start repeats a failed clone, and the agent's message says so.
+            let is_cloned = self.reporter.read(|status| status.head.is_some());
+            let (name, retry) =
+                (&self.space.name, if is_cloned { self.retry_command() } else { "restart" });
+            self.lacks_image(format!(
+                "{why}. The space runs {instead}; run `knot space {retry} {name}` to try again"
+            ));
         }
-        if let Some(origin) = self.resume(images).boxed().await {
-            return origin;
-        }
-        self.build_or_fall_back(images, repository, previous).await
+        let origin = resumed.unwrap_or_else(|unusable| {
+            self.report_unusable(unusable, "the template's image");
+            None
+        });
+        origin.unwrap_or(Origin::Template { may_clone: false, watched })
     }
 
     /// Returns whether the host policy and the template still grant all that the build of an image has used.
@@ -205,42 +235,20 @@ impl<'a> Setup<'a> {
         })
     }
 
-    async fn build_or_fall_back(
+    /// Waits for a turn, and then runs [`Self::construct`] within the deadline.
+    async fn build(
         &self,
         images: &dyn Images,
         repository: &Repository,
-        previous: Option<(Box<Saved>, String)>,
-    ) -> Origin {
-        let mut watched = Watched::new();
+        previous: Option<&Saved>,
+        again: Option<&Again<'_>>,
+        watched: &mut Watched,
+    ) -> Result<(Origin, Applied), Failure> {
         let _turn = self.wait_for_turn().await;
-        let built =
-            timeout(BUILD_DEADLINE, self.construct(images, repository, &mut watched).boxed());
+        let built = self.construct(images, repository, previous, again, watched).boxed();
         let late =
             |_| Err(Failure(format!("it took more than {} min", BUILD_DEADLINE.as_secs() / 60)));
-        let why = match built.await.unwrap_or_else(late) {
-            Ok(origin) => return origin,
-            Err(Failure(why)) => why,
-        };
-        let previous = match previous {
-            None => self.inherited(images).boxed().await,
-            previous => previous,
-        };
-        let instead =
-            if previous.is_some() { "its previous image" } else { "the template's image" };
-        // Each start repeats a failed clone, and the agent's message says so.
-        let is_cloned = self.reporter.read(|status| status.head.is_some());
-        let (name, retry) =
-            (&self.space.name, if is_cloned { self.retry_command() } else { "restart" });
-        self.lacks_image(format!(
-            "{why}. The space runs {instead}; run `knot space {retry} {name}` to try again"
-        ));
-        match previous {
-            Some((mut saved, image)) => {
-                self.follow_moves(images, &mut saved).boxed().await;
-                Origin::Repository { saved, image, is_new: false }
-            }
-            None => Origin::Template { may_clone: false, watched },
-        }
+        timeout(BUILD_DEADLINE, built).await.unwrap_or_else(late)
     }
 
     /// Removes the builder in the background.

@@ -80,7 +80,6 @@ fn the_space_of_a_repository_continues_twice_without_its_registry_and_its_forge(
     for work in ["first", "second"] {
         scene.shell(&space, &format!("echo {work} >> /etc/db"));
         lose_home(&mut scene, &space);
-        scene.wait_until_saved(&space);
     }
     assert_eq!(
         scene.shell(&space, "cat /etc/db; echo $IMAGE"),

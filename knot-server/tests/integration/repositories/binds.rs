@@ -57,7 +57,7 @@ services:
     scene.shell(&space, "echo mine > /etc/note");
     scene.knot(&format!("backup now {space}"));
     scene.knot(&format!("backup restore {space}"));
-    scene.wait_until_saved(&space);
+    scene.wait_until_running(&space);
     let read = "cat /etc/note packages/a /var/log/app/a /.volumes/checkout/.vscode/hidden";
     assert_eq!(scene.shell(&space, read), "mine\nleft\nline\nhidden\n");
 

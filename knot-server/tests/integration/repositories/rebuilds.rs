@@ -42,7 +42,10 @@ fn clone_keeps_work() {
     assert_eq!(scene.shell(&space, STATE), before);
     scene.knot(&format!("space move {space} --to beta"));
     scene.through = 1;
-    assert_eq!(scene.wait_until_saved(&space)["home"], "beta");
+    assert_eq!(
+        scene.wait_until(&space, "the move", |shown| shown["home"] == "beta")["cause"],
+        Value::Null
+    );
     assert_eq!(scene.shell(&space, "cat /srv/logs/a logs/a"), "line\nline\n");
     assert_eq!(scene.shell(&space, STATE), before);
     assert_eq!(scene.forge.requests("").len(), requests);

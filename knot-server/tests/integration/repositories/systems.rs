@@ -373,7 +373,7 @@ fn a_development_container_keeps_its_system_until_a_rebuild() {
     let copy = format!("{}-copy", scene.name);
     scene.knot(&format!("space copy {space} {copy}"));
     scene.adopt(&copy);
-    scene.wait_until_saved(&copy);
+    scene.wait_until_running(&copy);
     assert_changed(&scene, &copy);
     assert_eq!(scene.shell(&copy, "cat /etc/created README"), "once\nhello\n");
 

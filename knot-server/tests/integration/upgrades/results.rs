@@ -71,7 +71,7 @@ fn a_compose_space_of_31251c1_keeps_its_services_on_localhost() {
     check(&scene, "copy");
     scene.knot(&format!("space move {moved} --to beta"));
     scene.knot(&format!("space start {moved}"));
-    scene.wait_until_saved(&moved);
+    scene.wait_until_running(&moved);
     scene.knot(&format!("space rebuild {moved}"));
     check(&scene, &moved);
 

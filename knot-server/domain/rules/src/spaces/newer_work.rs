@@ -37,6 +37,9 @@ pub(super) fn show(app: &App, space: &Doc<Space>) -> Vec<OtherCopy> {
 fn describe(root: &str) -> Option<String> {
     Some(match root.parse::<Tree>().ok()? {
         Tree::Home => "home directory".to_owned(),
+        Tree::Volume(name) if SystemVolume::parse(&name) == Some(SystemVolume::Recipe) => {
+            "applied configuration".to_owned()
+        }
         Tree::Volume(name) if SystemVolume::parse(&name).is_some() => "system".to_owned(),
         Tree::Volume(name) => format!("volume {name}"),
         Tree::Attached(_) => "attached volumes (only through `knot backup get`)".to_owned(),

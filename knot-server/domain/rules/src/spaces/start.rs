@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use knot_backups::volumes::catalogue;
 use knot_core::{
+    generation::Generation,
     id::{Author, ChangeHash, Id, ServerId},
     model::{
         DesiredState, NoticeTopic, ObservedState, Persist, Repository, Space, SpaceStatus,
@@ -114,7 +115,11 @@ async fn set_running(
             edit.set(Space::restart, ended.max(edit.restart));
         }
         if let Write::Rebuild(repository) = write {
-            edit.set_sparse(Space::rebuild, ended.unwrap_or_default().max(edit.rebuild));
+            // A copy or a moved space has a recipe before its first start in this term.
+            let ended =
+                ended.unwrap_or_default().max(Generation { term: edit.placement.term, n: 0 });
+            edit.set(Space::restart, ended.max(edit.restart));
+            edit.set(Space::rebuild, ended.max(edit.rebuild));
             if repository.is_some() {
                 edit.set(Space::repository, repository);
             }

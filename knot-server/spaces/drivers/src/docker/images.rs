@@ -13,9 +13,9 @@ use knot_engine::{
 use uuid::Uuid;
 
 use super::{
-    Docker,
+    Docker, empty,
     engine::{
-        Client, EngineResult, Kind, STALL_TIMEOUT,
+        Client, EngineResult, Entry, Kind, STALL_TIMEOUT,
         failure::{engine_message, is_conflict, is_timeout, needs_login, refusal},
     },
     find::find,
@@ -24,8 +24,10 @@ use super::{
     network,
     ownership::blocking_file,
     pulled,
+    scratch::Scratch,
     survey::{Place, Survey},
     user::UserSpec,
+    volume,
 };
 
 /// The variable that engines add if an image lacks it.
@@ -52,6 +54,15 @@ impl Docker {
             client.remove_unnamed(&replaced).await;
         }
         Ok(())
+    }
+
+    /// Returns a scratch container with a volume, and the path of the volume.
+    async fn open_volume(&self, client: &Client, id: Uuid) -> EngineResult<(Scratch, String)> {
+        let name = volume::name(self.owner, id);
+        // The container would create a missing volume, without labels.
+        client.volume(&name).await?.ok_or_else(|| refusal("the volume does not exist"))?;
+        let (top, image) = (Scratch::path_of(&name), empty::ensure(client).await?);
+        Ok((self.scratch(client, &image, &[name]).await?, top))
     }
 
     async fn commit(&self, client: &Client, space: Uuid, short: &str) -> EngineResult<u64> {
@@ -226,6 +237,35 @@ impl Images for Docker {
         }))
     }
 
+    fn read_text<'a>(
+        &'a self,
+        volume: Uuid,
+        name: &'a str,
+        max: usize,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(self.ask("read a volume", move |client| async move {
+            let (scratch, top) = self.open_volume(&client, volume).await?;
+            let archive = client.download(&scratch.name, &format!("{top}/{name}"), max).await;
+            scratch.remove(&client).await;
+            archive?.as_deref().map(first_text).transpose()
+        }))
+    }
+
+    fn write_text<'a>(
+        &'a self,
+        volume: Uuid,
+        name: &'a str,
+        text: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("write to a volume", move |client| async move {
+            let (scratch, top) = self.open_volume(&client, volume).await?;
+            let entries = [Entry::file(name, 0o644, text.as_bytes())];
+            let written = client.overwrite(&scratch.name, &top, &entries).await;
+            scratch.remove(&client).await;
+            written
+        }))
+    }
+
     fn shipping(&self) -> Option<&dyn Shipping> {
         Some(self)
     }
@@ -250,6 +290,15 @@ impl Images for Docker {
             }
         }))
     }
+}
+
+/// Returns the content of the first entry of a tar archive.
+fn first_text(archive: &[u8]) -> EngineResult<String> {
+    let (mut archive, mut content) = (tar::Archive::new(archive), Vec::new());
+    if let Some(entry) = archive.entries()?.next() {
+        io::copy(&mut entry?, &mut content)?;
+    }
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 async fn require(client: &Client, name: &str) -> EngineResult<ImageDetails> {

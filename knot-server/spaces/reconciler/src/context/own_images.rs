@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use knot_core::{clock::Timestamp, id::Id, model::Space};
-use knot_engine::{Driver, Images, InstanceSpec, OwnImage, Progress};
+use knot_engine::{Images, InstanceSpec, OwnImage, Progress};
 use knot_facts::failure::Failure;
 use knot_rights::principal::Principal;
 use sha2::{Digest as _, Sha256};
@@ -44,21 +44,17 @@ pub(crate) fn of_inputs(space: &Space, inputs: &[u8]) -> String {
     format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
 }
 
-/// Removes the images of a deleted space. If that fails, a later sweep does it.
-pub(crate) async fn remove_images(driver: &dyn Driver, space: Id<Space>) {
-    if let Some(images) = driver.images() {
-        remove(images, |own| {
-            Vec::from_iter(own.into_iter().filter(|one| is_built_for(one, space)))
-        })
-        .await;
-    }
-}
-
 /// Removes unused images regularly, until the server stops.
 pub(crate) async fn sweep(context: Arc<Context>) {
     let has_left = |space: Id<Space>| match context.replica.get(space) {
         Some(space) => space.placement.server != context.me,
-        None => context.replica.tombstone(space).is_some(),
+        // An undeleted space takes them over, like the volumes.
+        None => {
+            context.replica.tombstone(space).is_some() && {
+                let since = context.replica.deletion_learned(space).unwrap_or_default();
+                context.replica.has_passed(since, context.options.volume_retention)
+            }
+        }
     };
     let sweeps = async {
         loop {

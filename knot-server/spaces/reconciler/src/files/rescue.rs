@@ -140,6 +140,7 @@ async fn open(
     trees.retain(
         |tree, _| !matches!(as_system(tree), Some(SystemVolume::Current(of)) if !of.is_empty()),
     );
+    trees.retain(|tree, _| as_system(tree) != Some(SystemVolume::Recipe));
     if trees.is_empty() {
         let nothing = "the space has no files that survive a stop".to_owned();
         return Err(Failure(lost.into_iter().next().unwrap_or(nothing)));

@@ -64,7 +64,7 @@ impl<'a> Arrival<'a> {
         }
     }
 
-    /// Provides the images that the template names.
+    /// Provides the images that the template names, and those of the repository.
     pub(crate) async fn provide_named(&self) -> Result<(), Failure> {
         for (service, spec) in named_in(&self.template) {
             let provided = self.supply.provide_named(&spec, &Progress::ignored()).await;
@@ -84,6 +84,7 @@ impl<'a> Arrival<'a> {
                 checked.map_err(|failure| refusal(&self.mask, failure))?;
             }
         }
+        Box::pin(self.supply.take_along()).await;
         Ok(())
     }
 

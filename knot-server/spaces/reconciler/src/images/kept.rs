@@ -1,9 +1,7 @@
 //! Gives a start the images that keepers hold, this server among them.
 
-use std::collections::BTreeSet;
-
 use knot_core::id::ServerId;
-use knot_engine::{Cargo, Progress};
+use knot_engine::Cargo;
 use knot_facts::{
     failure::Failure,
     image_stock::{self, Role},
@@ -12,21 +10,6 @@ use knot_facts::{
 use super::{Supply, holders};
 
 impl Supply<'_> {
-    /// Gives this server the images that a former home has built for the space's repository, under the same short
-    /// names. Returns `false` if keepers hold none, or if one of them cannot be had.
-    pub(crate) async fn provide_built(&self, progress: &Progress) -> Result<bool, Failure> {
-        let mut built = image_stock::all_held(&self.context.replica, self.space.id());
-        built.retain(|(_, item)| item.role == Role::Built);
-        let names = BTreeSet::from_iter(built.into_iter().map(|(_, item)| item.key));
-        for short in &names {
-            let (kept, into) = (self.kept(Role::Built, short), Cargo::Own { short: short.clone() });
-            if !self.ship(kept, &into, progress).await? {
-                return Ok(false);
-            }
-        }
-        Ok(!names.is_empty())
-    }
-
     /// Returns the copies of an image on this server and on reachable keepers, the best first.
     pub(super) fn kept(&self, role: Role, key: &str) -> Vec<(ServerId, Cargo)> {
         let (replica, mut copies) = (&self.context.replica, Vec::new());

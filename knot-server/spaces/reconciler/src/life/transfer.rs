@@ -64,6 +64,9 @@ pub(crate) async fn install(
     }
     // A copy may start long after its original has gone.
     let supply = space.awaited_original().and(images::Supply::new(context, &space, &*driver));
+    if let Some(supply) = &supply {
+        Box::pin(supply.take_along()).await;
+    }
     for tree in &incoming.trees {
         let spec = volumes::incoming(context, id, &template, tree, placement);
         if let Some(supply) = &supply {

@@ -225,8 +225,9 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
     // Another term may have other files.
     let workspace = before.workspace.filter(|_| before.generation.term == start.generation.term);
     let workspace = workspace.map(|workspace| {
-        let WorkspaceStatus { without_config, head, image_size, volumes, .. } = *workspace;
-        WorkspaceStatus { without_config, head, image_size, volumes, ..Default::default() }.into()
+        let WorkspaceStatus { without_config, applied, head, image_size, volumes, .. } = *workspace;
+        WorkspaceStatus { without_config, applied, head, image_size, volumes, ..Default::default() }
+            .into()
     });
     SpaceStatus {
         state: ObservedState::Provisioning,

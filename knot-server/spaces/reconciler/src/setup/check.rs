@@ -95,8 +95,10 @@ impl Setup<'_> {
     /// Returns whether the space starts from the image of its repository, without a build.
     async fn has_saved_image(&self) -> bool {
         let Some(images) = self.images() else { return false };
-        let saved = Saved::find(images, self.space).await;
-        saved.is_some_and(|(saved, _)| saved.is_current(self.space, self.template))
+        let Some((saved, _)) = Saved::find_any(images, self.space).await else { return false };
+        let is_applied =
+            self.is_marked(Some(&*saved)) || saved.volumes_reset_at == self.space.volumes_reset_at;
+        is_applied && saved.is_on(self.template) && !self.is_rebuild_asked(Some(&*saved))
     }
 
     /// Returns whether this start resets a system, or gives one a new container. All of them then get one: the

@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use knot_core::{
@@ -18,9 +21,15 @@ use knot_input::{
 };
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
+use uuid::Uuid;
 
 use super::{
-    Origin, Setup, Watched, builder::Builder, notices::Notices, old_services, saved::Saved,
+    Origin, Setup, Watched,
+    applied::{Applied, Sources},
+    builder::Builder,
+    notices::Notices,
+    old_services,
+    saved::Saved,
 };
 use crate::{context::own_images, files::volumes};
 
@@ -29,6 +38,29 @@ const MAX_FILES: usize = 64;
 
 /// The images so far, by service. A build runs once, however many services need it.
 pub(super) type Provided = BTreeMap<String, Result<ImageDetails, String>>;
+
+/// The applied recipe, for a construction that must repeat it.
+pub(super) struct Again<'a> {
+    saved: &'a Saved,
+    sources: Sources,
+    has_changed: AtomicBool,
+}
+
+impl<'a> Again<'a> {
+    pub(super) fn new(saved: &'a Saved, sources: Sources) -> Self {
+        Self { saved, sources, has_changed: AtomicBool::new(false) }
+    }
+
+    /// Returns whether the checkout has lost something that the construction needs.
+    pub(super) fn has_changed(&self) -> bool {
+        self.has_changed.load(Ordering::Relaxed)
+    }
+
+    fn refuse(&self, what: &str) -> Failure {
+        self.has_changed.store(true, Ordering::Relaxed);
+        Failure(format!("{what} has changed since the last build"))
+    }
+}
 
 /// The state of one construction.
 pub(super) struct Construction<'a> {
@@ -41,6 +73,11 @@ pub(super) struct Construction<'a> {
     pub(super) old_services: BTreeSet<String>,
     /// The elements of the host policy that were granted so far.
     access: Mutex<BTreeSet<String>>,
+    /// The applied recipe, if the space has one.
+    pub(super) previous: Option<&'a Saved>,
+    pub(super) again: Option<&'a Again<'a>>,
+    /// The parts of the checkout that it has used so far.
+    sources: Mutex<Sources>,
 }
 
 impl Setup<'_> {
@@ -50,10 +87,14 @@ impl Setup<'_> {
         &self,
         images: &dyn Images,
         repository: &Repository,
+        previous: Option<&Saved>,
+        again: Option<&Again<'_>>,
         watched: &mut Watched,
-    ) -> Result<Origin, Failure> {
-        let previous = Saved::find_any(images, self.space).await.map(|(saved, _)| saved);
-        let old_services = old_services::of(&self.context.replica, self.space, previous.as_deref());
+    ) -> Result<(Origin, Applied), Failure> {
+        let label = Saved::find_any(images, self.space).await.map(|(saved, _)| saved);
+        let old_services =
+            old_services::of(&self.context.replica, self.space, previous.or(label.as_deref()));
+        let inputs = again.and_then(|again| again.sources.inputs.clone()).unwrap_or_default();
         let step = self.reporter.begin("clone").await;
         let builder = match self.start_with_checkout(images, &step.progress).await {
             Ok(builder) => builder,
@@ -66,6 +107,9 @@ impl Setup<'_> {
             repository,
             old_services,
             access: Mutex::default(),
+            previous,
+            again,
+            sources: Mutex::new(Sources { inputs: Some(inputs), ..Sources::default() }),
         };
         let work = async {
             let cloned = builder.clone_repository(&step.progress).await;
@@ -78,8 +122,13 @@ impl Setup<'_> {
             construction.run(watched).await
         };
         let origin = self.with_credentials(&builder, work).await?;
+        let sources = construction.sources.into_inner();
         *self.builder.lock() = Some(builder);
-        Ok(origin)
+        let saved = match &origin {
+            Origin::Repository { saved, .. } => Some(saved.clone()),
+            Origin::Template { .. } => None,
+        };
+        Ok((origin, Applied { saved, sources }))
     }
 
     /// Answers the builder's requests for credentials during some work.
@@ -175,6 +224,8 @@ impl Construction<'_> {
             initializes,
             old_services: self.old_services.clone(),
             access: std::mem::take(&mut self.access.lock()),
+            build: Some(Uuid::new_v4()),
+            base: Some(image.clone()),
         };
         saved.home = images.home_directory(&image, &setup.plan(&saved).remote_user).await?;
         saved.description()?;
@@ -218,9 +269,14 @@ impl Construction<'_> {
         watched: &mut Watched,
         progress: &Progress,
     ) -> Result<Option<(String, Config)>, Failure> {
-        let found = self.builder.configurations().await?;
-        let Some(path) = knot_devcontainer::choose(&found, self.repository.config.as_deref())?
-        else {
+        let path = match self.again {
+            Some(again) => Some(again.saved.config.clone()),
+            None => {
+                let found = self.builder.configurations().await?;
+                knot_devcontainer::choose(&found, self.repository.config.as_deref())?
+            }
+        };
+        let Some(path) = path else {
             progress.line(
                 "the repository has no devcontainer.json: the space runs the template's image",
             );
@@ -248,9 +304,35 @@ impl Construction<'_> {
         path: String,
         watched: &mut Watched,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let content = self.builder.read(&path).await?;
-        watched.insert(path, content.as_deref().map(digest));
+        let applied = self.again.map(|again| (again, again.saved.watched.get(&path)));
+        let content = match (applied, self.again.and_then(|one| one.sources.files.get(&path))) {
+            (Some((_, Some(None))), _) => None,
+            (_, Some(text)) => Some(text.clone().into_bytes()),
+            (_, None) => self.builder.read(&path).await?,
+        };
+        let now = content.as_deref().map(digest);
+        if let Some((again, then)) = applied
+            && then.cloned().flatten() != now
+        {
+            return Err(again.refuse(&path));
+        }
+        if let Some(content) = &content {
+            self.sources.lock().add(&path, content);
+        }
+        watched.insert(path, now);
         Ok(content)
+    }
+
+    /// Records the hash of a build context or a local Feature. Fails if the applied recipe was built from others.
+    pub(super) fn note_input(&self, what: &str, hash: &[u8]) -> Result<(), Failure> {
+        let input = digest(hash);
+        if let Some(again) = self.again
+            && again.sources.inputs.as_ref().is_some_and(|all| !all.contains(&input))
+        {
+            return Err(again.refuse(what));
+        }
+        self.sources.lock().inputs.get_or_insert_default().insert(input);
+        Ok(())
     }
 
     /// Returns a host that the engine or this server would dial for the repository, although the space may not.

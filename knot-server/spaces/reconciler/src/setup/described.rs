@@ -8,14 +8,11 @@ use knot_devcontainer::{Base, ImageName, ImageStep, Project};
 use knot_engine::{ImageDetails, Progress};
 use knot_facts::failure::Failure;
 
-use super::{
-    construct::{Construction, Provided},
-    saved::Saved,
-};
+use super::construct::{Construction, Provided};
 
 impl Construction<'_> {
     /// Returns the ids of the services' images. The space starts without a service whose image fails, unless
-    /// that would reset the service's system, or `never` would cost it a service that it has had.
+    /// that would reset the service's system or alter the applied recipe, or `never` would cost it a service that it has had.
     pub(super) async fn service_images(
         &self,
         project: &Project,
@@ -28,8 +25,9 @@ impl Construction<'_> {
             match self.image(project, name, path, provided, omissions).await {
                 Ok(image) => ids.extend(image.map(|(_, image)| (name.clone(), image.id))),
                 Err(Failure(why)) => {
-                    if self.setup.needs_described_image(name).await?
-                        || self.needs_previous(project, name).boxed().await
+                    if self.again.is_some()
+                        || self.needs_previous(project, name)
+                        || self.setup.needs_described_image(name).await?
                     {
                         return Err(Failure(format!("service {name} has no image: {why}")));
                     }
@@ -48,20 +46,13 @@ impl Construction<'_> {
     }
 
     /// Returns whether a service may fetch no image, and the space's previous image has that service.
-    async fn needs_previous(&self, project: &Project, service: &str) -> bool {
-        let Self { setup, images, .. } = *self;
+    fn needs_previous(&self, project: &Project, service: &str) -> bool {
         let steps = project.image_steps(service).unwrap_or_default();
-        if steps.iter().all(|step| step.may_pull) {
-            return false;
-        }
-        let previous = match Saved::find(images, setup.space).await {
-            None => setup.inherited(images).await,
-            found => found,
-        };
-        previous.is_some_and(|(saved, _)| {
-            setup.is_granted(&saved)
-                && setup.plan(&saved).services.iter().any(|one| one.name == service)
-        })
+        steps.iter().any(|step| !step.may_pull)
+            && self.previous.is_some_and(|saved| {
+                self.setup.is_granted(saved)
+                    && self.setup.plan(saved).services.iter().any(|one| one.name == service)
+            })
     }
 
     /// Fetches or builds the image of the space, or of the `service` with this name. Returns it with its

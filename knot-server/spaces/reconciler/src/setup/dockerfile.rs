@@ -108,6 +108,7 @@ impl Construction<'_> {
         progress: &Progress,
     ) -> Result<ImageDetails, Failure> {
         let (context, arguments) = (builder.read_context(build, None).await?, &build.arguments);
+        self.note_input(&format!("the context of {}", build.source), &context)?;
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
         let inputs = (&build.dockerfile, arguments, &build.target, ids, &context);
         let inputs = [serde_json::to_vec(&inputs)?, self.setup.outbound_inputs()].concat();

@@ -41,8 +41,13 @@ impl Setup<'_> {
         let (step, path) = (self.reporter.begin(STEP).await, saved.config.clone());
         let work = async {
             let builder = self.start_with_checkout(images, &step.progress).await?;
-            // Another branch may lack the file.
-            let Some(content) = builder.read(&path).await? else { return Ok(()) };
+            let mut sources = self.read_applied(images).await?.unwrap_or_default().sources;
+            // Releases up to 0.3 have kept only the digest of the file.
+            let content = match sources.files.remove(&path) {
+                Some(text) => Some(text.into_bytes()),
+                None => builder.read(&path).await?,
+            };
+            let Some(content) = content else { return Ok(()) };
             let config = spawn_blocking(move || Config::parse(&path, &content)).await??;
             self.with_credentials(&builder, self.run_initialize(&builder, &config, &step.progress))
                 .await

@@ -121,6 +121,7 @@ impl Construction<'_> {
             self.builder.pack(Pack { directory: path.to_owned(), ..Pack::default() }).await?;
         let archive = archive.collect(*room).await?.unwrap_or_default();
         *room -= archive.len();
+        self.note_input(path, &archive)?;
         spawn_blocking(move || features::unpack(archive.into())).await?
     }
 

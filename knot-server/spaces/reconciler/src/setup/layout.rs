@@ -122,6 +122,7 @@ impl Setup<'_> {
         }
         let systems = self.add_systems(origin, &mut spec, &mut services, progress).await?;
         volumes.extend(systems.volumes);
+        self.mount_recipe(&mut spec, &mut volumes);
         let has_commands = !self.template.startup_script.is_empty()
             || !self.template.command.is_empty()
             || container.as_ref().is_some_and(|one| {
@@ -132,7 +133,6 @@ impl Setup<'_> {
         workspace.container = container;
         workspace.has_services = !services.is_empty();
         workspace.notices = self.reporter.problems().into_iter().map(|one| one.message).collect();
-        workspace.notices.extend(systems.notices);
         workspace.remarks = systems.remarks;
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts

@@ -1,4 +1,4 @@
-//! The description of a space's image. It is a label of the image, so that one operation stores both.
+//! The description of a space's image. The [applied](super::applied) one is in a volume, and a label of the image repeats it.
 //!
 //! The engine writes the saved image as it writes a layer. That can drop access control lists,
 //! extended attributes, holes, fractions of times, and files whose names begin with `.wh.`. A file
@@ -15,6 +15,7 @@ use knot_devcontainer::{Networking, Recipe};
 use knot_engine::Images;
 use knot_facts::failure::Failure;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{Watched, addresses::as_released};
 use crate::context::own_images;
@@ -48,21 +49,16 @@ pub(crate) struct Saved {
     /// The containers that the space has had since release 0.2.0 or earlier. Read them with [`Saved::old_services`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) old_services: BTreeSet<String>,
+    /// Tells builds apart, also those of a copy and its original. Releases up to 0.3 write none.
+    #[serde(default)]
+    pub(super) build: Option<Uuid>,
+    /// The id of the image before the creation commands, on the engine that has built it.
+    #[serde(default)]
+    pub(super) base: Option<String>,
 }
 
 impl Saved {
-    /// Returns the description and the id of the image that a space has saved with its current volumes.
-    ///
-    /// An image is only a cache: after an error, the space is built again.
-    pub(super) async fn find(
-        images: &dyn Images,
-        space: &Doc<Space>,
-    ) -> Option<(Box<Self>, String)> {
-        let found = Self::find_any(images, space).await;
-        found.filter(|(saved, _)| saved.volumes_reset_at == space.volumes_reset_at)
-    }
-
-    /// Like [`Self::find`], also for an image that was saved with earlier volumes.
+    /// Returns the description and the id of a space's image on this server. It may not be the applied one.
     pub(super) async fn find_any(
         images: &dyn Images,
         space: &Doc<Space>,
@@ -91,10 +87,14 @@ impl Saved {
         as_released(self.recipe.networking_of(service), of_space.as_deref(), &self.old_services)
     }
 
-    /// Returns `false` after a request to rebuild, and after a change of the template's image below it.
-    pub(super) fn is_current(&self, space: &Space, template: &Template) -> bool {
-        self.generation > space.rebuild
-            && self.template_image.as_ref().is_none_or(|image| *image == template.image)
+    /// Returns `false` after a change of the template's image below it.
+    pub(super) fn is_on(&self, template: &Template) -> bool {
+        self.template_image.as_ref().is_none_or(|image| *image == template.image)
+    }
+
+    /// Returns a string that is the same for all descriptions of one build.
+    pub(super) fn identity(&self) -> String {
+        format!("{} {} {}", self.build.unwrap_or_default(), self.generation, self.volumes_reset_at)
     }
 
     pub(super) fn description(&self) -> Result<String, Failure> {

@@ -40,19 +40,17 @@ use crate::{
 /// How long previous changes stay. The first start after that removes them.
 pub(super) const RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// The volumes and notices that systems add to a layout.
+/// The volumes and remarks that systems add to a layout.
 #[derive(Default)]
 pub(super) struct Additions {
     /// Mount points by volume name. Those of systems only give them a volume, and are not used.
     pub(super) volumes: BTreeMap<String, String>,
-    /// The problems for users who open a terminal.
-    pub(super) notices: Vec<String>,
-    /// Other sentences for them.
+    /// Sentences for users who open a terminal.
     pub(super) remarks: Vec<String>,
 }
 
 impl Setup<'_> {
-    /// Sets the system of each container that keeps one.
+    /// Sets the system of each container that keeps one. Applies a new recipe once no system of the previous one is left.
     pub(super) async fn add_systems(
         &self,
         origin: &Origin,
@@ -60,16 +58,21 @@ impl Setup<'_> {
         services: &mut [Wanted],
         progress: &Progress,
     ) -> Result<Additions, StartFailure> {
-        let Some(engine) = self.driver.systems() else { return Ok(Additions::default()) };
+        let Some(engine) = self.driver.systems() else {
+            self.apply().await?;
+            return Ok(Additions::default());
+        };
         self.name_systems(origin, spec, services);
         let known = self.system_volumes();
         if spec.system.is_none() && known.is_empty() {
+            self.apply().await?;
             return Ok(Additions::default());
         }
         let has_config = matches!(origin, Origin::Repository { .. });
         let is_makeshift =
             self.reporter.problems().iter().any(|one| may_change_images(one.kind, has_config));
         let is_rebuild = self.space.rebuild > self.space.rebuilt && !is_makeshift;
+        let is_read = self.unapplied.lock().is_some();
         let (mut record, mut additions) = (self.systems_record(), Additions::default());
         if is_rebuild {
             record.dormant.clear();
@@ -103,8 +106,15 @@ impl Setup<'_> {
                 }
                 None => None,
             };
+            let is_foreign = match user.as_deref() {
+                Some(container) if is_read && !is_rebuild => {
+                    self.is_foreign(service, container).await?
+                }
+                _ => false,
+            };
             let why = match &fit {
                 _ if is_rebuild => "the space was rebuilt".to_owned(),
+                _ if is_foreign => "its image has changed".to_owned(),
                 Some(Fit::OtherImage) => "its image has changed".to_owned(),
                 Some(Fit::ImageGone(cause)) => {
                     format!("the version of its image is not available ({cause})")
@@ -118,15 +128,16 @@ impl Setup<'_> {
             if is_makeshift {
                 if let Some(container) = user.take() {
                     container.system = None;
-                    additions.notices.push(format!(
-                        "{} is safe, but not in use: a stop keeps only volumes",
-                        system.describe()
-                    ));
+                    self.leave_unused(system);
                 }
                 continue;
             }
             let next = user.as_deref().and_then(|one| Some(one.system.as_ref()?.key.as_str()));
-            let dormant = if is_rebuild { None } else { self.as_dormant(service, next).await? };
+            let dormant = if is_rebuild || is_foreign {
+                None
+            } else {
+                self.as_dormant(service, next).await?
+            };
             if let Some(name) =
                 self.set_aside(engine, service, &why, &helper_image, progress).await?
             {
@@ -146,6 +157,7 @@ impl Setup<'_> {
                 .await?;
             }
         }
+        self.apply().await?;
         if is_rebuild {
             self.mark_rebuilt().await?;
         }
@@ -164,6 +176,29 @@ impl Setup<'_> {
         self.add_previous(&mut record, &mut additions).await?;
         self.write_systems(&record).await?;
         Ok(additions)
+    }
+
+    /// Returns whether a system was made on another image than this start has read from the checkout.
+    ///
+    /// All images of a repository have one key, since older servers would reset a system with another one.
+    async fn is_foreign(&self, service: &str, container: &InstanceSpec) -> Result<bool, Failure> {
+        let Some(images) = self.images() else { return Ok(false) };
+        let Some(origin) = self.origin_of(service).await? else { return Ok(false) };
+        let has_key = container.system.as_ref().is_some_and(|one| one.key == origin.key);
+        Ok(has_key
+            && origin.is_whole
+            && images.inspect(&container.image).await?.is_none_or(|one| one.id != origin.image))
+    }
+
+    /// Tells users that this start goes without a system. The system needs the applied recipe, so that one stays.
+    fn leave_unused(&self, system: SystemVolume<'_>) {
+        let is_unapplied = self.unapplied.lock().take().is_some();
+        self.reporter.update(|status| {
+            status.unsaved &= !is_unapplied;
+            status.lacks_system |= system == SystemVolume::Current("");
+        });
+        let name = system.describe();
+        self.lacks_image(format!("{name} is safe, but not in use: a stop keeps only volumes"));
     }
 
     /// Returns whether a system would be reset unasked if its container did not get the image that the repository describes.
@@ -263,7 +298,7 @@ impl Setup<'_> {
     pub(super) fn system_volumes(&self) -> Vec<Doc<Volume>> {
         let mut all = volumes_of(&self.context.replica, self.space.id());
         all.retain(|volume| {
-            SystemVolume::parse(&volume.name).is_some()
+            SystemVolume::parse(&volume.name).is_some_and(|one| one != SystemVolume::Recipe)
                 && !volume.dropped
                 && volume.platform == self.template.platform
                 && volumes::missing::has_existed(self.context, self.space, volume)
@@ -302,7 +337,7 @@ impl Setup<'_> {
         Ok(Some(aside.name))
     }
 
-    async fn mark_rebuilt(&self) -> Result<(), Failure> {
+    pub(super) async fn mark_rebuilt(&self) -> Result<(), Failure> {
         let (rebuild, by) = (self.space.rebuild, Author::Server(self.context.me));
         let edit = self.context.replica.edit(self.space.id(), by, move |edit| {
             edit.set(Space::rebuilt, rebuild.max(edit.rebuilt));

@@ -263,6 +263,7 @@ fn possible_names(
         String::new(),
         Repository::VOLUME.to_owned(),
         SystemVolume::Current("").to_string(),
+        SystemVolume::Recipe.to_string(),
     ]);
     let (mut services, mut last) = (Vec::new(), 0);
     for name in &names {

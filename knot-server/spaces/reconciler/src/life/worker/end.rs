@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     backups,
-    context::{given_secrets, own_images},
+    context::given_secrets,
     files::{origins, volumes},
     plan::{self, Cause, restart},
     record::{Event, FilesEvent, notices},
@@ -219,9 +219,6 @@ impl Worker {
         {
             // Leftover directories cost only disk space, and the error names them.
             tracing::warn!(space = %self.space, %error, "removing a deleted space's data failed");
-        }
-        if let (Ok(driver), Some(_)) = (self.driver(&status.driver), &status.workspace) {
-            own_images::remove_images(&**driver, self.space).await;
         }
         self.context.logs.remove(self.space.uuid());
         self.context.usages.remove(self.space.uuid());
