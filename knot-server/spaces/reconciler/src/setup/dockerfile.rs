@@ -110,6 +110,7 @@ impl Construction<'_> {
             (builder.read_context(build, None).await?, &self.setup.builder_spec());
         let arguments = &BTreeMap::from_iter(build.arguments.clone().into_iter().chain(secret));
         let target = build.target.as_deref();
+        self.note_input(&format!("the context of {}", build.source), &context)?;
         let ids: Vec<_> = bases.iter().map(|base| &base.id).collect();
         let inputs = (&build.dockerfile, arguments, target, ids, &context);
         let short = self.setup.cache_name(like, &inputs)?;

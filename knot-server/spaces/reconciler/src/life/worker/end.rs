@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     backups,
-    context::{given_secrets, own_images, service_logs},
+    context::{given_secrets, service_logs},
     files::{origins, volumes},
     plan::{self, Cause, restart},
     record::{Event, FilesEvent, notices},
@@ -220,9 +220,6 @@ impl Worker {
         {
             // Leftover directories cost only disk space, and the error names them.
             tracing::warn!(space = %self.space, %error, "removing a deleted space's data failed");
-        }
-        if let (Ok(driver), Some(_)) = (self.driver(&status.driver), &status.workspace) {
-            own_images::remove_images(&**driver, self.space).await;
         }
         self.context.logs.remove(self.space.uuid());
         self.context.usages.remove(self.space.uuid());
