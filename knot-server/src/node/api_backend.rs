@@ -40,8 +40,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     Node,
     peer_queries::{
-        ask_for_files, ask_for_obstacle, ask_for_service, ask_for_service_log, ask_home, fetch_asset, fetch_journal,
-        fetch_space, holds, wait_for_members,
+        ask_for_files, ask_for_obstacle, ask_for_service, ask_for_service_log, ask_home,
+        fetch_asset, fetch_journal, fetch_space, holds, wait_for_members,
     },
 };
 
