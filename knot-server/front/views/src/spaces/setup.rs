@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn a_command_fails_the_set_up_only_if_it_cannot_start() {
         let after = |why: &str| {
-            setup(&SpaceStatus { command_failure: Some(why.to_owned()), ..SpaceStatus::default() })
+            let command_failure = Some(why.to_owned());
+            setup(&Space::default(), &SpaceStatus { command_failure, ..SpaceStatus::default() })
         };
         assert_eq!(
             after("could not start: x").unwrap().problems,

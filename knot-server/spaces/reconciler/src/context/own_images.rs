@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use knot_core::{clock::Timestamp, id::Id, model::Space};
-use knot_engine::{Images, InstanceSpec, OwnImage, Progress};
+use knot_engine::{Driver, Images, InstanceSpec, OwnImage, Progress};
 use knot_facts::failure::Failure;
 use knot_rights::principal::Principal;
 use sha2::{Digest as _, Sha256};
@@ -42,6 +42,16 @@ pub(crate) fn of_inputs(space: &Space, inputs: &[u8]) -> String {
     let hash = Sha256::new().chain_update(key.as_bytes()).chain_update(inputs).finalize();
     let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{CACHE}{}", digits.get(..48).unwrap_or(&digits))
+}
+
+/// Removes the images of a deleted space. If that fails, a later sweep does it.
+pub(crate) async fn remove_images(driver: &dyn Driver, space: Id<Space>) {
+    if let Some(images) = driver.images() {
+        remove(images, |own| {
+            Vec::from_iter(own.into_iter().filter(|one| is_built_for(one, space)))
+        })
+        .await;
+    }
 }
 
 /// Removes unused images regularly, until the server stops.

@@ -113,7 +113,7 @@ impl Setup<'_> {
             }
         }
         let (why, image) = ("the earlier one has its image again", &container.image);
-        let aside = self.set_aside(engine, service, why, image, progress).await?;
+        let aside = self.set_aside(engine, (service, false), why, image, progress).await?;
         // Also a system that the space did not keep until now needs a volume, or it would count as lost.
         engine.reset(&system.volume).await?;
         volumes::declare(self.context, self.space, self.template, &system.volume).await?;
