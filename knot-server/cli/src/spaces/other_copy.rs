@@ -34,7 +34,7 @@ pub(super) async fn restore(
     wait_and_print(context, &client, expectation, space, wait, progress).await
 }
 
-/// Restores the first copy with newer work into a new space.
+/// Restores the first copy with newer work that the user may fetch into a new space.
 ///
 /// If several copies have newer work, the owner repeats the command. Each new space counts towards the user's limits.
 pub(super) async fn fetch(
@@ -46,7 +46,9 @@ pub(super) async fn fetch(
     let client = context.client()?;
     let space: Space =
         client.query(&routes::GET_SPACE.at([name]), &[("files", "true")]).await?.value;
-    let found = space.other_copies.iter().find_map(|copy| Some((copy, copy.backup.as_deref()?)));
+    let all = space.other_copies.iter().filter_map(|copy| Some((copy, copy.backup.as_deref()?)));
+    // If all are withheld, the server refuses the first one.
+    let found = all.min_by_key(|(copy, _)| copy.refusal.is_some());
     let Some((copy, backup)) = found else {
         let name = clean(name);
         if let Some(why) = space.files.as_ref().and_then(|one| one.unsaved_archives.as_deref()) {
@@ -82,7 +84,9 @@ pub(super) fn lines(space: &Space) -> Vec<(&'static str, Cell)> {
     let mut lines = Vec::new();
     for copy in &space.other_copies {
         lines.push(("Other copy", Cell::coloured(copy.text(), Some(Colour::Busy))));
-        if copy.backup.is_some() {
+        if let Some(why) = &copy.refusal {
+            lines.push(("Withheld", why.clone().into()));
+        } else if copy.backup.is_some() {
             lines.push(("To fetch it", format!("knot space fetch-copy {name}").into()));
         } else if !copy.files.is_empty() {
             let command = format!("knot space restore-copy {name} --from {}", copy.server);

@@ -16,6 +16,9 @@ pub struct OtherCopy {
     /// them, restore it into a new space.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
+    /// Why the caller may not fetch that backup, and who may. Present only if the request has `files=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
 }
 
 impl OtherCopy {

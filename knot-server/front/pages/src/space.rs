@@ -33,7 +33,7 @@ use knot_server_http::{
     },
     ports::editor,
 };
-use knot_server_rules::spaces::continuation;
+use knot_server_rules::spaces::{continuation, copies};
 use knot_server_state::{
     access::{
         Lookup, may_enter,
@@ -310,6 +310,7 @@ impl FromRequestParts<App> for SpaceVisit {
             Ok(space) => {
                 let view = Arc::new(knot_api::Space {
                     continuation: continuation::show(app, caller, &space),
+                    other_copies: copies::show(app, Some(caller), &space),
                     ..SpaceViews::new(app, &lookup).show(&space)
                 });
                 let row = ListedSpace::new(caller, SpaceItem::new(app, space.clone(), view))

@@ -118,7 +118,7 @@ impl<'a> SpaceViews<'a> {
             status: status.as_ref(),
             server: server.as_deref(),
             conflicts,
-            other_copies: copies::show(self.app, doc),
+            other_copies: copies::show(self.app, None, doc),
             token: space
                 .confined_to
                 .and_then(|token| Some(self.app.replica.get(token)?.name.clone())),

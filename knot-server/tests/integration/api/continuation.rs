@@ -5,8 +5,8 @@ use knot_core::{
     clock::Timestamp,
     generation::Generation,
     model::{
-        BackupFailure, DesiredState, KeeperStatus, ObservedState, Snapshot, SnapshotGaps,
-        SnapshotRef, SpaceBackups, SpaceStatus,
+        BackupFailure, BackupReason, DesiredState, KeeperStatus, ObservedState, Snapshot,
+        SnapshotGaps, SnapshotRef, Space, SpaceBackups, SpaceStatus,
     },
     net::AgentRoute,
 };
@@ -89,6 +89,21 @@ impl Scene {
         let mut record: SpaceBackups = home.record(subject, home.me()).unwrap();
         change(&mut record);
         home.publish_record(subject, &record).await.unwrap();
+    }
+
+    /// Recovers the space on alpha, with empty volumes.
+    async fn leave_beta_behind(&self) {
+        let alpha = &self.cluster.a;
+        let server = alpha.replica.me();
+        let recovery =
+            alpha.replica.edit(alpha.space(&self.space).id(), alpha.author(), move |edit| {
+                let placement = edit.next_placement(server);
+                edit.set(Space::placement, placement);
+                Space::recover_volumes(edit, placement, None);
+                Ok(())
+            });
+        recovery.await.unwrap();
+        self.cluster.sync().await;
     }
 
     async fn field(&self, client: &Client, name: &str) -> Value {
@@ -346,4 +361,45 @@ async fn the_place_of_a_backup_follows_the_released_columns() {
     let words = Vec::from_iter(output.split_whitespace()).join(" ");
     assert_has(&words, "SIZE STATE PLACE");
     assert_has(&words, "complete alpha");
+}
+
+#[tokio::test]
+async fn a_former_owners_newer_work_is_named_to_all_and_offered_to_those_who_may_fetch_it() {
+    const FETCH: &str = "Fetch into a new space";
+    for is_in_store in [false, true] {
+        let scene = Scene::start(VOLUME).await;
+        scene.keep().await;
+        let files_of = scene.cluster.a.space(&scene.space).placement;
+        scene.leave_beta_behind().await;
+        let archived = scene.change_record(|record| {
+            let work = &mut record.snapshots[0];
+            (work.reason, work.files_of, work.newer_work) =
+                (BackupReason::Archived, files_of, true);
+            if is_in_store {
+                work.reference.repository = "store".to_owned();
+            }
+        });
+        archived.await;
+        scene.cluster.sync().await;
+        let (path, backup) = (format!("/spaces/{}", scene.space), "ab".repeat(32));
+        scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+        scene.bert.post(&format!("{path}/accept"), json!({})).await.ok();
+
+        let copy = scene.field(&scene.bert, "other_copies").await[0].clone();
+        assert_eq!(copy["backup"], backup);
+        assert_has(&copy["refusal"], "an admin, or anna once the space is shared");
+        let fetch = format!("{path}/backups/{backup}/restore");
+        let refused = scene.bert.post(&fetch, json!({"name": "old"})).await.problem("not_found");
+        assert_eq!(refused["detail"], copy["refusal"]);
+        let page = scene.page("bert").await;
+        assert!(page.contains("had another owner then") && !page.contains(FETCH), "{page}");
+
+        scene.bert.post(&format!("{path}/shares"), json!({"user": "anna"})).await.ok();
+        assert_has(scene.page("anna").await, FETCH);
+        for client in [&scene.anna, &scene.cluster.a.root().await] {
+            let copy = scene.field(client, "other_copies").await[0].clone();
+            assert_eq!((&copy["backup"], &copy["refusal"]), (&json!(backup), &Value::Null));
+            client.post(&fetch, json!({"name": "old"})).await.ok();
+        }
+    }
 }

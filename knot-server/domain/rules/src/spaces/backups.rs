@@ -194,13 +194,17 @@ fn find(app: &App, caller: &Caller, space: &Doc<Space>, key: &str) -> Result<Sna
     check_owner(app, caller, space, found?)
 }
 
-/// Refuses a former owner's backup, which can have deleted files. A keeper has one only for a recovery.
+/// Refuses a former owner's backup, which can have deleted files. Unless it has newer work, a keeper has one only for a
+/// recovery.
 fn check_owner(
     app: &App,
     caller: &Caller,
     space: &Doc<Space>,
     snapshot: Snapshot,
 ) -> Result<Snapshot, Problem> {
+    if newer_work::of(app, space, &snapshot).is_some() {
+        return newer_work::check_owner(app, caller, space, &snapshot).map(|()| snapshot);
+    }
     let (is_allowed, remedy) = match keeper_of(&snapshot.reference) {
         Some(_) => (snapshot.owner.is_none_or(|owner| owner == space.owner()), ""),
         None => (

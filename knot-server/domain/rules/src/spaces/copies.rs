@@ -93,14 +93,20 @@ fn lost_copies(app: &App, space: &Doc<Space>) -> Vec<LostCopy> {
 }
 
 /// Returns the other copies of a space in the API's form, including those that recoveries have left behind.
-pub fn show(app: &App, space: &Doc<Space>) -> Vec<OtherCopy> {
+/// Lists and events have no caller.
+pub fn show(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Vec<OtherCopy> {
     let show = |LostCopy { server, files, .. }| OtherCopy {
         server: server_name(app, server),
         server_id: server.to_string(),
         files,
         backup: None,
+        refusal: None,
     };
-    lost_copies(app, space).into_iter().map(show).chain(newer_work::show(app, space)).collect()
+    lost_copies(app, space)
+        .into_iter()
+        .map(show)
+        .chain(newer_work::show(app, caller, space))
+        .collect()
 }
 
 /// Continues a space on the server of another copy, with that copy's files.

@@ -1,5 +1,8 @@
 //! The rules for newer work that a recovery or an undelete has left on another server. That server backs it up, so
 //! users fetch it by restoring the backup.
+//!
+//! The work stays when the space changes hands. On a keeper as in a store, it is then [withheld](former_owners) from the
+//! new owner, who still sees the notice.
 
 use knot_api::OtherCopy;
 use knot_backups::volumes::newer_work::{key, pending};
@@ -11,27 +14,75 @@ use knot_core::{
 };
 use knot_server_state::{
     access::{
-        Caller, check_isolation,
-        permissions::{self, SpaceAction},
+        Caller, Lookup, check_isolation,
+        permissions::{self, Action, SpaceAction},
     },
     app::{App, cluster::server_name},
+    problem::{Code, Problem},
 };
 
-use super::place;
+use super::{former_owners, place};
 
-/// Returns the copies with newer work in the API's form.
-pub(super) fn show(app: &App, space: &Doc<Space>) -> Vec<OtherCopy> {
+/// Returns the copies with newer work in the API's form. With a caller, each says why that caller cannot fetch it.
+pub(super) fn show(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Vec<OtherCopy> {
     let show = |snapshot: Snapshot| {
         let mut files = Vec::from_iter(snapshot.roots.keys().filter_map(|root| describe(root)));
         files.dedup();
+        let refusal = caller.and_then(|caller| check_fetch(app, caller, space, &snapshot).err());
         OtherCopy {
             server: server_name(app, snapshot.files_of.server),
             server_id: snapshot.files_of.server.to_string(),
             files,
             backup: Some(snapshot.reference.id),
+            refusal: refusal.map(|problem| problem.detail),
         }
     };
     pending(&app.replica, space).into_iter().map(show).collect()
+}
+
+/// Returns an error if a caller lacks a right that restoring the work into a new space needs.
+fn check_fetch(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    work: &Snapshot,
+) -> Result<(), Problem> {
+    let name = Lookup::new(app).space_name(space);
+    permissions::check_space(caller, space, &name, SpaceAction::Enter)?;
+    check_isolation(app, caller, space.template, space.placement.server)?;
+    check_owner(app, caller, space, work)?;
+    permissions::check(caller, Action::CreateSpace)?;
+    if app
+        .replica
+        .get(space.template)
+        .is_some_and(|template| permissions::may_use(caller, &template))
+    {
+        return Ok(());
+    }
+    let detail = format!("you may not create spaces from the template of {name}: ask an admin");
+    Err(Problem::new(Code::Forbidden, detail))
+}
+
+/// Refuses the work of a former owner to everybody except that user and admins.
+pub(super) fn check_owner(
+    app: &App,
+    caller: &Caller,
+    space: &Doc<Space>,
+    work: &Snapshot,
+) -> Result<(), Problem> {
+    if !former_owners::is_withheld(&app.replica, Some(caller), space, work) {
+        return Ok(());
+    }
+    let name = Lookup::new(app).space_name(space);
+    let author = work.owner.and_then(|user| app.replica.get(user));
+    let as_guest =
+        author.map(|user| format!(", or {} once the space is shared with that user,", user.name));
+    let detail = format!(
+        "cannot open the newer work: {name} had another owner then; an admin{} can get it with \
+         `knot space fetch-copy {name}`",
+        as_guest.unwrap_or_default()
+    );
+    Err(Problem::new(Code::NotFound, detail))
 }
 
 fn describe(root: &str) -> Option<String> {

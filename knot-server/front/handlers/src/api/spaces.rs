@@ -37,7 +37,9 @@ use knot_server_http::http::{
     list::ListQuery,
 };
 use knot_server_rules::spaces::{
-    continuation, duplicate,
+    continuation,
+    copies::show as show_copies,
+    duplicate,
     lifecycle::{self, Created},
     start,
 };
@@ -188,6 +190,7 @@ async fn get(
     let persistent_paths =
         paths.then(|| knot_facts::persistence::persistent_paths(&app.replica, &space));
     let shown = Space {
+        other_copies: show_copies(&app, files.then_some(&caller), &space),
         persistent_paths: persistent_paths.flatten(),
         files: files.then(|| second_copy::show(&app, &space)).flatten(),
         continuation: files.then(|| continuation::show(&app, &caller, &space)).flatten(),

@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 use knot_core::{
     id::Id,
     model::{BackupReason, Snapshot, SnapshotRef, Source, Space, SpaceBackups},
-    replica::Replica,
+    replica::{Doc, Replica},
     schema::Entity as _,
 };
 
 use super::{
     gaps::{self, Extent},
-    lineage,
+    lineage, newer_work,
     retention::share_hour,
 };
 use crate::keepers;
@@ -33,19 +33,39 @@ pub fn of_space(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
 }
 
 /// Returns the snapshots that were written under one id of a space, newest first. It leaves out those that
-/// are gone from keepers, and the history that keepers have from former owners.
+/// are gone from keepers, and the history that keepers have from former owners. Their newer work is not history.
 pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
+    let mut snapshots = recorded(replica, space);
+    if snapshots.iter().any(is_on_keeper)
+        && let Some(current) = last_document(replica, space)
+        && snapshots.iter().any(|one| is_kept_for_former_owner(one, &current))
+    {
+        let work = newer_work::pending(replica, &current);
+        hide_former_owners(&mut snapshots, &current, current.id() == space, &work);
+    }
+    snapshots
+}
+
+/// Like [`of_id`], with all snapshots of former owners.
+pub(super) fn recorded(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
     let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
     let mut snapshots: Vec<_> = written.filter(|one| !keepers::is_gone(replica, one)).collect();
     snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
-    if snapshots.iter().any(|one| is_on_keeper(one) || one.owner.is_none()) {
-        let last = lineage::last_id(replica, space);
-        if let Some(current) = replica.get(last).or_else(|| replica.deleted(last)) {
-            snapshots.iter_mut().for_each(|one| one.owner = current.owner_of(one));
-            hide_former_owners(&mut snapshots, &current, last == space);
-        }
+    if snapshots.iter().any(|one| one.owner.is_none())
+        && let Some(current) = last_document(replica, space)
+    {
+        snapshots.iter_mut().for_each(|one| one.owner = current.owner_of(one));
     }
     snapshots
+}
+
+fn last_document(replica: &Replica, space: Id<Space>) -> Option<Doc<Space>> {
+    let last = lineage::last_id(replica, space);
+    replica.get(last).or_else(|| replica.deleted(last))
+}
+
+fn is_kept_for_former_owner(snapshot: &Snapshot, space: &Space) -> bool {
+    is_on_keeper(snapshot) && snapshot.owner.is_some_and(|owner| owner != space.owner())
 }
 
 fn is_on_keeper(snapshot: &Snapshot) -> bool {
@@ -53,17 +73,23 @@ fn is_on_keeper(snapshot: &Snapshot) -> bool {
 }
 
 /// Removes keepers' snapshots of former owners, which can have files that they have deleted since. The last state of the
-/// current files remains until it has a successor, because it may be the only copy.
-fn hide_former_owners(snapshots: &mut Vec<Snapshot>, space: &Space, is_current_id: bool) {
+/// current files remains until it has a successor, because it may be the only copy. So does the newer `work`.
+fn hide_former_owners(
+    snapshots: &mut Vec<Snapshot>,
+    space: &Space,
+    is_current_id: bool,
+    work: &[Snapshot],
+) {
     let mut lacks_copy = is_current_id;
     snapshots.retain(|one| {
         let is_state = one.reason != BackupReason::Archived && one.files_of == space.volumes_reset_at;
-        if !is_on_keeper(one) || one.owner.is_none_or(|owner| owner == space.owner()) {
+        if !is_kept_for_former_owner(one, space) {
             lacks_copy &= !(is_state && gaps::has_all_trees(one));
             return true;
         }
         let is_awaited = matches!(space.pending_fill(), Some(Source::Snapshot(source)) if *source == one.reference);
-        is_awaited || (is_state && std::mem::take(&mut lacks_copy))
+        let is_work = work.iter().any(|other| other.reference == one.reference);
+        is_awaited || (is_state && std::mem::take(&mut lacks_copy)) || is_work
     });
 }
 
@@ -150,7 +176,7 @@ mod tests {
                 ..Snapshot::default()
             };
             let mut snapshots: Vec<_> = (0..).zip(owners).map(snapshot).collect();
-            hide_former_owners(&mut snapshots, &space, is_current_id);
+            hide_former_owners(&mut snapshots, &space, is_current_id, &[]);
             Vec::from_iter(snapshots.iter().map(|one| one.files))
         };
         assert_eq!(listed([former, former, None], true), [0, 2]);

@@ -95,7 +95,9 @@ fn pinned(
     situation: &Situation,
     mut pinned: BTreeSet<SnapshotRef>,
 ) -> BTreeSet<SnapshotRef> {
-    if let Some(space) = replica.get(lineage::last_id(replica, space)) {
+    let last = lineage::last_id(replica, space);
+    let deleted = || replica.deleted(last).filter(|_| !situation.is_over);
+    if let Some(space) = replica.get(last).or_else(deleted) {
         pinned.extend(newer_work::pending(replica, &space).into_iter().map(|one| one.reference));
     }
     pinned.extend(needed(&situation.all, |one| pinned.contains(one)));

@@ -279,3 +279,32 @@ fn newer_work_is_named_if_its_server_learns_of_the_recovery_together_with_the_de
         });
     }
 }
+
+#[test]
+fn the_newer_work_of_a_former_owner_stays_until_it_is_dismissed() {
+    for is_deleted in [false, true] {
+        play(71, async |world| {
+            kill_with_unsaved_work(world, false).await;
+            let author = world.doc().owner();
+            world.request_to_continue().await;
+            world.settle().await;
+            world.stop().await;
+            world.give_away().await;
+            if is_deleted {
+                world.delete().await;
+                world.wait_until_gone().await;
+            }
+            world.run(0);
+            world.wait_for_backup(BackupReason::Archived).await;
+            world.pass(Duration::from_secs(20 * 60)).await;
+            if is_deleted {
+                world.undelete().await;
+            }
+            assert_newer_work(world).await;
+            let work = world.newer_work().remove(0);
+            assert_eq!(work.owner, Some(author));
+            world.dismiss(&work).await;
+            assert!(world.backups().iter().all(|one| one.reference != work.reference));
+        });
+    }
+}

@@ -9,7 +9,9 @@ use knot_backups::{
 };
 use knot_core::{
     id::Id,
-    model::{BackupReason, Snapshot, SnapshotRef, Source, Space, SpaceBackups, Template},
+    model::{
+        BackupReason, Ownership, Snapshot, SnapshotRef, Source, Space, SpaceBackups, Template,
+    },
 };
 use knot_facts::backups::{SecondCopy, last_backup, second_copy};
 
@@ -169,6 +171,15 @@ impl World {
     /// Returns the backups with the newer work that recoveries have left behind.
     pub(crate) fn newer_work(&self) -> Vec<Snapshot> {
         newer_work::pending(self.replica(), &self.doc())
+    }
+
+    /// Makes another user the owner.
+    pub(crate) async fn give_away(&self) {
+        self.request("a change of owner", |edit| {
+            let (term, user) = (edit.ownership.term + 1, Id::from_uuid(uuid::Uuid::max()));
+            Space::begin_ownership(edit, Ownership { term, user }, 0);
+        })
+        .await;
     }
 
     /// Ends the notice about newer work.
