@@ -44,7 +44,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let request = ForUser { user };
             let target = routes::OFFER_SPACE.at([&name]);
             let space: ApiResponse<Space> = client.send(&target, Body::Json(&request)).await?;
-            for warning in space.value.transfer_warnings() {
+            // The offer stands even if this request fails.
+            let target = routes::GET_SPACE.at([&space.value.id]);
+            let detailed = client.query::<Space>(&target, &[("files", "true")]).await.ok();
+            for warning in detailed.as_ref().unwrap_or(&space).value.transfer_warnings() {
                 eprintln!("Note: {}", clean(&warning));
             }
             context.output.show(&space.raw, |_| {

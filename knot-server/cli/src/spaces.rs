@@ -167,8 +167,11 @@ pub(crate) async fn wait_and_print(
 
 async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {
     let client = context.client()?;
-    let before: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&change.name])).await?;
-    let space = before.value;
+    let target = routes::GET_SPACE.at([&change.name]);
+    let space: Space = client.query(&target, &[("files", "true")]).await?.value;
+    for work in space.missing_work() {
+        eprintln!("Note: {}", clean(&work));
+    }
     if !is_confirmed {
         stops::confirm_deletion(&client, &space).await?;
     }

@@ -51,13 +51,13 @@ pub(super) async fn fetch(
     let found = all.min_by_key(|(copy, _)| copy.refusal.is_some());
     let Some((copy, backup)) = found else {
         let name = clean(name);
-        if let Some(why) = space.files.as_ref().and_then(|one| one.unsaved_archives.as_deref()) {
-            let why = clean(why);
+        if let Some(why) = space.files.and_then(|one| one.unsaved_archives.or(one.awaited_work)) {
+            let why = clean(&why);
             return Err(Failure::operation(format!("cannot fetch a copy of {name} yet: {why}")));
         }
         return Err(Failure::operation(format!(
-            "{name} has no newer work to fetch: wait until its old home is back and has backed up its \
-             files, or look for `archived` in `knot backup ls {name}`"
+            "{name} has no newer work to fetch: for files that it had earlier, look for `archived` in \
+             `knot backup ls {name}` and `knot volume ls`"
         )));
     };
     let request = RestoreBackup { name: Some(new.unwrap_or_else(|| copy.new_name(&space.name))) };

@@ -85,6 +85,9 @@ pub(super) async fn confirm_deletion(client: &Client, space: &Space) -> Result<(
         None if may_ask && space.repository.is_some() && !work.known => {
             format!("knot cannot tell whether {name} has uncommitted or unpushed work")
         }
+        None if may_ask && !space.missing_work().is_empty() => {
+            format!("Deleting {name} also deletes that work")
+        }
         None => return Ok(()),
     };
     if !may_ask {

@@ -22,6 +22,9 @@ pub struct SpaceFiles {
     /// Why files that a restore or a recovery has set aside have no backup; left out unless that backup fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsaved_archives: Option<String>,
+    /// Which old homes may have newer work that they have yet to back up; left out if none may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_work: Option<String>,
     /// All of this for users, such as `on knot-1; also on knot-2, 18 s old`.
     pub message: String,
 }

@@ -228,6 +228,19 @@ impl Space {
             || self.system.as_ref().is_some_and(|system| system.rebuild_available)
     }
 
+    /// Returns a clause for each other server that has work which the space lacks, or may have. It is complete only if
+    /// the request had `files=true`.
+    pub fn missing_work(&self) -> Vec<String> {
+        let name = &self.name;
+        let fetch = format!("fetch it first with `knot space fetch-copy {name}`");
+        let known = self.other_copies.iter().filter(|copy| copy.backup.is_some()).map(|copy| {
+            let (server, remedy) = (&copy.server, copy.refusal.as_ref().unwrap_or(&fetch));
+            format!("the copy on {server} has work that is missing from {name}; {remedy}")
+        });
+        let awaited = self.files.as_ref().and_then(|files| files.awaited_work.clone());
+        known.chain(awaited).collect()
+    }
+
     /// Returns what a change of owner does to the backups, and how the new owner can get secrets or deleted files, as
     /// clauses for the present owner.
     pub fn transfer_warnings(&self) -> Vec<String> {
@@ -237,13 +250,9 @@ impl Space {
              from the new owner; to keep that history, or to be sure that no deleted file gets through, give \
              away a copy from `knot space copy`"
         )];
-        for copy in self.other_copies.iter().filter(|copy| copy.backup.is_some()) {
-            warnings.push(format!(
-                "the copy on {} has work that is missing from {name}, and its notice ends with the \
-                 change of owner; fetch it first with `knot space fetch-copy {name}`",
-                copy.server
-            ));
-        }
+        warnings.extend(self.missing_work().into_iter().map(|work| {
+            format!("{work}; once {name} is accepted, only its former owner as a guest, or an admin, can fetch that work")
+        }));
         if self.enterable {
             warnings.push(format!(
                 "{name} is running, and keeps any secret variables and parameters until you stop it"

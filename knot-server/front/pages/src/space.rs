@@ -49,6 +49,7 @@ use knot_server_views::{
         SpaceViews,
         backups::{self, files::FileQuery},
         diagnostics::{self, LogKind, LogQuery},
+        second_copy,
     },
     terminals,
 };
@@ -311,6 +312,7 @@ impl FromRequestParts<App> for SpaceVisit {
                 let view = Arc::new(knot_api::Space {
                     continuation: continuation::show(app, caller, &space),
                     other_copies: copies::show(app, Some(caller), &space),
+                    files: second_copy::show(app, &space),
                     ..SpaceViews::new(app, &lookup).show(&space)
                 });
                 let row = ListedSpace::new(caller, SpaceItem::new(app, space.clone(), view))

@@ -13,8 +13,17 @@ function describe(spaces) {
 
 // Returns the texts of the dialog that asks before these spaces are deleted.
 export async function deletion(spaces) {
-  const lines = await Promise.all(spaces.filter((one) => one.hasCheckout !== undefined).map(unsavedWork));
-  return { name: describe(spaces), work: lines.filter(Boolean).join("\n") };
+  const checkouts = spaces.filter((one) => one.hasCheckout !== undefined);
+  const lines = await Promise.all([...checkouts.map(unsavedWork), ...spaces.map(missingWork)]);
+  return { name: describe(spaces), work: lines.flat().filter(Boolean).join("\n") };
+}
+
+// Returns a line for each other server that has work which the space lacks, or may have.
+async function missingWork({ space, name }) {
+  const shown = await send("GET", `/api/v1/spaces/${encodeURIComponent(space)}?files=true`).catch(() => null);
+  const copies = (shown?.other_copies ?? []).filter((copy) => copy.backup);
+  const lines = copies.map((copy) => `The copy on ${copy.server} has work that is missing from ${name}.`);
+  return [...lines, shown?.files?.awaited_work && `${name}: ${shown.files.awaited_work}.`];
 }
 
 async function unsavedWork({ space, name }) {

@@ -21,7 +21,7 @@ mod troubles;
 pub mod untouched;
 
 pub use self::{
-    archives::only_holders,
+    archives::{awaited_homes, only_holders},
     audit_request::{AuditRequest, request_audit},
     coverage::{Coverage, NotCovered},
     last::last_backup,

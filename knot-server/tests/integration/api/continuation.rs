@@ -403,3 +403,33 @@ async fn a_former_owners_newer_work_is_named_to_all_and_offered_to_those_who_may
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn giving_fetching_and_deleting_name_an_old_home_until_it_has_reported() {
+    const WARNING: &str = "beta may have newer work";
+    let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
+    let errors = async |command: &str| {
+        let mut arguments = vec!["--token", scene.anna.token.as_deref().unwrap(), "space"];
+        arguments.extend(command.split(' '));
+        knot(&scene.cluster.a, home.path(), &arguments, "").await.errors
+    };
+    let report = async |state: ObservedState| {
+        let generation = Generation { term: 1, n: 1 };
+        let status = SpaceStatus { state, generation, ..SpaceStatus::default() };
+        scene.cluster.b.publish_status(&scene.space, status).await;
+        scene.cluster.sync().await;
+    };
+    scene.keep().await;
+    report(ObservedState::Running).await;
+    assert!(!errors("give api bert").await.contains(WARNING));
+    scene.leave_beta_behind().await;
+    assert_has(scene.tab("anna", "/sharing").await, WARNING);
+    for command in ["give api bert", "fetch-copy api"] {
+        assert_has(errors(command).await, WARNING);
+    }
+
+    report(ObservedState::Stopped).await;
+    assert_has(errors("fetch-copy api").await, "api has no newer work to fetch: for files");
+    report(ObservedState::Running).await;
+    assert_has(errors("delete api --yes --wait=false").await, WARNING);
+}

@@ -14,10 +14,7 @@ use knot_server_state::{
 use knot_server_views::{
     activity::Query,
     live, ports,
-    spaces::{
-        diagnostics::{self, LogKind, LogQuery},
-        second_copy,
-    },
+    spaces::diagnostics::{self, LogKind, LogQuery},
 };
 use serde::Deserialize;
 
@@ -53,7 +50,6 @@ pub(crate) async fn page(
         None => None,
     };
     let view = Arc::make_mut(&mut visit.row.view);
-    view.files = second_copy::show(&app, &visit.space);
     view.persistent_paths = knot_facts::persistence::persistent_paths(&app.replica, &visit.space);
     let (caller, space) = (&visit.visitor.caller, &visit.space);
     let recent = Query { limit: Some(RECENT_ENTRIES), ..Query::default() };

@@ -9,7 +9,7 @@ use knot_core::{
     model::{Source, Space},
     replica::Doc,
 };
-use knot_facts::backups::{SecondCopy, Standing, standing};
+use knot_facts::backups::{SecondCopy, Standing, awaited_homes, standing};
 use knot_server_rules::spaces::continuation::age;
 use knot_server_state::app::{App, cluster::server_name};
 
@@ -25,6 +25,11 @@ pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
     let archives = unsaved_archives.as_ref().filter(|why| files.reason.as_ref() != Some(*why));
     let archives = archives.map(|why| format!("; {why}"));
     files.unsaved_archives = unsaved_archives;
+    let homes = awaited_homes(&app.replica, space.id()).into_iter();
+    let homes = Vec::from_iter(homes.map(|server| server_name(app, server))).join(" and ");
+    files.awaited_work = (!homes.is_empty()).then(|| {
+        format!("{homes} may have newer work: the files from before the recovery have no final backup yet")
+    });
     let place = match copy {
         SecondCopy::NoFiles => return None,
         SecondCopy::InStore(_) => {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use knot_backups::volumes::lineage;
+use knot_backups::volumes::{lineage, newer_work};
 use knot_core::{
     id::{Id, ServerId},
-    model::{ObservedState, Placement, Space, SpaceBackups, VolumeStatus},
-    replica::Replica,
+    model::{ObservedState, Placement, Space, SpaceBackups, SpaceStatus, Volume, VolumeStatus},
+    replica::{Doc, Replica},
 };
 
 use super::{coverage::Coverage, due::Facts, members::document, retries::Retries};
-use crate::indexes::volumes_of;
+use crate::{indexes::volumes_of, servers::is_removed, volumes::engine_id};
 
 /// Returns the servers that have the only copy of an archive of a space. An undeleted space can have such archives
 /// although none is queued.
@@ -31,6 +31,40 @@ pub fn only_holders(replica: &Replica, space: Id<Space>) -> BTreeSet<ServerId> {
         }
     }
     holders
+}
+
+/// Returns the members whose files a recovery or an undelete has replaced, and that have yet to back them up. Only that
+/// backup shows whether they have newer work.
+pub fn awaited_homes(replica: &Replica, space: Id<Space>) -> BTreeSet<ServerId> {
+    let (coverage, mut homes) = (Coverage::read(replica), BTreeSet::new());
+    for id in lineage::ids(replica, space) {
+        for (server, status) in replica.all_records::<SpaceStatus>(id) {
+            let is_open = status.state != ObservedState::Gone && !is_removed(replica, server);
+            let Some(term) = status.files_term().filter(|_| is_open) else { continue };
+            let Some(facts) = Facts::read(&coverage, id, server) else { continue };
+            let used = Placement { term, server };
+            let is_awaited = match facts.space.recovery_after(used) {
+                Some(_) => !facts.record.queued.is_empty() || must_archive(replica, &facts, server),
+                None => newer_work::replacement(replica, id, used).is_some(),
+            };
+            homes.extend(is_awaited.then_some(server));
+        }
+    }
+    homes
+}
+
+/// Returns whether an old home has yet to archive the replaced files. It does that before it reports the stop.
+fn must_archive(replica: &Replica, facts: &Facts, server: ServerId) -> bool {
+    let is_replaced = |volume: &Doc<Volume>| {
+        let held =
+            replica.record::<VolumeStatus>(volume.id(), server).and_then(|one| one.engine_id);
+        let current = engine_id(volume.id(), volume, Some(&facts.space)).to_string();
+        volume.is_declared(volume.id()) && !volume.cache && held.is_some_and(|held| held != current)
+    };
+    !matches!(
+        facts.status.state,
+        ObservedState::Created | ObservedState::Stopped | ObservedState::Failed
+    ) || volumes_of(replica, facts.id).iter().any(is_replaced)
 }
 
 /// Describes archives of a space whose backup does not fit or keeps failing, on its home or on an earlier one.

@@ -6,7 +6,7 @@ use knot_core::{
     id::Id,
     model::{BackupReason, ObservedState, Snapshot, Space, SpaceBackups, SpaceStatus},
 };
-use knot_facts::backups::{SecondCopy, Unkept, only_holders};
+use knot_facts::backups::{SecondCopy, Unkept, awaited_homes, only_holders};
 
 use super::{save_on_the_only_keeper, start_and_save};
 use crate::{
@@ -289,6 +289,7 @@ fn the_newer_work_of_a_former_owner_stays_until_it_is_dismissed() {
             world.request_to_continue().await;
             world.settle().await;
             world.stop().await;
+            assert_eq!(awaited_homes(world.replica(), world.space), BTreeSet::from([world.id(0)]));
             world.give_away().await;
             if is_deleted {
                 world.delete().await;
@@ -301,6 +302,7 @@ fn the_newer_work_of_a_former_owner_stays_until_it_is_dismissed() {
                 world.undelete().await;
             }
             assert_newer_work(world).await;
+            assert_eq!(awaited_homes(world.replica(), world.space), BTreeSet::new());
             let work = world.newer_work().remove(0);
             assert_eq!(work.owner, Some(author));
             world.dismiss(&work).await;
