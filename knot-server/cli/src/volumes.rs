@@ -86,7 +86,7 @@ pub(crate) enum Command {
     /// Delete a volume and its content
     #[command(visible_alias = "rm")]
     Delete {
-        /// Name or id of the volume
+        /// Name, SPACE:NAME, id or engine id of the volume
         name: String,
         /// Delete only the archived volume with this engine id
         #[arg(long, value_name = "ENGINE_ID")]

@@ -327,3 +327,32 @@ async fn only_an_unused_volume_takes_the_place_of_one_in_use() {
     assert_eq!(anna.delete("/volumes/web:old").await.status, StatusCode::NO_CONTENT);
     assert_eq!(server.replica.get(old).unwrap().replaces, "");
 }
+
+#[tokio::test]
+async fn a_retained_volume_is_named_as_the_list_shows_it() {
+    let (server, anna, bert) = server_with_users().await;
+    let archive = Uuid::from_u128(7);
+    let (_, first) = space_with_archived(&server, &anna, &[archive]).await;
+    anna.delete("/spaces/web").await.ok();
+    let listed = anna.get("/volumes").await.ok()["volumes"][0].clone();
+    let engine = listed["engine_id"].as_str().unwrap();
+    assert_ne!(engine, first.to_string());
+    for key in ["web:data", "anna+web:data", engine] {
+        let path = format!("/volumes/{key}");
+        assert_eq!(patch(&anna, &path, json!({"keep": false})).await.ok()["id"], first.to_string());
+        bert.delete(&path).await.problem("not_found");
+    }
+    for key in ["data".to_owned(), archive.to_string()] {
+        let refused = anna.delete(&format!("/volumes/{key}")).await.problem("not_found");
+        assert!(refused["detail"].as_str().unwrap().contains("SPACE:NAME"), "{refused}");
+    }
+
+    let (_, second) = space_with_archived(&server, &anna, &[]).await;
+    anna.delete("/volumes/web:data").await.problem("volume_in_use");
+    anna.delete("/spaces/web").await.ok();
+    anna.delete("/volumes/web:data").await.problem("ambiguous_name");
+    anna.delete(&format!("/volumes/{engine}")).await.ok();
+    assert!(server.replica.get(first).is_none() && server.replica.get(second).is_some());
+    anna.delete("/volumes/web:data").await.ok();
+    assert!(server.replica.get(second).is_none());
+}

@@ -9,7 +9,7 @@ use knot_engine::Platform;
 use super::{
     Overview, ServerOverview,
     finding::{Finding, SILENT_NODE, problem, some_of, warning},
-    shortages::of_inodes,
+    shortages::{RETAINED_VOLUMES, of_inodes},
 };
 
 /// The part of a key that follows a server's prefix if the server lacks an engine. The platform follows.
@@ -154,8 +154,10 @@ impl ServerOverview {
                 let finding = if is_warning { warning } else { problem };
                 return finding(key, what, effect, remedy);
             }
-            let remedy = "Enlarge its disk, or delete spaces and the archives that `knot volume ls` lists. \
-                          Do not prune containers or volumes: they have the files of stopped spaces.";
+            let remedy = format!(
+                "Enlarge its disk, or delete spaces and the archives that `knot volume ls` lists. \
+                 {RETAINED_VOLUMES} Do not prune containers or volumes: they have the files of stopped spaces."
+            );
             if *free == 0 {
                 let effect = "Its spaces cannot write files, and may fail to start.";
                 return problem(key, format!("{engine} has a full disk."), effect, remedy);

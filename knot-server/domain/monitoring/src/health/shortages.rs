@@ -23,6 +23,10 @@ const NEED_FILES: [&str; 12] = [
     "url",
 ];
 
+/// The step that makes the deletion of a space free its room at once.
+pub(super) const RETAINED_VOLUMES: &str =
+    "The volumes of a deleted space are retained: free them with `knot volume delete SPACE:NAME`.";
+
 /// Describes a lack of inodes on a disk of `owner`. `left` is 0, or an upper bound.
 pub(super) fn of_inodes(key: String, owner: &str, left: u64) -> Outage {
     let (what, effect) = match left {
@@ -35,9 +39,11 @@ pub(super) fn of_inodes(key: String, owner: &str, left: u64) -> Outage {
             "Without inodes, its disk counts as full.",
         ),
     };
-    let remedy = "Check with `df -i`. Find directories with many files with `du --inodes`, and delete \
-                  files or spaces.";
-    Outage { key, what, effect: effect.to_owned(), remedy: remedy.to_owned(), is_warning: left > 0 }
+    let remedy = format!(
+        "Check with `df -i`. Find directories with many files with `du --inodes`, and delete files or \
+         spaces. {RETAINED_VOLUMES}"
+    );
+    Outage { key, what, effect: effect.to_owned(), remedy, is_warning: left > 0 }
 }
 
 /// Describes a lack of inodes in the data directory of a server, unless its bytes have run out too.

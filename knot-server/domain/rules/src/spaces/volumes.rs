@@ -30,7 +30,7 @@ use knot_server_state::{
         locks::{Claim, while_holding},
     },
     auth::roles::Permission,
-    names,
+    names::{self, spaces::TypedName},
     problem::{Code, Problem},
 };
 use uuid::Uuid;
@@ -38,6 +38,10 @@ use uuid::Uuid;
 /// How a declared volume becomes unused.
 const ONCE_DROPPED: &str =
     "if the template has dropped it, restart the space first; if the repository has, rebuild it";
+
+/// The end of the message for a key that names no volume.
+const HOW_TO_NAME: &str = "; name a volume of a space as SPACE:NAME or by its engine id, and an archived one with \
+                           `SPACE:NAME --archived ENGINE_ID`";
 
 /// Returns whether the template of a space has declared the volume.
 pub fn is_declared(volume: &Doc<Volume>) -> bool {
@@ -196,29 +200,39 @@ async fn change(
     Ok(edited.await?)
 }
 
-/// Returns the volume that a key refers to, if the caller may change it. The key is an id, the name
-/// of one of the caller's own volumes, or `SPACE:NAME`.
+/// Returns the volume that a key refers to, if the caller may change it. The key is an id, an engine id, the
+/// name of one of the caller's own volumes, or `SPACE:NAME`. A live space wins over deleted ones with its name.
 fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
     let lookup = Lookup::new(app);
-    let not_found = || Problem::not_found("volume", key);
-    let volume = if let Ok(id) = Uuid::parse_str(key) {
-        app.replica.get(Id::<Volume>::from_uuid(id)).ok_or_else(not_found)?
-    } else if let Some((space, name)) = key.split_once(':') {
-        let space = lookup.find_for(caller, space, SpaceAction::Volumes)?;
-        app.replica.get(Volume::id_of(space.id(), name)).ok_or_else(not_found)?
-    } else {
-        let mut named = named(app, caller, key);
-        if named.len() > 1 {
-            let ids: Vec<_> = named.iter().map(|volume| volume.id().to_string()).collect();
-            let detail = format!(
-                "{} volumes have the name {key}: use one of the ids {}",
-                ids.len(),
-                ids.join(" or ")
-            );
-            return Err(Problem::new(Code::AmbiguousName, detail));
+    let not_found = || {
+        let mut problem = Problem::not_found("volume", key);
+        if problem.code == Code::NotFound {
+            problem.detail.push_str(HOW_TO_NAME);
         }
-        named.pop().ok_or_else(not_found)?
+        problem
     };
+    let mut found = if let Ok(id) = Uuid::parse_str(key) {
+        let by_id = app.replica.get(Id::<Volume>::from_uuid(id));
+        by_id.map_or_else(|| with_engine_id(app, caller, id), |volume| vec![volume])
+    } else if let Some((space, name)) = key.split_once(':') {
+        match lookup.find_for(caller, space, SpaceAction::Volumes) {
+            Ok(space) => Vec::from_iter(app.replica.get(Volume::id_of(space.id(), name))),
+            Err(problem) if problem.code == Code::NotFound => retained(app, caller, space, name),
+            Err(problem) => return Err(problem),
+        }
+    } else {
+        named(app, caller, key)
+    };
+    if found.len() > 1 {
+        let ids: Vec<_> = found.iter().map(|volume| volume.id().to_string()).collect();
+        let detail = format!(
+            "{} volumes have the name {key}: use one of the ids {}",
+            ids.len(),
+            ids.join(" or ")
+        );
+        return Err(Problem::new(Code::AmbiguousName, detail));
+    }
+    let volume = found.pop().ok_or_else(not_found)?;
     if !may_see(app, caller, &volume) {
         return Err(not_found());
     }
@@ -236,6 +250,30 @@ fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
         None => return Err(not_found()),
     }
     Ok(volume)
+}
+
+/// Returns the visible volumes that have this id on their engine. Archives do not count.
+fn with_engine_id(app: &App, caller: &Caller, engine: Uuid) -> Vec<Doc<Volume>> {
+    let (mut volumes, engine) = (visible(app, caller), engine.to_string());
+    volumes.retain(|volume| expected_engine_id(app, volume) == engine);
+    // An undeleted space shares the id with the volume that it is about to take over.
+    if volumes.iter().any(|volume| app.replica.get(volume.space).is_some()) {
+        volumes.retain(|volume| app.replica.get(volume.space).is_some());
+    }
+    volumes
+}
+
+/// Returns the visible volumes with a name, among those of the deleted spaces with this name or id.
+fn retained(app: &App, caller: &Caller, key: &str, name: &str) -> Vec<Doc<Volume>> {
+    let (mut volumes, typed) = (visible(app, caller), TypedName::read(&app.replica, key));
+    volumes.retain(|volume| {
+        volume.name == name
+            && app.replica.deleted(volume.space).is_some_and(|space| {
+                space.id().to_string() == key
+                    || (space.name == typed.name && typed.allows(space.owner()))
+            })
+    });
+    volumes
 }
 
 /// Returns an error while a volume waits for an undelete of its space.
