@@ -4,6 +4,7 @@ use knot_backups::keepers;
 use knot_core::{
     clock::Timestamp,
     generation::Generation,
+    id::Id,
     model::{
         BackupFailure, BackupReason, DesiredState, KeeperStatus, ObservedState, Snapshot,
         SnapshotGaps, SnapshotRef, Space, SpaceBackups, SpaceStatus,
@@ -94,14 +95,13 @@ impl Scene {
     /// Recovers the space on alpha, with empty volumes.
     async fn leave_beta_behind(&self) {
         let alpha = &self.cluster.a;
-        let server = alpha.replica.me();
-        let recovery =
-            alpha.replica.edit(alpha.space(&self.space).id(), alpha.author(), move |edit| {
-                let placement = edit.next_placement(server);
-                edit.set(Space::placement, placement);
-                Space::recover_volumes(edit, placement, None);
-                Ok(())
-            });
+        let (server, id): (_, Id<Space>) = (alpha.replica.me(), self.space.parse().unwrap());
+        let recovery = alpha.replica.edit(id, alpha.author(), move |edit| {
+            let placement = edit.next_placement(server);
+            edit.set(Space::placement, placement);
+            Space::recover_volumes(edit, placement, None);
+            Ok(())
+        });
         recovery.await.unwrap();
         self.cluster.sync().await;
     }

@@ -13,7 +13,7 @@ use knot_facts::backups::{SecondCopy, Standing, awaited_homes, standing};
 use knot_server_rules::spaces::continuation::age;
 use knot_server_state::app::{App, cluster::server_name};
 
-/// Returns where the files of a space are; `None` if it has none that outlast a stop.
+/// Returns where the files of a space are; `None` if it has none that outlast a stop, here or on an old home.
 pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
     let Standing { copy, files_time, shortfall, unsaved_archives, .. } =
         standing(&app.replica, space);
@@ -31,7 +31,10 @@ pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
         format!("{homes} may have newer work: the files from before the recovery have no final backup yet")
     });
     let place = match copy {
-        SecondCopy::NoFiles => return None,
+        SecondCopy::NoFiles => {
+            files.message = format!("none yet; {}", files.awaited_work.as_ref()?);
+            return Some(files);
+        }
         SecondCopy::InStore(_) => {
             files.in_store = true;
             "in the backup store".to_owned()

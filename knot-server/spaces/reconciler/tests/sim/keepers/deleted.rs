@@ -297,7 +297,8 @@ fn the_newer_work_of_a_former_owner_stays_until_it_is_dismissed() {
             }
             world.run(0);
             world.wait_for_backup(BackupReason::Archived).await;
-            world.pass(Duration::from_secs(20 * 60)).await;
+            // Long enough for the keeper to lose what nothing protects.
+            world.pass(Duration::from_secs(30)).await;
             if is_deleted {
                 world.undelete().await;
             }
