@@ -33,7 +33,7 @@ use knot_server_http::{
     },
     ports::editor,
 };
-use knot_server_rules::spaces::continuation;
+use knot_server_rules::spaces::{continuation, copies};
 use knot_server_state::{
     access::{
         Lookup, may_enter,
@@ -49,6 +49,7 @@ use knot_server_views::{
         SpaceViews,
         backups::{self, files::FileQuery},
         diagnostics::{self, LogKind, LogQuery},
+        second_copy,
     },
     terminals,
 };
@@ -310,6 +311,8 @@ impl FromRequestParts<App> for SpaceVisit {
             Ok(space) => {
                 let view = Arc::new(knot_api::Space {
                     continuation: continuation::show(app, caller, &space),
+                    other_copies: copies::show(app, Some(caller), &space),
+                    files: second_copy::show(app, &space),
                     ..SpaceViews::new(app, &lookup).show(&space)
                 });
                 let row = ListedSpace::new(caller, SpaceItem::new(app, space.clone(), view))

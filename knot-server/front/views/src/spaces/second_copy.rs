@@ -9,11 +9,11 @@ use knot_core::{
     model::{Source, Space},
     replica::Doc,
 };
-use knot_facts::backups::{SecondCopy, Standing, standing};
+use knot_facts::backups::{SecondCopy, Standing, awaited_homes, standing};
 use knot_server_rules::spaces::continuation::age;
 use knot_server_state::app::{App, cluster::server_name};
 
-/// Returns where the files of a space are; `None` if it has none that outlast a stop.
+/// Returns where the files of a space are; `None` if it has none that outlast a stop, here or on an old home.
 pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
     let Standing { copy, files_time, shortfall, unsaved_archives, .. } =
         standing(&app.replica, space);
@@ -25,8 +25,16 @@ pub fn show(app: &App, space: &Doc<Space>) -> Option<SpaceFiles> {
     let archives = unsaved_archives.as_ref().filter(|why| files.reason.as_ref() != Some(*why));
     let archives = archives.map(|why| format!("; {why}"));
     files.unsaved_archives = unsaved_archives;
+    let homes = awaited_homes(&app.replica, space.id()).into_iter();
+    let homes = Vec::from_iter(homes.map(|server| server_name(app, server))).join(" and ");
+    files.awaited_work = (!homes.is_empty()).then(|| {
+        format!("{homes} may have newer work: the files from before the recovery have no final backup yet")
+    });
     let place = match copy {
-        SecondCopy::NoFiles => return None,
+        SecondCopy::NoFiles => {
+            files.message = format!("none yet; {}", files.awaited_work.as_ref()?);
+            return Some(files);
+        }
         SecondCopy::InStore(_) => {
             files.in_store = true;
             "in the backup store".to_owned()

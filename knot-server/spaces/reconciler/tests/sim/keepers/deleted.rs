@@ -6,7 +6,7 @@ use knot_core::{
     id::Id,
     model::{BackupReason, ObservedState, Snapshot, Space, SpaceBackups, SpaceStatus},
 };
-use knot_facts::backups::{SecondCopy, Unkept, only_holders};
+use knot_facts::backups::{SecondCopy, Unkept, awaited_homes, only_holders};
 
 use super::{save_on_the_only_keeper, start_and_save};
 use crate::{
@@ -276,6 +276,38 @@ fn newer_work_is_named_if_its_server_learns_of_the_recovery_together_with_the_de
                 world.run(0);
             }
             assert_newer_work(world).await;
+        });
+    }
+}
+
+#[test]
+fn the_newer_work_of_a_former_owner_stays_until_it_is_dismissed() {
+    for is_deleted in [false, true] {
+        play(71, async |world| {
+            kill_with_unsaved_work(world, false).await;
+            let author = world.doc().owner();
+            world.request_to_continue().await;
+            world.settle().await;
+            world.stop().await;
+            assert_eq!(awaited_homes(world.replica(), world.space), BTreeSet::from([world.id(0)]));
+            world.give_away().await;
+            if is_deleted {
+                world.delete().await;
+                world.wait_until_gone().await;
+            }
+            world.run(0);
+            world.wait_for_backup(BackupReason::Archived).await;
+            // Long enough for the keeper to lose what nothing protects.
+            world.pass(Duration::from_secs(30)).await;
+            if is_deleted {
+                world.undelete().await;
+            }
+            assert_newer_work(world).await;
+            assert_eq!(awaited_homes(world.replica(), world.space), BTreeSet::new());
+            let work = world.newer_work().remove(0);
+            assert_eq!(work.owner, Some(author));
+            world.dismiss(&work).await;
+            assert!(world.backups().iter().all(|one| one.reference != work.reference));
         });
     }
 }
