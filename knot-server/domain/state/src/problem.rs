@@ -266,6 +266,16 @@ impl Problem {
         )
     }
 
+    /// Returns the problem for a change that a stall has interrupted.
+    #[doc(hidden)]
+    pub fn stalled() -> Self {
+        Self::new(
+            Code::StorageFailed,
+            "this server waits for its database, so the change may or may not be saved: check that, then use \
+             another server",
+        )
+    }
+
     fn body(&self) -> knot_api::Problem {
         knot_api::Problem {
             kind: "about:blank".to_owned(),

@@ -23,6 +23,8 @@ use knot_core::{
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+use crate::disk::blocking;
+
 /// Name of the marker file that a restore leaves in the data directory.
 const RESTORED_MARKER: &str = "restored";
 /// Name of the marker file that a rebuild leaves if no peer can supply what was lost.
@@ -115,7 +117,8 @@ impl DataFreshness {
     /// stops.
     pub fn confirm(&self) -> io::Result<()> {
         self.freshness.send_replace(Freshness::Current);
-        MARKERS.into_iter().try_for_each(|(name, _)| file::remove(&self.directory.join(name)))
+        let remove = |name: &str| blocking(|| file::remove(&self.directory.join(name)));
+        MARKERS.into_iter().try_for_each(|(name, _)| remove(name))
     }
 
     /// Marks the database as [`Freshness::Incomplete`], unless it already counts as restored.
@@ -126,7 +129,7 @@ impl DataFreshness {
         if self.now() != Freshness::Restored {
             self.freshness.send_replace(Freshness::Incomplete);
         }
-        file::replace(&self.directory.join(INCOMPLETE_MARKER), &[])
+        blocking(|| file::replace(&self.directory.join(INCOMPLETE_MARKER), &[]))
     }
 
     /// Returns the freshness for one space. It stays restored until the server knows whether its
@@ -145,7 +148,7 @@ impl DataFreshness {
     #[doc(hidden)]
     pub fn set_unsurveyed(&self, spaces: BTreeSet<Id<Space>>) {
         if spaces.is_empty()
-            && let Err(error) = file::remove(&self.directory.join(UNSURVEYED_MARKER))
+            && let Err(error) = blocking(|| file::remove(&self.directory.join(UNSURVEYED_MARKER)))
         {
             tracing::warn!(%error, "marker not removed: the next run compares all spaces again");
         }

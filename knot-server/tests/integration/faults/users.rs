@@ -10,6 +10,7 @@ use knot_test_support::{
     engine::have_programs,
     namespaces::Switch,
 };
+use reqwest::Method;
 use serde_json::json;
 
 use super::{judge::wait_until_quiet, site::Site};
@@ -17,6 +18,8 @@ use crate::{api::fixture::Client, availability::load::Load, disk::Disk};
 
 /// From this time after a disk has frozen, no request may fail.
 const FAILOVER: Duration = Duration::from_secs(15);
+/// How often a disk freezes just before a request. Only some requests find the replica idle.
+const FREEZES: usize = 4;
 /// How long the load lasts by default. Most probes run several times in it.
 const LOAD_SECONDS: u64 = 40;
 
@@ -48,6 +51,36 @@ fn behind_haproxy_no_request_fails_from_fifteen_seconds_after_a_disk_has_frozen(
     frozen.repair();
     cluster.wait_until_ready(0);
     load.verify(cluster, &[0, 1, 2]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn requests_that_arrive_before_a_stall_is_known_get_an_answer() {
+    let Some(switch) = have_programs(&["fsfreeze"]).then(Switch::enter).flatten() else { return };
+    let Some(disk) = Disk::new() else { return };
+    let cluster = TestCluster::start_custom(3, |n, server| {
+        server.place_on(&switch, n);
+        if n == 0 {
+            server.data = disk.data();
+        }
+    });
+    let site = Site::new(&switch, cluster);
+    let cluster = &site.cluster;
+    let status = |request| cluster.send(request).map(|response| response.status.as_u16());
+    for round in 1..=FREEZES {
+        // An idle replica lets a caller commit only after a quick commit.
+        cluster.write(0, &format!("before-{round}"));
+        let frozen = site.hold("freeze $DATA", "thaw $DATA");
+        let group = json!({"name": format!("during-{round}")});
+        assert_eq!(status(cluster.request(0, Method::POST, "/groups").json(&group)), Some(503));
+        assert_eq!(status(cluster.request(0, Method::GET, "/groups")), Some(200));
+        if round == FREEZES {
+            // This read needs the disk.
+            assert_eq!(status(cluster.request(0, Method::GET, "/activity")), Some(503));
+        }
+        frozen.repair();
+        cluster.wait_until_ready(0);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep};
 
 /// How long a fault must last before its check fails.
 const FAIL_AFTER: Duration = Duration::from_secs(2);
@@ -189,11 +189,26 @@ impl Health {
         self.refuses_writes.send_if_modified(|old| std::mem::replace(old, new) != new);
     }
 
-    /// Returns once the server [refuses writes](Self::refuses_writes).
+    /// Runs the work of a request. Gives up with `None` once that has taken `patience`, and the server
+    /// [refuses writes](Self::refuses_writes).
+    ///
+    /// This is the deadline of every request that may wait for a disk. It cannot end work that blocks its thread.
     #[doc(hidden)]
-    pub async fn refusal(&self) {
-        let mut verdicts = self.refuses_writes.subscribe();
-        verdicts.wait_for(|refuses| *refuses).await.ok();
+    pub async fn unless_stalled<T>(
+        &self,
+        patience: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let deadline = async {
+            sleep(patience).await;
+            let mut verdicts = self.refuses_writes.subscribe();
+            verdicts.wait_for(|refuses| *refuses).await.ok();
+        };
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = deadline => None,
+        }
     }
 
     /// Replaces the results, and logs a change.
@@ -234,6 +249,21 @@ impl Debounce {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_given_up_only_during_a_stall_and_after_its_patience() {
+        let (health, seconds) = (Health::default(), Duration::from_secs);
+        let request =
+            |patience, takes| health.unless_stalled(seconds(patience), sleep(seconds(takes)));
+        assert_eq!(request(0, 600).await, Some(()));
+        let stall = async {
+            sleep(seconds(5)).await;
+            health.set_refuses_writes(true);
+        };
+        let (change, read, long_read, ()) =
+            tokio::join!(request(0, 8), request(10, 8), request(10, 600), stall);
+        assert_eq!([change, read, long_read], [None, Some(()), None]);
+    }
 
     #[test]
     fn a_check_fails_after_two_seconds_and_recovers_after_ten() {

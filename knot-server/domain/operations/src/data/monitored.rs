@@ -163,8 +163,9 @@ impl Store for Monitored {
         self.observe(PATIENCE, |store| store.check()).inspect(|()| self.set(StoreState::Working))
     }
 
+    /// No request may commit on its own thread: it could not be answered while the disk hangs.
     fn is_local(&self) -> bool {
-        self.store.is_local()
+        false
     }
 }
 
@@ -202,6 +203,10 @@ mod tests {
         fn maintain(&mut self) -> Result<(), Error> {
             Ok(())
         }
+
+        fn is_local(&self) -> bool {
+            true
+        }
     }
 
     #[test]
@@ -218,6 +223,7 @@ mod tests {
                 calls: calls.clone(),
                 is_substitute: false,
             };
+            assert!(!store.is_local(), "a request would be the thread that blocks");
             let commit = thread::spawn(move || store.commit(&transaction));
             begins.recv().unwrap();
             let mut sample =

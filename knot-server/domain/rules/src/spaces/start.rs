@@ -40,13 +40,28 @@ use crate::templates::effects::volume_names;
 
 /// Requests that a space starts, if the caller may start it.
 pub async fn request(app: &App, caller: &Caller, space: Id<Space>) -> Result<(), Problem> {
-    start(app, caller, &space.to_string(), false).await.map(drop)
+    unless_stalled(app, start(app, caller, &space.to_string(), false)).await
 }
 
 /// Requests that a space starts for a visitor of one of its ports. The visitor may be anonymous:
 /// the caller has checked that the template allows it. The history names this server as the author.
 pub async fn request_for_visitor(app: &App, space: &Doc<Space>) -> Result<(), Problem> {
-    set_running(app, None, space, failed_status(app, space), Write::IfChanged).await.map(drop)
+    let written = set_running(app, None, space, failed_status(app, space), Write::IfChanged);
+    unless_stalled(app, written).await
+}
+
+/// Gives a start through SSH or a port the deadline that the router gives to other requests.
+async fn unless_stalled<T>(
+    app: &App,
+    write: impl Future<Output = Result<T, Problem>>,
+) -> Result<(), Problem> {
+    if app.health.refuses_writes() {
+        let detail =
+            "nothing was started, because this server waits for its database: use another server";
+        return Err(Problem::new(Code::StorageFailed, detail));
+    }
+    let written = app.health.unless_stalled(Duration::ZERO, Box::pin(write)).await;
+    written.ok_or_else(Problem::stalled)?.map(drop)
 }
 
 /// Returns why the home has stopped a space by itself, such as `stopped by its schedule`. The space must not be

@@ -5,7 +5,7 @@ use knot_core::{
     model::{Space, Template},
     replica::Replica,
 };
-use knot_facts::current;
+use knot_facts::{current, servers::watch_stalled};
 
 /// A kind of access to a space that its template can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,10 +55,17 @@ pub async fn check_feature(
 pub async fn template(replica: &Replica, space: &Space) -> Option<Template> {
     let id = space.template;
     let template = replica.get(id).or_else(|| replica.deleted(id))?;
-    match current::current(replica, &template).await {
-        Ok(current) => Some(current.template),
-        Err(_) => Some((*template).clone()),
-    }
+    // An invalid template needs its history, and logins must work while the database hangs.
+    let stall = async {
+        let mut stalled = watch_stalled(replica);
+        stalled.wait_for(|all| all.contains(&replica.me())).await.ok();
+    };
+    let current = tokio::select! {
+        biased;
+        current = current::current(replica, &template) => current.ok(),
+        () = stall => None,
+    };
+    Some(current.map_or_else(|| (*template).clone(), |current| current.template))
 }
 
 /// Whether users start the space by connecting to it (`start_on_connect` of its template).

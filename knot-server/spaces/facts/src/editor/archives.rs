@@ -67,7 +67,7 @@ struct Partial(PathBuf);
 
 impl Drop for Partial {
     fn drop(&mut self) {
-        std::fs::remove_file(&self.0).ok();
+        crate::disk::blocking(|| std::fs::remove_file(&self.0)).ok();
     }
 }
 

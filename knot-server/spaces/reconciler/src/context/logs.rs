@@ -15,7 +15,7 @@ use std::{
 };
 
 use knot_core::{generation::Generation, secrets::Sealed};
-use knot_facts::logs::Kind;
+use knot_facts::{disk::blocking, logs::Kind};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -58,7 +58,7 @@ impl Logs {
                 self.log(space, old, kind).clear();
             }
             for file in [self.secrets_file(space, old), self.service_logs_file(space, old)] {
-                warn_on_error(&file, fs::remove_file(&file));
+                remove(&file);
             }
         }
         self.log(space, generation, kind)
@@ -73,8 +73,9 @@ impl Logs {
 
     /// Returns the generations that have a log of this kind, oldest first.
     pub fn generations(&self, space: Uuid, kind: Kind) -> Vec<Generation> {
-        let files = fs::read_dir(self.directory.join(space.to_string())).into_iter().flatten();
-        let names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());
+        let directory = self.directory.join(space.to_string());
+        let files = blocking(|| Vec::from_iter(fs::read_dir(directory).into_iter().flatten()));
+        let names = files.into_iter().filter_map(|file| file.ok()?.file_name().into_string().ok());
         let mut found: Vec<Generation> = names
             .filter_map(|name| name.strip_suffix(extension(kind))?.strip_suffix('.')?.parse().ok())
             .collect();
@@ -87,7 +88,7 @@ impl Logs {
     /// # Errors
     /// The log does not exist, or cannot be read.
     pub fn read(&self, space: Uuid, generation: Generation, kind: Kind) -> io::Result<Vec<u8>> {
-        self.log(space, generation, kind).read()
+        blocking(|| self.log(space, generation, kind).read())
     }
 
     /// Returns a counter that changes whenever a log is written to.
@@ -98,7 +99,7 @@ impl Logs {
     /// Removes all logs of a space.
     pub fn remove(&self, space: Uuid) {
         let directory = self.directory.join(space.to_string());
-        warn_on_error(&directory, fs::remove_dir_all(&directory));
+        warn_on_error(&directory, blocking(|| fs::remove_dir_all(&directory)));
     }
 
     /// Stores the values to mask in the logs of a generation. They are removed with these logs.
@@ -107,21 +108,24 @@ impl Logs {
     }
 
     pub(crate) fn secrets(&self, space: Uuid, generation: Generation) -> Option<Sealed> {
-        fs::read_to_string(self.secrets_file(space, generation)).ok()?.parse().ok()
+        blocking(|| fs::read_to_string(self.secrets_file(space, generation))).ok()?.parse().ok()
     }
 
     /// Stores how the newest generation has started its services. A crash leaves the old content or the new one.
     pub(crate) fn store_services(&self, space: Uuid, sealed: &Sealed) {
         let file = self.services_file(space);
         let new = file.with_extension("new");
-        warn_on_error(&new, fs::remove_file(&new));
-        let written =
-            create_parent(&new).and_then(|()| append(&new, sealed.to_string().as_bytes()));
-        warn_on_error(&file, written.and_then(|()| fs::rename(&new, &file)));
+        remove(&new);
+        let written = blocking(|| {
+            create_parent(&new)?;
+            append(&new, sealed.to_string().as_bytes())?;
+            fs::rename(&new, &file)
+        });
+        warn_on_error(&file, written);
     }
 
     pub(crate) fn services(&self, space: Uuid) -> Option<Sealed> {
-        fs::read_to_string(self.services_file(space)).ok()?.parse().ok()
+        blocking(|| fs::read_to_string(self.services_file(space))).ok()?.parse().ok()
     }
 
     fn services_file(&self, space: Uuid) -> PathBuf {
@@ -151,7 +155,8 @@ impl Logs {
         space: Uuid,
         generation: Generation,
     ) -> BTreeMap<String, String> {
-        let json = fs::read(self.service_logs_file(space, generation)).unwrap_or_default();
+        let json =
+            blocking(|| fs::read(self.service_logs_file(space, generation))).unwrap_or_default();
         serde_json::from_slice(&json).unwrap_or_default()
     }
 
@@ -174,7 +179,7 @@ impl Log {
 
     /// Writes bytes. A failure is only reported in the server's own log.
     pub fn write(&self, bytes: &[u8]) {
-        warn_on_error(&self.base, self.try_write(bytes));
+        warn_on_error(&self.base, blocking(|| self.try_write(bytes)));
         self.written.send_modify(|count| *count = count.wrapping_add(1));
     }
 
@@ -214,10 +219,9 @@ impl Log {
 
     fn clear(&self) {
         for part in ["cut", "older", "tail"] {
-            let part = self.part(part);
-            warn_on_error(&part, fs::remove_file(&part));
+            remove(&self.part(part));
         }
-        warn_on_error(&self.base, fs::remove_file(&self.base));
+        remove(&self.base);
     }
 
     fn part(&self, name: &str) -> PathBuf {
@@ -253,8 +257,12 @@ fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn overwrite(file: &Path, bytes: &[u8]) {
-    warn_on_error(file, fs::remove_file(file));
-    warn_on_error(file, create_parent(file).and_then(|()| append(file, bytes)));
+    remove(file);
+    warn_on_error(file, blocking(|| create_parent(file).and_then(|()| append(file, bytes))));
+}
+
+fn remove(file: &Path) {
+    warn_on_error(file, blocking(|| fs::remove_file(file)));
 }
 
 fn warn_on_error(path: &Path, result: io::Result<()>) {

@@ -77,7 +77,8 @@ impl Usages {
     pub fn remove(&self, space: Uuid) {
         self.with(|days| days.remove(&space));
         // The file exists only if the samples were saved before.
-        let _ = fs::remove_file(self.directory.join(space.to_string()));
+        let _ =
+            knot_facts::disk::blocking(|| fs::remove_file(self.directory.join(space.to_string())));
     }
 
     /// Writes all samples to files.
