@@ -10,10 +10,7 @@ use std::{
 use bytes::Bytes;
 use knot_lasting::{Reader, Stream, Writer};
 use knot_protocol::net::lanes::{self, Streams};
-use tokio::{
-    fs::File,
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf},
-};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf};
 use tokio_util::{either::Either, sync::CancellationToken};
 
 /// The half that writes. Dropping it ends its direction.
@@ -22,7 +19,7 @@ pub(crate) enum Sender {
     Plain(lanes::Sender),
     Lasting(Writer),
     /// The token is cancelled when the other end has left.
-    Stdout(File, CancellationToken),
+    Stdout(DuplexStream, CancellationToken),
 }
 
 /// The half that reads.
@@ -53,7 +50,7 @@ impl Sender {
         match self {
             Self::Plain(send) => send.write_all_chunks(parts).await,
             Self::Lasting(writer) => writer.write_all(&parts.concat()).await,
-            Self::Stdout(file, _) => file.write_all(&parts.concat()).await,
+            Self::Stdout(output, _) => output.write_all(&parts.concat()).await,
         }
     }
 
@@ -93,7 +90,7 @@ impl Sender {
         match self.get_mut() {
             Self::Plain(send) => Pin::new(send),
             Self::Lasting(writer) => Pin::new(writer),
-            Self::Stdout(file, _) => Pin::new(file),
+            Self::Stdout(output, _) => Pin::new(output),
         }
     }
 }

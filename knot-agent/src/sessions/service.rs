@@ -17,12 +17,12 @@ use std::{
 };
 
 use knot_protocol::{
-    agent::{Answer, MAX_CHUNK, Open, Refusal, system::ENTER},
+    agent::{Answer, MAX_CHUNK, Open, Refusal, system::ENTER, window},
     wire::{MAX_AGENT_FRAME, encode_frame, read_frame},
 };
 use rustix::process::{WaitId, WaitIdOptions, getpid, set_child_subreaper, waitid};
 use tokio::{
-    io::{DuplexStream, copy, duplex, sink, stdin},
+    io::{duplex, stdin},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
@@ -83,9 +83,9 @@ fn prepare(is_system: bool) -> io::Result<CommandContext> {
 async fn serve(context: CommandContext, children: Children, output: File) {
     let sessions =
         Sessions::new(context, children, Activity::new(Instant::now()), Trees::default());
-    let ((ours, theirs), gone) = (duplex(MAX_CHUNK), CancellationToken::new());
-    let (send, mut receive) =
-        (Sender::Stdout(output.into(), gone.clone()), Receiver::Stdin(theirs));
+    let ((input, receive), (send, frames)) = (duplex(MAX_CHUNK), duplex(MAX_AGENT_FRAME));
+    let gone = CancellationToken::new();
+    let (send, mut receive) = (Sender::Stdout(send, gone.clone()), Receiver::Stdin(receive));
     let session = async {
         let first = read_frame::<_, Open>(&mut receive, MAX_AGENT_FRAME).await;
         let Ok(Some(Open::Exec(spec))) = first else { return };
@@ -95,18 +95,13 @@ async fn serve(context: CommandContext, children: Children, output: File) {
             Family::descendants().kill(&sessions.0.shell()).await;
         }
     };
-    tokio::join!(session, pass_input(ours, &gone));
+    let relay = async {
+        window::serve(input, frames, stdin(), tokio::fs::File::from(output)).await;
+        gone.cancel();
+    };
+    tokio::join!(session, relay);
     let any = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     while waitid(WaitId::All, any).is_ok() {
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Passes stdin to the session for as long as that reads. Cancels `gone` at the end of stdin.
-async fn pass_input(mut session: DuplexStream, gone: &CancellationToken) {
-    let mut input = stdin();
-    if copy(&mut input, &mut session).await.is_err() {
-        copy(&mut input, &mut sink()).await.ok();
-    }
-    gone.cancel();
 }

@@ -5,12 +5,17 @@ use std::{path::Path, process::Stdio, time::Duration};
 use bytes::Bytes;
 use knot_protocol::{
     agent::{
-        Answer, Command, CommandSpec, Exit, FromAgent, Job, Open, TerminalSize, ToAgent,
+        Answer, Command, CommandSpec, Exit, FromAgent, Job, MAX_CHUNK, Open, TerminalSize, ToAgent,
         system::SERVE_COMMAND,
+        window::{self, WINDOW},
     },
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use tokio::{process::Child, time::timeout};
+use tokio::{
+    io::{DuplexStream, duplex, split},
+    process::Child,
+    time::timeout,
+};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -48,6 +53,13 @@ impl Session {
                 other => panic!("{other:?}"),
             }
         }
+    }
+
+    /// Continues as a server does. The stream ends when the future is dropped.
+    fn connect(&mut self) -> (DuplexStream, impl Future + use<>) {
+        let (ours, theirs) = duplex(MAX_CHUNK);
+        let (output, input) = (self.0.stdout.take().unwrap(), self.0.stdin.take().unwrap());
+        (ours, window::connect(theirs, output, input))
     }
 
     /// Ends the stream, and waits for the agent's program, which outlasts all processes of the command.
@@ -94,6 +106,51 @@ async fn the_end_of_the_stream_hangs_up_a_terminal_in_a_service_and_kills_a_conf
         assert!(matches!(session.next().await, FromAgent::Stdout(_)));
         session.close().await;
     }
+}
+
+fn input() -> ToAgent {
+    ToAgent::Stdin(vec![b'x'; MAX_CHUNK].into())
+}
+
+#[tokio::test]
+async fn a_silent_command_with_full_input_ends_with_its_stream() {
+    let mut job = Job::default();
+    job.confined = true;
+    let spec = CommandSpec { job: Some(job), ..script("echo up; exec sleep 600") };
+    let mut session = Session::open(spec).await;
+    assert!(matches!(session.next().await, FromAgent::Stdout(_)));
+    let (mut stream, relay) = session.connect();
+    // The pipes and the session hold far less than this.
+    let fill = async {
+        for _ in 1..WINDOW / MAX_CHUNK {
+            write_frame(&mut stream, &input(), MAX_AGENT_FRAME).await.unwrap();
+        }
+    };
+    tokio::select! {
+        filled = timeout(PATIENCE, fill) => filled.unwrap(),
+        _ = relay => panic!("the output has ended"),
+    }
+    session.close().await;
+}
+
+#[tokio::test]
+async fn a_command_in_a_service_gets_more_input_than_one_window() {
+    let mut session = Session::open(script("wc -c")).await;
+    let (stream, relay) = session.connect();
+    let (mut reader, mut writer) = split(stream);
+    let count = async {
+        for _ in 0..4 * WINDOW / MAX_CHUNK {
+            write_frame(&mut writer, &input(), MAX_AGENT_FRAME).await.unwrap();
+        }
+        write_frame(&mut writer, &ToAgent::StdinEof, MAX_AGENT_FRAME).await.unwrap();
+        read_frame::<_, FromAgent>(&mut reader, MAX_AGENT_FRAME).await.unwrap()
+    };
+    let printed = tokio::select! {
+        printed = timeout(PATIENCE, count) => printed.unwrap(),
+        _ = relay => panic!("the output has ended"),
+    };
+    assert_eq!(printed, Some(FromAgent::Stdout(format!("{}\n", 4 * WINDOW).into())));
+    session.close().await;
 }
 
 #[tokio::test]

@@ -35,6 +35,8 @@ pub mod system;
 mod terminals;
 #[doc(hidden)]
 pub mod trial;
+#[doc(hidden)]
+pub mod window;
 pub mod workspace;
 
 use std::{

@@ -12,14 +12,17 @@ use std::{
 };
 
 use knot_core::{
-    agent::{Answer, Command, CommandSpec, Open},
+    agent::{Answer, Command, CommandSpec, MAX_CHUNK, Open, window},
     id::Id,
     model::Space,
     replica::Doc,
     wire::{MAX_AGENT_FRAME, read_frame},
 };
 use knot_server_state::app::{AgentReader, AgentWriter, App, ReachError, agent_stream};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    io::{duplex, split},
+    time::{sleep, timeout},
+};
 use tokio_util::{io::InspectReader, task::AbortOnDropHandle};
 use uuid::Uuid;
 
@@ -54,9 +57,24 @@ pub async fn open(
     });
     let late = "the space's home has not responded in time; try again";
     match opened.await.unwrap_or_else(|_| Err(late.to_owned())) {
-        Ok((reader, writer)) => Ok((count_use(app.clone(), space.id(), run, reader), writer)),
+        Ok((reader, writer)) => {
+            let (reader, writer) = limit_input(reader, writer);
+            Ok((count_use(app.clone(), space.id(), run, reader), writer))
+        }
         Err(why) => Err(format!("cannot run a command in service {service}: {why}")),
     }
+}
+
+/// Holds back input that the service has no room for, so that nothing delays the end of the stream. The stream ends
+/// when the returned reader is dropped.
+fn limit_input(reader: AgentReader, writer: AgentWriter) -> (AgentReader, AgentWriter) {
+    let (ours, theirs) = duplex(MAX_CHUNK);
+    let task = AbortOnDropHandle::new(tokio::spawn(window::connect(theirs, reader, writer)));
+    let (reader, writer) = split(ours);
+    let reader = InspectReader::new(reader, move |_: &[u8]| {
+        let _owned = &task;
+    });
+    (Box::new(reader), Box::new(writer))
 }
 
 /// Counts a command as use until the returned reader is dropped. A shell on a terminal counts only while it prints.
