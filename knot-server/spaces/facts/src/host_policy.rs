@@ -1,5 +1,7 @@
 //! Checks what a template asks of the machine that runs its containers, such as bind mounts.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     model::{EngineAccess, HostAccess, HostPolicy, Template},
     replica::Replica,
@@ -14,6 +16,21 @@ use knot_templates::{
 enum Element {
     Host(HostAccess),
     Engine(EngineAccess),
+}
+
+impl Element {
+    fn text(&self) -> String {
+        match self {
+            Self::Host(access) => access.to_string(),
+            Self::Engine(access) => access.to_string(),
+        }
+    }
+
+    /// Only `any` can have allowed an element that has no valid spelling.
+    fn read(text: &str) -> Self {
+        let host = |_| Self::Host(text.parse().unwrap_or(HostAccess::Any));
+        text.parse::<EngineAccess>().map_or_else(host, Self::Engine)
+    }
 }
 
 /// The reader of a message, who determines its remedy.
@@ -56,6 +73,18 @@ pub fn violations_when_saved(policy: &HostPolicy, template: &Template) -> Vec<Vi
         | Power::PrivateImage => true,
     });
     denials(policy, known, Reader::Author)
+}
+
+/// Returns the elements that a template needs, for [`withdrawn`].
+#[doc(hidden)]
+pub fn elements(template: &Template) -> BTreeSet<String> {
+    needed(template).iter().map(|(_, element)| element.text()).collect()
+}
+
+/// Returns why the policy no longer allows all of these elements, and what to do.
+#[doc(hidden)]
+pub fn withdrawn(policy: &HostPolicy, elements: &BTreeSet<String>) -> Option<String> {
+    elements.iter().find_map(|text| denial(policy, &Element::read(text), Reader::User))
 }
 
 /// Returns whether a template needs any element of the policy.
@@ -117,13 +146,14 @@ fn denials(
 
 /// Returns why the policy does not allow something, and what to do; `None` if it allows it.
 fn denial(policy: &HostPolicy, wanted: &Element, reader: Reader) -> Option<String> {
-    let (is_allowed, element) = match wanted {
-        Element::Host(access) => (policy.allows(access), access.to_string()),
-        Element::Engine(access) => (policy.grants(access), access.to_string()),
+    let is_allowed = match wanted {
+        Element::Host(access) => policy.allows(access),
+        Element::Engine(access) => policy.grants(access),
     };
     if is_allowed {
         return None;
     }
+    let element = wanted.text();
     if let Element::Host(HostAccess::Mount { directory, .. }) = wanted
         && let Some(parent) = policy.writable_parent(directory)
     {

@@ -41,14 +41,18 @@ mod systems;
 mod unused_volumes;
 mod wildcards;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{Checkout, Workspace},
     model::{
-        EngineAccess, ObservedState, Omission, Repository, SetupProblemKind, Space, SpaceStatus,
-        Template,
+        EngineAccess, HostPolicy, ObservedState, Omission, Repository, SetupProblemKind, Space,
+        SpaceStatus, Template,
     },
     replica::Doc,
 };
@@ -73,7 +77,7 @@ pub(crate) use self::{
     layout::Layout,
     old_services::find_old_services,
     saving::save,
-    service_reports::{ServiceNews, report_services},
+    service_reports::{ServiceNews, report_services, with_news},
     starter::Restarter,
 };
 use crate::context::{Context, builds::Turn};
@@ -231,12 +235,7 @@ impl<'a> Setup<'a> {
 
     /// Returns whether the host policy and the template still grant all that the build of an image has used.
     fn is_granted(&self, saved: &Saved) -> bool {
-        let policy = host_policy::current(&self.context.replica);
-        saved.access.iter().all(|access| {
-            access.parse().is_ok_and(|access| {
-                policy.grants(&access) && (access != EngineAccess::Build || self.allows_builds())
-            })
-        })
+        grants_build(&host_policy::current(&self.context.replica), self.template, &saved.access)
     }
 
     /// Waits for a turn, and then runs [`Self::construct`] within the deadline.
@@ -309,9 +308,7 @@ impl<'a> Setup<'a> {
     /// Returns whether the engine's builder stays within the template: it knows no runtime, has all
     /// default capabilities, and reaches every host.
     fn allows_builds(&self) -> bool {
-        self.template.runtime.is_empty()
-            && !self.template.limits_outgoing()
-            && !self.template.capabilities.iter().any(|name| name.starts_with('-'))
+        allows_builds(self.template)
     }
 
     fn place(&self) -> Place {
@@ -360,4 +357,19 @@ fn allows(template: &Template, repository: &Repository) -> bool {
         .iter()
         .filter_map(|text| Prefix::parse(text).ok())
         .any(|one| one.covers(&url))
+}
+
+fn allows_builds(template: &Template) -> bool {
+    template.runtime.is_empty()
+        && !template.limits_outgoing()
+        && !template.capabilities.iter().any(|name| name.starts_with('-'))
+}
+
+/// Returns whether the host policy and a template grant all the `access` that a build has used.
+fn grants_build(policy: &HostPolicy, template: &Template, access: &BTreeSet<String>) -> bool {
+    access.iter().all(|access| {
+        access.parse().is_ok_and(|access| {
+            policy.grants(&access) && (access != EngineAccess::Build || allows_builds(template))
+        })
+    })
 }

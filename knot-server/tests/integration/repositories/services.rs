@@ -3,6 +3,7 @@
 use knot_test_support::{
     images::private, registry::PASSWORD, terminal_user::TerminalUser, wait::eventually,
 };
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{
@@ -126,6 +127,33 @@ services:
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     assert_has(emptied, &["knot volume reattach"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restart_of_a_service_shows_current_states_and_hands_out_no_deleted_secret() {
+    let Some(scene) = Scene::new(Site::shared(), "") else { return };
+    let service = format!("{{image: {}, command: [httpd, -f, -p, PORT]}}", scene.image);
+    let [db, cache] = ["'5432'", "'6379'"].map(|port| service.replace("PORT", port));
+    scene.apply(&format!("services: {{db: {db}, cache: {cache}}}\n")).unwrap();
+    scene.forge.commit(APP, &[("README", "hello\n")]);
+    let secret = scene.add_secret("variable", "DOOMED", "hush-hush", &scene.forge.url("team"));
+    let space = scene.create();
+    let id = scene.wait_until_running(&space)["id"].as_str().unwrap().to_owned();
+    assert_eq!(scene.shell(&space, "echo $DOOMED"), "hush-hush\n");
+
+    let (of_space, cache) = (format!("label=knot.service.space={id}"), "label=knot.service=cache");
+    let cache = scene.docker(&["ps", "--quiet", "--filter", &of_space, "--filter", cache]);
+    scene.docker(&["kill", cache.trim()]);
+    let restart = ["space", "restart", space.as_str(), "--service", "db"];
+    scene.knot(&restart.join(" "));
+    assert_has(scene.knot(&format!("space show {space}")), &["cache (failed), db (running)"]);
+
+    let route = format!("/me/secrets/{}", secret["id"].as_str().unwrap());
+    scene.site.cluster.try_request(scene.through, Method::DELETE, &route, None).unwrap().ok();
+    let refused = scene.command(&restart).output().unwrap();
+    assert!(!refused.status.success());
+    assert_has(String::from_utf8_lossy(&refused.stderr), &["a secret", "restart the space"]);
 }
 
 #[test]

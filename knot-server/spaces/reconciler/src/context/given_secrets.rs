@@ -31,6 +31,32 @@ fn location(space: Id<Space>) -> SecretLocation<'static> {
     SecretLocation { doc: space.into(), field: "given" }
 }
 
+/// Returns the values that a start would put into the environment and the scripts now.
+fn variables(context: &Context, space: &Doc<Space>, template: &ResolvedTemplate) -> Vec<String> {
+    let keyring = context.net.keyring();
+    let mut variables = granted_values(keyring, space, SecretKind::Variable);
+    variables.extend(secret_values(keyring, space, template));
+    variables
+}
+
+fn load(context: &Context, space: Id<Space>, generation: Generation) -> Given {
+    let stored = context.logs.secrets(space.uuid(), generation);
+    let opened =
+        stored.and_then(|sealed| context.net.keyring().open(location(space), &sealed).ok());
+    opened.and_then(|json| serde_json::from_slice(json.expose()).ok()).unwrap_or_default()
+}
+
+/// Returns whether a generation has a value that a start would no longer get.
+pub(crate) fn has_withdrawn(
+    context: &Context,
+    space: &Doc<Space>,
+    template: &ResolvedTemplate,
+    generation: Generation,
+) -> bool {
+    let now = variables(context, space, template);
+    load(context, space.id(), generation).variables.iter().any(|value| !now.contains(value))
+}
+
 /// Stores the values that a starting generation gets, sealed, next to its logs.
 pub(crate) fn remember(
     context: &Context,
@@ -39,8 +65,7 @@ pub(crate) fn remember(
     generation: Generation,
 ) {
     let keyring = context.net.keyring();
-    let mut variables = granted_values(keyring, space, SecretKind::Variable);
-    variables.extend(secret_values(keyring, space, template));
+    let variables = variables(context, space, template);
     let mut tokens = granted_values(keyring, space, SecretKind::Token);
     // A confined space could test its guesses with the mask.
     if space.confined_to.is_none() && !template.limits_outgoing() {
@@ -59,10 +84,7 @@ pub(crate) fn remember(
 /// Returns the mask for the output of a generation.
 pub(crate) fn mask(context: &Context, space: Id<Space>, generation: Generation) -> Mask {
     let (keyring, mut mask) = (context.net.keyring(), Mask::default());
-    let stored = context.logs.secrets(space.uuid(), generation);
-    let opened = stored.and_then(|sealed| keyring.open(location(space), &sealed).ok());
-    let given = opened.and_then(|json| serde_json::from_slice(json.expose()).ok());
-    let Given { variables, mut tokens } = given.unwrap_or_default();
+    let Given { variables, mut tokens } = load(context, space, generation);
     variables.iter().for_each(|value| mask.add_pieces(value));
     // A token may have been added since, and an older release stored nothing.
     if let Some(space) = context.replica.get(space).or_else(|| context.replica.deleted(space)) {

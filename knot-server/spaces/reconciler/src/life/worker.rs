@@ -154,9 +154,13 @@ impl Worker {
             Progress::Blocking(why) => return Next::Retry(why),
             Progress::Done => return Next::Continue,
         };
+        let again = match self.follow_restarted_services(&seen).await {
+            // The record is newer than what was seen.
+            Ok(true) => return Next::Continue,
+            Ok(false) => None,
+            Err(_) => Some(RETRY_DELAY),
+        };
         let Decision { chores, action, mut recheck, memory, stale } = decide(&seen);
-        let restarted = self.follow_restarted_services(&seen).await;
-        let again = restarted.map_or(Some(RETRY_DELAY), |is_new| is_new.then_some(Duration::ZERO));
         recheck = recheck.into_iter().chain(again).min();
         self.memory = memory;
         self.context.engines.set_stale(self.space.uuid(), stale);

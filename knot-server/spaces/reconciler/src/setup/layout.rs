@@ -15,6 +15,7 @@ use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 use knot_engine::{InstanceSpec, Progress};
 use knot_facts::{
     failure::{Failure, StartFailure},
+    host_policy,
     indexes::volumes_of,
 };
 
@@ -199,6 +200,11 @@ impl Setup<'_> {
                 exposed,
                 substitutes: self.substitute_names(origin),
                 hosts,
+                powers: host_policy::elements(self.template),
+                access: match origin {
+                    Origin::Repository { saved, .. } => Some(saved.access.clone()),
+                    Origin::Template { .. } => None,
+                },
             },
         })
     }

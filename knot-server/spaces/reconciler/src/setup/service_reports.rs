@@ -8,7 +8,7 @@ use knot_core::{
         workspace::{EXITED_PREFIX, KEEPS_ENDING_LINE, RECOVERED_LINE},
     },
     id::Id,
-    model::{ServicePhase, SetupProblemKind},
+    model::{ServicePhase, SetupProblemKind, WorkspaceStatus},
 };
 use knot_engine::{FailedService, Instance, Progress, Services};
 
@@ -37,22 +37,46 @@ pub(crate) async fn report_services(
     instance: &Instance,
     news: Vec<ServiceNews>,
 ) {
-    let reporter = Reporter::new(
-        context,
-        Id::from_uuid(instance.labels.space),
-        instance.labels.generation,
-        true,
-    );
+    let reporter = reporter_of(context, instance);
+    add_news(&reporter, engine, instance, news).await;
+    reporter.publish().await;
+}
+
+/// Like [`report_services`], for a record that the caller writes.
+pub(crate) async fn with_news(
+    context: &Context,
+    engine: &dyn Services,
+    instance: &Instance,
+    workspace: WorkspaceStatus,
+    news: Vec<ServiceNews>,
+) -> Box<WorkspaceStatus> {
+    let reporter = reporter_of(context, instance);
+    reporter.update(|status| *status = workspace);
+    add_news(&reporter, engine, instance, news).await;
+    reporter.status().unwrap_or_default()
+}
+
+pub(super) fn reporter_of<'a>(context: &'a Context, instance: &Instance) -> Reporter<'a> {
+    let labels = &instance.labels;
+    Reporter::new(context, Id::from_uuid(labels.space), labels.generation, true)
+}
+
+async fn add_news(
+    reporter: &Reporter<'_>,
+    engine: &dyn Services,
+    instance: &Instance,
+    news: Vec<ServiceNews>,
+) {
     for one in news {
         match one {
             ServiceNews::Failed(FailedService { name, id, ended }) => {
-                withdraw_names(&reporter, engine, instance, &name).await;
+                withdraw_names(reporter, engine, instance, &name).await;
                 let output = log_output(engine, &name, &id, &reporter.progress(STEP)).await;
                 let advice = memory_advice(engine, &id, ended.status).await;
-                record_failure(&reporter, &name, &format!("{ended}{output}"), advice);
+                record_failure(reporter, &name, &format!("{ended}{output}"), advice);
             }
             ServiceNews::Restarting(FailedService { name, id, .. }) => {
-                record_restarts(&reporter, engine, &name, &id).await;
+                record_restarts(reporter, engine, &name, &id).await;
             }
             ServiceNews::Finished(name) => {
                 reporter.update_service(&name, |own| own.phase = ServicePhase::Finished);
@@ -63,7 +87,6 @@ pub(crate) async fn report_services(
             }),
         }
     }
-    reporter.publish().await;
 }
 
 fn usual_advice(reporter: &Reporter<'_>, service: &str) -> String {

@@ -80,6 +80,10 @@ pub(crate) struct Startup {
     pub(super) substitutes: BTreeSet<String>,
     /// The host names of the space.
     pub(super) hosts: BTreeMap<String, IpAddr>,
+    /// The elements of the host policy that the template has needed.
+    pub(super) powers: BTreeSet<String>,
+    /// Those that the build has used, if the space runs the images of its repository.
+    pub(super) access: Option<BTreeSet<String>>,
 }
 
 impl Startup {

@@ -24,6 +24,7 @@ use knot_engine::Instance;
 use knot_facts::expiry::MAX_LEAD;
 
 pub(super) use self::{
+    chores::service_news,
     observation::{Home, Memory, Observation, ServiceCheck, ServiceStates, Verdict},
     restarts::Request,
 };

@@ -47,8 +47,12 @@ impl Worker {
         let restarter = Restarter { context: &context, driver: &**driver, instance };
         let Some(request) = request else { return restarter.give_up(name).await };
         let worker = &*self;
+        let restart = async {
+            let template = worker.check_service_restart(space, status.generation).await;
+            restarter.restart(space, status, name, request, template).await
+        };
         tokio::select! {
-            result = restarter.restart(space, status, name, request).boxed() => result,
+            result = restart.boxed() => result,
             () = worker.wait_while(|| worker.should_run(space)) => Ok(()),
         }
     }
@@ -89,7 +93,10 @@ impl Worker {
         workspace
             .home_problems
             .extend(outcome.home_problems.into_iter().filter(|one| one.subject == name));
+        // Users wait for this record, so it must not leave a failure to the next check.
+        let workspace = self.with_current_services(seen, workspace).boxed().await;
         self.record(Event::SetUp(Some(workspace))).await?;
+        self.check_services_soon();
         Ok(true)
     }
 

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use knot_core::backoff::Backoff;
-use knot_engine::{Driver, Instance};
+use knot_core::{backoff::Backoff, model::WorkspaceStatus};
+use knot_engine::{Driver, Instance, Services};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     Worker,
-    decide::{Observation, ServiceCheck, ServiceStates},
+    decide::{Observation, ServiceCheck, ServiceStates, service_news},
 };
 use crate::{
     context::task::{Task, spawn},
@@ -52,6 +52,13 @@ impl Measurement {
     }
 }
 
+/// Returns `None` if the engine does not respond, which is noticed elsewhere.
+async fn states_of(engine: &dyn Services, instance: &Instance) -> Option<ServiceStates> {
+    let answer =
+        tokio::try_join!(engine.ended_services(instance), engine.restarting_services(instance));
+    answer.ok().map(|(ended, restarting)| ServiceStates { ended, restarting })
+}
+
 impl Worker {
     /// Asks the engine about the services if that is due. Returns `None` unless the space runs with services.
     pub(super) async fn check_services(&mut self, seen: &Observation) -> Option<ServiceCheck> {
@@ -72,10 +79,7 @@ impl Worker {
         }
         let driver = self.context.engines.driver(*platform)?;
         let engine = driver.services()?;
-        let answer =
-            tokio::try_join!(engine.ended_services(instance), engine.restarting_services(instance));
-        // An engine that does not respond is noticed elsewhere.
-        let states = answer.ok().map(|(ended, restarting)| ServiceStates { ended, restarting });
+        let states = states_of(engine, instance).await;
         // The systems of services have keys with a name.
         if seen.status.files.systems.keys.keys().any(|service| !service.is_empty()) {
             let start = || Measurement::start(Arc::clone(driver), instance.clone());
@@ -93,6 +97,20 @@ impl Worker {
         if let Some(watch) = &mut self.services {
             (watch.due, watch.checks) = (Instant::now() + SERVICE_CHECKS.first, 0);
         }
+    }
+
+    /// Adds to a record what the engine says about the services now.
+    pub(super) async fn with_current_services(
+        &self,
+        seen: &Observation,
+        workspace: Box<WorkspaceStatus>,
+    ) -> Box<WorkspaceStatus> {
+        let Some((platform, instance)) = seen.instance() else { return workspace };
+        let driver = self.context.engines.driver(*platform);
+        let Some(engine) = driver.and_then(|driver| driver.services()) else { return workspace };
+        let Some(states) = states_of(engine, instance).await else { return workspace };
+        let news = service_news(&workspace, &states);
+        setup::with_news(&self.context, engine, instance, *workspace, news).await
     }
 
     /// If the news cannot be recorded, the next check finds them again.

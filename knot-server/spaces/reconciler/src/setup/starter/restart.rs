@@ -7,26 +7,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, line},
     id::Id,
-    model::{ServicePhase, ServiceRestart, Space, SpaceStatus, Volume, WorkspaceStatus},
+    model::{
+        HostPolicy, ServicePhase, ServiceRestart, Space, SpaceStatus, Volume, WorkspaceStatus,
+    },
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, Error, Instance, Mount, Progress, ServiceSpec, Services};
-use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
+use knot_facts::{
+    failure::Failure, host_policy, indexes::volumes_of, resolved_template::ResolvedTemplate,
+    volumes::engine_id,
+};
 
 use super::{
     Starter, Startup, State,
     kept::{self, Reached},
 };
 use crate::{
-    context::Context,
+    context::{Context, given_secrets},
     files::volumes::aside,
     record::{self, Event},
     setup::{
         addresses::{NOWHERE, Place},
-        basis,
+        allows, basis,
         directory::Directory,
+        grants_build,
         reporter::Reporter,
-        service_reports::{STEP, names_of, record_failure},
+        service_reports::{STEP, names_of, record_failure, reporter_of},
     },
 };
 
@@ -40,8 +46,7 @@ pub(crate) struct Restarter<'a> {
 
 impl<'a> Restarter<'a> {
     fn reporter(self) -> Reporter<'a> {
-        let labels = &self.instance.labels;
-        Reporter::new(self.context, Id::from_uuid(labels.space), labels.generation, true)
+        reporter_of(self.context, self.instance)
     }
 
     fn load(self) -> Option<(&'a dyn Services, Startup, Reached)> {
@@ -64,12 +69,15 @@ impl<'a> Restarter<'a> {
     }
 
     /// Takes up a request, or refuses it. Each service that has started again is then [`ServicePhase::Starting`].
+    ///
+    /// `template` is the one that a start would use now, or why that start would be refused.
     pub(crate) async fn restart(
         self,
         space: &Doc<Space>,
         status: &SpaceStatus,
         name: &str,
         request: ServiceRestart,
+        template: Result<ResolvedTemplate, Failure>,
     ) -> Result<(), EditError> {
         let (context, reporter) = (self.context, self.reporter());
         let publish = || record::write(context, space.id(), Event::SetUp(reporter.status()));
@@ -98,6 +106,12 @@ impl<'a> Restarter<'a> {
         }
         if let Some(why) = self.obstacle(space, status, request, &used, &emptied) {
             refuse(why);
+            return publish().await;
+        }
+        let policy = host_policy::current(&context.replica);
+        if let Err(Failure(why)) = template.and_then(|now| startup.authorise(&policy, space, &now))
+        {
+            refuse(given_secrets::mask(context, space.id(), status.generation).text(&why));
             return publish().await;
         }
         for one in &group {
@@ -228,6 +242,30 @@ impl<'a> Restarter<'a> {
 }
 
 impl Startup {
+    /// Checks the stored settings by today's rights. They can ask for more than the template does now.
+    fn authorise(
+        &mut self,
+        policy: &HostPolicy,
+        space: &Space,
+        template: &ResolvedTemplate,
+    ) -> Result<(), Failure> {
+        if let Some(why) = host_policy::withdrawn(policy, &self.powers) {
+            return Err(Failure(format!("{why}, or restart the space")));
+        }
+        if let Some(access) = &self.access
+            && !(grants_build(policy, template, access)
+                && space.repository.as_ref().is_none_or(|one| allows(template, one)))
+        {
+            let why = "the host policy or the template no longer allows the repository's images; restart the \
+                       space, which says what is missing";
+            return Err(Failure(why.to_owned()));
+        }
+        for (spec, _) in &mut self.services {
+            spec.container.registry.take_if(|login| template.registry.as_ref() != Some(&*login));
+        }
+        Ok(())
+    }
+
     /// Returns a service, those that have the volumes to empty, and those that would lose their network with any of
     /// them. They are in the order of their starts.
     fn group_of(&self, service: &str, emptied: &[Mount]) -> Vec<String> {
@@ -309,7 +347,8 @@ impl Starter<'_> {
 
 #[cfg(test)]
 mod tests {
-    use knot_engine::VolumeSpec;
+    use knot_core::model::{EngineAccess, HostAccess, Template};
+    use knot_engine::{RegistryAuth, VolumeSpec};
 
     use super::*;
 
@@ -345,6 +384,31 @@ mod tests {
         let emptied = Vec::from_iter(startup.volumes_of(&startup.services[0].0).cloned());
         assert_eq!(emptied, [mount("rows")]);
         assert_eq!(startup.group_of("db", &emptied), ["db", "dump", "tunnel"]);
+    }
+
+    #[test]
+    fn a_restart_needs_the_rights_of_its_start_also_if_the_template_has_changed() {
+        let (space, mut startup) = (Space::default(), startup());
+        let then = Template { privileged: true, ..Template::default() };
+        let now = ResolvedTemplate::new(space.template, Template::default());
+        startup.powers = host_policy::elements(&then);
+        let login = RegistryAuth { user: "old".to_owned(), password: "hush".to_owned() };
+        startup.services[0].0.container.registry = Some(login);
+        let (none, mut all) = (HostPolicy::default(), HostPolicy::default());
+        all.allowed.insert(HostAccess::Any);
+        all.granted.insert(EngineAccess::Build);
+
+        let Failure(why) = startup.authorise(&none, &space, &now).unwrap_err();
+        assert!(why.contains("knot host-policy allow any"), "{why}");
+        assert!(startup.authorise(&all, &space, &now).is_ok());
+        assert!(startup.services[0].0.container.registry.is_none());
+
+        startup.powers.clear();
+        startup.access = Some([EngineAccess::Build.to_string()].into());
+        assert!(startup.authorise(&all, &space, &now).is_ok());
+        let unbuilt = Template { runtime: "runsc".to_owned(), ..Template::default() };
+        let unbuilt = ResolvedTemplate::new(space.template, unbuilt);
+        assert!(startup.authorise(&all, &space, &unbuilt).is_err());
     }
 
     #[test]

@@ -91,7 +91,7 @@ fn is_listed(template: &Template, refused: &str) -> bool {
 
 /// Compares the recorded problems with the engine. A service that has a problem gets no second one. One that
 /// restarts has no news: its restart reports the outcome.
-fn service_news(workspace: &WorkspaceStatus, now: &ServiceStates) -> Vec<ServiceNews> {
+pub(crate) fn service_news(workspace: &WorkspaceStatus, now: &ServiceStates) -> Vec<ServiceNews> {
     let (mut news, mut subjects) = (Vec::new(), Vec::new());
     for SetupProblem { kind, subject, .. } in &workspace.home_problems {
         if *kind == SetupProblemKind::ServiceRestarting

@@ -85,6 +85,21 @@ impl Worker {
     }
 
     /// Fills in a template, and checks the result against the host policy.
+    pub(super) fn fill_in(
+        &self,
+        space: &Doc<Space>,
+        template: &ResolvedTemplate,
+        generation: Generation,
+    ) -> Result<ResolvedTemplate, Failure> {
+        let template = resolve(self.context.net.keyring(), space, template, generation)?;
+        let policy = host_policy::current(&self.context.replica);
+        if let Some(denied) = host_policy::violations(&policy, &template).into_iter().next() {
+            return Err(denied.into());
+        }
+        Ok(template)
+    }
+
+    /// Like [`Self::fill_in`], and also records the warnings of a start.
     pub(super) async fn resolve(
         &self,
         space: &Doc<Space>,
@@ -95,11 +110,7 @@ impl Worker {
             let log = self.context.logs.open(self.space.uuid(), generation, Kind::Provision);
             log.line(&format!("warning: correct the template: {warning}"));
         }
-        let template = resolve(self.context.net.keyring(), space, template, generation)?;
-        let policy = host_policy::current(&self.context.replica);
-        if let Some(denied) = host_policy::violations(&policy, &template).into_iter().next() {
-            return Err(denied.into());
-        }
+        let template = self.fill_in(space, template, generation)?;
         let (topic, names) = (NoticeTopic::SecretsWithheld, &template.withheld);
         let withheld = (!names.is_empty()).then(|| notices::secrets_withheld(names));
         let names = parameters::cleared(space, &template);
