@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path,
 
 use knot_protocol::agent::{CommandSpec, Exit};
 use rustix::process::{Signal, geteuid};
-use tokio::{io::AsyncReadExt as _, time::timeout};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _},
+    time::timeout,
+};
 
 use super::runner::{Runner, Task};
 use crate::{
@@ -68,23 +71,44 @@ impl Git {
         self.runner.run(Task { programs: &programs, environment, directory, limit }).await
     }
 
-    /// Returns the output of a command that only reads; `None` if it fails.
+    /// Returns the output of a command that only reads; `None` if it fails, or prints too much.
     pub(super) async fn query(&self, directory: &Path, arguments: &[&str]) -> Option<String> {
-        let spec = CommandSpec {
+        Some(self.read(directory, arguments, false).await?.0)
+    }
+
+    /// Like [`Git::query`], and also returns the command's stderr, in English.
+    pub(super) async fn query_with_warnings(
+        &self,
+        directory: &Path,
+        arguments: &[&str],
+    ) -> Option<(String, String)> {
+        self.read(directory, arguments, true).await
+    }
+
+    async fn read(
+        &self,
+        directory: &Path,
+        arguments: &[&str],
+        keeps_warnings: bool,
+    ) -> Option<(String, String)> {
+        let mut spec = CommandSpec {
             environment: self.environment.clone(),
             directory: Some(directory.display().to_string()),
             ..program(&[&["git"], arguments].concat())
         };
+        if keeps_warnings {
+            spec.environment.insert("LC_ALL".to_owned(), "C".to_owned());
+        }
         let shell = &self.runner.shell;
-        let Process { mut child, output, stderr, .. } =
+        let Process { mut child, output, mut stderr, .. } =
             process::start(&spec, &shell.context, &shell.children).ok()?;
-        if let Some(stderr) = stderr {
+        if let Some(stderr) = stderr.take_if(|_| !keeps_warnings) {
             shell.children.outputs().copy(stderr, Sink::Nowhere, Vec::new());
         }
         let read = async {
-            let mut bytes = Vec::new();
-            output.take(MAX_OUTPUT).read_to_end(&mut bytes).await.ok()?;
-            (child.ended().await == Exit::Code(0)).then(|| String::from_utf8_lossy(&bytes).into())
+            let (output, warnings) = tokio::join!(read_all(Some(output)), read_all(stderr));
+            let texts = output.zip(warnings)?;
+            (child.ended().await == Exit::Code(0)).then_some(texts)
         };
         let read = timeout(QUERY_LIMIT, read).await;
         read.inspect_err(|_| child.signal(Signal::KILL)).ok()?
@@ -104,4 +128,13 @@ impl Git {
             ["1", "true", "on", "yes"].iter().any(|word| value.eq_ignore_ascii_case(word))
         })
     }
+}
+
+/// Reads an output, if there is one, to its end; `None` if it reaches [`MAX_OUTPUT`].
+async fn read_all(output: Option<Box<dyn AsyncRead + Send + Unpin>>) -> Option<String> {
+    let mut bytes = Vec::new();
+    if let Some(output) = output {
+        output.take(MAX_OUTPUT).read_to_end(&mut bytes).await.ok()?;
+    }
+    ((bytes.len() as u64) < MAX_OUTPUT).then(|| String::from_utf8_lossy(&bytes).into_owned())
 }

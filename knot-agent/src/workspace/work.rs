@@ -1,8 +1,10 @@
 //! Counts the work in a checkout that its git host lacks.
 //!
-//! The count omits ignored files, other clones, commits that only a tag leads to, and worktrees
+//! The count omits ignored files, other clones, commits that only a tag or a note leads to, and worktrees
 //! that were moved without `git worktree move`. If git is slow, counting pauses. Users then see the
 //! work that was last found; if there was none, the work is unknown.
+
+mod worktree;
 
 use std::{
     path::{Path, PathBuf},
@@ -26,8 +28,6 @@ const CREDIT: Duration = Duration::from_secs(120);
 const MAX_WORKTREES: usize = 256;
 /// Maximum number of submodules in all worktrees. With more, the work is unknown.
 const MAX_SUBMODULES: usize = 1024;
-const STATUS: &str =
-    "--no-optional-locks -c core.fsmonitor=false status --porcelain --untracked-files=normal";
 
 /// Asks git, one query at a time.
 #[derive(Debug)]
@@ -44,6 +44,26 @@ struct Last {
     paid_at: Instant,
     /// When the last fresh count began.
     fresh_at: Option<Instant>,
+}
+
+/// The work that a count has found so far.
+#[derive(Default)]
+struct Tally {
+    work: Work,
+    /// Whether git has skipped files that it may not read.
+    is_partial: bool,
+}
+
+impl Tally {
+    /// Returns the work; `None` if there is none, but some files were not checked.
+    fn result(&self) -> Option<Work> {
+        (!self.is_partial || self.work != Work::default()).then_some(self.work)
+    }
+}
+
+/// Adds to a number of [`Work`].
+fn add(sum: &mut u16, count: usize) {
+    *sum = sum.saturating_add(u16::try_from(count).unwrap_or(u16::MAX));
 }
 
 impl WorkSource for WorkCounter {
@@ -77,7 +97,7 @@ impl WorkCounter {
         let mut last = self.last.lock().await;
         let began = Instant::now();
         if last.paid_at > began + CREDIT {
-            return last.work;
+            return last.work.filter(|work| *work != Work::default());
         }
         last.work = self.count().await;
         let took = began.elapsed();
@@ -91,34 +111,34 @@ impl WorkCounter {
     pub(crate) async fn count(&self) -> Option<Work> {
         let git = Git::new(&Journal::runner("", &self.shell), "", Duration::ZERO)
             .in_checkout(&self.checkout);
-        let (mut work, mut left) = (Work::default(), vec![self.checkout.clone()]);
+        let (mut tally, mut left) = (Tally::default(), vec![self.checkout.clone()]);
         for _ in 0..=MAX_SUBMODULES {
             let Some(repository) = left.pop() else { break };
-            left.extend(add_repository(&git, &repository, &mut work).await?);
+            left.extend(add_repository(&git, &repository, &mut tally).await?);
             if left.len() > MAX_SUBMODULES {
                 return None;
             }
         }
-        left.is_empty().then_some(work)
+        tally.result().filter(|_| left.is_empty())
     }
 }
 
 /// Adds the work of one repository, and returns the submodules of its worktrees.
-async fn add_repository(git: &Git, repository: &Path, work: &mut Work) -> Option<Vec<PathBuf>> {
+async fn add_repository(git: &Git, repository: &Path, tally: &mut Tally) -> Option<Vec<PathBuf>> {
     let (mut directories, heads) = worktrees(git, repository).await?;
     directories.push(repository.to_owned());
     let (inner, unpushed, stashed) = tokio::join!(
-        add_files(git, &directories, &mut work.uncommitted),
+        add_worktrees(git, &directories, tally),
         count_unpushed(git, repository, &heads),
         count_lines(git, repository, "stash list --format=%H"),
     );
-    work.unpushed = work.unpushed.saturating_add(unpushed?);
-    work.stashed = work.stashed.saturating_add(stashed?);
+    add(&mut tally.work.unpushed, unpushed?);
+    add(&mut tally.work.stashed, stashed?);
     inner
 }
 
 /// Counts the commits of branches and of these heads that no remote is known to have.
-async fn count_unpushed(git: &Git, repository: &Path, heads: &str) -> Option<u16> {
+async fn count_unpushed(git: &Git, repository: &Path, heads: &str) -> Option<usize> {
     let is_submodule = repository.join(".git").is_file();
     // No remote branch has the commits of a pull request. In a submodule, the reflog shows them instead.
     let fetched = if is_submodule || has_fetched_locally(repository) { "" } else { "FETCH_HEAD" };
@@ -146,18 +166,17 @@ fn last_received(reflog: &str) -> Option<&str> {
     Some(entries.take_while(|(_, action)| action.starts_with("checkout:")).last()?.0)
 }
 
-/// Adds the uncommitted files of worktrees to `sum`, and returns their submodules.
-async fn add_files(git: &Git, directories: &[PathBuf], sum: &mut u16) -> Option<Vec<PathBuf>> {
+/// Adds the work that worktrees do not share, and returns their submodules.
+async fn add_worktrees(
+    git: &Git,
+    directories: &[PathBuf],
+    tally: &mut Tally,
+) -> Option<Vec<PathBuf>> {
     let mut all = Vec::new();
     for directory in directories {
         // git still lists a worktree whose directory was deleted.
         if directory.try_exists().ok()? {
-            let inner = submodules(git, directory).await?;
-            // These count their own files. Either value overrides a setting that hides changes.
-            let ignored = if inner.is_empty() { "none" } else { "dirty" };
-            let status = format!("{STATUS} --ignore-submodules={ignored}");
-            *sum = sum.saturating_add(count_lines(git, directory, &status).await?);
-            all.extend(inner);
+            all.extend(worktree::add_work(git, directory, tally).await?);
         }
     }
     Some(all)
@@ -167,27 +186,6 @@ async fn add_files(git: &Git, directories: &[PathBuf], sum: &mut u16) -> Option<
 fn has_fetched_locally(repository: &Path) -> bool {
     // The address of a host has a colon, and no ref can have one.
     matches!(checkout::read(repository, ".git/FETCH_HEAD"), Ok(Some(list)) if !list.contains(&b':'))
-}
-
-/// Returns the submodules that are checked out in a worktree; `None` if a path is not valid UTF-8.
-async fn submodules(git: &Git, directory: &Path) -> Option<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    if !directory.join(".gitmodules").try_exists().ok()? {
-        return Some(found);
-    }
-    let index =
-        git.query(directory, &["-c", "core.fsmonitor=false", "ls-files", "--stage", "-z"]).await?;
-    for entry in index.split('\0').filter(|entry| entry.starts_with("160000 ")) {
-        if entry.contains(char::REPLACEMENT_CHARACTER) {
-            return None;
-        }
-        let path = directory.join(entry.split_once('\t')?.1);
-        // A conflict has several entries.
-        if found.last() != Some(&path) && path.join(".git").try_exists().ok()? {
-            found.push(path);
-        }
-    }
-    Some(found)
 }
 
 /// Returns the result of [`parse_worktrees`] for a repository.
@@ -215,10 +213,9 @@ fn parse_worktrees(list: &str, separator: char) -> Option<(Vec<PathBuf>, String)
 }
 
 /// Returns the number of lines that git prints.
-async fn count_lines(git: &Git, directory: &Path, arguments: &str) -> Option<u16> {
+async fn count_lines(git: &Git, directory: &Path, arguments: &str) -> Option<usize> {
     let arguments = Vec::from_iter(arguments.split_whitespace());
-    let output = git.query(directory, &arguments).await?;
-    Some(u16::try_from(output.lines().count()).unwrap_or(u16::MAX))
+    Some(git.query(directory, &arguments).await?.lines().count())
 }
 
 #[cfg(test)]
@@ -233,15 +230,26 @@ mod tests {
         assert_eq!(last_received(later), None);
     }
 
+    #[test]
+    fn a_partial_count_never_says_that_there_is_no_work() {
+        let mut tally = Tally { is_partial: true, ..Tally::default() };
+        assert_eq!(tally.result(), None);
+        tally.work.stashed = 1;
+        assert_eq!(tally.result(), Some(tally.work));
+    }
+
     // Nothing collects git's exit status here, so the count waits for its time limit.
     #[tokio::test(start_paused = true)]
     async fn only_a_fresh_count_ignores_the_pause() {
         let context = CommandContext::new(String::new(), [].into());
         let shell = Shell { context, children: Children::default() };
         let counter = WorkCounter::new(shell, "/nonexistent".into());
-        let (work, paid_at) = (Some(Work::default()), Instant::now() + CREDIT * 100);
-        *counter.last.lock().await = Last { work, paid_at, fresh_at: None };
-        assert_eq!(counter.recent().await, work);
+        let (mut work, paid_at) = (Work::default(), Instant::now() + CREDIT * 100);
+        *counter.last.lock().await = Last { work: Some(work), paid_at, fresh_at: None };
+        assert_eq!(counter.recent().await, None, "files may have changed since");
+        work.unpushed = 1;
+        counter.last.lock().await.work = Some(work);
+        assert_eq!(counter.recent().await, Some(work));
         assert_eq!(counter.fresh().await, None, "the checkout does not exist");
         assert_eq!(counter.recent().await, None);
     }

@@ -2,6 +2,7 @@
 
 mod builder;
 mod host;
+mod work;
 
 use std::{
     env, fs,
@@ -305,10 +306,15 @@ async fn the_work_in_all_worktrees_and_submodules_is_counted() {
 
 /// Returns the numbers of uncommitted files, unpushed commits and stashes.
 async fn work(link: &Link) -> (u16, u16, u16) {
+    count(link).await.map(|work| (work.uncommitted, work.unpushed, work.stashed)).unwrap()
+}
+
+/// Returns the work; `None` if it is unknown.
+async fn count(link: &Link) -> Option<Work> {
     let (_send, mut receive) = open(&link.connection, &Query::FreshWork.open()).await;
     let _: Option<Answer> =
         within("the answer", read_frame(&mut receive, MAX_AGENT_FRAME)).await.unwrap();
     let work: Option<Option<Work>> =
         within("the count", read_frame(&mut receive, MAX_AGENT_FRAME)).await.unwrap();
-    work.flatten().map(|work| (work.uncommitted, work.unpushed, work.stashed)).unwrap()
+    work.unwrap()
 }

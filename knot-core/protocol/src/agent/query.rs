@@ -120,14 +120,16 @@ pub struct Work {
     pub uncommitted: u16,
     /// The number of commits that no branch of a remote has.
     pub unpushed: u16,
-    /// The number of stashes.
+    /// The number of stashes, including the changes that a rebase or a merge has put aside.
     pub stashed: u16,
+    /// The number of worktrees with an unfinished rebase, merge, cherry-pick, revert, `git am` or bisection.
+    pub unfinished: u16,
 }
 
 impl Work {
     /// Returns the last output of an agent whose checkout has this work. Its links are closed by then.
     pub fn line(self) -> String {
-        let counts = [self.uncommitted, self.unpushed, self.stashed];
+        let counts = [self.unfinished, self.uncommitted, self.unpushed, self.stashed];
         format!(
             "{WORK_LINE}{}\n",
             counts.into_iter().fold(0, |all, count| all << 16 | u64::from(count))
@@ -138,9 +140,9 @@ impl Work {
     pub fn split_off(output: Vec<u8>) -> (Vec<u8>, Option<Self>) {
         let (output, packed) = super::report::split_off(output, WORK_LINE.as_bytes());
         let unpack = |packed: u64| {
-            let [uncommitted, unpushed, stashed] = [32, 16, 0]
+            let [unfinished, uncommitted, unpushed, stashed] = [48, 32, 16, 0]
                 .map(|shift| u16::try_from(packed >> shift & 0xffff).unwrap_or_default());
-            Self { uncommitted, unpushed, stashed }
+            Self { uncommitted, unpushed, stashed, unfinished }
         };
         (output, packed.map(unpack))
     }
@@ -183,7 +185,7 @@ mod tests {
 
     #[test]
     fn the_last_line_carries_the_work() {
-        let work = Work { uncommitted: 3, unpushed: u16::MAX, stashed: 1 };
+        let work = Work { uncommitted: 3, unpushed: u16::MAX, stashed: 1, unfinished: 2 };
         let output = format!("bye{}", work.line()).into_bytes();
         assert_eq!(Work::split_off(output), (b"bye".to_vec(), Some(work)));
     }

@@ -31,14 +31,16 @@ pub struct Postpone {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Work {
-    /// Whether the numbers are known. They are not without a repository, or after a crash.
+    /// Whether the numbers are known. They are not without a repository, after a crash, or if the check has failed.
     pub known: bool,
     /// The number of changed and new files. A new directory counts as one.
     pub uncommitted: u16,
     /// The number of commits that no branch of a remote has.
     pub unpushed: u16,
-    /// The number of stashes.
+    /// The number of stashes, including the changes that a rebase or a merge has put aside.
     pub stashed: u16,
+    /// The number of worktrees with an unfinished rebase, merge, cherry-pick, revert, `git am` or bisection.
+    pub unfinished: u16,
 }
 
 impl Work {
@@ -48,6 +50,7 @@ impl Work {
             (self.uncommitted, "uncommitted file"),
             (self.unpushed, "unpushed commit"),
             (self.stashed, "stashed change"),
+            (self.unfinished, "unfinished git operation"),
         ];
         let parts = parts.into_iter().filter(|(count, _)| *count > 0);
         let mut parts: Vec<_> =

@@ -80,9 +80,10 @@ async fn count_work(app: &App, space: &Doc<Space>, query: Query) -> Work {
         at_stop => at_stop.map(|(_, work)| work),
     };
     let mut work = Work::default();
-    if let Some(query::Work { uncommitted, unpushed, stashed, .. }) = counted {
+    if let Some(query::Work { uncommitted, unpushed, stashed, unfinished, .. }) = counted {
         (work.known, work.uncommitted, work.unpushed, work.stashed) =
             (true, uncommitted, unpushed, stashed);
+        work.unfinished = unfinished;
     }
     work
 }

@@ -4,7 +4,12 @@ import { call, send } from "./api.js";
 import { announce, clearProblem, showProblem } from "./toasts.js";
 
 const MAX_PARALLEL = 4;
-const WORK = { uncommitted: "uncommitted file", unpushed: "unpushed commit", stashed: "stashed change" };
+const WORK = {
+  uncommitted: "uncommitted file",
+  unpushed: "unpushed commit",
+  stashed: "stashed change",
+  unfinished: "unfinished git operation",
+};
 const IN_PROGRESS = { start: "Starting", stop: "Stopping", restart: "Restarting", rebuild: "Rebuilding", delete: "Deleting" };
 
 function describe(spaces) {
