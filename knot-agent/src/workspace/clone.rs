@@ -3,10 +3,13 @@
 //! git clones into [`UNFINISHED`] in the target, which may be a mount point. The files then move up, and
 //! `.git` last. So a directory with `.git` is complete, and an interrupted clone can be repeated.
 
+mod branches;
+
 use std::{fs, io, path::Path};
 
 use knot_protocol::agent::{outbound::ADVICE, workspace::Checkout};
 
+use self::branches::Found;
 use super::{
     checkout::{COMPLETE, UNFINISHED},
     extras::Extras,
@@ -108,19 +111,34 @@ fn cause(url: &str, error: &Error) -> String {
 async fn clone_into(git: &Git, wanted: &Checkout, path: &Path) -> Result<(), Error> {
     let (url, target) = (wanted.url.as_str(), path.to_string_lossy());
     let outside = path.parent().unwrap_or(path);
+    let without_files = ["clone", "--no-checkout", "--origin=origin", "--", url, &*target];
     let check_out = async |name: &str| {
         git.run(path, &["-c", "advice.detachedHead=false", "checkout", name, "--"]).await
     };
     match Reference::of(wanted.reference.as_deref()) {
         Reference::Default => git.run(outside, &["clone", "--", url, &target]).await,
+        Reference::Named(name) if name.contains('/') => {
+            git.run(outside, &without_files).await?;
+            match branches::find(git, path, name).await {
+                Some(Found::Branch(branch)) => branches::track(git, path, branch).await,
+                Some(Found::Tag(tag)) => check_out(&format!("refs/tags/{tag}")).await,
+                // git explains the failure.
+                None => check_out(&format!("refs/heads/{name}")).await,
+            }
+        }
         Reference::Named(name) => {
             git.run(outside, &["clone", &format!("--branch={name}"), "--", url, &target]).await
         }
         Reference::Other(name) => {
-            git.run(outside, &["clone", "--no-checkout", "--", url, &target]).await?;
+            git.run(outside, &without_files).await?;
             // A clone has only the commits of branches and tags.
             if name.starts_with("refs/") || check_out(name).await.is_err() {
                 git.run(path, &["fetch", "--", "origin", name]).await?;
+                if name.starts_with("refs/")
+                    && let Some(branch) = branches::of_fetched(git, path).await
+                {
+                    return branches::track(git, path, &branch).await;
+                }
                 check_out("FETCH_HEAD").await?;
             }
             Ok(())
@@ -131,7 +149,7 @@ async fn clone_into(git: &Git, wanted: &Checkout, path: &Path) -> Result<(), Err
 #[derive(Debug, PartialEq, Eq)]
 enum Reference<'a> {
     Default,
-    /// A branch or a tag.
+    /// A branch or a tag, perhaps with a path in it.
     Named(&'a str),
     /// A commit, or a full ref such as that of a pull request.
     Other(&'a str),

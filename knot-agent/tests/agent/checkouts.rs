@@ -2,6 +2,7 @@
 
 mod builder;
 mod host;
+mod refs;
 mod work;
 
 use std::{

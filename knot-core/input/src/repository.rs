@@ -2,12 +2,14 @@
 //!
 //! All of these may come from a stranger's link. What is accepted here is safe as an argument of git.
 
+mod address;
 mod hosts;
 mod http_user;
 mod location;
 
 use std::fmt;
 
+pub use self::address::Address;
 use self::location::{Location, Scheme};
 use crate::{Invalid, path};
 
@@ -27,7 +29,8 @@ const PAGES: [&str; 8] =
 pub struct Url(Location, Option<String>);
 
 impl Url {
-    /// Parses `https://…`, `http://…`, `ssh://…` or `user@host:path`, also after `git clone`.
+    /// Parses `https://…`, `http://…`, `ssh://…` or `user@host:path`, also after `git clone`. [`Address`] also accepts
+    /// the pages of a repository.
     ///
     /// `HOST/PATH` means HTTPS. A user name in an HTTP address is not part of the result's text or of
     /// comparisons; [`Url::http_user`] returns it.

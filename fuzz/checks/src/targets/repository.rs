@@ -1,7 +1,7 @@
 //! Addresses of repositories, prefixes, refs and paths. Whatever is accepted is safe as an argument of
 //! git, and has a canonical form that means the same.
 
-use knot_input::repository::{Prefix, Url, config_path, reference};
+use knot_input::repository::{Address, Prefix, Url, config_path, reference};
 
 fn check_argument(text: &str) {
     assert!(!text.starts_with('-') && !text.contains(char::is_control), "{text:?}");
@@ -15,6 +15,12 @@ pub fn check(text: &str) {
         assert_eq!(Url::parse(&url.to_string()).as_ref(), Ok(&url));
         assert!(!url.name().starts_with('.') && !url.name().contains('/'));
         assert!(url.parent().covers(&url) && Prefix::from(url.clone()).covers(&url));
+    }
+    if let Ok(address) = Address::parse(text) {
+        check_argument(&address.url.to_string());
+        if let Some(named) = address.reference {
+            assert_eq!(reference(&named), Ok(named));
+        }
     }
     if let Ok(prefix) = Prefix::parse(text) {
         assert_eq!(Prefix::parse(&prefix.to_string()), Ok(prefix));

@@ -231,7 +231,7 @@ fn encode(path: &str) -> String {
 }
 
 /// Decodes each `%XX`.
-fn decode(segment: &str) -> Option<String> {
+pub(super) fn decode(segment: &str) -> Option<String> {
     let mut parts = segment.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {

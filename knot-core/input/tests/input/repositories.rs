@@ -1,6 +1,6 @@
 //! Addresses of repositories, their prefixes, refs and paths.
 
-use knot_input::repository::{Prefix, Url, config_path, is_foreign, reference};
+use knot_input::repository::{Address, Prefix, Url, config_path, is_foreign, reference};
 
 use crate::assert_refused;
 
@@ -263,4 +263,92 @@ fn the_address_of_a_page_is_refused_with_the_part_to_remove() {
     assert_refused(Url::parse("bitbucket.org/team/app/pull-requests/7"), "remove `/pull-requests`");
     assert!(Url::parse("https://git.example/team/app/tree").is_ok());
     assert!(Url::parse("https://github.com/team/app.git/info/lfs").is_ok());
+}
+
+#[test]
+fn the_address_of_a_page_names_its_repository_and_its_ref() {
+    let id = "0a".repeat(20);
+    let (hub, lab) = ("https://github.com/team/app", "https://git.example/team/sub/app");
+    let (tea, bucket) = ("http://127.0.0.1:3000/git/team/app", "https://bitbucket.org/team/app");
+    for (repository, page, expected) in [
+        (hub, "", ""),
+        (hub, "tree/fix", "fix"),
+        (hub, "tree/fix/it/src", "fix/it/src"),
+        (hub, "tree/1234567/gr%C3%B6%C3%9Fe%23", "1234567/größe#"),
+        (hub, "tree/HEAD/src", ""),
+        (hub, "blob/fix/it/main.rs?plain=1#L3", "fix/it"),
+        (hub, "blob/main/.github/workflows/a.yml", "main"),
+        (hub, "blob/main/app/[id]/a%20b.js", "main"),
+        (hub, "blob/ID/src/main.rs", "ID"),
+        (hub, "commit/c0ffee1", "c0ffee1"),
+        (hub, "commits/branch/one", "branch/one"),
+        (hub, "releases/tag/v1.0", "v1.0"),
+        (hub, "pull/7/files#diff-1", "refs/pull/7/head"),
+        (lab, "-/tree/fix/it?ref_type=heads", "fix/it"),
+        (lab, "-/blob/fix/tree/a.c", "fix/tree"),
+        (lab, "-/commit/ID", "ID"),
+        (lab, "-/tags/v%2F1", "v/1"),
+        (lab, "-/merge_requests/3/diffs", "refs/merge-requests/3/head"),
+        (tea, "src/branch/fix/it/README.md", "fix/it/README.md"),
+        (tea, "src/tag/v1", "v1"),
+        (tea, "src/commit/ID/src", "ID"),
+        (tea, "commits/branch/fix", "fix"),
+        (tea, "pulls/7", "refs/pull/7/head"),
+        (bucket, "src/main/", "main"),
+        (bucket, "src/ID/a.c?at=fix%2Fit", "fix/it"),
+        (bucket, "branch/fix/it", "fix/it"),
+        (bucket, "commits/tag/v1", "v1"),
+        (bucket, "commits/ID", "ID"),
+    ] {
+        let address = Address::parse(&format!("{repository}/{}", page.replace("ID", &id))).unwrap();
+        let found = (address.url.to_string(), address.reference.unwrap_or_default());
+        assert_eq!(found, (repository.to_owned(), expected.replace("ID", &id)), "{page}");
+    }
+    for (page, path, expected) in [
+        (
+            "projects/KEY/repos/app/pull-requests/7/overview",
+            "KEY",
+            Some("refs/pull-requests/7/from"),
+        ),
+        ("projects/KEY/repos/app/browse/a.c?at=refs%2Fheads%2Ffix", "KEY", Some("refs/heads/fix")),
+        ("users/anna/repos/app/browse", "~anna", None),
+    ] {
+        let address = Address::parse(&format!("git.example/{page}")).unwrap();
+        assert_eq!(address.url.to_string(), format!("https://git.example/scm/{path}/app.git"));
+        assert_eq!(address.reference.as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_repository_is_not_taken_for_a_page() {
+    for text in [
+        "https://git.example/tree/main",
+        "https://git.example/team/sub/src/app",
+        "https://git.example/team/sub/pull/app",
+        "https://git.example/team/sub/tree/app.git",
+        "https://git.example/projects/team/repos/app",
+        "https://gitlab.com/team/sub/pull/7",
+        "git@git.example:team/sub/tree/app",
+        "ssh://git.example/team/sub/tree/app",
+    ] {
+        let address = Address::parse(text).unwrap();
+        assert_eq!((address.url, address.reference), (url(text), None));
+    }
+    let odd = Address::parse("https://git.example/team/sub/pull/7/-/tree/fix").unwrap().url;
+    assert_eq!(odd.to_string(), "https://git.example/team/sub/pull/7.git");
+}
+
+#[test]
+fn a_page_that_cannot_be_opened_is_refused_and_not_repeated() {
+    for (text, why) in [
+        ("bitbucket.org/team/app/pull-requests/7", "use the address of its branch"),
+        ("https://git.example/team/app/-/issues/7", "remove `/-/`"),
+        ("https://git.example/team/app/tree/--upload-pack=s3cret", "no valid ref"),
+        ("https://git.example/team/app/tree/%24(s3cret)", "no valid ref"),
+        ("https://anna:s3cret@git.example/team/app/pulls/7", "add the token as a secret"),
+        ("https://git.example/team/app?token=s3cret", "remove that part"),
+    ] {
+        assert_refused(Address::parse(text), why);
+        assert!(!Address::parse(text).unwrap_err().to_string().contains("s3cret"));
+    }
 }

@@ -5,7 +5,7 @@ use knot_api::{
     CopySpace, CreateSpace, ExtendSpace, NewRepository, Observed, Space, Spaces, Template,
     Templates,
 };
-use knot_input::{duration, repository::Url};
+use knot_input::{duration, repository::Address};
 use serde::Serialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -53,11 +53,12 @@ pub(super) async fn list(call: &Call<'_>) -> Answer {
 pub(super) async fn create(call: &Call<'_>) -> Answer {
     let arguments = &call.arguments;
     // An address with a password must not even be sent.
-    let url = arguments
+    let address = arguments
         .given("repository")
-        .map(|url| Url::parse(&url).map_err(Failure::usage))
+        .map(|url| Address::parse(&url).map_err(Failure::usage))
         .transpose()?;
-    let reference = arguments.given("ref");
+    let (url, of_page) = address.map(|address| (address.url, address.reference)).unzip();
+    let reference = arguments.given("ref").or(of_page.flatten());
     if url.is_none() && reference.is_some() {
         return Err(Failure::usage("`ref` needs `repository`: add it, or leave both out"));
     }

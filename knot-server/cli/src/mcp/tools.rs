@@ -120,7 +120,11 @@ const TOOLS: &[Tool] = &[
         traits: &[OpenWorld],
         output: outputs::SPACE,
         parameters: &[
-            Parameter::optional("repository", Text, "The address of a git repository."),
+            Parameter::optional(
+                "repository",
+                Text,
+                "The address of a git repository, branch or pull request.",
+            ),
             Parameter::optional("ref", Text, "Its branch, tag or commit."),
             Parameter::optional(
                 "template",

@@ -11,7 +11,7 @@ use super::arguments::{Consent, EditSpace as Edit, Share};
 use super::relocate::agrees;
 use knot_api::routes;
 use knot_api::{EditSpace, ForUser, Space};
-use knot_input::repository::{self, Url};
+use knot_input::repository::{self, Address};
 
 /// The value that the API shows in place of a secret.
 const SEALED: &str = "sealed";
@@ -24,8 +24,10 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
     let depends_on = if options.no_dependencies { Some(Vec::new()) } else { None };
     let depends_on = depends_on.or(Some(options.depends_on).filter(|names| !names.is_empty()));
     // An address with a password must not even be sent.
-    let url = options.repo.as_deref().map(Url::parse).transpose().map_err(Failure::usage)?;
-    let reference = options.reference.map(|text| match text.trim() {
+    let address =
+        options.repo.as_deref().map(Address::parse).transpose().map_err(Failure::usage)?;
+    let of_page = address.as_ref().and_then(|address| address.reference.clone());
+    let reference = options.reference.or(of_page).map(|text| match text.trim() {
         "" => Ok(String::new()),
         text => repository::reference(text),
     });
@@ -35,7 +37,7 @@ pub(super) async fn edit(context: &Context, options: Edit) -> Result<(), Failure
         note: options.note,
         alt_names: Some(alt_names).filter(|names| !names.is_empty()),
         depends_on,
-        repository_url: url.as_ref().map(Url::to_string),
+        repository_url: address.map(|address| address.url.to_string()),
         repository_ref: reference.transpose().map_err(Failure::usage)?,
         ..EditSpace::default()
     };

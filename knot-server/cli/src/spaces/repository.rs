@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use knot_api::{NewRepository, Setup, SetupStep, Space, SpaceConsent, routes};
-use knot_input::repository::Url;
+use knot_input::repository::Address;
 
 use super::arguments::Repository;
 use crate::{
@@ -24,7 +24,7 @@ pub(super) fn take_address(
 ) -> Result<Option<String>, Failure> {
     // An invalid address may contain a password, so it must not be sent as a name.
     let is_address =
-        name.as_ref().is_some_and(|word| word.contains(':') || Url::parse(word).is_ok());
+        name.as_ref().is_some_and(|word| word.contains(':') || Address::parse(word).is_ok());
     let needs_repository =
         options.reference.is_some() || options.config.is_some() || options.token_stdin;
     let why = match (is_address, &options.repo) {
@@ -54,7 +54,8 @@ pub(super) fn request(
     let Repository { repo, reference, config, token_stdin, token_user } = options;
     let Some(repo) = repo else { return Ok(None) };
     // An address with a password must not even be sent.
-    let url = Url::parse(&repo).map_err(Failure::usage)?;
+    let address = Address::parse(&repo).map_err(Failure::usage)?;
+    let (url, reference) = (address.url, reference.or(address.reference));
     let token = token_stdin.then(|| read_line("token")).transpose()?;
     let token_user = token_user.or(url.http_user().filter(|_| token_stdin).map(str::to_owned));
     let url = url.to_string();
@@ -208,6 +209,18 @@ mod tests {
             let mut given = options(None, Some("fix"));
             assert_eq!(take_address(Some(address.to_owned()), &mut given, true).unwrap(), None);
             assert_eq!(given.repo.as_deref(), Some(address));
+        }
+    }
+
+    #[test]
+    fn the_address_of_a_page_is_sent_as_a_repository_and_a_ref() {
+        let page = "github.com/team/shop/pull/7";
+        for (given, expected) in [(None, "refs/pull/7/head"), (Some("fix"), "fix")] {
+            let mut given = options(None, given);
+            assert_eq!(take_address(Some(page.to_owned()), &mut given, false).unwrap(), None);
+            let sent = request(given, &mut None).unwrap().unwrap();
+            assert_eq!(sent.url, "https://github.com/team/shop");
+            assert_eq!(sent.reference.as_deref(), Some(expected));
         }
     }
 

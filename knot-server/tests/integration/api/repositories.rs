@@ -199,6 +199,26 @@ async fn hostile_link() {
 }
 
 #[tokio::test]
+async fn the_address_of_a_page_opens_its_ref() {
+    let cluster = Cluster::start().await;
+    let [a, _] = cluster.admins().await;
+    allow(&a, "any", "*", "").await;
+    for (page, given, expected, consent) in [
+        ("src/branch/fix/it", "", "fix/it", true),
+        ("pulls/7/files", "", "refs/pull/7/head", false),
+        ("pulls/7", "main", "main", true),
+    ] {
+        let repository =
+            json!({"url": format!("https://git.example/team/app/{page}"), "ref": given});
+        let space =
+            a.post("/spaces", json!({"server": "alpha", "repository": repository})).await.ok();
+        assert_eq!(space["repository"]["url"], "https://git.example/team/app");
+        assert_eq!(space["repository"]["ref"], expected);
+        assert_eq!(space["repository"]["consent"], consent);
+    }
+}
+
+#[tokio::test]
 async fn rebuilds_on_both_sides_name_one_generation() {
     let mut cluster = Cluster::start().await;
     let [a, b] = cluster.admins().await;

@@ -13,7 +13,7 @@ use knot_engine::Platform;
 use knot_facts::secrets::git::specificity;
 use knot_input::{
     Invalid,
-    repository::{self as input, Url},
+    repository::{self as input, Address, Url},
 };
 use knot_server_state::{
     access::{Caller, permissions},
@@ -35,11 +35,14 @@ pub struct Source {
 }
 
 impl Source {
-    /// Parses the parts. An empty ref or path stands for none.
+    /// Parses the parts. An empty ref or path stands for none. The address of a page supplies the ref, unless
+    /// there is one.
     pub fn parse(url: &str, reference: &str, config: &str) -> Result<Self, Problem> {
+        let address = Address::parse(url).map_err(|error| invalid("repository/url", &error))?;
         Ok(Self {
-            url: Url::parse(url).map_err(|error| invalid("repository/url", &error))?,
-            reference: optional("repository/ref", reference, input::reference)?,
+            url: address.url,
+            reference: optional("repository/ref", reference, input::reference)?
+                .or(address.reference),
             config: parse_config(config)?,
         })
     }

@@ -49,9 +49,10 @@ pub(super) fn check(
              create a new space, or use git in this one"
         )));
     };
+    let of_page = url.and_then(|url| Source::parse(url, "", "").ok()?.reference);
     let source = Source::parse(
         url.unwrap_or(&current.url),
-        reference.or(current.reference.as_deref()).unwrap_or_default(),
+        reference.or(of_page.as_deref()).or(current.reference.as_deref()).unwrap_or_default(),
         current.config.as_deref().unwrap_or_default(),
     )?;
     let Some(template) = app.replica.get(space.template) else {

@@ -1,0 +1,170 @@
+//! What users paste to open a repository: its address, or that of a page about a branch, a tag, a commit, a file or a
+//! pull request.
+//!
+//! A page is recognised by the form of its path, because any host may run GitHub, GitLab, Gitea, Forgejo or Bitbucket. If
+//! the path of a repository has such a form, `.git` at its end says that it is not a page.
+
+use super::{Url, location::decode, reference, unwrapped};
+use crate::Invalid;
+
+/// Maximum length of the address of a page, in bytes.
+const MAX_LEN: usize = 2_000;
+const NO_REF: &str = "its page names no valid ref; use the repository's address, and name the ref";
+const NO_PULL_REQUEST: &str =
+    "git cannot fetch the pull requests of bitbucket.org; use the address of its branch";
+
+/// A repository, and the ref that its address has named.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Address {
+    /// The repository.
+    pub url: Url,
+    /// The ref, as [`reference()`] returns it. A directory may follow a branch or a tag: only the repository knows where
+    /// a name with slashes ends.
+    pub reference: Option<String>,
+}
+
+impl Address {
+    /// Parses all that [`Url::parse`] does, and the addresses of pages.
+    ///
+    /// # Errors
+    /// As for [`Url::parse`], or git cannot fetch what the page shows. The message never quotes the text.
+    pub fn parse(text: &str) -> Result<Self, Invalid> {
+        let Some((mut repository, shown)) = split(unwrapped(text)) else {
+            return Ok(Self { url: Url::parse(text)?, reference: None });
+        };
+        // The result must mean the same if it is parsed again.
+        if split(&repository).is_some() {
+            repository.push_str(".git");
+        }
+        let url = Url::parse(&repository)?;
+        let reference =
+            shown.map_err(|why| Invalid(format!("invalid repository address: {why}")))?;
+        Ok(Self { url, reference })
+    }
+}
+
+/// The ref that a page shows, `None` for the default branch, or why it cannot be opened.
+type Shown = Result<Option<String>, &'static str>;
+
+/// The software whose pages a path may belong to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Software {
+    GitHub,
+    GitLab,
+    BitbucketCloud,
+    Any,
+}
+
+/// Splits the address of a page into that of its repository, and what it shows.
+fn split(text: &str) -> Option<(String, Shown)> {
+    let text = text.split('#').next().filter(|text| text.len() <= MAX_LEN)?;
+    let (text, query) = text.split_once('?').unwrap_or((text, ""));
+    let (origin, path) = split_origin(text)?;
+    let segments = Vec::from_iter(path.split('/').filter(|segment| !segment.is_empty()));
+    let software = match Url::parse(&format!("{origin}/a")).ok().filter(|url| !url.is_ssh())?.host()
+    {
+        _ if segments.get(2..)?.contains(&"-") => Software::GitLab,
+        "github.com" => Software::GitHub,
+        "gitlab.com" => Software::GitLab,
+        "bitbucket.org" => Software::BitbucketCloud,
+        _ => Software::Any,
+    };
+    if software == Software::Any && segments.last()?.ends_with(".git") {
+        return None;
+    }
+    (0..segments.len()).find_map(|at| {
+        let (before, rest) = segments.split_at_checked(at)?;
+        let mut repository = Vec::from_iter(before.iter().map(|segment| (*segment).to_owned()));
+        let shown = match (software, rest) {
+            (Software::Any, [kind @ ("projects" | "users"), owner, "repos", name, page @ ..]) => {
+                let mark = if *kind == "users" { "~" } else { "" };
+                repository.extend([
+                    "scm".to_owned(),
+                    format!("{mark}{owner}"),
+                    format!("{name}.git"),
+                ]);
+                page_of_bitbucket_server(page, query)?
+            }
+            _ if at < 2 => return None,
+            (Software::GitLab, ["-", page @ ..]) => page_of(software, page, query)?,
+            (Software::GitLab, _) => return None,
+            _ => page_of(software, rest, query)?,
+        };
+        Some((format!("{origin}/{}", repository.join("/")), shown))
+    })
+}
+
+/// Splits an address before the first slash of its path.
+fn split_origin(text: &str) -> Option<(&str, &str)> {
+    let start = text.find("://").map_or(0, |at| at + "://".len());
+    text.split_at_checked(start + text.get(start..)?.find('/')?)
+}
+
+/// Returns what a page shows, by the segments after the repository; `None` if they are not those of a page.
+fn page_of(software: Software, page: &[&str], query: &str) -> Option<Shown> {
+    let (is_any, is_cloud) = (software == Software::Any, software == Software::BitbucketCloud);
+    Some(match page {
+        ["pull" | "pulls", number, ..] => pull_request("pull", number, "head")?,
+        ["merge_requests", number, ..] => pull_request("merge-requests", number, "head")?,
+        ["pull-requests", _, ..] if is_cloud => Err(NO_PULL_REQUEST),
+        ["commit" | "commits", id] if is_commit(id) => named(&[*id]),
+        ["src" | "commits" | "raw" | "blame", "commit", id, ..] if is_any && is_commit(id) => {
+            named(&[*id])
+        }
+        ["src" | "commits" | "raw" | "blame", "branch" | "tag", rest @ ..] if is_any => named(rest),
+        ["commits", "branch" | "tag", rest @ ..] | ["branch", rest @ ..] if is_cloud => named(rest),
+        // Bitbucket writes a commit in the place of a branch that has a slash.
+        ["src", rest @ ..] if is_cloud => parameter(query, "at").unwrap_or_else(|| named(rest)),
+        ["tags" | "releases", name] if software == Software::GitLab => named(&[*name]),
+        ["releases", "tag", rest @ ..]
+        | ["tree" | "commits", rest @ ..]
+        | ["blob" | "blame" | "raw", rest @ .., _]
+            if !rest.is_empty() =>
+        {
+            named(rest)
+        }
+        _ => return None,
+    })
+}
+
+/// Like [`page_of`], for the Bitbucket that teams run themselves.
+fn page_of_bitbucket_server(page: &[&str], query: &str) -> Option<Shown> {
+    match page {
+        ["pull-requests", number, ..] => pull_request("pull-requests", number, "from"),
+        ["commits", id] if is_commit(id) => Some(named(&[*id])),
+        ["commits"] => parameter(query, "until").or(Some(Ok(None))),
+        ["browse", ..] => parameter(query, "at").or(Some(Ok(None))),
+        _ => None,
+    }
+}
+
+fn pull_request(directory: &str, number: &str, end: &str) -> Option<Shown> {
+    let number: u64 = number.parse().ok()?;
+    Some(Ok(Some(format!("refs/{directory}/{number}/{end}"))))
+}
+
+/// Returns the ref in a parameter of the query, if it has that parameter.
+fn parameter(query: &str, name: &str) -> Option<Shown> {
+    let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+    Some(named(&[value]))
+}
+
+/// Returns the ref with which these segments begin, and as much of the path after it as a ref can have.
+fn named(segments: &[&str]) -> Shown {
+    let text = decode(&segments.join("/")).ok_or(NO_REF)?;
+    match text.split('/').next().unwrap_or_default() {
+        "" | "HEAD" => Ok(None),
+        // A shorter number may begin the name of a branch.
+        id if is_commit(id) && matches!(id.len(), 40 | 64) => Ok(Some(id.to_owned())),
+        _ => {
+            let ends = text.match_indices('/').map(|(at, _)| at).chain([text.len()]);
+            let valid = ends.map_while(|end| reference(text.get(..end)?).ok());
+            valid.last().map(Some).ok_or(NO_REF)
+        }
+    }
+}
+
+fn is_commit(text: &str) -> bool {
+    (7..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
