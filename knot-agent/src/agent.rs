@@ -131,6 +131,9 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
     crate::compat::add_old_variables(&mut environment);
+    if let Some(zone) = &launch.time_zone {
+        crate::time_zone::export(zone, &mut environment);
+    }
     gate::add_java_options(&mut environment);
     gate::configure_ssh(&environment);
     let profile = profile::install(&mut environment);

@@ -112,6 +112,7 @@ pub mod supervisor;
 #[doc(hidden)]
 pub mod system;
 mod temporary;
+mod time_zone;
 mod tree;
 #[doc(hidden)]
 pub mod trial;

@@ -194,6 +194,20 @@ pub struct Launch {
     /// Whether the container has no network, and reaches everything through a [`gate`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_gate: bool,
+    /// The time zone of the space's owner, who may have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<TimeZone>,
+}
+
+/// A time zone, as two values for the variable `TZ`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TimeZone {
+    /// The IANA name, such as `Asia/Tokyo`. Most programs need a file of that name in the image.
+    pub name: String,
+    /// The current rule in the format of POSIX, such as `JST-9`. The C library needs no file for it.
+    pub rule: String,
 }
 
 impl Launch {

@@ -69,7 +69,7 @@ crate::entity! {
         /// Signed-out sessions by id, each with its expiry time. Entries are removed long after
         /// that, since the clocks of other servers may be behind.
         ended_sessions: Map<String, Timestamp>,
-        /// The time zone for schedules, by its IANA name; empty for UTC.
+        /// The time zone for spaces and schedules, by its IANA name; empty for UTC.
         time_zone: Field<String>,
         /// The user's own limits. They replace those of the user's groups.
         limits: Map<Resource, Amount>,

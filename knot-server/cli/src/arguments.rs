@@ -81,7 +81,7 @@ pub(crate) enum Command {
     /// Manage your API tokens
     #[command(subcommand, visible_alias = "tokens")]
     Token(tokens::Command),
-    /// Set the time zone for the schedules of your spaces
+    /// Set the time zone of your spaces and their schedules
     TimeZone {
         /// IANA name, such as Europe/Athens
         zone: String,

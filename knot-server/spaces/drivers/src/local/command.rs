@@ -50,6 +50,8 @@ impl AgentCommand {
         let mut environment: BTreeMap<_, _> = INHERITED
             .iter()
             .chain(inherited_by_user)
+            // The owner's time zone wins over the server's.
+            .filter(|name| **name != "TZ" || spec.launch.time_zone.is_none())
             .filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
             .collect();
         if level == Some(Level::Files) {
