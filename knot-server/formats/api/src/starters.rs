@@ -53,3 +53,23 @@ impl Starter {
         self.file.lines().find_map(value).unwrap_or_default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starter_that_moves_the_home_of_an_installer_has_its_programs_in_the_path() {
+        let mut moved = 0;
+        for starter in Starter::ALL.iter().chain(Starter::UNLISTED) {
+            let path = Vec::from_iter(starter.field("  PATH").split(':'));
+            let variables = starter.file.lines().filter_map(|line| line.split_once(": /root/"));
+            for (name, home) in variables.filter(|(name, _)| name.trim() != "PATH") {
+                let programs = format!("/root/{home}/bin");
+                assert!(path.contains(&programs.as_str()), "{}:{name}", starter.name);
+                moved += 1;
+            }
+        }
+        assert_ne!(moved, 0);
+    }
+}

@@ -5,6 +5,9 @@ platform: docker
 image: node:24-bookworm
 # Only knot reaches this address, and knot checks who may open the port.
 command: sh -c 'exec ~/.editor/node_modules/.bin/code-server --auth none --bind-addr 127.0.0.1:8080 --disable-telemetry --disable-update-check --disable-getting-started-override "${KNOT_FOLDER:-$HOME/project}"'
+environment:
+  # Replaces the PATH of the image.
+  PATH: /usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/root/.editor/node_modules/.bin
 ports:
   editor: 8080/http
   web: 3000/http

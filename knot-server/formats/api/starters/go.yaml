@@ -5,6 +5,8 @@ platform: docker
 image: golang:1-bookworm
 environment:
   GOPATH: /root/go
+  # Replaces the PATH of the image.
+  PATH: /root/go/bin:/usr/local/go/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 ports:
   web: 8080/http
 # A stop keeps all files.

@@ -3,6 +3,9 @@ description: Python 3.13 with pip, Git and a C compiler
 icon: python
 platform: docker
 image: python:3.13-bookworm
+environment:
+  # Replaces the PATH of the image. `pip install --user`, pipx and uv use the first directory.
+  PATH: /root/.local/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 ports:
   web: 8000/http
 # A stop keeps all files.

@@ -4,7 +4,9 @@ icon: ruby
 platform: docker
 image: ruby:3.4-bookworm
 environment:
-  BUNDLE_PATH: /root/.gems
+  GEM_HOME: /root/.gems
+  # Replaces the PATH of the image.
+  PATH: /root/.gems/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 ports:
   web: 3000/http
 # A stop keeps all files.

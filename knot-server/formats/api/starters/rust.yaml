@@ -5,6 +5,12 @@ platform: docker
 image: rust:1-bookworm
 environment:
   CARGO_HOME: /root/.cargo
+  # Replaces the PATH of the image.
+  PATH: /root/.cargo/bin:/usr/local/cargo/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+startup_script: |
+  # `rustup update` looks for itself there.
+  mkdir -p "$CARGO_HOME/bin"
+  [ -e "$CARGO_HOME/bin/rustup" ] || ln -sf /usr/local/cargo/bin/rustup "$CARGO_HOME/bin/"
 ports:
   web: 8080/http
 # A stop keeps all files.
