@@ -278,7 +278,7 @@ fn the_address_of_a_page_names_its_repository_and_its_ref() {
         (hub, "tree/HEAD/src", ""),
         (hub, "blob/fix/it/main.rs?plain=1#L3", "fix/it"),
         (hub, "blob/main/.github/workflows/a.yml", "main"),
-        (hub, "blob/main/app/[id]/a%20b.js", "main"),
+        (hub, "blob/main/app/[id]/a%20b.js", "main/app"),
         (hub, "blob/ID/src/main.rs", "ID"),
         (hub, "commit/c0ffee1", "c0ffee1"),
         (hub, "commits/branch/one", "branch/one"),
