@@ -49,6 +49,7 @@ mod search;
 mod second_factor;
 mod secrets;
 mod servers;
+mod shown_port;
 pub mod sign_in;
 mod space;
 mod space_row;

@@ -1,5 +1,6 @@
 //! The options of the command palette.
 
+mod ports;
 mod ranking;
 
 use askama::Template;
@@ -42,7 +43,7 @@ pub struct PaletteOption {
 /// The effect of an option of the palette.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Opens the page with this path.
+    /// Opens the page with this path or URL.
     Opens(String),
     /// Continues the search with this text.
     Types(&'static str),
@@ -82,7 +83,11 @@ pub(super) async fn options(
     });
     let spaces = found.await;
 
-    let mut groups = vec![("Commands", commands(&caller))];
+    let ports = match verb {
+        Some(_) => Vec::new(),
+        None => ports::options(&app, &caller, &search).await,
+    };
+    let mut groups = vec![("Ports", ports), ("Commands", commands(&caller))];
     if !text.is_empty() {
         groups.extend(others(&app, &caller, text, &search));
     }
@@ -104,6 +109,8 @@ fn commands(caller: &Caller) -> Vec<PaletteOption> {
         (None, "stop", "Stop a space…", Effect::Types("stop ")),
         (None, "restart", "Restart a space…", Effect::Types("restart ")),
         (None, "key", "Add SSH key", opens("/account#keys")),
+        (None, "globe", "Open a port…", Effect::Types("open port ")),
+        (Some(OwnSpaces), "share", "Share a port…", Effect::Types("share port ")),
         (Some(Account), "key", "Create API token", opens("/account#add-token")),
         (Some(Users), "link", "Invite user", opens("/users#invite")),
         (Some(Servers), "server", "Add server", opens("/servers#add")),

@@ -23,7 +23,7 @@ use knot_server_views::{ports, spaces::SpaceViews};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use super::visitor::Visitor;
+use super::{shown_port, visitor::Visitor};
 
 /// `/spaces/{id}/terminal`: the terminals of a space, in tabs and splits. The page has no navigation.
 #[derive(Default, Template)]
@@ -41,7 +41,7 @@ pub struct TerminalPage {
     pub first: Uuid,
     /// The other users of the space, as mark and name.
     pub others: Vec<(String, String)>,
-    /// The named ports that a browser can open, as name and URL.
+    /// The ports that a browser can open, as name and URL. Named ones come first.
     pub apps: Vec<(String, String)>,
 }
 
@@ -80,11 +80,12 @@ pub(super) async fn page(
     let users = space.shared_with().chain([space.owner()]);
     let others = users.filter(|user| *user != visitor.caller.user);
     let first = first_terminal(visitor.caller.user, &shown);
-    let ports = ports::of_space(&app, &space).await.ports;
-    let apps = ports
-        .into_iter()
-        .filter(|port| !port.lacks_http)
-        .filter_map(|port| port.name.zip(port.url));
+    let mut ports = ports::seen_by(&app, &visitor.caller, &space).await.ports;
+    ports.sort_by_key(|port| port.name.is_none());
+    let apps = ports.iter().filter_map(|port| {
+        let detected = || format!("{} {}", shown_port::title(port), port.number);
+        Some((port.name.clone().unwrap_or_else(detected), port.link()?.to_owned()))
+    });
     TerminalPage {
         id: shown.id,
         name: shown.name,

@@ -20,18 +20,15 @@ use knot_server_state::{
 use crate::live;
 
 /// Returns the ports of a space. Its users also get those that listen, and the editor.
+///
+/// The API and all pages use this one list, so that none of them lacks a port that another shows.
 pub async fn seen_by(app: &App, caller: &Caller, space: &Doc<model::Space>) -> Ports {
     if !may_enter(app, caller, space) {
-        return of_space(app, space).await;
+        return with_listeners(app, space, &[]).await;
     }
     let mut ports = with_listeners(app, space, &live::listeners(app, space).await).await;
     ports.editor_url = editor::url(app, space).await;
     ports
-}
-
-/// Returns the ports of a space, without asking its agent.
-pub async fn of_space(app: &App, space: &Doc<model::Space>) -> Ports {
-    with_listeners(app, space, &[]).await
 }
 
 /// Returns whether a port is named or shared, or has a program that listens.

@@ -1,13 +1,14 @@
 //! Tests of the pages of spaces: the list, and a space with its settings.
 
-use knot_api::{Conflict, Desired, Observed, Route, Space};
+use knot_api::{Conflict, Desired, Observed, Route, Space, ports::Access};
 use knot_server::pages::{
-    Allowed, Input, ParameterField, SettingsTab, SpaceRights, SpaceRow, SpacesPage, Tab,
+    Allowed, Input, OverviewTab, ParameterField, SettingsTab, SharingTab, SpaceRights, SpaceRow,
+    SpacesPage, Tab,
 };
 
 use super::samples::{
     chrome_for, parameter, rendered,
-    spaces::{choice, details, owned, row, settings, space, spaces, unhealthy},
+    spaces::{choice, details, owned, ports, row, settings, space, spaces, unhealthy},
 };
 
 fn running() -> Space {
@@ -115,6 +116,34 @@ fn shared_spaces_can_be_started_and_stopped_but_not_managed() {
         assert!(owned.contains(part) && !shared.contains(part), "{part}");
     }
     assert!(shared.contains("data-offers=\"stop restart rebuild\""), "{shared}");
+}
+
+#[test]
+fn the_cards_and_the_tab_for_sharing_offer_the_same_ports() {
+    let mut ports = ports();
+    let web = ports.ports[0].clone();
+    for (number, access, lacks_http) in
+        [(5173, Access::Owner, false), (5432, Access::Owner, true), (6379, Access::Public, true)]
+    {
+        ports.ports.push(knot_api::ports::Port {
+            number,
+            name: None,
+            access,
+            lacks_http,
+            ..web.clone()
+        });
+    }
+    let offered = |page: String| {
+        let has_form = |number: &u16| page.contains(&format!("/ports/{number}\""));
+        [80, 81, 82, 5173, 5432, 6379].into_iter().filter(has_form).collect::<Vec<_>>()
+    };
+    let overview = Tab::Overview(OverviewTab { ports: ports.clone(), ..OverviewTab::default() });
+    for tab in [overview.clone(), Tab::Sharing(SharingTab { ports, ..SharingTab::default() })] {
+        assert_eq!(offered(rendered(&details(Observed::Running, tab))), [80, 81, 5173, 6379]);
+    }
+    let mut of_guest = details(Observed::Running, overview);
+    of_guest.space.may.share = false;
+    assert!(offered(rendered(&of_guest)).is_empty());
 }
 
 #[test]

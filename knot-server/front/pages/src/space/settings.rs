@@ -35,7 +35,7 @@ const MAX_OFFERED: usize = 100;
 pub(crate) async fn sharing(State(app): State<App>, visit: SpaceVisit) -> Response {
     let space = &visit.space;
     let named = |user: Id<User>| (user.to_string(), user_name(&app, user));
-    let ports = ports::of_space(&app, space).await;
+    let ports = ports::seen_by(&app, &visit.visitor.caller, space).await;
     let allowed =
         permissions::check_space(&visit.visitor.caller, space, &visit.row.name, SpaceAction::Share);
     let offers = space.offers.keys().copied().filter(|user| space.is_offered_to(*user));

@@ -1,7 +1,9 @@
 //! Tests of a space's page: its ports, and the logs of its starts.
 
 use super::{Browser, display::TOO_WIDE};
-use knot_test_support::{dev::DevCluster, files::path, programs::knot_server, wait::eventually};
+use knot_test_support::{
+    dev::DevCluster, engine::have_programs, files::path, programs::knot_server, wait::eventually,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
@@ -74,6 +76,44 @@ async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {
     browser
         .until("document.querySelector('pre').innerText.trim().slice(9) === 'the space is running'")
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_detected_port_is_on_every_page_and_can_be_shared_from_its_card() {
+    if !have_programs(&["python3"]) {
+        return;
+    }
+    let Some(mut browser) = Browser::start().await else { return };
+    let cluster = DevCluster::start(1);
+    cluster.apply(1, "name: open\nplatform: local\nany_port: true\n");
+    cluster.knot(1, "space create dev --template open --start");
+    let serve = "nohup python3 -m http.server --bind 127.0.0.1 0 >/dev/null 2>&1 </dev/null &";
+    cluster.knot(1, &["space", "exec", "dev", "--", "sh", "-c", serve]);
+    let detected = || {
+        let list = cluster.json(1, &["port", "list", "dev"]);
+        list["ports"].as_array()?.iter().find(|port| port["protocol"] == "http").cloned()
+    };
+    let number = eventually("the program to listen", detected)["number"].clone();
+
+    let page = format!("{}/spaces/dev", cluster.url(1));
+    browser.sign_in(&cluster, &format!("{page}/terminal")).await;
+    browser.loaded(&format!("a[href*='//{number}--dev--']")).await;
+    browser.open(&format!("{page}/sharing")).await;
+    browser.loaded(&format!("#port-{number} select")).await;
+
+    browser.press_keys("^k").await;
+    browser.replace("#palette input", &format!("share {number}")).await;
+    browser.loaded(&format!("#palette [aria-selected=true][data-href$='-{number}']")).await;
+    browser.press_keys("Enter").await;
+    browser.loaded(&format!("#share-port-{number}:popover-open")).await;
+    browser.value(&format!("document.querySelector('#access-{number}').value = 'signed-in'")).await;
+    browser.click(&format!("#share-port-{number} .primary")).await;
+    let access = format!("document.querySelector('#port-{number} .access')");
+    browser.until(&format!("{access}.innerText.includes('Everyone signed in')")).await;
+    assert_eq!(detected().unwrap()["access"], "signed-in");
+    browser.set_width(390).await;
+    assert_eq!(browser.value(TOO_WIDE).await, false);
 }
 
 #[tokio::test(flavor = "multi_thread")]

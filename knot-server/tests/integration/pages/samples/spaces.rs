@@ -118,7 +118,7 @@ fn system() -> knot_api::SpaceSystem {
     system
 }
 
-fn ports() -> Ports {
+pub(crate) fn ports() -> Ports {
     let port = |number, access, url: Option<&str>| Port {
         number,
         name: url.map(|_| HOSTILE.to_owned()),
