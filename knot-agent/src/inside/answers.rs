@@ -97,7 +97,7 @@ impl Inside {
     pub(super) async fn refusal(&self) -> String {
         let page = self.page().await;
         format!(
-            "inside a space, only `status`, `ports` and `postpone` work; for anything else, use {page}"
+            "inside a space, only `status`, `ports` and `postpone` work; for anything else, use {page} or the knot command on your computer"
         )
     }
 

@@ -13,7 +13,8 @@
 //   data-draft               name under which the browser keeps unsaved input (drafts.js)
 //   data-action              name of a function in `actions` that sends the form instead
 //
-// data-as of a field says how its value goes into the body. If an error names a field, it is shown at the element with
+// data-as of a field says how its value goes into the body; `path` leaves it out.
+// If an error names a field, it is shown at the element with
 // that data-field, otherwise at the end of the form. If the page has a dialog with the code of an error (data-code), it
 // opens. When the user confirms it, the request is sent again, with the contents of data-adds in its body.
 //

@@ -61,6 +61,18 @@ async fn a_spaces_page_shows_its_ports_and_the_logs_of_earlier_starts() {
         (access == "signed-in").then_some(())
     });
 
+    cluster.knot(2, "space create db --template shop");
+    browser.open(&format!("{page}/settings")).await;
+    for (field, text) in [("here", "6000"), ("space", "db"), ("port", "5432")] {
+        browser.fill(&format!("#forward-{field}"), text).await;
+    }
+    browser.click("#add-forward button").await;
+    browser
+        .until("document.querySelector('#forward-6000')?.innerText.includes('5432 of db')")
+        .await;
+    browser.click("#forward-6000 button").await;
+    browser.until("!document.querySelector('#forward-6000')").await;
+
     for (kind, expected) in [("container", "good morning"), ("provision", "the space is running")] {
         browser.open(&format!("{page}/logs?kind={kind}&generation=1.1")).await;
         browser
@@ -97,7 +109,8 @@ async fn a_detected_port_is_on_every_page_and_can_be_shared_from_its_card() {
     let number = eventually("the program to listen", detected)["number"].clone();
 
     let page = format!("{}/spaces/dev", cluster.url(1));
-    browser.sign_in(&cluster, &format!("{page}/terminal")).await;
+    browser.sign_in(&cluster, &page).await;
+    browser.open(&format!("{page}/terminal")).await;
     browser.loaded(&format!("a[href*='//{number}--dev--']")).await;
     browser.open(&format!("{page}/sharing")).await;
     browser.loaded(&format!("#port-{number} select")).await;
