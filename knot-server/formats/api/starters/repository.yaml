@@ -15,12 +15,11 @@ allow_sudo: true
 memory: 8g
 # Or only some, such as https://git.example/team.
 repositories: ["*"]
+# Images and Features need `registry:HOST` in the host policy, and Dockerfiles need `build`.
 devcontainer: true
 # For repositories that need Docker. Their users can then take over the machine. Needs `knot host-policy allow docker`.
 # allow_docker: true
 idle_timeout: 2h
 start_on_connect: true
 readme: |
-  - After you change `devcontainer.json`, choose *Rebuild* on the page of your space.
-  - Images and Features need `registry:HOST` in the host policy, and Dockerfiles need `build`. The page of your space
-    lists what was left out.
+  After you change `devcontainer.json`, choose *Rebuild* on the page of your space.

@@ -186,7 +186,7 @@ pub struct OverviewTab {
     pub cpu: Vec<u64>,
     /// How long the space runs without being used.
     pub idle_timeout: Option<Duration>,
-    /// The names of its volumes.
+    /// The names of its volumes, without those that hold its systems.
     pub volumes: Vec<String>,
     /// The spaces that must be running before this one starts, as id and name.
     pub depends_on: Vec<(String, String)>,

@@ -326,6 +326,9 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
         &["Rebuild available", "1 min 23 s", "API_KEY", "capAdd", "the dotfiles failed"],
     );
     has(&overview, &["/spaces/new?repo=https%3A//git.example/team/app.git&#38;config=b.json)"]);
+    let places = ["ports", "work", "facts", "folds"]
+        .map(|id| overview.find(&format!("id=\"{id}\"")).unwrap());
+    assert!(places.is_sorted(), "{overview}");
     let (open, folded) = overview.split_once("No action needed (1)").unwrap();
     assert!(open.contains("capAdd") && !open.contains("ports: 81") && folded.contains("ports: 81"));
     assert!(!list.contains("<img") && !overview.contains("<img"));

@@ -2,8 +2,8 @@
 
 use knot_api::{Conflict, Desired, Observed, Route, Space, ports::Access};
 use knot_server::pages::{
-    Allowed, Input, OverviewTab, ParameterField, SettingsTab, SharingTab, SpaceRights, SpaceRow,
-    SpacesPage, Tab,
+    Allowed, Input, OverviewTab, ParameterField, SettingsTab, SharingTab, SpacePage, SpaceRights,
+    SpaceRow, SpacesPage, Tab,
 };
 
 use super::samples::{
@@ -144,6 +144,29 @@ fn the_cards_and_the_tab_for_sharing_offer_the_same_ports() {
     let mut of_guest = details(Observed::Running, overview);
     of_guest.space.may.share = false;
     assert!(offered(rendered(&of_guest)).is_empty());
+}
+
+#[test]
+fn the_overview_shows_how_files_are_kept_only_to_operators_or_if_they_are_at_risk() {
+    let render = |may, is_problem| {
+        let mut files = knot_api::SpaceFiles::default();
+        files.message = "both servers use the same engine".to_owned();
+        (files.time, files.is_problem) = (Some("2026-11-22T08:12:00Z".to_owned()), is_problem);
+        let space = owned(Space { files: Some(files), ..running() });
+        let page = details(Observed::Running, Tab::Overview(OverviewTab::default()));
+        rendered(&SpacePage { chrome: chrome_for(may), space, ..page })
+    };
+    let (user, operator) = (Allowed::default(), Allowed { backups: true, ..Allowed::default() });
+    for (may, is_problem, expected) in [
+        (user, false, (false, false)),
+        (operator, false, (false, true)),
+        (user, true, (true, false)),
+    ] {
+        let page = render(may, is_problem);
+        let (open, folded) = page.split_once("id=\"folds\"").unwrap();
+        assert_eq!((open.contains("same engine"), folded.contains("same engine")), expected);
+    }
+    assert!(render(user, false).contains("Backed up as they were"));
 }
 
 #[test]

@@ -78,12 +78,13 @@ async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
     screenshots(&mut browser, "space").await;
     browser.click("#rebuild button").await;
     browser.until("!document.querySelector('#rebuild')").await;
+    browser.click("#configuration summary").await;
     browser.click("[popovertarget=choose-config]").await;
     browser.replace("#config", ".devcontainer/web").await;
     browser.click("#choose-config button.primary").await;
     browser
         .until(
-            "document.querySelector('#repository dl').innerText.includes('web/devcontainer.json')",
+            "document.querySelector('#configuration dl').innerText.includes('web/devcontainer.json')",
         )
         .await;
     assert_eq!(server.space(&id).rebuild.n, 1);

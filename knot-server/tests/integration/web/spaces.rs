@@ -192,6 +192,7 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
     cluster.knot(1, "space exec shell -- touch mark");
     browser.open(&format!("{}/spaces/shell", cluster.url(1))).await;
     browser.loaded("#ssh").await;
+    browser.click("#ssh summary").await;
     // The page of a new space changes its own address, maybe during its only refresh.
     let moves = "dispatchEvent(new Event('pagehide'));
         import(new URL('renew.js', document.querySelector('[src$=\"/space.js\"]').src)).then(async ({ refresh }) => {
@@ -203,6 +204,8 @@ async fn one_click_leads_to_a_shell_and_the_links_for_editors_lead_to_the_same_s
     browser.value(moves).await;
     browser.until("globalThis.renewed").await;
     browser.click("#open-desktop").await;
+    let copies = "document.querySelector('#open-in [data-copies]').dataset.copies";
+    browser.until(&format!("/^ssh \\S*shell\\.knot$/.test({copies})")).await;
     let link = |scheme| format!("document.querySelector('#open-in [href^={scheme}]').href");
     for destination in [
         "document.querySelector('#ssh-gateway').innerText.slice('ssh '.length)".to_owned(),

@@ -4,7 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{extract::State, response::Response};
 use knot_api::{Desired, Observed};
-use knot_core::{clock::Timestamp, id::Id, model::Space};
+use knot_core::{
+    clock::Timestamp,
+    id::Id,
+    model::{Space, SystemVolume},
+};
 use knot_engine::Platform;
 use knot_server_http::{http::extract::QueryParams, ports::enter};
 use knot_server_state::{
@@ -76,6 +80,8 @@ pub(crate) async fn page(
     };
     let mut volumes = volumes::of_space(&app, &lookup, caller, space.id());
     volumes.retain(|volume| !volume.is_archived() && volume.state != "removed");
+    // The page describes these under "Survives a stop".
+    volumes.retain(|volume| SystemVolume::parse(&volume.name).is_none());
     let services = services::rows(&visit, &ports);
     let tab = OverviewTab {
         start: start(&app, &visit, &logs),
