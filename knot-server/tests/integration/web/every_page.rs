@@ -59,6 +59,8 @@ fn cluster() -> DevCluster {
     ] {
         cluster.knot(1, command);
     }
+    // Its row in the list has several badges.
+    cluster.apply(1, "name: former-service\nplatform: local\ngroups: [team]\nretired: true\n");
     cluster
 }
 
