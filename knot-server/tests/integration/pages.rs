@@ -75,6 +75,15 @@ fn the_navigation_has_only_pages_that_the_user_may_see() {
         assert!(navigation(may).contains(&link), "{path}");
         assert!(!navigation(nothing).contains(&link), "{path}");
     }
+    let entries = |may| {
+        let page = navigation(may);
+        let (_, entries) = page.split_once("id=\"navigation\"").unwrap();
+        let (entries, _) = entries.split_once("class=\"account\"").unwrap();
+        ["/account/secrets", "/servers", "/volumes"]
+            .map(|path| entries.contains(&format!("href=\"{path}\"")))
+    };
+    assert_eq!(entries(Allowed { create_spaces: true, ..nothing }), [true, false, false]);
+    assert_eq!(entries(Allowed { backups: true, ..nothing }), [true; 3]);
     let signed_out = rendered(&ErrorPage::not_found(entrance()));
     assert!(!signed_out.contains("<nav") && signed_out.contains("href=\"/sign-in\""));
 }

@@ -70,6 +70,13 @@ pub struct Allowed {
     pub backups: bool,
 }
 
+impl Allowed {
+    /// Returns whether the user may do more than work in spaces. The sidebar then has the cluster's pages.
+    pub(super) fn operates(self) -> bool {
+        self.edit_templates || self.variables || self.users || self.activity || self.backups
+    }
+}
+
 /// A running space in the sidebar.
 #[derive(Clone, Debug)]
 pub struct RunningSpace {

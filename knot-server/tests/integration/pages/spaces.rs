@@ -93,7 +93,14 @@ fn an_empty_spaces_page_says_what_to_do() {
     let page = empty(create, Vec::new());
     assert!(page.contains("Ask an admin") && !page.contains("href=\"/templates/new\""), "{page}");
     let page = empty(create, vec![choice()]);
-    assert!(page.contains("Choose a template") && page.contains("Start in one click"), "{page}");
+    assert!(
+        page.contains("id=\"welcome\" data-renew>") && page.contains("Start in one click"),
+        "{page}"
+    );
+    // The tiles and their link to all templates are the only ways to begin.
+    let (_, main) = page.split_once("<main").unwrap();
+    assert_eq!(main.matches("href=\"/spaces/new\"").count(), 1, "{page}");
+    assert!(!main.contains("id=\"quick-start\""), "{page}");
     assert!(!empty(Allowed::default(), Vec::new()).contains("href=\"/spaces/new\""));
 }
 
