@@ -116,7 +116,7 @@ async fn now(context: &Context, client: &Client, space: &str, wait: &Wait) -> Re
         if progress.elapsed() > limit {
             return Err(Failure::timed_out(format!("the backup has not ended yet: {hint}")));
         }
-        progress.report(list.value.progress.as_deref().unwrap_or("waiting for the home"));
+        progress.report(list.value.progress.as_deref().unwrap_or("waiting for its server"));
         tokio::time::sleep(POLL_INTERVAL).await;
         list = client.get(&routes::LIST_BACKUPS.at([space])).await?;
     }

@@ -149,14 +149,11 @@ pub(crate) async fn wait_and_print(
     let withheld = if runs { repository::withheld(client, &end.value).await } else { None };
     context.output.show(&end.raw, |_| {
         let space = &end.value;
-        let generation = space.generation.as_ref().filter(|_| runs);
-        let generation =
-            generation.map(|generation| format!(", generation {generation}")).unwrap_or_default();
         // For example a command that could not start.
         let remark = space.cause.as_ref().filter(|_| runs);
         let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
         let outcome = clean(&format!(
-            "{} is {} on {}{generation} (after {elapsed}){remark}",
+            "{} is {} on {} (after {elapsed}){remark}",
             space.name, space.observed, space.home
         ));
         let more = runs.then(|| repository::remarks(space, withheld));
@@ -237,12 +234,12 @@ async fn list(context: &Context) -> Result<(), Failure> {
             [space.name.into(), state, since.into(), space.template.into(), space.owner.into(), space.home.into(), notes.into()]
         });
         if repositories.iter().all(String::is_empty) {
-            return table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "NOTES"], rows.collect(), colour);
+            return table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "SERVER", "NOTES"], rows.collect(), colour);
         }
         let rows = rows.zip(repositories).map(|([name, state, since, template, owner, home, notes], repository)| {
             [name, state, since, template, owner, home, repository.into(), notes]
         });
-        table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "REPOSITORY", "NOTES"], rows.collect(), colour)
+        table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "SERVER", "REPOSITORY", "NOTES"], rows.collect(), colour)
     })
 }
 
@@ -314,7 +311,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Generation", space.generation.clone().unwrap_or_default().into()),
             ("Config hash", space.config_hash.clone().unwrap_or_default().into()),
             ("Owner", space.owner.clone().into()),
-            ("Home", home.into()),
+            ("Server", home.into()),
             ("Route", space.route.as_ref().map(ToString::to_string).unwrap_or_default().into()),
             ("Driver", space.driver.clone().unwrap_or_default().into()),
             ("Created", ago(&space.created).into()),

@@ -199,7 +199,9 @@ async fn name_running_spaces(client: &Client, token: &str, owner: &Owner) {
                 "knot: {name} keeps running; `knot space stop {key}` also ends programs that hide from knot"
             );
         } else if space.enterable || !space.home_reachable {
-            eprintln!("knot: the token's commands may run in {name} until its home has stopped it");
+            eprintln!(
+                "knot: the token's commands may run in {name} until its server has stopped it"
+            );
         }
     }
 }

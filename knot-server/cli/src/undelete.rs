@@ -51,7 +51,7 @@ async fn undelete(
     loop {
         match client.send(&entry.at([name]), EMPTY).await {
             Err(failure) if failure.has_code("still_deleting") && progress.elapsed() < MAX_WAIT => {
-                progress.report("waiting for its home to complete the deletion");
+                progress.report("waiting for its server to complete the deletion");
                 tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
             }
             Err(failure) => {

@@ -208,7 +208,7 @@ impl Expectation {
         }
         match (space.observed, &space.cause) {
             (Observed::Unreachable, _) => {
-                format!("its home {} cannot be reached; waiting", space.home)
+                format!("its server {} cannot be reached; waiting", space.home)
             }
             (_, Some(cause)) if space.moving_to.is_some() || space.copying.is_some() => {
                 format!("{state}, {cause}")
@@ -435,7 +435,7 @@ impl Waiting<'_> {
                     && matches!(self.expectation.goal, Goal::Running | Goal::Restarted) =>
             {
                 Err(Failure::operation(format!(
-                    "{name} could not be {}: {cause}; its owner reaches any files on its home with `knot cp` and `knot rm`",
+                    "{name} could not be {}: {cause}; its owner reaches any files on its server with `knot cp` and `knot rm`",
                     self.expectation.goal.past_participle()
                 )))
             }

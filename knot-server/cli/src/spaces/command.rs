@@ -45,7 +45,7 @@ pub(crate) enum Command {
         /// Delete the space after this time, such as 2h [default: the template's limit, or never]
         #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
         ttl: Option<u64>,
-        /// Home server [default: chosen automatically]
+        /// Server that runs the space [default: chosen automatically]
         #[arg(long, value_name = "SERVER")]
         server: Option<String>,
         /// Idempotency key, with which you can safely repeat the whole command [default: a new one]

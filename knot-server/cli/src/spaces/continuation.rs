@@ -46,7 +46,7 @@ fn refusal(space: &Space, key: &str) -> Option<String> {
     Some(match (space.home_reachable, space.desired) {
         (true, Desired::Running) => return None,
         (true, Desired::Stopped) => {
-            format!("its home {home} answers; run `knot space start {key}`")
+            format!("its server {home} answers; run `knot space start {key}`")
         }
         _ if space.route.is_some() => {
             format!("it still runs on {home} and can be reached; use it as it is")

@@ -210,7 +210,7 @@ fn tables_are_aligned_and_have_no_colours_in_a_pipe() {
     let (_, output, _) = run(knot(&server, &["space", "ls"]));
     let lines: Vec<&str> = output.lines().collect();
     assert!(!output.contains('\u{1b}'), "{output:?}");
-    let column = lines[0].find("HOME").unwrap();
+    let column = lines[0].find("SERVER").unwrap();
     assert!(lines[1][column..].starts_with("alpha"), "{output}");
     for command in [["volume", "ls"], ["server", "ls"], ["template", "ls"]] {
         let (status, output, errors) = run(knot(&server, &command));
@@ -284,7 +284,7 @@ fn a_start_returns_once_the_space_is_running() {
     ]));
     let (status, output, errors) = run(knot(&server, &["space", "start", "dev"]));
     assert_eq!(status, 0, "{errors}");
-    assert!(output.starts_with("dev is running on alpha, generation 1.3 (after "), "{output}");
+    assert!(output.starts_with("dev is running on alpha (after "), "{output}");
     assert!(
         errors.contains("dev: stopped, waiting for alpha (")
             && errors.contains("dev: provisioning ("),
@@ -409,7 +409,7 @@ fn a_failed_start_prints_the_cause_and_exits_with_1() {
     assert_eq!(
         last,
         "knot: dev could not be started: the image x:1 is not there: correct the template; its owner \
-         reaches any files on its home with `knot cp` and `knot rm`"
+         reaches any files on its server with `knot cp` and `knot rm`"
     );
 }
 

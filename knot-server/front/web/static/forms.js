@@ -13,10 +13,10 @@
 //   data-draft               name under which the browser keeps unsaved input (drafts.js)
 //   data-action              name of a function in `actions` that sends the form instead
 //
-// data-as of a field says how its value goes into the body; `path` leaves it out.
-// If an error names a field, it is shown at the element with
-// that data-field, otherwise at the end of the form. If the page has a dialog with the code of an error (data-code), it
-// opens. When the user confirms it, the request is sent again, with the contents of data-adds in its body.
+// data-as of a field says how its value goes into the body; `path` leaves it out. If an error names a field, it is
+// shown at the element with that data-field, otherwise at the end of the form. If the page has a dialog with the code
+// of an error (data-code), it opens. When the user confirms it, the request is sent again, with the contents of
+// data-adds in its body.
 //
 // All forms have method="dialog", which does nothing by itself. If a user submits a form before this module has loaded,
 // loading.js submits it again. Afterwards the affected part of the page is fetched again (renew.js).

@@ -236,7 +236,7 @@ async fn commands_name_the_offer_and_one_accepts_it() {
         let arguments = Vec::from_iter(flags.into_iter().chain(line.split(' ')));
         knot(alpha, home.path(), &arguments, "").await
     };
-    assert_has(run("space continue api").await.errors, "its home beta answers");
+    assert_has(run("space continue api").await.errors, "its server beta answers");
 
     alpha.peers.set_reachable(scene.cluster.b.replica.me(), false);
     alpha.agents.fail_with(ReachError::NoAgent { why: "its home is silent".to_owned() });

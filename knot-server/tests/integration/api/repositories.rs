@@ -315,8 +315,8 @@ async fn the_command_and_the_pages_show_a_set_up_as_text() {
     has(&shown, &[APP, "clone (1.2s)", "build (failed after 1m23s)", "API_KEY", "3000 web <img"]);
     has(&shown, &["1 left out; --json"]);
     assert!(!created.contains("ports: 81") && !shown.contains("ports: 81"));
-    let (rebuilt, ()) = tokio::join!(run("space rebuild app --config b.json", ""), start(2));
-    has(&rebuilt, &["generation 1.2"]);
+    let (rebuilt, ()) = tokio::join!(run("space rebuild app --config b.json --json", ""), start(2));
+    has(&rebuilt, &["\"1.2\""]);
 
     let browser = server.sign_in_browser("root").await;
     let (list, overview) = (page(&browser, "/").await, page(&browser, "/spaces/app").await);
