@@ -1,13 +1,14 @@
 //! Tests of the pages of spaces: the list, and a space with its settings.
 
-use knot_api::{Conflict, Desired, Observed, Route, Space};
+use knot_api::{Conflict, Desired, Observed, Route, Space, ports::Access};
 use knot_server::pages::{
-    Allowed, Input, ParameterField, SettingsTab, SpaceRights, SpaceRow, SpacesPage, Tab,
+    Allowed, Input, OverviewTab, ParameterField, SettingsTab, SharingTab, SpacePage, SpaceRights,
+    SpaceRow, SpacesPage, Tab,
 };
 
 use super::samples::{
     chrome_for, parameter, rendered,
-    spaces::{choice, details, owned, row, settings, space, spaces, unhealthy},
+    spaces::{choice, details, owned, ports, row, settings, space, spaces, unhealthy},
 };
 
 fn running() -> Space {
@@ -92,7 +93,14 @@ fn an_empty_spaces_page_says_what_to_do() {
     let page = empty(create, Vec::new());
     assert!(page.contains("Ask an admin") && !page.contains("href=\"/templates/new\""), "{page}");
     let page = empty(create, vec![choice()]);
-    assert!(page.contains("Choose a template") && page.contains("Start in one click"), "{page}");
+    assert!(
+        page.contains("id=\"welcome\" data-renew>") && page.contains("Start in one click"),
+        "{page}"
+    );
+    // The tiles and their link to all templates are the only ways to begin.
+    let (_, main) = page.split_once("<main").unwrap();
+    assert_eq!(main.matches("href=\"/spaces/new\"").count(), 1, "{page}");
+    assert!(!main.contains("id=\"quick-start\""), "{page}");
     assert!(!empty(Allowed::default(), Vec::new()).contains("href=\"/spaces/new\""));
 }
 
@@ -115,6 +123,57 @@ fn shared_spaces_can_be_started_and_stopped_but_not_managed() {
         assert!(owned.contains(part) && !shared.contains(part), "{part}");
     }
     assert!(shared.contains("data-offers=\"stop restart rebuild\""), "{shared}");
+}
+
+#[test]
+fn the_cards_and_the_tab_for_sharing_offer_the_same_ports() {
+    let mut ports = ports();
+    let web = ports.ports[0].clone();
+    for (number, access, lacks_http) in
+        [(5173, Access::Owner, false), (5432, Access::Owner, true), (6379, Access::Public, true)]
+    {
+        ports.ports.push(knot_api::ports::Port {
+            number,
+            name: None,
+            access,
+            lacks_http,
+            ..web.clone()
+        });
+    }
+    let offered = |page: String| {
+        let has_form = |number: &u16| page.contains(&format!("/ports/{number}\""));
+        [80, 81, 82, 5173, 5432, 6379].into_iter().filter(has_form).collect::<Vec<_>>()
+    };
+    let overview = Tab::Overview(OverviewTab { ports: ports.clone(), ..OverviewTab::default() });
+    for tab in [overview.clone(), Tab::Sharing(SharingTab { ports, ..SharingTab::default() })] {
+        assert_eq!(offered(rendered(&details(Observed::Running, tab))), [80, 81, 5173, 6379]);
+    }
+    let mut of_guest = details(Observed::Running, overview);
+    of_guest.space.may.share = false;
+    assert!(offered(rendered(&of_guest)).is_empty());
+}
+
+#[test]
+fn the_overview_shows_how_files_are_kept_only_to_operators_or_if_they_are_at_risk() {
+    let render = |may, is_problem| {
+        let mut files = knot_api::SpaceFiles::default();
+        files.message = "both servers use the same engine".to_owned();
+        (files.time, files.is_problem) = (Some("2026-11-22T08:12:00Z".to_owned()), is_problem);
+        let space = owned(Space { files: Some(files), ..running() });
+        let page = details(Observed::Running, Tab::Overview(OverviewTab::default()));
+        rendered(&SpacePage { chrome: chrome_for(may), space, ..page })
+    };
+    let (user, operator) = (Allowed::default(), Allowed { backups: true, ..Allowed::default() });
+    for (may, is_problem, expected) in [
+        (user, false, (false, false)),
+        (operator, false, (false, true)),
+        (user, true, (true, false)),
+    ] {
+        let page = render(may, is_problem);
+        let (open, folded) = page.split_once("id=\"folds\"").unwrap();
+        assert_eq!((open.contains("same engine"), folded.contains("same engine")), expected);
+    }
+    assert!(render(user, false).contains("Backed up as they were"));
 }
 
 #[test]
