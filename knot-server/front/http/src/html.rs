@@ -1,5 +1,6 @@
 //! What all HTML responses share: rendering, static files, icons and security headers.
 
+pub mod advice;
 pub mod assets;
 pub mod headers;
 pub mod icons;

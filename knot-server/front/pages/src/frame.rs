@@ -1,6 +1,7 @@
 //! The parts that all pages have. Each is a template of its own: askama would otherwise copy its code into every page.
 
 use askama::{Template, filters::HtmlSafe};
+use knot_server_http::html::advice::with_controls;
 
 use crate::Chrome;
 
@@ -58,14 +59,16 @@ impl HtmlSafe for Messages {}
 impl HtmlSafe for Icon<'_> {}
 
 /// Splits a message at its backticks, and says of each part whether it is code. A single backtick stays.
-pub(crate) fn code_parts(message: &str) -> Vec<(&str, bool)> {
-    let (mut parts, mut rest) = (Vec::new(), message);
+/// Controls take the place of the commands that a page can do.
+pub(crate) fn code_parts(message: &str) -> Vec<(String, bool)> {
+    let message = with_controls(message);
+    let (mut parts, mut rest) = (Vec::new(), message.as_str());
     while let Some((text, (code, after))) =
         rest.split_once('`').and_then(|(text, quoted)| Some((text, quoted.split_once('`')?)))
     {
-        parts.extend([(text, false), (code, true)]);
+        parts.extend([(text.to_owned(), false), (code.to_owned(), true)]);
         rest = after;
     }
-    parts.push((rest, false));
+    parts.push((rest.to_owned(), false));
     parts
 }

@@ -9,7 +9,7 @@ use axum::{
 };
 use knot_server_state::problem::{Code, Problem};
 
-use crate::html::html_with_status;
+use crate::html::{advice::with_controls, html_with_status};
 
 /// After how many seconds the page reloads, and clients should retry.
 const RETRY_SECONDS: u64 = 2;
@@ -77,6 +77,7 @@ impl ErrorReply {
             // Users must decide themselves whether to send a form again.
             let reload = retry && method.is_safe();
             let retry = reload.then(|| (RETRY_SECONDS, retry_url.map(str::to_owned)));
+            let detail = with_controls(&detail);
             html_with_status(
                 code.status(),
                 &Page { status: code.status(), title, detail, retry, action },

@@ -179,7 +179,7 @@ pub(super) fn name(app: &App, space: &Doc<Space>) -> String {
 }
 
 fn by_hand() -> String {
-    "Start it on its page or with `knot space start`.".to_owned()
+    "Start it on its page, or with `knot space start`.".to_owned()
 }
 
 /// Returns why the home has stopped a space by itself, as a sentence.

@@ -1,0 +1,90 @@
+//! Rewrites advice for users who have only a browser.
+//!
+//! Homes and agents of every version write their messages for the `knot` command, so pages translate them.
+
+/// The first words of a command, an option that it must have, and the control that does the same. The first match
+/// counts. Commands for admins, and those that work on the user's computer, have no entry.
+const CONTROLS: &[(&str, &str, &str)] = &[
+    ("space restart", "--service", "the button Restart of the service"),
+    ("space restart", "", "the button Restart"),
+    ("space rebuild", "", "the button Rebuild"),
+    ("space start", "--with-empty-volumes", "the button Start with empty volumes"),
+    ("space start", "", "the button Start"),
+    ("space stop", "", "the button Stop"),
+    ("space consent", "", "the button Allow secrets"),
+    ("space take-over", "", "the button Take over"),
+    ("space fetch-copy", "", "the button Fetch into a new space"),
+    ("space agent-command", "", "the link in the tab Overview"),
+    ("space services", "", "the tab Overview"),
+    ("space parameters", "", "Parameters in the tab Settings"),
+    ("space recover", "", "Recover in the tab Settings"),
+    ("space copy", "", "the tab Settings"),
+    ("space logs", "", "the tab Logs"),
+    ("logs", "--service", "the button Log of the service"),
+    ("logs", "", "the tab Logs"),
+    ("port list", "", "the tab Overview"),
+    ("backup ls", "", "the tab Backups"),
+    ("backup get", "", "the tab Backups"),
+    ("backup restore", "", "the tab Backups"),
+    ("volume attach", "", "Attach on the page Volumes"),
+    ("volume reattach", "", "the button Reattach volume"),
+    ("volume delete", "", "Delete on the page Volumes"),
+    ("secret", "", "the page Git and secrets"),
+];
+
+/// Replaces each `knot` command between backticks by the control that does the same. A command that the message names
+/// as an alternative to a page is left out.
+pub fn with_controls(message: &str) -> String {
+    let (mut rewritten, mut rest) = (String::new(), message);
+    while let Some((before, (command, after))) = rest
+        .split_once("`knot ")
+        .and_then(|(before, quoted)| Some((before, quoted.split_once('`')?)))
+    {
+        let (as_alternative, as_order) =
+            (before.strip_suffix(", or with "), before.strip_suffix("run "));
+        match (control_for(command), as_alternative, as_order) {
+            (None, _, _) => rewritten.extend([before, "`knot ", command, "`"]),
+            (Some(_), Some(before), _) => rewritten += before,
+            (Some(control), None, Some(before)) => rewritten.extend([before, "use ", control]),
+            (Some(control), None, None) => rewritten.extend([before, control]),
+        }
+        rest = after;
+    }
+    rewritten + rest
+}
+
+fn control_for(command: &str) -> Option<&'static str> {
+    let has = |option: &str| option.is_empty() || command.split(' ').any(|word| word == option);
+    let begins = |words: &str| {
+        command.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+    };
+    let found = CONTROLS.iter().find(|(words, option, _)| begins(words) && has(option));
+    // No page recovers all spaces of a node, or lists a template's secrets among the user's.
+    found.filter(|_| !has("--node") && !has("--template")).map(|(_, _, control)| *control)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn controls_replace_the_commands_that_a_page_can_do() {
+        for (message, expected) in [
+            ("`make` failed; run `knot space rebuild a`", "`make` failed; use the button Rebuild"),
+            ("add one on the page, or with `knot secret add X`; go", "add one on the page; go"),
+            (
+                "try again with `knot space restart a --service db`",
+                "try again with the button Restart of the service",
+            ),
+        ] {
+            assert_eq!(with_controls(message), expected);
+        }
+        for kept in [
+            "let an admin run `knot space recover --node n`",
+            "run `knot space fetch a`, or `knot port-forward a 80`",
+            "an open `knot space start",
+        ] {
+            assert_eq!(with_controls(kept), kept);
+        }
+    }
+}
