@@ -117,6 +117,8 @@ async function breakSetup(page) {
   await sh(`knot space exec mosaic -- sed -i '1a "postCreateCommand": "exit 7", "waitFor": "postCreateCommand",' .devcontainer/devcontainer.json`);
   await assert.rejects(sh("knot space rebuild mosaic"), { code: 1 });
   await page.goto(`${KNOT}/spaces/mosaic?then=editor`);
+  await see(page, ".problem", "postCreateCommand");
+  await page.goto(await page.$eval("#editor", (link) => link.getAttribute("href") ?? ""));
   await see(page, ".notification-toast", "postCreateCommand");
 }
 

@@ -64,6 +64,8 @@ pub use snapshot::{
     BackupFailure, BackupProgress, BackupReason, Shortage, Snapshot, SnapshotGaps, SnapshotRef,
     SpaceBackups,
 };
+#[doc(hidden)]
+pub use space::Remedy;
 pub use space::{
     CauseKind, Consent, Countdowns, DesiredState, DormantSystem, FilesStatus, Fill, Forward,
     Incoming, Move, MovedVolumes, Notice, NoticeKind, NoticeLifetime, NoticeTopic, ObservedState,

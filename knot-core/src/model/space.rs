@@ -6,6 +6,7 @@ mod copies;
 mod files;
 mod notices;
 mod recoveries;
+mod remedy;
 mod services;
 mod status;
 mod systems;
@@ -26,6 +27,7 @@ pub use self::{
     notices::{
         CauseKind, NoticeLifetime, NoticeTopic, SetupProblem, SetupProblemKind, SpaceNotice,
     },
+    remedy::Remedy,
     services::{ServicePhase, ServiceRestart, ServiceStatus},
     status::{
         Countdowns, Notice, NoticeKind, ScheduleCursor, SpaceHealth, SpaceStatus, StandInStatus,

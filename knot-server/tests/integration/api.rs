@@ -30,6 +30,7 @@ mod parameters;
 mod partitions;
 mod ports;
 mod powers;
+mod problems;
 pub(crate) mod repositories;
 mod revisions;
 mod secrets;

@@ -196,6 +196,42 @@ impl<'a> Vault<'a> {
     }
 }
 
+/// The place of a user's token for exactly one repository.
+#[derive(Clone, Debug)]
+pub struct TokenSlot {
+    /// The secret whose value a new token replaces.
+    pub existing: Option<Id<Secret>>,
+    /// The user name that goes with that secret; may be empty.
+    pub user: String,
+    /// A free name, for a new secret.
+    pub name: String,
+    /// The scope that covers only this repository.
+    pub scope: String,
+}
+
+/// Returns the place of a user's token for one repository. Checks no permission.
+pub fn token_slot(app: &App, user: Id<User>, url: &Url) -> TokenSlot {
+    let scope = Prefix::from(url.clone()).to_string();
+    let mut others = Holder::User(user).secrets(&app.replica);
+    others.retain(|other| !is_void(&app.replica, other));
+    let earlier = others.iter().find(|other| {
+        other.secret_kind == Some(SecretKind::Token)
+            && other.templates.is_empty()
+            && other.repositories.iter().eq([&scope])
+    });
+    let stem = format!("git-{:.60}", url.name());
+    let numbered = (2..=MAX_SECRETS + 1).map(|number| format!("{stem}-{number}"));
+    let mut names = [stem.clone()].into_iter().chain(numbered);
+    let name =
+        names.find(|name| others.iter().all(|other| other.name != *name)).unwrap_or_default();
+    TokenSlot {
+        existing: earlier.map(|secret| secret.id()),
+        user: earlier.map(|secret| secret.login.clone()).unwrap_or_default(),
+        name,
+        scope,
+    }
+}
+
 /// Lets a batch add a token of the caller for one repository, or replace the one that it has.
 pub(crate) fn add_token(
     app: &App,
@@ -207,30 +243,18 @@ pub(crate) fn add_token(
 ) -> Result<(), Problem> {
     let of_token = |problem: Problem| problem.of_field("token");
     let vault = Vault::open(app, caller, None)?;
-    let scope = vec![Prefix::from(url.clone()).to_string()];
-    let mut others = vault.holder.secrets(&app.replica);
-    others.retain(|other| !is_void(&app.replica, other));
-    let is_earlier = |other: &Doc<Secret>| {
-        other.secret_kind == Some(SecretKind::Token)
-            && other.templates.is_empty()
-            && other.repositories.iter().eq(&scope)
-    };
-    if let Some(earlier) = others.iter().find(|other| is_earlier(other)) {
+    let TokenSlot { existing, name, scope, .. } = token_slot(app, caller.user, url);
+    if let Some(earlier) = existing {
         let login = values::login(SecretKind::Token, user).map_err(of_token)?;
-        let value = vault.seal(earlier.id(), SecretKind::Token, "", token).map_err(of_token)?;
-        batch.edit(earlier.id(), move |edit| {
+        let value = vault.seal(earlier, SecretKind::Token, "", token).map_err(of_token)?;
+        batch.edit(earlier, move |edit| {
             edit.set_sparse(Secret::login, login);
             edit.set(Secret::value, value);
             Ok(())
         });
         return Ok(());
     }
-    let stem = format!("git-{:.60}", url.name());
-    let numbered = (2..=MAX_SECRETS + 1).map(|number| format!("{stem}-{number}"));
-    let mut names = [stem.clone()].into_iter().chain(numbered);
-    let name =
-        names.find(|name| others.iter().all(|other| other.name != *name)).unwrap_or_default();
-    let (user, value) = (Some(user.to_owned()), Some(token.to_owned()));
+    let (user, value, scope) = (Some(user.to_owned()), Some(token.to_owned()), vec![scope]);
     let wanted = AddSecret { name, kind: knot_api::SecretKind::Token, user, value, scope };
     vault.add_to(wanted, batch).map(drop).map_err(of_token)
 }

@@ -3,6 +3,7 @@
 mod chart;
 mod log;
 pub(super) mod overview;
+mod problems;
 pub(super) mod review;
 pub(super) mod services;
 pub(super) mod settings;
@@ -55,7 +56,12 @@ use knot_server_views::{
 use knot_templates::template_file::notation::SEALED;
 use serde::Deserialize;
 
-use self::{chart::Chart, setup::SetupView, start::StepState};
+use self::{
+    chart::Chart,
+    problems::{Circumstances, Control},
+    setup::SetupView,
+    start::StepState,
+};
 use super::{
     ActivityRow, Chrome, Conflict, Markdown, ParameterField, ServerChoice, SpaceRow, VolumeRow,
     activity::{self, ActivityTab},
@@ -87,13 +93,6 @@ pub struct SpacePage {
 struct AboutTemplate {
     /// `None` if there is none, or if the user may not see the template.
     readme: Option<Markdown>,
-    has_parameters: bool,
-}
-
-impl AboutTemplate {
-    fn has_parameters(&self) -> bool {
-        self.has_parameters
-    }
 }
 
 /// `/spaces/{id}/review`. It is not a [`Tab`], because programs may rely on that enum being complete.
@@ -359,7 +358,6 @@ impl SpaceVisit {
             readme: (!template.readme.is_empty()
                 && permissions::may_use_template(&caller, &template))
             .then(|| Markdown(template.readme.clone())),
-            has_parameters: !template.parameters.is_empty(),
         });
         let page = page(chrome, row, conflicts, terminals);
         let editor =
@@ -370,6 +368,7 @@ impl SpaceVisit {
                 ("template", &about.unwrap_or_default()),
                 ("setup", &setup),
                 ("editor", &editor),
+                ("circumstances", &Circumstances::new(app, &caller, &space)),
                 ("service", &setup.logged_service),
             ],
         );

@@ -3,7 +3,8 @@
 use std::{ops::Deref, sync::Arc};
 
 use knot_api::{Desired, Observed, Space, size};
-use knot_server_views::status::{Status, effective_state};
+use knot_server_http::html::advice::with_controls;
+use knot_server_views::status::{Status, effective_state, has_failed_setup};
 
 use super::SshTarget;
 
@@ -41,7 +42,7 @@ pub(crate) fn starts_with_key(message: &str) -> bool {
 
 impl SpaceRow {
     pub(super) fn status(&self) -> Status {
-        Status::of_space(effective_state(self))
+        Status::of_view(self)
     }
 
     /// Returns what explains the state, in a few words; may be empty.
@@ -55,7 +56,7 @@ impl SpaceRow {
         let why = why.as_deref().unwrap_or_else(|| self.pending());
         // The name of the state precedes this text.
         let is_stopped = effective_state(self) == Observed::Stopped;
-        why.strip_prefix("stopped ").filter(|_| is_stopped).unwrap_or(why).to_owned()
+        with_controls(why.strip_prefix("stopped ").filter(|_| is_stopped).unwrap_or(why))
     }
 
     /// Returns what users should know about the space, other than a failure.
@@ -147,6 +148,17 @@ impl SpaceRow {
 
     pub(super) fn has_failed(&self) -> bool {
         self.observed == Observed::Failed
+    }
+
+    pub(super) fn has_failed_setup(&self) -> bool {
+        has_failed_setup(self)
+    }
+
+    /// Whether the space has no checkout, because its clone has failed.
+    pub(super) fn has_failed_clone(&self) -> bool {
+        let mut steps = self.setup.iter().flat_map(|setup| &setup.steps);
+        self.repository.as_ref().is_some_and(|repository| repository.commit.is_none())
+            && steps.any(|step| step.name == "clone" && step.failed)
     }
 
     fn is_deleted(&self) -> bool {

@@ -89,6 +89,8 @@ impl SpacesPage {
 struct Shortcuts {
     /// Whether one of the user's templates allows repositories.
     has_repositories: bool,
+    /// Whether the cluster has an editor. Rows then have a small button for the terminal.
+    has_editor: bool,
     /// The URL of each editor, or the path of the page that waits for it, by the id of its space.
     editors: BTreeMap<String, String>,
 }
@@ -171,7 +173,9 @@ pub(super) async fn page(
             && may_enter(&app, &caller, &space.doc)
             && let Some(url) = editor::url(&app, &space.doc).await
         {
-            let url = if row.enterable { url } else { format!("/spaces/{}?then=editor", row.id) };
+            // A space can be entered while it starts, but its checkout may still be empty then.
+            let is_ready = row.enterable && row.observed != knot_api::Observed::Starting;
+            let url = if is_ready { url } else { format!("/spaces/{}?then=editor", row.id) };
             editors.insert(row.id.clone(), url);
         }
     }
@@ -190,7 +194,7 @@ pub(super) async fn page(
         offers: offers::all(&app, &lookup, &caller),
     };
     let checklist = Checklist::new(&app, &caller);
-    let shortcuts = Shortcuts { has_repositories, editors };
+    let shortcuts = Shortcuts { has_repositories, has_editor: editor::is_offered(&app), editors };
     let page = html_with_values(&page, &[("checklist", &checklist), ("shortcuts", &shortcuts)]);
     caller.answer(page, &token).into_response()
 }

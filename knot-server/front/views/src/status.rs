@@ -27,7 +27,18 @@ impl Status {
     /// The user's spaces use more than a limit allows.
     pub const OVER_LIMIT: Self = Self::new("warning", "warning", "Over limit");
 
-    /// Returns the status for a space.
+    /// The space runs, but not as its repository or its template describes.
+    const SETUP_FAILED: Self = Self::new("failed", "warning", "Set-up failed");
+
+    /// Returns the status for a space, which does not look healthy after a failed set-up.
+    pub fn of_view(space: &Space) -> Self {
+        match effective_state(space) {
+            Observed::Running if has_failed_setup(space) => Self::SETUP_FAILED,
+            state => Self::of_space(state),
+        }
+    }
+
+    /// Returns the status for the state of a space.
     pub fn of_space(observed: Observed) -> Self {
         match observed {
             Observed::Created => Self::new("stopped", "stopped", "Never started"),
@@ -89,7 +100,12 @@ pub fn effective_state(space: &Space) -> Observed {
     }
 }
 
+/// Returns whether the newest set-up of a space has had a problem.
+pub fn has_failed_setup(space: &Space) -> bool {
+    space.setup.as_ref().is_some_and(|setup| !setup.problems.is_empty())
+}
+
 /// Returns the word for the state of a space.
 pub fn state_label(space: &Space) -> &'static str {
-    Status::of_space(effective_state(space)).label
+    Status::of_view(space).label
 }

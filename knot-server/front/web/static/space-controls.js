@@ -48,11 +48,13 @@ document.addEventListener("click", ({ target }) => {
 });
 
 // Until a space can be entered, this link leads to its page, which waits for the editor. An address alone starts no space.
-document.querySelector('[data-href="{editor}"]').addEventListener("click", async (event) => {
+document.addEventListener("click", async (event) => {
+  const link = event.target.closest('[data-href="{editor}"], [data-opens-editor]');
+  if (!link) return;
   const space = { ...current.dataset };
   if (!space.editor.startsWith("/")) return;
   event.preventDefault();
-  event.target.closest(".menu").hidePopover();
+  link.closest(".menu")?.hidePopover();
   if (!offers(current, "start") || (await run("start", [space]))) location.assign(space.editor);
 });
 

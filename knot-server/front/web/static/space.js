@@ -40,6 +40,8 @@ function update() {
 }
 
 function wantedLink() {
+  // After a failed set-up, the page stays with its remedies. The wish holds for the next attempt.
+  if (header.dataset.setupFailed !== undefined) return null;
   if (wanted === "terminal") return header.querySelector('a[href$="/terminal"]');
   // A space can be entered earlier, but its checkout may still be empty then.
   return wanted === "editor" && header.dataset.observed === "running" ? header.querySelector("#editor[href]") : null;
@@ -58,6 +60,8 @@ document.addEventListener("change", ({ target }) => {
 // The button's verb starts the space. This listener runs first, before a spinner replaces a clicked icon.
 document.addEventListener("click", ({ target }) => {
   if (target.closest("button#editor")) wanted = "editor";
+  // The user has opened it in spite of a failed set-up, and needs no second window.
+  if (target.closest("#editor[href]")) wanted = null;
 }, { capture: true });
 
 document.addEventListener("click", async ({ target }) => {
@@ -68,6 +72,27 @@ document.addEventListener("click", async ({ target }) => {
   } catch (error) {
     showProblem(error.message);
   }
+});
+
+// Each start repeats a failed clone.
+async function cloneAgain() {
+  await call("POST", `/api/v1${path}/restart`);
+  wanted ??= "editor";
+}
+
+actions.set("clone-again", cloneAgain);
+
+actions.set("clone-with-token", async ({ dataset }, { value, user }) => {
+  const secrets = "/api/v1/me/secrets";
+  if (dataset.secret) await call("PATCH", `${secrets}/${dataset.secret}`, { user, value: value || undefined });
+  // If the restart fails and the form is sent again, the secret exists.
+  else if (value) dataset.secret = (await call("POST", secrets, { name: dataset.name, kind: "token", scope: [dataset.scope], user, value })).id;
+  await cloneAgain();
+});
+
+actions.set("clone-other", async (_, repository) => {
+  await call("PATCH", `/api/v1${path}`, repository);
+  await cloneAgain();
 });
 
 actions.set("open-port", (form, { port }) => {

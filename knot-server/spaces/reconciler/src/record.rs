@@ -16,6 +16,8 @@
 //! - A reaction of the home: Collect its input in `life/worker/observe.rs`. Let
 //!   `life/worker/decide.rs` return an `Action`, or a `Chore` if the plan must not wait.
 //!
+//! Each kind needs a `Remedy`, from which the page of the space takes its controls.
+//!
 //! Add new events and warnings to `record/tests/property.rs`. `notices/compat.rs` of `knot-facts` derives
 //! the text that older servers read.
 

@@ -70,7 +70,7 @@ pub(crate) fn running(n: u64, said: &str) -> SpaceStatus {
     }
 }
 
-async fn page(browser: &Client, path: &str) -> String {
+pub(super) async fn page(browser: &Client, path: &str) -> String {
     let request = browser.http.get(format!("{}{path}", browser.base));
     let response = fetch(request.header(header::COOKIE, &browser.cookies)).await;
     assert_eq!(response.status, StatusCode::OK, "{path}: {}", response.text);

@@ -1,12 +1,15 @@
 //! The way from a link in a README to a space, and the page of such a space.
 
-use knot_core::model::Space;
+use knot_core::{
+    agent::workspace::Step,
+    model::{Space, SpaceStatus, WorkspaceStatus},
+};
 use knot_spaces::home_queries::HomeReply;
 use serde_json::json;
 
 use crate::{
     api::{
-        fixture::{PASSWORD, start_server},
+        fixture::{PASSWORD, start_server, wait_until},
         repositories::{APP, allow, running},
     },
     e2e::browser::Browser,
@@ -90,6 +93,38 @@ async fn an_invited_user_follows_a_link_enters_a_token_and_rebuilds() {
     browser.open(&server.url("/")).await;
     browser.loaded(".repository").await;
     screenshots(&mut browser, "list").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_page_waits_for_a_forgotten_token_and_leaves_after_the_next_start() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let server = start_server().await;
+    allow(&server.root().await, "any", "*", "").await;
+    let anna = server.create_user("anna").await;
+    let space = anna.post("/spaces", json!({"repository": {"url": APP}, "start": true})).await.ok();
+    let id = space["id"].as_str().unwrap();
+    let workspace = WorkspaceStatus {
+        steps: vec![Step { name: "clone".to_owned(), millis: Some(1), failed: true }],
+        problems: vec![format!("cloning {APP} failed: no token; then restart the space")],
+        ..WorkspaceStatus::default()
+    };
+    let failed = SpaceStatus { workspace: Some(Box::new(workspace)), ..running(1, "") };
+    server.publish_status(id, failed).await;
+    browser.sign_in_as(&server.url("/"), "anna", PASSWORD).await;
+    browser.loaded(".repository").await;
+    screenshots(&mut browser, "failed-list").await;
+    browser.open(&server.url("/spaces/app?then=editor")).await;
+    browser.loaded("#clone-token").await;
+    screenshots(&mut browser, "failed-clone").await;
+    browser.fill("#clone-token", "s3cret").await;
+    browser.click("#clone-with-token button").await;
+    wait_until(&server.replica, || server.space(id).restart.n == 1).await;
+    assert_eq!(anna.get("/spaces/app/consent").await.ok()["secrets"], json!(["git-app"]));
+
+    server.publish_status(id, SpaceStatus { workspace: None, ..running(2, "") }).await;
+    // This cluster has no editor.
+    browser.until("location.pathname.endsWith('/terminal')").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

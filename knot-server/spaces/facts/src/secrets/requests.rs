@@ -327,7 +327,8 @@ impl Asker<'_> {
             }
         }
         format!(
-            "add one on the page Git and secrets, or with `knot secret add NAME --kind {kind} --scope {}`",
+            "this space was given none; add one on the page Git and secrets, or with \
+             `knot secret add NAME --kind {kind} --scope {}`",
             scope.join(" --scope ")
         )
     }
