@@ -211,11 +211,11 @@ async fn three_empty_machines_become_a_cluster_with_a_user_in_a_space() {
     assert_eq!(
         left,
         [
+            "Allow repositories",
+            "Add the editor",
             "Add a second and a third server",
             "Set up backups",
-            "Set up alarms",
-            "Allow repositories",
-            "Add the editor"
+            "Set up alarms"
         ]
     );
     assert!(left.iter().all(|step| list.contains(step)), "{list}");

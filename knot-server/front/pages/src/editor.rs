@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use knot_api::EditorRelease;
+use knot_api::{EditorRelease, KnownEditor};
 use knot_server_http::html::html;
 use knot_server_rules::cluster::editor;
 use knot_server_state::app::App;
@@ -15,6 +15,8 @@ use super::{Chrome, visitor::Visitor};
 struct EditorPage {
     chrome: Chrome,
     releases: Vec<EditorRelease>,
+    /// The values that the form begins with; empty if knot knows no release, or the cluster has an editor.
+    known: KnownEditor,
     has_domain: bool,
 }
 
@@ -23,9 +25,7 @@ pub(super) async fn page(State(app): State<App>, visitor: Visitor) -> Response {
         return visitor.show_problem(problem);
     }
     let has_domain = app.ports().is_some_and(|ports| ports.domain.is_some());
-    html(&EditorPage {
-        chrome: visitor.chrome,
-        releases: knot_server_views::editor::show(&app).releases,
-        has_domain,
-    })
+    let shown = knot_server_views::editor::show(&app);
+    let known = shown.known.filter(|_| shown.releases.is_empty()).unwrap_or_default();
+    html(&EditorPage { chrome: visitor.chrome, releases: shown.releases, known, has_domain })
 }

@@ -1,10 +1,10 @@
 //! The editor in the browser, as admins see it.
 
-use knot_api::{Editor, EditorRelease};
+use knot_api::{Editor, EditorRelease, KnownEditor};
 use knot_core::model;
 use knot_server_state::app::App;
 
-/// Returns the releases that the cluster has.
+/// Returns the releases that the cluster has, and the one that this server offers to fetch.
 pub fn show(app: &App) -> Editor {
     let (stored, mut editor) = (app.replica.get(model::Editor::id()), Editor::default());
     for (architecture, stored) in stored.iter().flat_map(|stored| stored.all()) {
@@ -14,5 +14,7 @@ pub fn show(app: &App) -> Editor {
             (architecture.clone(), stored.version, stored.checksum);
         editor.releases.push(release);
     }
+    editor.known = KnownEditor::of(std::env::consts::ARCH);
+    editor.arriving_bytes = app.editors.get().map_or(0, |archives| archives.arriving_bytes());
     editor
 }

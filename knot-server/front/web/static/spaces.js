@@ -65,8 +65,29 @@ bar.addEventListener("click", ({ target }) => {
 actions.set("allow-repositories", async (form, { policy, file }) => {
   for (const element of policy) await call("PUT", `/api/v1/host-policy/${encodeURIComponent(element)}`);
   await call("POST", "/api/v1/templates", file, { type: "application/yaml" });
-  return "/templates/repository";
+  // Last, so that a server without internet access still allows repositories.
+  const address = document.querySelector("#editor-address");
+  if (address?.value) await addEditor({ url: address.value, sha256: address.dataset.sha256 });
+  return "/";
 });
+
+/** @param {{url: string, sha256: string}} release */
+async function addEditor(release) {
+  const line = document.querySelector("#editor-progress");
+  const show = ({ arriving_bytes: bytes = 0 }) => (line.textContent = `Downloading the editor: ${Math.floor(bytes / 2 ** 20)} MiB so far.`);
+  const timer = setInterval(() => call("GET", "/api/v1/editor").then(show, () => {}), 2000);
+  show({});
+  line.hidden = false;
+  try {
+    await call("POST", "/api/v1/editor", release);
+  } catch (error) {
+    error.message = `Repositories are allowed. ${error.message[0].toUpperCase()}${error.message.slice(1)}`;
+    throw error;
+  } finally {
+    clearInterval(timer);
+    line.hidden = true;
+  }
+}
 
 shortcuts.set("j", () => move(1));
 shortcuts.set("k", () => move(-1));

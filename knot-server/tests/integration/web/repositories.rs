@@ -1,6 +1,7 @@
 //! The way from a link in a README to a space, and the page of such a space.
 
 use knot_core::model::Space;
+use knot_facts::editor::Archives;
 use knot_spaces::home_queries::HomeReply;
 use serde_json::json;
 
@@ -98,6 +99,7 @@ async fn an_admin_allows_repositories_from_the_first_page() {
     let Some(mut browser) = Browser::start().await else { return };
     let server = start_server().await;
     let root = server.root().await;
+    server.app.editors.get_or_init(|| Archives::new(server.directory.path().join("editors")));
     browser.sign_in_as(&server.url("/"), "root", PASSWORD).await;
     browser.loaded("#allow-repositories").await;
     browser.click("#allow-repositories button").await;
@@ -105,8 +107,15 @@ async fn an_admin_allows_repositories_from_the_first_page() {
         .until("document.querySelector('#ask-repositories[open]')?.innerText.includes('sudo')")
         .await;
     assert_eq!(root.get("/host-policy").await.ok()["allowed"], json!([]));
+    screenshots(&mut browser, "allow").await;
+    // This mirror serves another file than the known release.
+    let mirror = server.url("/sign-in");
+    let enter = format!("document.querySelector('#editor-address').value = {mirror:?}");
+    assert_eq!(browser.value(&enter).await, mirror.as_str());
     browser.click("#ask-repositories [value=go]").await;
-    browser.until("location.pathname === '/templates/repository'").await;
+    browser
+        .until("/Repositories are allowed.*another SHA-256/.test(document.body.innerText)")
+        .await;
     let granted =
         ["build", "registry:docker.io", "registry:ghcr.io", "registry:mcr.microsoft.com", "sudo"];
     assert_eq!(root.get("/host-policy").await.ok()["allowed"], json!(granted));

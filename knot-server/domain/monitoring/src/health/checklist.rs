@@ -92,7 +92,7 @@ impl SetUp {
         }
     }
 
-    /// Returns the steps that are left.
+    /// Returns the steps that are left. The first ones let users begin their work.
     pub fn steps(&self) -> Vec<Step> {
         let tls = format!(
             "Other machines cannot open {} safely. Set `http.listen`, `http.url`, \
@@ -123,6 +123,12 @@ impl SetUp {
             }
         );
         let steps = [
+            (!self.allows_repositories, ALLOW_REPOSITORIES, repositories.as_str()),
+            (
+                !self.has_editor,
+                ADD_EDITOR,
+                "Spaces have no VS Code in the browser. Run `knot editor add`, which downloads code-server.",
+            ),
             (!self.without_tls.is_empty(), "Turn on TLS", tls.as_str()),
             (
                 self.servers < ENOUGH_SERVERS,
@@ -159,13 +165,6 @@ impl SetUp {
                 "Create a template for everybody",
                 "Invited users cannot create a space. Choose a starter on the page Templates, or run \
                  `knot template apply FILE` with a file that has no `groups`.",
-            ),
-            (!self.allows_repositories, ALLOW_REPOSITORIES, repositories.as_str()),
-            (
-                !self.has_editor,
-                ADD_EDITOR,
-                "Spaces have no VS Code in the browser. Download a standalone release of code-server, and run \
-                 `knot editor add FILE`.",
             ),
         ];
         let left = steps.into_iter().filter(|(is_left, ..)| *is_left);

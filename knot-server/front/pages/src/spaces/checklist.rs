@@ -1,9 +1,9 @@
 //! The list *Left to do* on the first page of admins.
 
-use knot_api::Starter;
+use knot_api::{KnownEditor, Starter};
 use knot_core::model::Template;
 use knot_server_monitoring::health::{ALLOW_REPOSITORIES, REPOSITORY_POLICY, SetUp, Step};
-use knot_server_rules::spaces::place;
+use knot_server_rules::{cluster::editor, spaces::place};
 use knot_server_state::{
     access::{
         Caller,
@@ -18,6 +18,8 @@ pub(crate) struct Checklist {
     pub(crate) steps: Vec<Step>,
     /// The starter for repositories, if the user may apply it, its name is free, and a server can run it.
     starter: Option<Starter>,
+    /// The release that the same button adds, if the cluster has no editor and the user may add one here.
+    pub(crate) editor: Option<KnownEditor>,
 }
 
 impl Checklist {
@@ -33,7 +35,10 @@ impl Checklist {
                 && !place::candidates(app, &runs).is_empty()
         };
         let may_apply = may(Action::HostPolicy) && may(Action::WriteTemplate);
+        let shown = knot_server_views::editor::show(app);
+        let may_add = editor::check(caller).is_ok() && app.editors.get().is_some();
         Self {
+            editor: shown.known.filter(|_| may_add && shown.releases.is_empty()),
             steps: SetUp::of(&app.replica, app.ports().is_some()).steps(),
             starter: Starter::named("repository").filter(|starter| may_apply && fits(starter)),
         }
@@ -46,6 +51,11 @@ impl Checklist {
 
     pub(crate) fn has_button(&self) -> bool {
         self.steps.iter().any(|step| self.starter_of(step).is_some())
+    }
+
+    /// Returns the label of that button.
+    pub(crate) fn label(&self) -> &'static str {
+        if self.editor.is_some() { "Allow repositories and VS Code" } else { ALLOW_REPOSITORIES }
     }
 
     /// Returns the elements of the host policy that the button grants.

@@ -6,7 +6,10 @@ use std::{
     io,
     path::{Path, PathBuf},
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -60,26 +63,41 @@ pub enum Error {
 
 /// The directory with the archives. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Archives(Arc<Path>);
+pub struct Archives {
+    directory: Arc<Path>,
+    /// The sum of the sizes of all [`Partial`] files.
+    arriving: Arc<AtomicU64>,
+}
 
 /// A file that is removed on drop, unless it was renamed.
-struct Partial(PathBuf);
+struct Partial {
+    path: PathBuf,
+    size: u64,
+    arriving: Arc<AtomicU64>,
+}
 
 impl Drop for Partial {
     fn drop(&mut self) {
-        std::fs::remove_file(&self.0).ok();
+        self.arriving.fetch_sub(self.size, Ordering::Relaxed);
+        std::fs::remove_file(&self.path).ok();
     }
 }
 
 impl Archives {
     #[doc(hidden)]
     pub fn new(directory: PathBuf) -> Self {
-        Self(directory.into())
+        Self { directory: directory.into(), arriving: Arc::default() }
+    }
+
+    /// Returns how many bytes the transfers that are under way have brought.
+    #[doc(hidden)]
+    pub fn arriving_bytes(&self) -> u64 {
+        self.arriving.load(Ordering::Relaxed)
     }
 
     /// Returns the place of the archive with a valid checksum.
     pub fn path(&self, checksum: &str) -> PathBuf {
-        self.0.join(format!("{checksum}.tar.gz"))
+        self.directory.join(format!("{checksum}.tar.gz"))
     }
 
     /// Returns whether this server has the archive.
@@ -96,20 +114,22 @@ impl Archives {
         source: impl AsyncRead,
         expected: Option<&str>,
     ) -> Result<(String, Contents), Error> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0).await?;
-        let partial = Partial(self.0.join(format!("{}.part", Uuid::new_v4().simple())));
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).await?;
+        let path = self.directory.join(format!("{}.part", Uuid::new_v4().simple()));
+        let mut partial = Partial { path, size: 0, arriving: Arc::clone(&self.arriving) };
         let late =
             |_| Error::Source(format!("it took more than {} min", TRANSFER_LIMIT.as_secs() / 60));
-        let checksum = timeout(TRANSFER_LIMIT, write(source, &partial.0)).await.map_err(late)??;
+        let checksum =
+            timeout(TRANSFER_LIMIT, write(source, &mut partial)).await.map_err(late)??;
         if expected.is_some_and(|expected| expected != checksum) {
             return Err(Error::Checksum(checksum));
         }
-        let path = partial.0.clone();
+        let path = partial.path.clone();
         let contents = spawn_blocking(move || inspect(std::fs::File::open(path)?))
             .await
             .map_err(io::Error::from)?;
         let contents = contents.map_err(|error| Error::Content(error.to_string()))?;
-        fs::rename(&partial.0, self.path(&checksum)).await?;
+        fs::rename(&partial.path, self.path(&checksum)).await?;
         Ok((checksum, contents))
     }
 
@@ -144,7 +164,7 @@ impl Archives {
     /// Removes the files of earlier releases.
     #[doc(hidden)]
     pub async fn keep_only(&self, checksums: &[String]) {
-        let Ok(mut files) = fs::read_dir(&self.0).await else { return };
+        let Ok(mut files) = fs::read_dir(&self.directory).await else { return };
         while let Ok(Some(file)) = files.next_entry().await {
             let age =
                 file.metadata().await.ok().and_then(|file| file.modified().ok()?.elapsed().ok());
@@ -158,9 +178,10 @@ impl Archives {
 }
 
 /// Writes a new file, and returns its checksum.
-async fn write(source: impl AsyncRead, path: &Path) -> Result<String, Error> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path).await?;
-    let (mut source, mut hash, mut size) = (pin!(source), Sha256::new(), 0);
+async fn write(source: impl AsyncRead, partial: &mut Partial) -> Result<String, Error> {
+    let mut file =
+        File::options().write(true).create_new(true).mode(0o600).open(&partial.path).await?;
+    let (mut source, mut hash) = (pin!(source), Sha256::new());
     let mut buffer = Vec::with_capacity(256 << 10);
     loop {
         buffer.clear();
@@ -170,8 +191,9 @@ async fn write(source: impl AsyncRead, path: &Path) -> Result<String, Error> {
             file.sync_all().await?;
             return Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect());
         }
-        size += buffer.len() as u64;
-        if size > MAX_SIZE {
+        partial.size += buffer.len() as u64;
+        partial.arriving.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+        if partial.size > MAX_SIZE {
             return Err(Error::TooLarge);
         }
         hash.update(&buffer);
