@@ -2,11 +2,16 @@
 //! database, and they talk QUIC over loopback, as they would over a network.
 
 mod command_link;
+mod editor;
+mod knot;
 mod ports;
+mod repository;
 mod servers;
 mod shell;
+mod template;
 
 use std::{
+    collections::BTreeMap,
     io::{self, Read as _, Write as _},
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -15,6 +20,7 @@ use std::{
 
 use knot_cli::eprintln;
 use knot_core::net::join::ParseError;
+use knot_input::repository::Url;
 use knot_server_operations::{config, control};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -48,6 +54,28 @@ pub struct Options {
     /// Print one line of JSON once all servers are up
     #[arg(long, conflicts_with = "shell")]
     pub json: bool,
+}
+
+/// The options of `knot-server dev` that open a repository.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct RepositoryOptions {
+    /// Allow repositories, add the editor, open this git repository in a space, and print its link
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["shell", "json"])]
+    repo: Option<String>,
+    /// Download the editor without asking
+    #[arg(long, short, requires = "repo")]
+    yes: bool,
+    /// Take the editor's archive from this file or mirror, unless the cluster has an editor
+    #[arg(long, value_name = "FILE|URL", requires = "repo")]
+    editor: Option<String>,
+    /// Image that clones the repository, and runs it if it has no devcontainer.json [default: that of the
+    /// starter `repository`]
+    #[arg(long, value_name = "IMAGE", requires = "repo")]
+    image: Option<String>,
+    /// Also add this element to the host policy, such as registry:HOST (repeatable)
+    #[arg(long, value_name = "ELEMENT", requires = "repo")]
+    allow: Vec<String>,
 }
 
 /// The cluster could not be started. The servers that were started have been stopped again.
@@ -114,6 +142,9 @@ pub enum Error {
     /// A control request to a server failed.
     #[error(transparent)]
     Control(#[from] control::Error),
+    /// No space could be created for the repository of `--repo`.
+    #[error("cannot open the repository: {0}")]
+    Repository(String),
 }
 
 impl From<InitError> for Error {
@@ -128,11 +159,14 @@ impl From<JoinError> for Error {
     }
 }
 
-/// Content of [`FILE`]: the admin's password and the names of the servers.
+/// Content of [`FILE`]: the admin's password, the names of the servers, and the spaces of `--repo`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct State {
     password: String,
     servers: Vec<String>,
+    /// The ids of the spaces, by their template and their address.
+    #[serde(default)]
+    spaces: BTreeMap<String, String>,
 }
 
 /// The output of `--json`.
@@ -185,6 +219,21 @@ pub async fn run_with(
     cluster: ClusterOptions,
     stop: CancellationToken,
 ) -> Result<(), Error> {
+    run_with_repository(options, cluster, RepositoryOptions::default(), stop).await
+}
+
+/// Like [`run_with`]. If the options name a repository, the output ends with a link to its space.
+#[doc(hidden)]
+pub async fn run_with_repository(
+    options: Options,
+    cluster: ClusterOptions,
+    wanted_repository: RepositoryOptions,
+    stop: CancellationToken,
+) -> Result<(), Error> {
+    // First, so that a mistyped address changes nothing. clap's message would quote a password in it.
+    let address = wanted_repository.repo.as_deref();
+    let url =
+        address.map(Url::parse).transpose().map_err(|why| Error::Repository(why.to_string()))?;
     let dir = std::path::absolute(&options.data)
         .map_err(|source| Error::File { path: options.data.clone(), source })?;
     let _lock = lock(&dir)?;
@@ -195,16 +244,25 @@ pub async fn run_with(
         return Err(Error::Servers(wanted));
     }
     let mut running = Running::default();
+    let start = async {
+        let state = state.unwrap_or_default();
+        let (up, path) = bring_up(&dir, state, wanted, options.http, cluster, &mut running).await?;
+        let Some((address, url)) = address.zip(url.as_ref()) else { return Ok((up, path, None)) };
+        let platform = running.best_platform().await?;
+        let request = repository::Request { dir: &dir, address, url, options: &wanted_repository };
+        let opened = request.open(&up, platform).await?;
+        Ok::<_, Error>((up, path, Some(opened)))
+    };
     let up = tokio::select! {
-        up = bring_up(&dir, state.unwrap_or_default(), wanted, options.http, cluster, &mut running) => up,
+        up = Box::pin(start) => up,
         () = stop.cancelled() => {
             running.stop().await;
             return Ok(());
         }
     };
     match up {
-        Ok((up, path)) => {
-            announce(&options, &up, &path);
+        Ok((up, path, opened)) => {
+            announce(&options, &up, &path, opened.as_ref());
             if options.shell {
                 if let Some(Err(error)) = stop.run_until_cancelled(shell::open(&up)).await {
                     eprintln!("cannot open a shell: {error}");
@@ -255,7 +313,7 @@ async fn bring_up(
     Ok((Up { servers: running.describe(), admin, bin: bin.ok() }, path))
 }
 
-fn announce(options: &Options, up: &Up, path: &str) {
+fn announce(options: &Options, up: &Up, path: &str, opened: Option<&repository::Opened>) {
     let first = up.servers.first().map(|server| server.http.as_str()).unwrap_or_default();
     let text = if options.json {
         serde_json::to_string(up).unwrap_or_default()
@@ -281,6 +339,9 @@ fn announce(options: &Options, up: &Up, path: &str) {
         let end =
             if options.shell { "Leave the shell with `exit` to stop" } else { "Ctrl-C stops" };
         text.push_str(&format!("{end} everything.\n"));
+        if let Some(opened) = opened {
+            text.push_str(&opened.ending(&format!("{first}{path}")));
+        }
         text
     };
     let mut out = io::stdout().lock();

@@ -10,6 +10,8 @@ use std::{
 };
 
 use knot_cli::eprintln;
+use knot_core::net::identity::Identity;
+use knot_engine::Platform;
 use knot_server_operations::{
     config::{self, Config, Flags},
     control::{self, Reply, Request, Status},
@@ -131,6 +133,18 @@ impl Running {
             server.wait_until(ready).await?;
         }
         Ok(())
+    }
+
+    /// Returns the first server's container engine, or else `local`, as soon as that server offers it.
+    ///
+    /// A server lists its platforms one by one, so its list cannot tell that an engine is missing.
+    pub(super) async fn best_platform(&mut self) -> Result<Platform, Error> {
+        let Some(first) = self.0.first_mut() else { return Ok(Platform::Local) };
+        let identity = Identity::load(&first.config.data).map_err(node::InitError::from)?;
+        let engine = node::responding_engine(&first.config, &identity).await;
+        let platform = engine.unwrap_or(Platform::Local);
+        first.wait_until(|status| status.platforms.contains(&platform.to_string())).await?;
+        Ok(platform)
     }
 
     /// Returns the path of a sign-in link, and an API token.

@@ -20,7 +20,7 @@ use knot_core::{
     replica::{EditError, Replica},
     secrets::{Keyring, SessionKeys},
 };
-use knot_engine::{Driver as _, Owner};
+use knot_engine::{Driver as _, Owner, Platform};
 use knot_server_monitoring::health::{SetUp, Step};
 use knot_server_operations::{
     config::{self, Config, NewConfig},
@@ -241,7 +241,7 @@ async fn create_cluster(
     let keys = auth::Keys::new(SessionKeys::new(keyring));
     keys.sessions().add(author).await?;
     samples::create_shell(replica, author).await?;
-    let has_docker = docker_responds(config, identity).await;
+    let has_docker = responding_engine(config, identity).await == Some(Platform::Docker);
     if has_docker {
         samples::create_debian(replica, author).await?;
     }
@@ -276,10 +276,16 @@ pub(super) async fn put_own_document(
     put.await.map(drop)
 }
 
-async fn docker_responds(config: &Config, identity: &Identity) -> bool {
+/// Returns Docker if it responds, and otherwise Podman if that does.
+pub(crate) async fn responding_engine(config: &Config, identity: &Identity) -> Option<Platform> {
     let owner = Owner { cluster: identity.cluster, home: identity.server.0 };
-    let Some(docker) = config.drivers.docker(owner) else { return false };
-    timeout(PROBE_TIMEOUT, docker.probe()).await.is_ok_and(|answer| answer.is_ok())
+    for engine in [config.drivers.docker(owner), config.drivers.podman(owner)].into_iter().flatten()
+    {
+        if timeout(PROBE_TIMEOUT, engine.probe()).await.is_ok_and(|answer| answer.is_ok()) {
+            return Some(engine.platform());
+        }
+    }
+    None
 }
 
 /// Sets up a data directory as a new server of the token's cluster, through the server at `host`.

@@ -93,9 +93,10 @@ pub(super) async fn sign_in_code(State(app): State<App>, parts: Parts) -> Respon
 pub struct LinkCode {
     #[serde(default)]
     code: String,
+    next: Option<String>,
 }
 
-/// `GET /sign-in/link`: signs a user in with the code of a link.
+/// `GET /sign-in/link`: signs a user in with the code of a link, and opens the page `next`.
 pub async fn link(
     State(app): State<App>,
     client: ClientInfo,
@@ -112,7 +113,8 @@ pub async fn link(
             );
         }
     };
-    let signed_in = with_session(&app, &proven, &client, Redirect::to("/"));
+    let next = Next { next: link.next }.path().to_string();
+    let signed_in = with_session(&app, &proven, &client, Redirect::to(&next));
     let mut response = match signed_in.await {
         Ok(response) => response,
         Err(problem) => return problem.into_response(),

@@ -174,6 +174,14 @@ impl DriverConfig {
         Some(docker.with_other_agents(knot_agent_binary::others))
     }
 
+    /// Creates the driver of Podman, if that platform is enabled.
+    #[doc(hidden)]
+    pub fn podman(&self, owner: Owner) -> Option<Docker> {
+        let EngineSection { enabled, host } = self.podman.clone();
+        let podman = enabled.0.then(|| Docker::podman(owner, host, knot_agent_binary::bytes()))?;
+        Some(podman.with_other_agents(knot_agent_binary::others))
+    }
+
     /// Creates the drivers of all enabled platforms.
     pub fn drivers(
         &self,
@@ -190,9 +198,7 @@ impl DriverConfig {
         if let Some(docker) = self.docker(owner) {
             drivers.push(Arc::new(docker.keeping_unused(KEEP_UNUSED).noting_pauses(data)));
         }
-        if self.podman.enabled.0 {
-            let podman = Docker::podman(owner, self.podman.host.clone(), agent)
-                .with_other_agents(knot_agent_binary::others);
+        if let Some(podman) = self.podman(owner) {
             drivers.push(Arc::new(podman.keeping_unused(KEEP_UNUSED).noting_pauses(data)));
         }
         if self.manual.enabled.0 {

@@ -19,7 +19,14 @@ const TOP: Overview = Overview {
 };
 
 const EXAMPLES: &[(&str, &[&str])] = &[
-    ("knot-server dev", &["knot-server dev --shell", "knot-server dev --servers 3"]),
+    (
+        "knot-server dev",
+        &[
+            "knot-server dev --repo https://git.example/team/app",
+            "knot-server dev --shell",
+            "knot-server dev --servers 3",
+        ],
+    ),
     (
         "knot-server init",
         &["knot-server init --host knot1.example --http-certificate cert.pem --http-key key.pem"],

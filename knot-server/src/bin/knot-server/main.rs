@@ -84,6 +84,8 @@ enum Command {
         #[command(flatten)]
         options: dev::Options,
         #[command(flatten)]
+        repository: dev::RepositoryOptions,
+        #[command(flatten)]
         cluster: node::ClusterOptions,
     },
     /// Create a cluster with this machine as its first server
@@ -368,8 +370,9 @@ fn fail(message: &str) -> ExitCode {
 
 async fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Dev { options, cluster } => {
-            Ok(dev::run_with(options, cluster, serve::stop_on_signal()?.requested).await?)
+        Command::Dev { options, repository, cluster } => {
+            let stop = serve::stop_on_signal()?.requested;
+            Ok(dev::run_with_repository(options, cluster, repository, stop).await?)
         }
         Command::Init { server, cluster } => set_up::init(&server, cluster).await,
         Command::Token { host, flags } => set_up::token(&settings::load(&flags)?, host).await,

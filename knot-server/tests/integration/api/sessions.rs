@@ -168,6 +168,12 @@ async fn only_a_valid_sign_in_link_starts_a_session() {
     assert_eq!(signed_in.headers[header::LOCATION], "/");
     let browser = Client { cookies: signed_in.cookies(), ..server.anonymous() };
     assert_eq!(browser.get("/me").await.ok()["name"], "root");
+    for (next, page) in
+        [("/spaces/app?then=editor", "/spaces/app?then=editor"), ("//a.example", "/")]
+    {
+        let url = server.url(&format!("{}&next={next}", link(&server)));
+        assert_eq!(fetch(http.get(url)).await.headers[header::LOCATION], page);
+    }
 
     for link in [link(&other), "/sign-in/link?code=x".to_owned()] {
         let rejected = fetch(http.get(server.url(&link))).await;

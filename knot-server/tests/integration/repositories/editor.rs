@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{api::fixture::PASSWORD, e2e::browser::Browser};
 
-const ONLY_LOOPBACK: &str =
+pub(super) const ONLY_LOOPBACK: &str =
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE *localhost, EXCLUDE 127.0.0.1";
 /// Makes each open connection lose its next message and end, as if a server behind a load balancer had failed.
 const BREAK_CONNECTIONS: &str = r"{

@@ -1,0 +1,189 @@
+//! `knot-server dev --repo`: from the address of a repository to a link that opens its space.
+
+use std::{future::pending, path::Path, process::Stdio, time::Duration};
+
+use knot_api::{Editor, Observed};
+use knot_cli::println;
+use knot_engine::Platform;
+use knot_input::repository::Url;
+use serde::Deserialize;
+
+use super::{
+    Error, RepositoryOptions, Up,
+    editor::{self, Plan},
+    knot::Knot,
+    read_state, template, write_state,
+};
+
+/// How often to check whether a start has begun.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// What a space without a container means for its user.
+const LOCAL: &str =
+    "The space is a local one, with this machine's programs and without its devcontainer.json.";
+
+/// A repository to open.
+pub(super) struct Request<'a> {
+    /// The directory of `knot-server dev`.
+    pub(super) dir: &'a Path,
+    /// The address as the user has written it, which may name a branch.
+    pub(super) address: &'a str,
+    pub(super) url: &'a Url,
+    pub(super) options: &'a RepositoryOptions,
+}
+
+/// The outcome of a [`Request`].
+pub(super) struct Opened {
+    /// The id of the space.
+    space: String,
+    /// Whether the space runs, and its set-up has not failed.
+    is_ready: bool,
+    /// Why the space has no container, if it has none.
+    no_container: Option<String>,
+    /// Why the cluster has no editor, if it has none.
+    no_editor: Option<String>,
+}
+
+/// The fields of a space that matter here.
+#[derive(Deserialize)]
+struct Space {
+    id: String,
+    observed: Observed,
+    #[serde(default)]
+    enterable: bool,
+    generation: Option<String>,
+}
+
+impl Request<'_> {
+    /// Allows the repository, and starts its space while the editor is added.
+    pub(super) async fn open(&self, up: &Up, platform: Platform) -> Result<Opened, Error> {
+        let knot = Knot::of(up).map_err(|error| Error::Repository(error.to_string()))?;
+        let releases: Editor = knot.json(&["editor", "ls"]).await.map_err(Error::Repository)?;
+        let plan = Plan::choose(&releases, self.options, editor::ask).await;
+        let further = Vec::from_iter(self.options.allow.iter().map(String::as_str));
+        template::allow(&knot, &further).await.map_err(Error::Repository)?;
+        let add_editor = async { Ok::<_, Error>(plan.carry_out(&knot).await.err()) };
+        let (no_editor, opened) = tokio::try_join!(add_editor, self.start(&knot, platform))?;
+        Ok(Opened { no_editor, ..opened })
+    }
+
+    /// Starts the space. If its container does not start, as without a network, a local space takes its place.
+    async fn start(&self, knot: &Knot<'_>, platform: Platform) -> Result<Opened, Error> {
+        let mut space = self.space(knot, platform).await?;
+        let mut started = start_with_log(knot, &space).await;
+        let mut no_container = None;
+        if platform == Platform::Local {
+            no_container = Some("Neither Docker nor Podman responds".to_owned());
+        } else if let Err(why) = &started
+            && let Ok(now) = show(knot, &space.id).await
+            && now.observed == Observed::Failed
+            && !now.enterable
+        {
+            no_container = Some(format!("The container did not start: {why}"));
+            space = self.space(knot, Platform::Local).await?;
+            started = start_with_log(knot, &space).await;
+        }
+        Ok(Opened { space: space.id, is_ready: started.is_ok(), no_container, no_editor: None })
+    }
+
+    /// Returns the space of an earlier run, or creates one.
+    async fn space(&self, knot: &Knot<'_>, platform: Platform) -> Result<Space, Error> {
+        let provided = template::provide(knot, self.url, platform, self.options.image.as_deref());
+        let name = provided.await.map_err(Error::Repository)?;
+        let mut state = read_state(self.dir)?.unwrap_or_default();
+        let key = format!("{name} {}", self.address);
+        if let Some(id) = state.spaces.get(&key)
+            && let Ok(space) = show(knot, id).await
+        {
+            return Ok(space);
+        }
+        let (repo, server) = (format!("--repo={}", self.address), knot.server.name.as_str());
+        let create = [
+            "space",
+            "create",
+            repo.as_str(),
+            "--template",
+            name.as_str(),
+            "--server",
+            server,
+            "--no-start",
+        ];
+        let space: Space = knot.json(&create).await.map_err(Error::Repository)?;
+        state.spaces.insert(key, space.id.clone());
+        write_state(self.dir, &state)?;
+        println!("Created a space of {}", self.url);
+        Ok(space)
+    }
+}
+
+async fn show(knot: &Knot<'_>, space: &str) -> Result<Space, String> {
+    knot.json(&["space", "show", space]).await
+}
+
+/// Starts a space, and shows its steps and the log of its downloads and builds.
+async fn start_with_log(knot: &Knot<'_>, space: &Space) -> Result<(), String> {
+    let id = space.id.as_str();
+    let log = async {
+        // Until the start has its generation, the newest log is that of the start before.
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if show(knot, id).await.is_ok_and(|now| now.generation != space.generation) {
+                break;
+            }
+        }
+        let mut follow = knot.command(&["space", "logs", id, "--provision", "--follow"]);
+        // The start succeeds without its log.
+        follow.stdin(Stdio::null()).stderr(Stdio::null()).status().await.ok();
+        pending::<Result<(), String>>().await
+    };
+    let start = ["space", "start", id];
+    tokio::select! {
+        started = knot.show(&start) => started,
+        never = log => never,
+    }
+}
+
+impl Opened {
+    /// Returns the last lines of the output. They say what is missing, and end with the link to follow.
+    pub(super) fn ending(&self, sign_in: &str) -> String {
+        let page = format!("{sign_in}&next=/spaces/{}", self.space);
+        let mut lines = vec![String::new()];
+        lines.extend(self.no_container.iter().map(|why| format!("{why}. {LOCAL}")));
+        lines.extend(self.no_editor.iter().map(|why| {
+            format!(
+                "The space has no editor: {why}. Run this command again, or add --editor FILE|URL."
+            )
+        }));
+        if !self.is_ready {
+            lines.push("The space is not ready. Its page says why, and what to do.".to_owned());
+        }
+        lines.push(match (self.is_ready, &self.no_editor) {
+            (true, None) => format!("Editor:   {page}?then=editor"),
+            (true, Some(_)) => format!("Terminal: {page}/terminal"),
+            (false, None) => format!("Page:     {page}"),
+            (false, Some(_)) => format!("Page:     {page}\nTerminal: {page}/terminal"),
+        });
+        lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_link_leads_to_the_editor_only_if_nothing_is_missing() {
+        for (is_ready, no_editor, last) in [
+            (true, None, "Editor:   /link?code=1&next=/spaces/7?then=editor"),
+            (true, Some("offline"), "Terminal: /link?code=1&next=/spaces/7/terminal"),
+            (false, None, "Page:     /link?code=1&next=/spaces/7"),
+            (false, Some("offline"), "Terminal: /link?code=1&next=/spaces/7/terminal"),
+        ] {
+            let (space, no_editor) = ("7".to_owned(), no_editor.map(str::to_owned));
+            let opened = Opened { space, is_ready, no_container: None, no_editor };
+            let text = opened.ending("/link?code=1");
+            assert_eq!(text.lines().last(), Some(last));
+            assert_eq!(text.contains("no editor: offline"), opened.no_editor.is_some(), "{text}");
+            assert_eq!(text.contains("not ready"), !is_ready, "{text}");
+        }
+    }
+}
