@@ -80,6 +80,23 @@ impl Page {
         self.until(&format!("{sign_in}.then((response) => response.ok)")).await
     }
 
+    /// Waits for an element, and clicks its middle.
+    pub(crate) async fn click(&mut self, selector: &str) -> BenchResult<()> {
+        let element = format!("document.querySelector({selector:?})");
+        self.until(&element).await?;
+        let middle = format!(
+            "((box) => [box.x + box.width / 2, box.y + box.height / 2])({element}.getBoundingClientRect())"
+        );
+        let evaluation = json!({"expression": middle, "returnByValue": true});
+        let response = self.call("Runtime.evaluate", evaluation).await?;
+        let [x, y] = [0, 1].map(|n| response.pointer(&format!("/result/result/value/{n}")));
+        for kind in ["mousePressed", "mouseReleased"] {
+            let event = json!({"type": kind, "x": x, "y": y, "button": "left", "clickCount": 1});
+            self.call("Input.dispatchMouseEvent", event).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until a JavaScript expression is true. It may be a promise.
     pub(crate) async fn until(&mut self, expression: &str) -> BenchResult<()> {
         let expression = format!("Promise.resolve({expression}).then(Boolean)");

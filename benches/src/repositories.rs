@@ -2,6 +2,7 @@
 //! two Features and a `postCreateCommand`. Each time ends when a command has run in the finished environment.
 //! A second repository also has three Compose services.
 
+pub(crate) mod one_command;
 mod services;
 
 use std::{
@@ -240,16 +241,24 @@ impl Bench {
         Ok(began.elapsed())
     }
 
-    /// Uses the classic builder, as knot does, and `docker exec`, which is faster than `devcontainer exec`.
+    /// Uses `docker exec`, which is faster than `devcontainer exec`.
     fn reference(
         &self,
         repository: &str,
         workspace: &str,
         command: &[&str],
     ) -> BenchResult<Duration> {
+        let began = Instant::now();
+        let container = self.up(repository, workspace)?;
+        run(Command::new("docker").args(["exec", "--user", "dev", &container]).args(command))?;
+        Ok(began.elapsed())
+    }
+
+    /// Runs `git clone` and `devcontainer up`, with the classic builder as knot does. Returns the container.
+    fn up(&self, repository: &str, workspace: &str) -> BenchResult<String> {
         let home = self.cluster.directory().join("reference");
         fs::create_dir_all(&home)?;
-        let (folder, began) = (home.join(workspace), Instant::now());
+        let folder = home.join(workspace);
         let url = self.forge.url(&format!("team/{repository}"));
         run(Command::new("git").args(["clone", "--quiet", &url]).arg(&folder))?;
         let prefix = self.isolated.prefix();
@@ -266,7 +275,6 @@ impl Bench {
         let container = container.ok_or_else(|| {
             format!("devcontainer up failed: {}", String::from_utf8_lossy(&output.stderr))
         })?;
-        run(Command::new("docker").args(["exec", "--user", "dev", container]).args(command))?;
-        Ok(began.elapsed())
+        Ok(container.to_owned())
     }
 }
