@@ -277,7 +277,7 @@ pub(crate) enum Command {
         )]
         command: Vec<String>,
     },
-    /// Print the output of the container or of a service, or the provisioning log
+    /// Print the log of the container, a service or the provisioning
     Logs {
         /// Name or id of the space
         name: String,
