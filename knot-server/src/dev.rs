@@ -20,7 +20,7 @@ use std::{
 
 use knot_cli::eprintln;
 use knot_core::net::join::ParseError;
-use knot_input::repository::Url;
+use knot_input::repository::Address;
 use knot_server_operations::{config, control};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -232,8 +232,8 @@ pub async fn run_with_repository(
 ) -> Result<(), Error> {
     // First, so that a mistyped address changes nothing. clap's message would quote a password in it.
     let address = wanted_repository.repo.as_deref();
-    let url =
-        address.map(Url::parse).transpose().map_err(|why| Error::Repository(why.to_string()))?;
+    let parsed = address.map(Address::parse).transpose();
+    let url = parsed.map_err(|why| Error::Repository(why.to_string()))?.map(|parsed| parsed.url);
     let dir = std::path::absolute(&options.data)
         .map_err(|source| Error::File { path: options.data.clone(), source })?;
     let _lock = lock(&dir)?;

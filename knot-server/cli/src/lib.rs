@@ -78,7 +78,6 @@ mod prompt;
 mod providers;
 mod roles;
 mod secrets;
-mod services;
 mod sessions;
 mod silent;
 mod socket;

@@ -11,6 +11,7 @@ mod other_copy;
 mod relocate;
 mod repository;
 mod review;
+pub(crate) mod services;
 mod stops;
 
 use serde_json::json;

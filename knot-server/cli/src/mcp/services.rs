@@ -7,7 +7,7 @@ use super::call::{Answer, Call, DEFAULT_WAIT, repeat};
 use crate::{
     failure::Exit,
     progress::Progress,
-    services::{request_restart, undoing},
+    spaces::services::{request_restart, undoing},
     wait::service_of,
 };
 

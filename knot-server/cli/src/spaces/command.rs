@@ -12,12 +12,13 @@ use super::{
     change, change_state, continuation, copy, create, delete, fetch, lifetime, list, open,
     other_copy, parameters, relocate, repository, review, show, stop, stops,
 };
+use super::services;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::input::{parse_seconds, parse_ttl};
 use crate::lasting::Reconnect;
 use crate::wait::Goal;
-use crate::{diagnostics, exec, logs, ports, services, ssh, terminal};
+use crate::{diagnostics, exec, logs, ports, ssh, terminal};
 
 const SSH_HELP: &str = "\
 Your API token signs you in, and the connection outlives servers, networks and sleep. With a server

@@ -114,7 +114,7 @@ pub(super) fn lines(space: &Space, withheld: Option<String>) -> Vec<(&'static st
             .extend(optional.map(|(label, text)| (label, text.clone().unwrap_or_default().into())));
     }
     if let Some(setup) = &space.setup {
-        lines.push(("Services", crate::services::summary(setup).into()));
+        lines.push(("Services", super::services::summary(setup).into()));
         lines.extend(setup.steps.iter().map(|one| ("Step", step(one))));
     }
     let findings = findings(space, withheld).into_iter();

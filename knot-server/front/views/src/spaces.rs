@@ -4,6 +4,7 @@
 pub mod backups;
 pub mod diagnostics;
 pub mod second_copy;
+pub(crate) mod services;
 mod setback;
 mod setup;
 mod show;

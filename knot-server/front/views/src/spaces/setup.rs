@@ -70,7 +70,7 @@ pub(super) fn setup(space: &Space, status: &SpaceStatus) -> Option<Setup> {
         omissions,
         problems: workspace.all_problems().cloned().chain(command).collect(),
         services: workspace.services.clone(),
-        service_states: crate::services::recorded(space, status),
+        service_states: super::services::recorded(space, status),
         unfinished: is_alive && workspace.reported.unfinished,
     })
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use knot_api::{RestartService, Service, ServiceState, Services, Setup, Space, routes};
 
+use super::arguments::Wait;
 use crate::client::{ApiResponse, Body, Client};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use crate::spaces::Wait;
 use crate::text::{Cell, Colour, clean, table};
 use crate::time::format_duration;
 use crate::wait::{Expectation, outcome, service_of};
