@@ -36,10 +36,9 @@ use self::{preferences::Preferences, release::Copies, windows::Windows};
 use crate::{
     interpreter::program,
     output::{Sink, Tail},
-    processes,
     script::{Error, Shell},
     stream::Receiver,
-    temporary::IN_MEMORY,
+    temporary,
 };
 
 /// The place of its settings and extensions, below a directory that outlasts a stop.
@@ -134,12 +133,13 @@ impl Editor {
         kept: &Path,
         preferences: Option<Arc<Preferences>>,
     ) -> Self {
-        let name = format!("knot-editor-{:08x}", Uuid::new_v4().as_fields().0);
+        let name = format!("{}editor-{:08x}", temporary::PREFIX, Uuid::new_v4().as_fields().0);
+        let scratch = temporary::create(|parent| {
+            access(parent, Access::WRITE_OK)?;
+            Ok(parent.join(&name))
+        });
         let temporary = std::env::temp_dir().join(&name);
-        let scratch = match processes::is_init() && access(IN_MEMORY, Access::WRITE_OK).is_ok() {
-            true => Path::new(IN_MEMORY).join(name),
-            false => temporary.clone(),
-        };
+        let scratch = scratch.unwrap_or_else(|_| temporary.clone());
         let (data, copies) = (kept.join(DATA), Copies::new(&temporary));
         let (receiving, running) = (Semaphore::new(1), Mutex::default());
         Self {

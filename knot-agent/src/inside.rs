@@ -36,6 +36,7 @@ use crate::{
     program::{CommandContext, Environment, is_executable, own_commands::SOCKET_VARIABLE},
     reception::Reception,
     sessions::queries::Sources,
+    temporary::PREFIX,
 };
 
 /// The name of the socket. It also marks a directory in `PATH` as that of an agent.
@@ -59,7 +60,9 @@ impl Socket {
         environment.remove(OsStr::new(SOCKET_VARIABLE));
         // Some build tools discard their caches if `PATH` changes.
         let directory = match processes::is_init() {
-            true => Directory::named("knot-commands").or_else(|_| Directory::create())?,
+            true => {
+                Directory::named(&format!("{PREFIX}commands")).or_else(|_| Directory::create())?
+            }
             false => Directory::create()?,
         };
         let (listener, path) = directory.listen(SOCKET, None)?;

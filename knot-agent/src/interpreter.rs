@@ -8,7 +8,6 @@ use std::{
 };
 
 use knot_protocol::agent::{Command, CommandSpec};
-use uuid::Uuid;
 
 use crate::{program::CommandContext, temporary};
 
@@ -76,13 +75,13 @@ fn missing_shell<'a>(words: &[&'a str], context: &CommandContext) -> Option<&'a 
 pub struct TemporaryFile(PathBuf);
 
 impl TemporaryFile {
-    /// Writes a new file in the first directory for temporary files that accepts it.
+    /// Writes a new file in the first of the agent's directories that accepts it.
     ///
     /// # Errors
-    /// Fails with the error of the first directory if none accepts it.
+    /// Fails if none accepts it.
     pub fn create(content: &str) -> io::Result<Self> {
         let create_in = |directory: &Path| {
-            let path = directory.join(format!("knot-{}", Uuid::new_v4().simple()));
+            let path = directory.join(temporary::unique_name());
             let mut file =
                 fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
             let created = Self(path);

@@ -1,23 +1,34 @@
-//! Chooses the directory for the agent's own files and sockets.
+//! Chooses the directory for the agent's own files and sockets. Users empty temporary directories, so these come last.
 
-use std::{
-    env, io,
-    path::{Path, PathBuf},
-};
+use std::{env, fs, io, os::unix::fs::PermissionsExt as _, path::Path};
+
+use knot_protocol::agent::RUNTIME_PATH;
+use uuid::Uuid;
 
 use crate::processes;
 
-/// The first choice in a container. No saved image has it, and it outlasts `rm -rf /tmp/*` and a mount on `/tmp`.
-pub(crate) const IN_MEMORY: &str = "/dev/shm";
-/// The beginning of the names of the agent's entries.
-pub(crate) const PREFIX: &str = "knot-";
+/// The directories that a container prefers. Both are in memory, so no saved image has them.
+pub(crate) const IN_MEMORY: [&str; 2] = [RUNTIME_PATH, "/dev/shm"];
+/// The beginning of the names of the agent's entries. In a temporary directory, the dot hides them from `rm -rf *`.
+pub(crate) const PREFIX: &str = ".knot-";
 
-/// Calls `create` with each directory for temporary files until it succeeds. Fails with the first error.
+/// Returns a name that no other entry has.
+pub(crate) fn unique_name() -> String {
+    format!("{PREFIX}{}", Uuid::new_v4().simple())
+}
+
+/// Calls `create` with each directory until it succeeds. Fails with the error of `TMPDIR`.
 pub(crate) fn create<T>(create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
-    let mut parents: [PathBuf; 3] = [env::temp_dir(), "/tmp".into(), IN_MEMORY.into()];
-    if processes::is_init() {
-        parents.rotate_right(1);
+    let is_init = processes::is_init();
+    // Without a mount from its driver, root can still write to the `/dev` of a container.
+    if is_init && fs::create_dir(RUNTIME_PATH).is_ok() {
+        fs::set_permissions(RUNTIME_PATH, fs::Permissions::from_mode(0o755)).ok();
     }
-    let [first, others @ ..] = &parents;
-    create(first).or_else(|error| others.iter().find_map(|other| create(other).ok()).ok_or(error))
+    let preferred = IN_MEMORY.iter().filter(|_| is_init);
+    if let Some(created) = preferred.map(Path::new).find_map(|parent| create(parent).ok()) {
+        return Ok(created);
+    }
+    let others = ["/tmp", "/dev/shm"].map(Path::new);
+    create(&env::temp_dir())
+        .or_else(|error| others.iter().find_map(|other| create(other).ok()).ok_or(error))
 }

@@ -1,4 +1,4 @@
-//! A temporary directory, for sockets and for the configuration of programs such as git and `ssh`.
+//! A directory of the agent, for sockets and for the configuration of programs such as git and `ssh`.
 
 use std::{
     fs::{self, File, Permissions},
@@ -12,7 +12,6 @@ use std::{
 
 use rustix::process::getuid;
 use tokio::net::UnixListener;
-use uuid::Uuid;
 
 use crate::temporary;
 
@@ -29,7 +28,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// Creates a directory that other users cannot enter yet.
     pub(crate) fn create() -> io::Result<Self> {
-        Self::named(&format!("knot-{}", Uuid::new_v4().simple()))
+        Self::named(&temporary::unique_name())
     }
 
     /// Like [`Directory::create`], with this name. It never uses a directory that exists.

@@ -143,7 +143,7 @@ fn private_directory(usual: Option<PathBuf>) -> io::Result<PathBuf> {
     }
     crate::temporary::create(|parent| {
         fs::create_dir_all(parent)?;
-        let directory = parent.join(format!("knot-{}", Uuid::new_v4().simple()));
+        let directory = parent.join(crate::temporary::unique_name());
         create(&directory).map(|()| directory)
     })
 }

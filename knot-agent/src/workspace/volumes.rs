@@ -92,7 +92,7 @@ pub(super) fn hand_over(volumes: &BTreeSet<PathBuf>, from: (u32, u32), to: (u32,
     let owner = |path: &Path| fs::symlink_metadata(path).map(|file| file.uid()).ok();
     // An entrypoint may have changed only the top.
     let volumes = volumes.iter().filter(|path| [Some(from.0), Some(to.0)].contains(&owner(path)));
-    let in_memory = fs::read_dir(temporary::IN_MEMORY).into_iter().flatten().flatten();
+    let in_memory = temporary::IN_MEMORY.into_iter().flat_map(fs::read_dir).flatten().flatten();
     let own =
         in_memory.filter(|one| one.file_name().to_string_lossy().starts_with(temporary::PREFIX));
     let volumes = volumes.map(|path| uncovered(path, &mounts).to_owned());

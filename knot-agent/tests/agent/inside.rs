@@ -107,3 +107,15 @@ async fn each_terminal_and_window_sees_one_run_of_the_attach_command() {
     let mut window = Window::open(&link).await;
     assert_eq!(window.next("/output").await, "[postAttachCommand] run 2\n");
 }
+
+#[tokio::test]
+async fn emptying_the_temporary_directory_leaves_the_commands() {
+    let (mut server, temporary) = (Server::start(1, "a"), tempfile::tempdir().unwrap());
+    let variables = [("TMPDIR", temporary.path().to_str().unwrap())];
+    let _agent = Agent::with(vec![server.address.clone()], &variables);
+    let link = server.link().await;
+    let script = r#"touch "${TMPDIR:?}"/file; rm -rf "$TMPDIR"/*
+        test -S "$KNOT_SOCKET" && "${KNOT_SOCKET%/*}"/knot-space --version"#;
+    let printed = output(&link, script).await;
+    assert!(printed.starts_with("knot-agent "), "{printed}");
+}

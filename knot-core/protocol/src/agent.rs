@@ -96,6 +96,9 @@ pub const ADDRESSES_VARIABLE: &str = "KNOT_AGENT_ADDRESSES";
 /// Path of the file with [`NewAddresses`] in a container.
 pub const ADDRESSES_PATH: &str = "/.knot-addresses";
 
+/// The directory for the agent's own files and sockets in a container. Drivers mount a `tmpfs` there if they can.
+pub const RUNTIME_PATH: &str = "/dev/knot";
+
 /// The argument with which the agent's program measures the directory that follows it. It prints a JSON array: the
 /// bytes of the files, the used and the free bytes of their file system, and its total and free inodes.
 #[doc(hidden)]

@@ -74,7 +74,7 @@ fn sessions_keep_their_user_and_their_path_whatever_the_image_does_at_its_start(
     let Some(scene) = Scene::shared() else { return };
     let profile = "mkdir /etc/profile.d; echo 'PATH=/usr/bin:$PATH' > /etc/profile.d/00-restore.sh; \
                    echo 'for file in /etc/profile.d/*.sh; do . $file; done' > /etc/profile";
-    let start = "sed -i s/^dev:x:1500/dev:x:1000/ /etc/passwd; chown -R 1000 /home/dev; rm -rf /tmp/*; \
+    let start = "sed -i s/^dev:x:1500/dev:x:1000/ /etc/passwd; chown -R 1000 /home/dev; rm -rf /tmp/* /dev/shm/* /dev/shm/.[!.]*; \
                  exec sleep 1000";
     let settings = json!({"Cmd": ["sh", "-c", start], "Env": ["PATH=/usr/bin:/bin"]});
     let config = json!({

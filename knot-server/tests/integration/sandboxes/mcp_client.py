@@ -47,7 +47,7 @@ async def work(client: Any, repository: str) -> None:
 
     await run(client, app, "echo old >/dev/shm/keep; head -c 200000000 /dev/zero >/dev/shm/full")
     await fail(client, "operation_failed", "write_file", space=app, path="/dev/shm/keep", content="x" * 40_000)
-    assert (await run(client, app, "cd /dev/shm && rm full && ls -A | grep -v ^knot- && cat keep"))["stdout"] == "keep\nold\n"
+    assert (await run(client, app, "cd /dev/shm && rm full && ls -A | grep -v ^.knot- && cat keep"))["stdout"] == "keep\nold\n"
     # No other file can take the place of a mount.
     for name in ["a-long-name" * 9, "short"]:
         await call(client, "write_file", space=app, path="/etc/hostname", content=name)

@@ -14,7 +14,7 @@ use bollard::models::{
     RestartPolicyNameEnum,
 };
 use knot_core::{
-    agent::{trial::Limits, workspace::Restart},
+    agent::{RUNTIME_PATH, trial::Limits, workspace::Restart},
     model::{Port, Protocol},
 };
 use knot_engine::{
@@ -28,6 +28,8 @@ use super::{
     labels,
 };
 
+/// The options of the mount at [`RUNTIME_PATH`]. The agent may be any user, and the files count as memory.
+const RUNTIME_OPTIONS: &str = "mode=1777,size=16m";
 /// Maximum number of processes and threads in a container that runs only the agent's program.
 const OWN_PROCESSES: u64 = 1_024;
 /// The memory limit of a gate, in bytes. It includes the kernel's buffers.
@@ -155,6 +157,10 @@ impl<'a> Container<'a> {
             ContainerCreateBody { image: None, labels: Some(labels), ..self.request(owner) };
         // A stopped container can join its network again with other names.
         body.networking_config = None;
+        // An agent works without this mount, so an older container is not replaced for it.
+        if let Some(host) = body.host_config.as_mut() {
+            host.tmpfs = None;
+        }
         if let Some(host) = body.host_config.as_mut().filter(|_| self.is_adjustable) {
             (host.pids_limit, host.memory, host.memory_swap, host.nano_cpus) = Default::default();
         }
@@ -282,6 +288,7 @@ impl Role<'_> {
                 let unlimited = InstanceSpec { shm_size: spec.shm_size, ..InstanceSpec::default() };
                 let sized = if is_adjustable { &unlimited } else { spec };
                 host.shm_size = sized.shared_memory(machine_memory).map(signed);
+                host.tmpfs = Some([(RUNTIME_PATH.to_owned(), RUNTIME_OPTIONS.to_owned())].into());
                 host.port_bindings = Some(spec.published.iter().map(binding).collect());
                 // The home decides when a space starts, not the engine.
                 host.restart_policy = Some(restart(RestartPolicyNameEnum::NO, None));

@@ -52,6 +52,13 @@ fn each_role_has_its_limits_and_labels() {
 }
 
 #[test]
+fn an_agent_of_any_user_gets_a_directory_that_is_not_temporary() {
+    let role = Role::Instance { spec: &spec(), machine_memory: None, visited: None };
+    let body = Container::new(role, "image", Program::default(), Vec::new()).request(OWNER);
+    assert_eq!(json!(body.host_config.unwrap().tmpfs), json!({"/dev/knot": "mode=1777,size=16m"}));
+}
+
+#[test]
 fn a_gate_has_the_selinux_level_of_its_space() {
     let options = |context: &str| {
         let role = Role::Gate { spec: &spec(), served: "abc", host: None, context };

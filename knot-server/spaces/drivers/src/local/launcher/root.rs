@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use knot_core::agent::RUNTIME_PATH;
 use rustix::{
     io::Errno,
     mount::{
@@ -34,10 +35,11 @@ const CONFIGURATION: [&str; 2] = ["/etc", "/usr/local/etc"];
 
 /// The file systems of the space's own, with their options. `/sys` is missing on purpose: it would
 /// show the server's control group, and the agent would report the server's resource usage.
-const OWN: [(&str, &str, MountFlags, &CStr); 3] = [
+const OWN: [(&str, &str, MountFlags, &CStr); 4] = [
     ("proc", "/proc", MountFlags::NODEV.union(MountFlags::NOEXEC), c""),
     ("devpts", "/dev/pts", MountFlags::NOEXEC, c"newinstance,ptmxmode=0666,mode=620"),
     ("tmpfs", "/dev/shm", MountFlags::NODEV, c"mode=1777"),
+    ("tmpfs", RUNTIME_PATH, MountFlags::NODEV, c"mode=1777,size=16m"),
 ];
 /// Links, as target and path.
 const LINKS: [(&str, &str); 6] = [
