@@ -43,6 +43,10 @@ use crate::{
 
 /// The place of its settings and extensions, below a directory that outlasts a stop.
 pub(crate) const DATA: &str = ".local/share/code-server";
+/// Environment variable of the editor and its terminals with the space's `BROWSER`, which VS Code would replace.
+pub(crate) const BROWSER_VARIABLE: &str = "KNOT_EDITOR_BROWSER";
+/// The variables that tell error overlays which editor to open. They do not find this one by themselves.
+const OVERLAY_VARIABLES: [&str; 2] = ["LAUNCH_EDITOR", "REACT_EDITOR"];
 /// The place of the script that keeps the space's variables, below the scratch directory.
 const PRELOAD: &str = "run/environment.cjs";
 /// The place of the script that restores the [`withheld`] variables, below the scratch directory.
@@ -278,14 +282,19 @@ impl Editor {
         Ok(Run { task, stop, root, starts, has_page: false, awaited_since: None })
     }
 
-    /// Returns the variables with which the editor turns links to `localhost` into the space's ports.
+    /// Returns the variables that lead links to `localhost` to the space's ports, and its programs to the user.
     fn variables(&self) -> BTreeMap<String, String> {
-        let resolved = self.shell.context.resolve(&program(&["/proc/self/exe"])).ok();
-        let pattern =
-            resolved.and_then(|mut all| all.environment.remove(OsStr::new("KNOT_PORT_URL")));
-        let pattern =
-            pattern.map(|pattern| pattern.to_string_lossy().replace("{port}", "{{port}}"));
-        pattern.map(|pattern| ("VSCODE_PROXY_URI".to_owned(), pattern)).into_iter().collect()
+        let resolved = self.shell.context.resolve(&program(&["/proc/self/exe"]));
+        let all = resolved.map(|found| found.environment).unwrap_or_default();
+        let value = |name: &str| Some(all.get(OsStr::new(name))?.to_string_lossy().into_owned());
+        let ports = value("KNOT_PORT_URL").map(|pattern| pattern.replace("{port}", "{{port}}"));
+        let overlays =
+            OVERLAY_VARIABLES.map(|name| (name, value(name).or_else(|| Some("code".to_owned()))));
+        [("VSCODE_PROXY_URI", ports), (BROWSER_VARIABLE, value("BROWSER"))]
+            .into_iter()
+            .chain(overlays)
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect()
     }
 
     fn create_scratch(&self) -> io::Result<()> {

@@ -1,9 +1,13 @@
-//! Serves programs inside the space: the commands `knot` and `code`, and the editor's extension.
+//! Serves programs inside the space: the commands `knot`, `code` and `knot-browser`, and the editor's extension.
 //!
 //! Every program of the space's user can connect, so no request has the rights of a user of knot.
 
 mod answers;
+mod browser;
+mod code;
 mod command;
+mod delivery;
+mod link;
 mod messages;
 mod window;
 
@@ -123,8 +127,8 @@ impl Inside {
             Request::Postpone { minutes } => self.postpone(minutes).await,
             Request::Address { port } => self.address(port).await,
             Request::Other => Err(self.refusal().await),
-            Request::Open { paths, wait } => tokio::select! {
-                outcome = self.open(paths, wait) => outcome,
+            Request::Editor(task) => tokio::select! {
+                outcome = self.order(task) => outcome,
                 interrupted = peer.read::<()>() => return interrupted,
             },
         };

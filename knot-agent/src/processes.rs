@@ -24,6 +24,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Returns the process with this id, if it exists.
+    pub(crate) fn read(id: Pid) -> Option<Self> {
+        parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{id}/stat")).ok()?))
+    }
+
     /// Returns the id of its session's leader; `None` if that is outside the PID namespace.
     pub(crate) fn session(&self) -> Option<Pid> {
         let line = fs::read(format!("/proc/{}/stat", self.id)).ok()?;

@@ -89,7 +89,7 @@ fn write_to_terminals(text: &str) {
 }
 
 /// Returns the number of the pseudo-terminal in a line of `/proc/<pid>/stat`.
-fn terminal_of(stat: &str) -> Option<u32> {
+pub(crate) fn terminal_of(stat: &str) -> Option<u32> {
     const FIRST_MAJOR: u32 = 136;
     let device: u64 = stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(4)?.parse().ok()?;
     (rustix::fs::major(device) == FIRST_MAJOR).then(|| rustix::fs::minor(device))

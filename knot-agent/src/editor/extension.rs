@@ -5,10 +5,13 @@
 
 use std::{fs, io, os::unix::fs::symlink, path::Path};
 
-/// The directory, the manifest and the script of each extension.
-const OWN: [(&str, &str, &str); 2] = [
-    ("knot", include_str!("extension/package.json"), include_str!("extension/main.js")),
-    ("knot-texts", include_str!("texts/package.json"), include_str!("texts/main.js")),
+/// The directory, the name and the content of each file of the extensions.
+const OWN: [(&str, &str, &str); 5] = [
+    ("knot", "package.json", include_str!("extension/package.json")),
+    ("knot", "main.js", include_str!("extension/main.js")),
+    ("knot", "tasks.js", include_str!("extension/tasks.js")),
+    ("knot-texts", "package.json", include_str!("texts/package.json")),
+    ("knot-texts", "main.js", include_str!("texts/main.js")),
 ];
 
 /// Fills `directory` with the extensions, and with links to those of the release in `root`, which may be read-only.
@@ -20,11 +23,10 @@ pub(super) fn install(root: &Path, directory: &Path) -> io::Result<()> {
         let other = other?;
         symlink(other.path(), directory.join(other.file_name()))?;
     }
-    for (name, manifest, script) in OWN {
-        let own = directory.join(name);
-        fs::create_dir(&own)?;
-        fs::write(own.join("package.json"), manifest)?;
-        fs::write(own.join("main.js"), script)?;
+    for (extension, name, content) in OWN {
+        let own = directory.join(extension);
+        fs::create_dir_all(&own)?;
+        fs::write(own.join(name), content)?;
     }
     Ok(())
 }

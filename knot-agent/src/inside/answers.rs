@@ -11,10 +11,10 @@ use knot_protocol::{
     },
     clock::Timestamp,
 };
-use tokio::{sync::oneshot, time::timeout};
+use tokio::time::timeout;
 
 use super::{Inside, messages::Outcome};
-use crate::{advice, editor::windows::Opening, reception::Reception, stop_warning::time_left};
+use crate::{advice, reception::Reception, stop_warning::time_left};
 
 const UNEXPECTED: &str = "unexpected reply from the server: use the space's page";
 /// Stands for the number in the address of a port.
@@ -101,19 +101,8 @@ impl Inside {
         )
     }
 
-    pub(super) async fn open(&self, paths: Vec<String>, wait: bool) -> Outcome {
-        let Some(window) = self.sources.editor.windows.current() else {
-            let page = self.page().await;
-            return Err(format!("the editor is not open: click Editor on {page}"));
-        };
-        let (done, result) = oneshot::channel();
-        window.send(Opening { paths, wait, done }).await.ok();
-        let closed = "the editor's window was closed before the file: try again";
-        result.await.unwrap_or_else(|_| Err(closed.to_owned())).map(|()| String::new())
-    }
-
     /// Returns the space's page for a message.
-    async fn page(&self) -> String {
+    pub(super) async fn page(&self) -> String {
         self.address(None).await.unwrap_or_else(|_| "the space's page".to_owned())
     }
 

@@ -1,4 +1,4 @@
-//! The agent's program under the names `knot` and `code`. It passes one request to the running agent.
+//! The agent's program under the names of the commands in a space. Most pass one request to the running agent.
 
 use std::{
     env,
@@ -6,21 +6,21 @@ use std::{
     fs,
     io::{self, BufRead as _, BufReader, Write as _},
     os::unix::{net::UnixStream, process::CommandExt as _},
-    path::{self, Path, PathBuf},
+    path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
 
 use super::{
-    SOCKET,
+    SOCKET, browser, code, delivery,
     messages::{Outcome, Request},
 };
 use crate::program::{
     is_executable,
-    own_commands::{EDITOR, SOCKET_VARIABLE},
+    own_commands::{BROWSER, EDITOR, SOCKET_VARIABLE},
 };
 
 /// The names of the commands. `knot-space` is `knot`, for spaces that have the full command too.
-pub(super) const NAMES: [&str; 4] = ["knot", "knot-space", "code", EDITOR];
+pub(super) const NAMES: [&str; 6] = ["knot", "knot-space", "code", EDITOR, BROWSER, "xdg-open"];
 const EXIT_USAGE: u8 = 2;
 const KNOT_HELP: &str = "Usage: knot [COMMAND]
 
@@ -29,11 +29,13 @@ const KNOT_HELP: &str = "Usage: knot [COMMAND]
   postpone [--by TIME]  Postpone the next stop, for example by 30m or 2h [default: 1h]
 
 For anything else, use the space's page.";
-const CODE_HELP: &str = "Usage: code [--wait] FILE...
 
-Opens files or directories in the editor in your browser.
-
-  -w, --wait  Wait until you close the files";
+/// What the arguments ask for.
+enum Call<'a> {
+    Ask(Request),
+    Offer(&'a str),
+    Deliver(&'a str),
+}
 
 /// Runs the command that the program was called as. Returns `None` for any other name.
 pub fn run() -> Option<ExitCode> {
@@ -52,15 +54,24 @@ pub fn run() -> Option<ExitCode> {
         return fail("an argument is not valid UTF-8", EXIT_USAGE);
     };
     let words: Vec<_> = words.iter().map(String::as_str).collect();
-    let (help, request) = match name {
-        "code" | EDITOR => (CODE_HELP, parse_code(&words, name == EDITOR)),
-        _ => (KNOT_HELP, parse_knot(&words)),
+    let (help, call) = match name {
+        "code" | EDITOR => {
+            (code::HELP, code::parse(&words, name == EDITOR).map(Request::Editor).map(Call::Ask))
+        }
+        "xdg-open" | BROWSER => (browser::HELP, parse_browser(&words)),
+        _ => (KNOT_HELP, parse_knot(&words).map(Call::Ask)),
     };
-    let outcome = match (words.as_slice(), request) {
-        ([.., "-h" | "--help"], _) | (["help"], Some(Request::Other)) => Ok(help.to_owned()),
+    let outcome = match (words.as_slice(), call) {
+        ([.., "-h" | "--help"], _) | (["help"], Some(Call::Ask(Request::Other))) => {
+            Ok(help.to_owned())
+        }
         (["--version"], _) => Ok(format!("knot-agent {}", env!("CARGO_PKG_VERSION"))),
         (_, None) => return fail(&format!("invalid arguments\n\n{help}"), EXIT_USAGE),
-        (_, Some(request)) => ask(&request).unwrap_or_else(|error| {
+        (_, Some(Call::Offer(address))) => {
+            browser::offer(address, |task| matches!(ask(&Request::Editor(task)), Ok(Ok(_))))
+        }
+        (_, Some(Call::Deliver(address))) => delivery::deliver(address),
+        (_, Some(Call::Ask(request))) => ask(&request).unwrap_or_else(|error| {
             Err(format!(
                 "cannot reach the agent: {error}; run this as the space's user, or restart the space"
             ))
@@ -103,23 +114,12 @@ fn minutes(time: &str) -> Option<u32> {
     u32::try_from(seconds.div_ceil(60)).ok().filter(|minutes| *minutes > 0)
 }
 
-fn parse_code(words: &[&str], mut wait: bool) -> Option<Request> {
-    let (mut files, mut words) = (Vec::new(), words.iter().copied());
-    while let Some(word) = words.next() {
-        match word {
-            "-w" | "--wait" => wait = true,
-            "-r" | "--reuse-window" => {}
-            "--" => files.extend(words.by_ref()),
-            _ if word.starts_with('-') => return None,
-            _ => files.push(word),
-        }
+fn parse_browser<'a>(words: &[&'a str]) -> Option<Call<'a>> {
+    match *words {
+        ["--deliver", address] => Some(Call::Deliver(address)),
+        [address] if !address.starts_with('-') => Some(Call::Offer(address)),
+        _ => None,
     }
-    let resolve = |file: &str| {
-        let found = fs::canonicalize(file).or_else(|_| path::absolute(file));
-        found.ok()?.into_os_string().into_string().ok()
-    };
-    let paths = files.into_iter().map(resolve).collect::<Option<Vec<_>>>()?;
-    (!paths.is_empty()).then_some(Request::Open { paths, wait })
 }
 
 fn ask(request: &Request) -> io::Result<Outcome> {

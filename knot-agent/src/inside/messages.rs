@@ -9,6 +9,8 @@ use tokio::{
     net::UnixStream,
 };
 
+use crate::editor::windows::Task;
+
 /// Maximum length of a line to the agent, in bytes.
 const MAX_LINE: usize = 64 << 10;
 
@@ -25,10 +27,8 @@ pub(super) enum Request {
     Address {
         port: Option<u16>,
     },
-    Open {
-        paths: Vec<String>,
-        wait: bool,
-    },
+    /// A task for the editor's current window.
+    Editor(Task),
     /// A command that needs the rights of a user.
     Other,
     /// [`ToWindow`] and [`FromWindow`] follow in place of an [`Outcome`].
@@ -44,10 +44,9 @@ pub(super) enum ToWindow {
     State(State),
     /// Lines of `postAttachCommand`.
     Output(String),
-    Open {
+    Order {
         id: u64,
-        paths: Vec<String>,
-        wait: bool,
+        task: Task,
     },
 }
 
@@ -60,7 +59,7 @@ pub(super) enum FromWindow {
     },
     Done {
         id: u64,
-        error: Option<String>,
+        outcome: Outcome,
     },
 }
 

@@ -10,10 +10,10 @@ use tokio::{
 
 use super::{
     Inside,
-    messages::{FromWindow, Peer, State, ToWindow, Warning},
+    messages::{FromWindow, Outcome, Peer, State, ToWindow, Warning},
 };
 use crate::{
-    editor::windows::Opening,
+    editor::windows::{Order, Task},
     reception::Reception,
     stop_warning::{due, time_left},
 };
@@ -22,12 +22,28 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Inside {
+    /// Lets the current window carry out a task.
+    pub(super) async fn order(&self, task: Task) -> Outcome {
+        let Some(window) = self.sources.editor.windows.current() else {
+            // `knot-browser` then shows the page elsewhere, and must not wait for a server.
+            if matches!(task, Task::Browse { .. }) {
+                return Err("the editor is not open".to_owned());
+            }
+            let page = self.page().await;
+            return Err(format!("the editor is not open: click Editor on {page}"));
+        };
+        let (done, result) = oneshot::channel();
+        window.send(Order { task, done }).await.ok();
+        let closed = "the editor's window was closed before the file: try again";
+        result.await.unwrap_or_else(|_| Err(closed.to_owned()))
+    }
+
     /// Serves a window until it closes.
     pub(super) async fn serve_window(&self, mut peer: Peer) -> io::Result<()> {
         let windows = &self.sources.editor.windows;
         let mut window = windows.add();
         let mut output = self.reception.as_ref().map(Reception::attach).unwrap_or_default();
-        let mut waiting: HashMap<u64, oneshot::Sender<Result<(), String>>> = HashMap::new();
+        let mut waiting: HashMap<u64, oneshot::Sender<Outcome>> = HashMap::new();
         let (mut shown, mut last_id, mut ticks) = (None::<State>, 0, interval(POLL_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -40,11 +56,11 @@ impl Inside {
                     }
                 }
                 Some(text) = output.next() => peer.write(&ToWindow::Output(text)).await?,
-                Some(Opening { paths, wait, done }) = window.openings.recv() => {
+                Some(Order { task, done }) = window.orders.recv() => {
                     last_id += 1;
                     waiting.retain(|_, other| !other.is_closed());
                     waiting.insert(last_id, done);
-                    peer.write(&ToWindow::Open { id: last_id, paths, wait }).await?;
+                    peer.write(&ToWindow::Order { id: last_id, task }).await?;
                 }
                 message = peer.read::<FromWindow>() => match message? {
                     FromWindow::Work { has_focus } => {
@@ -53,9 +69,9 @@ impl Inside {
                             windows.focus(&window);
                         }
                     }
-                    FromWindow::Done { id, error } => {
+                    FromWindow::Done { id, outcome } => {
                         if let Some(done) = waiting.remove(&id) {
-                            done.send(error.map_or(Ok(()), Err)).ok();
+                            done.send(outcome).ok();
                         }
                     }
                 },

@@ -12,19 +12,29 @@ use super::{Environment, is_executable};
 pub(crate) const SOCKET_VARIABLE: &str = "KNOT_SOCKET";
 /// The name of `code --wait`.
 pub(crate) const EDITOR: &str = "knot-editor";
+/// The name of the command that offers a page to the user.
+pub(crate) const BROWSER: &str = "knot-browser";
 /// The programs that git runs if nothing names an editor.
 const DEFAULT_EDITORS: [&str; 2] = ["editor", "vi"];
 
-/// Appends the directory of the commands to `PATH`, and sets `EDITOR` if there is no other editor.
+/// Appends the directory of the commands to `PATH`, and sets `EDITOR` and `BROWSER` if there is no other one.
 pub(super) fn add(environment: &mut Environment) {
     let value = |name: &str| environment.get(OsStr::new(name)).cloned().unwrap_or_default();
-    let [socket, mut path, editor] = [SOCKET_VARIABLE, "PATH", "EDITOR"].map(value);
+    let [socket, mut path, editor, browser, x11, wayland] =
+        [SOCKET_VARIABLE, "PATH", "EDITOR", "BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].map(value);
     let Some(own) = Path::new(&socket).parent() else { return };
     if editor.is_empty() || editor == EDITOR {
         let exists = |name: &str| env::split_paths(&path).any(|at| is_executable(&at.join(name)));
         match DEFAULT_EDITORS.into_iter().any(exists) {
             true => environment.remove(OsStr::new("EDITOR")),
             false => environment.insert("EDITOR".into(), EDITOR.into()),
+        };
+    }
+    if browser.is_empty() || browser == BROWSER {
+        // A desktop has a browser of its own.
+        match x11.is_empty() && wayland.is_empty() {
+            true => environment.insert("BROWSER".into(), BROWSER.into()),
+            false => environment.remove(OsStr::new("BROWSER")),
         };
     }
     if env::split_paths(&path).all(|directory| directory != own) {
@@ -37,6 +47,18 @@ pub(super) fn add(environment: &mut Environment) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_other_browser_wins() {
+        let browser_with = |pair: (&str, &str)| {
+            let pairs = [(SOCKET_VARIABLE, "/own/socket"), pair];
+            let mut all = Environment::from(pairs.map(|(name, value)| (name.into(), value.into())));
+            add(&mut all);
+            all.remove(OsStr::new("BROWSER")).unwrap_or_default()
+        };
+        let pairs = [("A", "b"), ("BROWSER", "none"), ("DISPLAY", ":1")];
+        assert_eq!(pairs.map(browser_with), [BROWSER, "none", ""]);
+    }
 
     #[test]
     fn the_commands_come_last_and_any_other_editor_wins() {

@@ -58,14 +58,15 @@ async fn a_window_learns_of_a_stop_and_opens_files() {
 
     let edit = shell("cd /; PATH=${KNOT_SOCKET%/*}; code --wait 'a b'");
     let mut session = Session::open(&link.connection, &edit).await;
-    assert_eq!(window.next("/open").await, json!({"id": 1, "paths": ["/a b"], "wait": true}));
+    let task = json!({"open": {"places": [{"path": "/a b", "position": null}], "wait": true}});
+    assert_eq!(window.next("/order").await, json!({"id": 1, "task": task}));
     window.send(json!({"work": {"has_focus": true}})).await;
-    window.send(json!({"done": {"id": 1, "error": null}})).await;
+    window.send(json!({"done": {"id": 1, "outcome": {"Ok": ""}}})).await;
     assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
 
     // git must not commit a message that the user has not finished.
     let mut session = Session::open(&link.connection, &shell("knot-editor message")).await;
-    assert_eq!(window.next("/open/wait").await, json!(true));
+    assert_eq!(window.next("/order/task/open/wait").await, json!(true));
     drop(window);
     assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(1)));
 }
@@ -118,4 +119,34 @@ async fn emptying_the_temporary_directory_leaves_the_commands() {
         test -S "$KNOT_SOCKET" && "${KNOT_SOCKET%/*}"/knot-space --version"#;
     let printed = output(&link, script).await;
     assert!(printed.starts_with("knot-agent "), "{printed}");
+}
+
+#[tokio::test]
+async fn a_page_is_offered_where_the_user_is() {
+    const PAGE: &str = "https://id.example/?to=http%3A%2F%2Flocalhost%3A81";
+    let (_server, _agent, link) = connected_agent().await;
+    let open = format!("${{KNOT_SOCKET%/*}}/knot-browser '{PAGE}'");
+    let status = |script: String| format!("unset KNOT_EDITOR_BROWSER; {script}; echo $?");
+
+    // Node.js detaches the browser from the terminal, and discards its output.
+    let mut detached = shell(&status(format!("setsid -w {open} >/dev/null 2>&1")));
+    detached.terminal = Some(TerminalSize { columns: 80, rows: 24 });
+    let shown = Session::open(&link.connection, &detached).await.read_to_end().await.output;
+    let shown = String::from_utf8(shown).unwrap();
+    assert!(shown.contains(&format!("\x1b]7770;{PAGE}\x1b\\")), "{shown:?}");
+
+    let printed = output(&link, &status(format!("{open} 2>&1"))).await;
+    assert!(
+        printed.starts_with(&format!("knot: a program asks you to open {PAGE}\n")),
+        "{printed}"
+    );
+    assert!(printed.contains("--deliver") && printed.ends_with("\n0\n"), "{printed}");
+    assert_eq!(output(&link, &status(format!("{open} 2>/dev/null"))).await, "1\n");
+
+    let mut window = Window::open(&link).await;
+    window.next("/state").await;
+    let mut session = Session::open(&link.connection, &shell(&format!("{open} 2>/dev/null"))).await;
+    assert_eq!(window.next("/order/task/browse/url").await, PAGE);
+    window.send(json!({"done": {"id": 1, "outcome": {"Ok": ""}}})).await;
+    assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
 }

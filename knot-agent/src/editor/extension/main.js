@@ -4,13 +4,13 @@ const fs = require("node:fs");
 const net = require("node:net");
 const readline = require("node:readline");
 const vscode = require("vscode");
+const { finishSignIn, hasTab, plain, showError, tasks } = require("./tasks.js");
 
 const { commands, window, workspace, Uri } = vscode;
 
 /** @typedef {{port: number, program: string}} Port */
 /** @typedef {{id: string, left: string, cause: string, may_postpone: boolean}} Warning */
 /** @typedef {{name: string, ports: Port[], problems: string[], warning: Warning | null}} State */
-/** @typedef {{id: number, paths: string[], wait: boolean}} Opening */
 
 /** How often to report that the user works, in milliseconds. */
 const WORK_INTERVAL = 5_000;
@@ -41,9 +41,9 @@ exports.activate = (context) => {
       announce(event.state, state);
       state = event.state;
       showStatus(event.state, home, stop);
-    } else if (event.open) {
-      const error = await open(event.open).then(() => null, (cause) => String(cause.message));
-      send(agent, { done: { id: event.open.id, error } });
+    } else if (event.order) {
+      const outcome = await carryOut(event.order.task).then((text) => ({ Ok: text ?? "" }), (cause) => ({ Err: String(cause.message) }));
+      send(agent, { done: { id: event.order.id, outcome } });
     } else {
       if (!output) (output = window.createOutputChannel("postAttachCommand")).show(true);
       output.append(event.output);
@@ -62,7 +62,12 @@ exports.activate = (context) => {
     commands.registerCommand("knot.page", () => browse(null)),
     commands.registerCommand("knot.port", pickPort),
     commands.registerCommand("knot.postpone", postpone),
+    commands.registerCommand("knot.signIn", finishSignIn),
   );
+  // VS Code gives its terminals a `BROWSER` of its own, which cannot finish a sign-in.
+  const browser = process.env.KNOT_EDITOR_BROWSER;
+  if (browser) context.environmentVariableCollection.replace("BROWSER", browser);
+  else context.environmentVariableCollection.delete("BROWSER");
   return greet(context.workspaceState);
 };
 
@@ -78,7 +83,7 @@ async function greet(memory) {
   if (!folder) return;
   const names = await fs.promises.readdir(folder.fsPath).catch(() => []);
   const name = names.find((one) => /^readme\.md$/i.test(one)) ?? names.find((one) => /^readme(\.\w+)?$/i.test(one));
-  if (!name || tabs().some((tab) => tab.input)) return;
+  if (!name || hasTab(() => true)) return;
   await commands.executeCommand("vscode.open", Uri.joinPath(folder, name), { preview: false });
 }
 
@@ -120,12 +125,12 @@ function showStatus({ name, warning }, home, stop) {
 
 function postpone() {
   if (IS_CONFINED) browse(null);
-  else ask({ postpone: { minutes: null } }, (text) => window.showInformationMessage(plain(text)));
+  else ask({ postpone: { minutes: null } }).then((text) => window.showInformationMessage(plain(text)), showError);
 }
 
 /** @param {number | null} port `null` for the space's page. */
 function browse(port) {
-  ask({ address: { port } }, (url) => vscode.env.openExternal(Uri.parse(url)));
+  ask({ address: { port } }).then((url) => vscode.env.openExternal(Uri.parse(url)), showError);
 }
 
 async function pickPort() {
@@ -135,27 +140,13 @@ async function pickPort() {
 }
 
 /**
- * Opens files for the command `code`.
- * @param {Opening} opening
+ * Carries out the task of a command, and returns its output.
+ * @param {object} task
  */
-async function open({ paths, wait }) {
+async function carryOut(task) {
   if (!(await hasBrowser())) throw new Error("the editor's window does not answer: reload it, and try again");
-  for (const path of paths) {
-    const [uri, file] = [Uri.file(path), fs.statSync(path, { throwIfNoEntry: false })];
-    if (!file?.isDirectory()) {
-      await commands.executeCommand("vscode.open", file ? uri : uri.with({ scheme: "untitled" }), { preview: false });
-    } else if (path !== workspace.workspaceFolders?.[0]?.uri.fsPath) {
-      await commands.executeCommand("vscode.openFolder", uri, { forceNewWindow: true });
-    }
-  }
-  while (wait && tabs().some((tab) => paths.includes(tab.input?.uri?.path))) {
-    await new Promise((resolve) => setTimeout(resolve, 100));
-  }
-}
-
-/** @returns {{input: any}[]} */
-function tabs() {
-  return window.tabGroups.all.flatMap((group) => group.tabs);
+  const [[kind, details]] = Object.entries(task);
+  return tasks[kind](details, (port) => ask({ address: { port } }));
 }
 
 /**
@@ -171,19 +162,11 @@ function hasBrowser() {
 }
 
 /**
- * Keeps a notification from showing a part of a text as a link, which could run a command.
- * @param {string} text
- */
-function plain(text) {
-  return text.replaceAll("](", "] (");
-}
-
-/**
  * @param {object} request
- * @param {(text: string) => void} succeed
+ * @returns {Promise<string>}
  */
-function ask(request, succeed) {
-  connect(request, (reply) => ("Ok" in reply ? succeed(reply.Ok) : window.showErrorMessage(plain(reply.Err))));
+function ask(request) {
+  return new Promise((succeed, fail) => connect(request, (reply) => ("Ok" in reply ? succeed(reply.Ok) : fail(new Error(reply.Err)))));
 }
 
 /**

@@ -3,7 +3,20 @@
 import { send } from "./api.js";
 import { showProblem } from "./toasts.js";
 
-const OWN_HOSTS = ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"];
+const OWN_HOST = /^(localhost|0\.0\.0\.0|127(\.\d+){3}|\[::1?\])$/;
+
+/**
+ * Returns where a link leads, for users.
+ * @param {URL} url
+ */
+export function describeLink(url) {
+  return OWN_HOST.test(url.hostname) ? `port ${portOf(url)} of the space` : url.host;
+}
+
+/** @param {URL} url */
+function portOf(url) {
+  return Number(url.port || (url.protocol === "https:" ? 443 : 80));
+}
 
 /**
  * Opens a link in a new window, which gets no access to this one.
@@ -13,7 +26,7 @@ const OWN_HOSTS = ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"];
 export async function openLink(_, address) {
   try {
     const url = new URL(address);
-    open(OWN_HOSTS.includes(url.hostname) ? await portAddress(url) : address, "_blank", "noopener,noreferrer");
+    open(OWN_HOST.test(url.hostname) ? await portAddress(url) : address, "_blank", "noopener,noreferrer");
   } catch (error) {
     showProblem(error instanceof Error ? error.message : String(error));
   }
@@ -24,7 +37,7 @@ export async function openLink(_, address) {
  * @returns {Promise<string>}
  */
 async function portAddress(url) {
-  const number = Number(url.port || (url.protocol === "https:" ? 443 : 80));
+  const number = portOf(url);
   const space = document.querySelector("#terminal")?.getAttribute("data-space");
   /** @type {{ports: {number: number, url: string | null}[], any_url: string | null}} */
   const { ports, any_url: any } = await send("GET", `/api/v1/spaces/${space}/ports`, undefined);

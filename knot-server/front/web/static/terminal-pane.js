@@ -4,6 +4,7 @@ import { call, redirectToSignIn } from "./api.js";
 import { muteQueries } from "./queries.js";
 import { Session } from "./session.js";
 import { ensureRunning } from "./starting.js";
+import { acceptOffers } from "./terminal-browser.js";
 import { applyControlKey } from "./terminal-keys.js";
 import { Screen } from "./terminal-screen.js";
 
@@ -51,7 +52,9 @@ export class Pane {
     this.#size = size;
     this.#page = page;
     const { terminal, element } = this.screen;
-    muteQueries(terminal, () => this.#isReplay || !this.#isActive);
+    const muted = () => this.#isReplay || !this.#isActive;
+    muteQueries(terminal, muted);
+    acceptOffers(terminal, muted);
     terminal.onData((text) => {
       if (this.session) this.session.input(applyControlKey(text));
       else if (text === "\r") this.continueAfterEnd();

@@ -10,6 +10,7 @@ import { moveOn, prepareMove } from "./failover.js";
 import { closeFindBar, openFindBar } from "./find.js";
 import { randomId } from "./random.js";
 import { showState, showTabs } from "./terminal-bar.js";
+import { finishSignIn } from "./terminal-browser.js";
 import { chooseTerminal } from "./terminal-choice.js";
 import { listenToKeyRow, listenToShortcuts } from "./terminal-keys.js";
 import { Layout, MAX_PANES } from "./terminal-layout.js";
@@ -171,6 +172,7 @@ const commands = {
   leave: () => document.querySelector(".termbar a").focus(),
   list: terminalList(space, () => layout.active, updateList),
   rename: () => askForName(space, layout.active, nameOf(layout.active), updateList),
+  finishSignIn,
   shortcuts: () => document.querySelector("#shortcuts").showModal(),
   again: () => activePane().continueAfterEnd(),
   reader() {

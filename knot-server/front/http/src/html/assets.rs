@@ -82,6 +82,7 @@ const OWN_FILES: &[(&str, &[u8])] = embed![
     "template.js",
     "templates.css",
     "terminal-bar.js",
+    "terminal-browser.js",
     "terminal-choice.js",
     "terminal-keys.js",
     "terminal-layout.js",

@@ -1,0 +1,110 @@
+//! The address of a page that a program wants to open. The program may be hostile.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use knot_input::address::{HostPort, origin};
+
+/// Maximum length of an address, in bytes.
+const MAX_LENGTH: usize = 8 << 10;
+
+/// An `http` or `https` address without a user name. It has only visible ASCII characters, so it can neither
+/// control a terminal nor add a line to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Link {
+    scheme: String,
+    /// The host, with the port if the address names one.
+    pub(super) authority: String,
+    pub(super) server: HostPort,
+    /// Begins with a slash.
+    rest: String,
+}
+
+impl Link {
+    /// Fails with the reason, for users.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let invalid = || "invalid address: expected http://HOST/… or https://HOST/…".to_owned();
+        let (scheme, text) = text.trim().split_once("://").ok_or_else(invalid)?;
+        let end = text.find(['/', '?', '#']).unwrap_or(text.len());
+        let (authority, rest) = text.split_at_checked(end).ok_or_else(invalid)?;
+        let (scheme, authority) = (scheme.to_ascii_lowercase(), authority.to_ascii_lowercase());
+        let server = origin(&format!("{scheme}://{authority}")).map_err(|_| invalid())?;
+        if !authority.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(invalid());
+        }
+        let encode = |byte: u8| match byte.is_ascii_graphic() {
+            true => char::from(byte).to_string(),
+            false => format!("%{byte:02X}"),
+        };
+        let rest: String = rest.strip_prefix('/').unwrap_or(rest).bytes().map(encode).collect();
+        if authority.len() + rest.len() > MAX_LENGTH {
+            return Err(format!("invalid address: it has more than {MAX_LENGTH} characters"));
+        }
+        Ok(Self { scheme, authority, server, rest: format!("/{rest}") })
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("{}://{}{}", self.scheme, self.authority, self.rest)
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        self.scheme == "http"
+    }
+
+    /// Returns the path and the query, as a browser sends them.
+    pub(super) fn target(&self) -> &str {
+        self.rest.split('#').next().unwrap_or_default()
+    }
+
+    /// Returns the loopback addresses that the host stands for; none if it is another machine.
+    pub(super) fn own_addresses(&self) -> Vec<IpAddr> {
+        match self.server.host.parse::<IpAddr>() {
+            Ok(address) if address.is_loopback() => vec![address],
+            _ if self.server.host == "localhost" || self.server.is_wildcard() => {
+                vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_web_address_that_shows_its_host_is_accepted() {
+        let long = format!("https://a.example/{}", "a".repeat(MAX_LENGTH));
+        for text in [
+            "javascript:alert(1)//https://a.example",
+            "file:///etc/passwd",
+            "vscode://a.b/c",
+            "/index.html",
+            "https://",
+            "https://good.example@bad.example/",
+            "https://bad.example\\.good.example/",
+            "https://a.example\n/",
+            "https://ä.example/",
+            long.as_str(),
+        ] {
+            assert!(Link::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_address_keeps_its_query_and_loses_its_control_characters() {
+        for (text, expected) in [
+            ("HTTPS://A.example?b=%2F%26+C#d", "https://a.example/?b=%2F%26+C#d"),
+            ("http://[::1]:81/a b\x1b\r\nä", "http://[::1]:81/a%20b%1B%0D%0A%C3%A4"),
+        ] {
+            assert_eq!(Link::parse(text).unwrap().url(), expected);
+        }
+    }
+
+    #[test]
+    fn only_loopback_is_the_space() {
+        let count =
+            |host: &str| Link::parse(&format!("http://{host}:81")).unwrap().own_addresses().len();
+        assert_eq!(["localhost", "0.0.0.0", "127.0.0.2", "[::1]"].map(count), [2, 2, 1, 1]);
+        assert_eq!(["localhost.example", "192.0.2.1"].map(count), [0, 0]);
+    }
+}
