@@ -1,9 +1,13 @@
-//! Serves programs inside the space: the commands `knot` and `code`, and the editor's extension.
+//! Serves programs inside the space: the commands `knot`, `code` and `knot-browser`, and the editor's extension.
 //!
 //! Every program of the space's user can connect, so no request has the rights of a user of knot.
 
 mod answers;
+mod browser;
+mod code;
 mod command;
+mod delivery;
+mod link;
 mod messages;
 mod window;
 
@@ -36,6 +40,7 @@ use crate::{
     program::{CommandContext, Environment, is_executable, own_commands::SOCKET_VARIABLE},
     reception::Reception,
     sessions::queries::Sources,
+    temporary::PREFIX,
 };
 
 /// The name of the socket. It also marks a directory in `PATH` as that of an agent.
@@ -59,7 +64,9 @@ impl Socket {
         environment.remove(OsStr::new(SOCKET_VARIABLE));
         // Some build tools discard their caches if `PATH` changes.
         let directory = match processes::is_init() {
-            true => Directory::named("knot-commands").or_else(|_| Directory::create())?,
+            true => {
+                Directory::named(&format!("{PREFIX}commands")).or_else(|_| Directory::create())?
+            }
             false => Directory::create()?,
         };
         let (listener, path) = directory.listen(SOCKET, None)?;
@@ -120,8 +127,8 @@ impl Inside {
             Request::Postpone { minutes } => self.postpone(minutes).await,
             Request::Address { port } => self.address(port).await,
             Request::Other => Err(self.refusal().await),
-            Request::Open { paths, wait } => tokio::select! {
-                outcome = self.open(paths, wait) => outcome,
+            Request::Editor(task) => tokio::select! {
+                outcome = self.order(task) => outcome,
                 interrupted = peer.read::<()>() => return interrupted,
             },
         };
