@@ -8,11 +8,11 @@ use super::arguments::{
     Change, EditSpace, Move, Recover, Repository, Share, Wait, parse_target, parse_variable,
     transfer_timeout,
 };
+use super::services;
 use super::{
     change, change_state, continuation, copy, create, delete, fetch, lifetime, list, open,
     other_copy, parameters, relocate, repository, review, show, stop, stops,
 };
-use super::services;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::input::{parse_seconds, parse_ttl};

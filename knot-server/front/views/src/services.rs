@@ -26,4 +26,3 @@ pub async fn seen_by(app: &App, caller: &Caller, space: &Doc<Space>) -> Services
     }
     all
 }
-
