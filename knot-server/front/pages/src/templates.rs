@@ -5,6 +5,8 @@ pub(super) mod deploy_keys;
 pub(super) mod history;
 pub(super) mod spaces;
 
+use std::any::Any;
+
 use askama::Template;
 use axum::{
     extract::{FromRequestParts, State},
@@ -14,7 +16,7 @@ use axum::{
 use knot_api::Starter;
 use knot_core::{model, names::Purpose, replica::Doc};
 use knot_server_http::{
-    html::{html, html_with_value},
+    html::{html, html_with_value, html_with_values},
     http::{
         causality::{document_token, recent},
         extract::{PathParam, QueryParams},
@@ -172,7 +174,17 @@ impl FromRequestParts<App> for Tab {
 
 impl Tab {
     fn render<P: Template>(self, page: impl FnOnce(Chrome, SavedTemplate) -> P) -> Response {
-        let page = html(&page(self.visitor.chrome, saved(self.shown, &self.members)));
+        self.render_with(&[], page)
+    }
+
+    /// Like [`Self::render`], with values that the page reads by `askama::get_value`.
+    fn render_with<P: Template>(
+        self,
+        values: &[(&str, &dyn Any)],
+        page: impl FnOnce(Chrome, SavedTemplate) -> P,
+    ) -> Response {
+        let page = page(self.visitor.chrome, saved(self.shown, &self.members));
+        let page = html_with_values(&page, values);
         self.visitor.caller.answer(page, &document_token(&self.template)).into_response()
     }
 }

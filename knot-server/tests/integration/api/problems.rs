@@ -215,6 +215,12 @@ async fn a_forgotten_token_is_entered_on_the_page_and_the_space_looks_failed_unt
     let row = scene.row().await;
     assert!(row.contains("Set-up failed") && row.contains("Repair"), "{row}");
     assert!(!row.contains("data-status=\"running\""), "{row}");
+    let (space, admin) = (anna.get("/spaces/app").await.ok(), server.sign_in_browser("root").await);
+    let [home, template] = ["home_id", "template_id"].map(|field| space[field].as_str().unwrap());
+    for path in [format!("/servers/{home}"), format!("/templates/{template}/spaces")] {
+        let list = page(&admin, &path).await;
+        assert!(between(&list, "<tbody>", "</tbody>").contains("Set-up failed"), "{list}");
+    }
 
     // The requests of `clone-with-token` in space.js.
     let form = between(&shown, "id=\"clone-with-token\"", "</form>");
@@ -229,7 +235,7 @@ async fn a_forgotten_token_is_entered_on_the_page_and_the_space_looks_failed_unt
     // A mistyped token is replaced.
     let replaces = format!("data-secret=\"{}\"", secret["id"].as_str().unwrap());
     assert!(page(&scene.browser, "/spaces/app").await.contains(&replaces));
-    let for_admin = page(&server.sign_in_browser("root").await, &format!("/spaces/{id}")).await;
+    let for_admin = page(&admin, &format!("/spaces/{id}")).await;
     assert!(for_admin.contains("Only anna can") && !for_admin.contains("clone-with-token"));
 
     let generation = Generation { term: 1, n: 2 };

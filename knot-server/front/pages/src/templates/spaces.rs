@@ -30,6 +30,9 @@ const MAX_ROWS: usize = 50;
 /// How long after its last use a space counts as in use.
 const IN_USE_FOR: Duration = Duration::from_secs(5 * 60);
 
+/// The status of each listed space, by its id. It is not a field of [`TemplateSpace`], because programs construct that.
+type Statuses = BTreeMap<String, Status>;
+
 /// The numbers of a template's spaces.
 #[derive(Default)]
 pub(super) struct Members {
@@ -77,8 +80,9 @@ fn is_in_use(app: &App, space: &Doc<Space>) -> bool {
 }
 
 pub(crate) async fn page(State(app): State<App>, tab: Tab) -> Response {
-    let spaces = rows(&app, visible(&app, &tab));
-    tab.render(|chrome, saved| TemplateSpacesPage { chrome, saved, spaces })
+    let (spaces, statuses) = rows(&app, visible(&app, &tab));
+    let page = |chrome, saved| TemplateSpacesPage { chrome, saved, spaces };
+    tab.render_with(&[("statuses", &statuses)], page)
 }
 
 /// Returns the first outdated spaces that the visitor may restart. Spaces in use come last.
@@ -89,7 +93,7 @@ pub(super) fn to_update(app: &App, tab: &Tab) -> Vec<TemplateSpace> {
     let mut spaces: Vec<_> = outdated.take(tab.members.outdated(&tab.shown)).collect();
     spaces.retain(|space| permissions::may(&tab.visitor.caller, space, SpaceAction::Run));
     spaces.sort_by_cached_key(|space| is_in_use(app, space));
-    rows(app, spaces.into_iter())
+    rows(app, spaces.into_iter()).0
 }
 
 /// Returns the template's spaces that the visitor may see, by name.
@@ -97,16 +101,17 @@ fn visible(app: &App, tab: &Tab) -> impl Iterator<Item = Doc<Space>> + use<> {
     Lookup::new(app).visible(&tab.visitor.caller, Among::Template(tab.template.id()))
 }
 
-fn rows(app: &App, spaces: impl Iterator<Item = Doc<Space>>) -> Vec<TemplateSpace> {
+fn rows(app: &App, spaces: impl Iterator<Item = Doc<Space>>) -> (Vec<TemplateSpace>, Statuses) {
     let lookup = Lookup::new(app);
     let views = SpaceViews::new(app, &lookup);
     let row = |space: Doc<Space>| {
-        let knot_api::Space { id, name, owner, home, observed, update_available, .. } =
-            views.show(&space);
+        let view = views.show(&space);
+        let status = (view.id.clone(), Status::of_view(&view));
+        let knot_api::Space { id, name, owner, home, observed, update_available, .. } = view;
         let in_use = is_in_use(app, &space);
-        TemplateSpace { id, name, owner, home, observed, update_available, in_use }
+        (TemplateSpace { id, name, owner, home, observed, update_available, in_use }, status)
     };
-    spaces.take(MAX_ROWS).map(row).collect()
+    spaces.take(MAX_ROWS).map(row).unzip()
 }
 
 /// `/templates/{id}/spaces`: the spaces of a template.
@@ -141,7 +146,8 @@ pub struct TemplateSpace {
 }
 
 impl TemplateSpace {
-    fn status(&self) -> Status {
-        Status::of_space(self.observed)
+    fn status(&self, statuses: Option<&Statuses>) -> Status {
+        let known = statuses.and_then(|all| all.get(&self.id)).copied();
+        known.unwrap_or_else(|| Status::of_space(self.observed))
     }
 }
