@@ -311,8 +311,8 @@ impl Asker<'_> {
                 .to_owned();
         } else if !allows(Reach::of_owner(self.space), is_cloning) {
             return format!(
-                "this space may not use its owner's secrets; the owner can allow that on its page, or \
-                 with `knot space consent {}`",
+                "this space may not use its owner's secrets; the owner can choose Allow secrets on \
+                 the space's page, or run `knot space consent {}`",
                 self.space.name
             );
         }

@@ -30,7 +30,7 @@ async fn gift_with_a_trap() {
     for server in cluster.servers() {
         assert_eq!(both(server, &trap), [None, None]);
         let why = token_when(server, &trap, APP, true).unwrap_err();
-        assert!(why.contains("knot space consent trap"), "{why}");
+        assert!(why.contains("Allow secrets") && why.contains("knot space consent trap"), "{why}");
     }
     let root = cluster.a.root().await;
     root.put("/spaces/trap/consent", json!({})).await.problem("forbidden");
