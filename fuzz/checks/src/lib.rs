@@ -17,7 +17,7 @@
 //! SQLite, which none of them calls. Keep the lock file of `fuzz` in step with the main one:
 //! `.ci/run` fails if a build changes either.
 //!
-//! The parsers of SCIM filters, syslog, GELF and the messages of observers are private modules of
+//! The parsers of SCIM filters, syslog, GELF, links and the messages of observers are private modules of
 //! large crates. Their targets include these source files with `#[path]`, because depending on the
 //! server would compile its hundreds of crates again. So these files must import little from their
 //! own crates.

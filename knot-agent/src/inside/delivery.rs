@@ -44,23 +44,10 @@ pub(super) fn deliver(address: &str) -> Outcome {
     }
     // Some programs end only after the browser has followed to their last page.
     for _ in 0..MAX_REDIRECTS {
-        let Some(Ok(next)) = redirect(&link, &head).map(|next| get(&next)) else { break };
+        let Some(Ok(next)) = link.redirect(&head).map(|next| get(&next)) else { break };
         head = next;
     }
     Ok(format!("The program on port {port} has received the address."))
-}
-
-/// Returns the target of a redirect, if it stays with the same program.
-fn redirect(from: &Link, head: &str) -> Option<Link> {
-    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-    let location = headers.find(|(name, _)| name.eq_ignore_ascii_case("location"))?.1.trim();
-    let next = match location.starts_with('/') && !location.starts_with("//") {
-        true => Link::parse(&format!("http://{}{location}", from.authority)),
-        false => Link::parse(location),
-    };
-    next.ok().filter(|next| {
-        next.is_plain() && next.server.port == from.server.port && !next.own_addresses().is_empty()
-    })
 }
 
 /// Returns the status line and the headers of the reply.
@@ -137,14 +124,5 @@ mod tests {
     fn a_refusal_is_a_failure() {
         let why = deliver_to(&["400 Bad Request"]).0.unwrap_err();
         assert!(why.contains("status 400"), "{why}");
-    }
-
-    #[test]
-    fn a_redirect_leads_to_no_other_program() {
-        let from = Link::parse("http://localhost:81/").unwrap();
-        let is_followed = |to: &str| redirect(&from, &format!("location: {to}")).is_some();
-        assert_eq!(["/a", "http://127.0.0.1:81/a"].map(is_followed), [true; 2]);
-        let others = ["http://localhost:82/", "http://a.example:81/", "//a.example/"];
-        assert_eq!(others.map(is_followed), [false; 3]);
     }
 }

@@ -65,6 +65,21 @@ impl Link {
             _ => Vec::new(),
         }
     }
+
+    /// Returns the target of a redirect in the headers of a reply, if it stays with the same program.
+    pub(super) fn redirect(&self, head: &str) -> Option<Self> {
+        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+        let location = headers.find(|(name, _)| name.eq_ignore_ascii_case("location"))?.1.trim();
+        let next = match location.starts_with('/') && !location.starts_with("//") {
+            true => Self::parse(&format!("http://{}{location}", self.authority)),
+            false => Self::parse(location),
+        };
+        next.ok().filter(|next| {
+            next.is_plain()
+                && next.server.port == self.server.port
+                && !next.own_addresses().is_empty()
+        })
+    }
 }
 
 #[cfg(test)]
@@ -106,5 +121,14 @@ mod tests {
             |host: &str| Link::parse(&format!("http://{host}:81")).unwrap().own_addresses().len();
         assert_eq!(["localhost", "0.0.0.0", "127.0.0.2", "[::1]"].map(count), [2, 2, 1, 1]);
         assert_eq!(["localhost.example", "192.0.2.1"].map(count), [0, 0]);
+    }
+
+    #[test]
+    fn a_redirect_leads_to_no_other_program() {
+        let from = Link::parse("http://localhost:81/").unwrap();
+        let is_followed = |to: &str| from.redirect(&format!("location: {to}")).is_some();
+        assert_eq!(["/a", "http://127.0.0.1:81/a"].map(is_followed), [true; 2]);
+        let others = ["http://localhost:82/", "http://a.example:81/", "//a.example/"];
+        assert_eq!(others.map(is_followed), [false; 3]);
     }
 }

@@ -35,6 +35,9 @@ pub(super) fn inputs() -> Vec<Vec<u8>> {
         "9am – 17:30",
         "udp://[fd00::1]:7300",
         "https://knot.example:8443/",
+        "http://[::1]:81/back?code=a b#c",
+        "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:81/done",
+        "location: /done?a=b",
         "/a//${{ .b }}/",
         &format!("\u{feff}# a\r\ncert-authority ssh-ed25519 {key} me\r\n"),
         &format!(
@@ -53,6 +56,11 @@ pub(super) fn repositories() -> Vec<Vec<u8>> {
         "ssh://git@[::1]:2222/~anna/app",
         "git@git.example:/srv/app/.git",
         "git.example/team/*",
+        "https://git.example/team/app/pulls/7/files",
+        "https://git.example/team/app/src/branch/fix/a%20b/c.rs#L1",
+        "https://git.example/team/sub/app/-/merge_requests/7",
+        "https://git.example/projects/TEAM/repos/app/browse?at=refs%2Fheads%2Ffix",
+        "https://bitbucket.org/team/app/src/0123abc/?at=fix",
         "pull/7/head",
         "./.devcontainer/web",
     ])

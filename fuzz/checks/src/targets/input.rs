@@ -1,6 +1,11 @@
 //! The reader of text, and each grammar. Whatever is accepted has a canonical form that means the same.
 
+#[path = "../../../../knot-agent/src/inside/link.rs"]
+mod link;
+
 use knot_input::{address, days, duration, keyword, lookalike, path, pem, size, ssh_keys, text};
+
+use self::link::Link;
 
 fn check_values(text: &str) {
     if let Ok(bytes) = size::parse(text) {
@@ -37,6 +42,24 @@ fn check_keys(text: &str) {
     }
 }
 
+/// A link can neither control a terminal nor add to a request, and a delivery stays on one port of loopback.
+fn check_links(text: &str) {
+    let first = Link::parse("http://localhost:81/").expect("the address is valid");
+    let next = first.redirect(text);
+    if let Some(next) = &next {
+        assert!(next.is_plain() && next.server.port == 81 && !next.own_addresses().is_empty());
+    }
+    for link in next.into_iter().chain(Link::parse(text).ok()) {
+        let url = link.url();
+        assert!(url.starts_with("http://") || url.starts_with("https://"), "{url:?}");
+        assert!(url.bytes().all(|byte| byte.is_ascii_graphic()), "{url:?}");
+        assert!(!link.authority.contains(['@', '\\']), "{url:?}");
+        assert!(link.target().starts_with('/') && !link.target().contains('#'), "{url:?}");
+        assert!(link.own_addresses().iter().all(|ip| ip.is_loopback()), "{url:?}");
+        assert_eq!(Link::parse(&url), Ok(link));
+    }
+}
+
 pub fn check(bytes: &[u8]) {
     for read in [pem::certificates, pem::private_key] {
         if let Ok(plain) = read(bytes) {
@@ -45,6 +68,7 @@ pub fn check(bytes: &[u8]) {
     }
     assert!(pem::expiry(bytes).is_none_or(|time| time.ends_with('Z')));
     assert!(!text::read_line(bytes).is_ok_and(|line| line.contains('\n')));
+    check_links(&String::from_utf8_lossy(bytes));
     if let Ok(text) = text::decode(bytes) {
         assert!(!text.contains("\r\n"));
         check_values(&text);
