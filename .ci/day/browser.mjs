@@ -26,7 +26,7 @@ export async function launch(program) {
   });
 }
 
-/** @param {Puppeteer.Browser} browser @param {string} url */
+/** @param {Puppeteer.Browser | Puppeteer.BrowserContext} browser @param {string} url */
 export async function open(browser, url) {
   const page = await browser.newPage();
   page.setDefaultTimeout(PATIENCE_MS);
@@ -64,4 +64,23 @@ export async function press(page, ...keys) {
 export async function run(page, line) {
   await point(page, ".terminal-wrapper.active .xterm-screen", "mosaic#");
   await page.keyboard.type(`${line}\n`);
+}
+
+/** Saves STEM-phone.png, STEM-dark.png and STEM-light.png. The page keeps its state. @param {Page} page @param {string} stem */
+export async function photograph(page, stem) {
+  await page.bringToFront();
+  const desk = page.viewport();
+  // With `isMobile` or `hasTouch`, Puppeteer would reload the page.
+  const session = await page.createCDPSession();
+  for (const look of ["phone", "dark", "light"]) {
+    await session.send("Emulation.setTouchEmulationEnabled", { enabled: look === "phone" });
+    await page.setViewport(look === "phone" ? { width: 390, height: 844 } : desk);
+    await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: look === "dark" ? "dark" : "light" }]);
+    await page.evaluate(async () => {
+      await new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)));
+      for (const one of document.getAnimations()) if (one instanceof CSSTransition) one.finish();
+    });
+    await page.screenshot({ path: `${stem}-${look}.png`, fullPage: true });
+  }
+  await session.detach();
 }

@@ -2,9 +2,11 @@
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import fs from "node:fs";
 import { tmpdir } from "node:os";
+import { resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 
@@ -12,6 +14,7 @@ export const KNOT = "https://knot.example.org";
 export const REPOSITORY = "https://git.example.org/team/mosaic";
 export const MODULES = 400;
 export const PATIENCE_MS = 600_000;
+const GITEA = "https://git.example.org:3300";
 const IMAGE = "buildpack-deps:bookworm-scm";
 
 assert(process.env.KNOT_TEST_DOCKER_28, "this script changes the network: start it with `.ci/docker-28 run`");
@@ -68,6 +71,30 @@ export async function prepare() {
   start("caddy", "caddy run --config ~/Caddyfile");
   await until("Caddy's CA", () => fs.promises.stat(authority));
   Object.assign(env, { KNOT_OUTBOUND_CA_FILE: authority });
+}
+
+/** Calls Gitea's API as its user. With a body, it posts. @param {string} path @param {object} [body] */
+export async function askGitea(path, body) {
+  const data = body ? `--json '${JSON.stringify(body)}'` : "";
+  return JSON.parse(await sh(`curl -sSf --cacert ${authority} -u "anna:$(cat ~/gitea/token)" ${GITEA}/api/v1/${path} ${data}`));
+}
+
+/** Starts a Gitea that has the app as a private repository. Returns the address of a pull request, and an access token. */
+export async function startGitea() {
+  // Gitea borrows the certificate of Caddy's git host.
+  const keys = `${home}/.local/share/caddy/certificates/local/git.example.org/git.example.org`;
+  await until("Caddy's certificate", () => sh(`mkdir -p ~/gitea && ls ${keys}.{crt,key}`));
+  const [script, program] = ["knot-server/tests/integration/company/gitea.sh", "target/tools/gitea/bin/gitea"].map((path) => resolve(path));
+  start("gitea", `env -C ~/gitea bash '${script}' '${program}' ${GITEA} 10.0.0.1 3300 3322 ${randomUUID()} ${keys}.{crt,key}`);
+  await until("Gitea", () => askGitea("user"));
+  await askGitea("user/repos", { name: "mosaic", private: true });
+  const token = await sh("cat ~/gitea/token");
+  await sh(`cd ~/app && git switch -c fix/title && sed -i 's/"Mosaic"/"Mosaic for review"/' main.js
+    git -c user.name=anna -c user.email=anna@example.org commit -am 'Change the title'
+    git -c http.sslCAInfo=${authority} push ${GITEA.replace("//", `//anna:${token}@`)}/anna/mosaic.git main fix/title`);
+  // Gitea learns of the branches in the background.
+  const pull = await until("a pull request", () => askGitea("repos/anna/mosaic/pulls", { title: "Change the title", base: "main", head: "fix/title" }));
+  return { address: String(pull.html_url), token };
 }
 
 /** Installs the first server, and returns the admin's password. */
