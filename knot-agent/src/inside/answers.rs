@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use knot_input::duration;
 use knot_protocol::{
     agent::{
-        PlannedStop, Startup,
+        MonitorConfig, PlannedStop, Startup,
         credentials::{Reply, Wanted},
         query::Listener,
         workspace::{MAX_PROBLEM_LEN, line},
@@ -43,12 +44,12 @@ impl Inside {
     }
 
     pub(super) async fn status(&self) -> String {
-        let page = self.address(None).await.unwrap_or_else(|why| why);
-        let stop = self.stop().map_or_else(
-            || "none is planned".to_owned(),
-            |stop| format!("in {}, because {}", time_left(stop.at, Timestamp::now()), stop.cause()),
-        );
-        let mut lines = vec![format!("Space    {}\nPage     {page}\nStop     {stop}", self.name())];
+        let (page, deadline) =
+            tokio::join!(self.address(None), self.contact.ask(Wanted::Deadline {}, usize::MAX));
+        let page = page.unwrap_or_else(|why| why);
+        let stops = stops(&self.sources.stop.1.borrow(), deadline.ok(), Timestamp::now());
+        let mut lines = vec![format!("Space    {}\nPage     {page}", self.name())];
+        lines.extend(stops.iter().map(|stop| format!("Stop     {stop}")));
         lines.extend(self.problems().iter().map(|problem| format!("Problem  {problem}")));
         lines.join("\n")
     }
@@ -122,5 +123,46 @@ impl Inside {
             Reply::Addresses { page, ports } => Ok((page, ports)),
             _ => Err(UNEXPECTED.to_owned()),
         }
+    }
+}
+
+/// Returns a line for each cause that will stop the space. `deadline` is a server's reply to [`Wanted::Deadline`].
+fn stops(config: &MonitorConfig, deadline: Option<Reply>, now: Timestamp) -> Vec<String> {
+    let (end, otherwise) = match deadline {
+        Some(Reply::Deadline { at }) => (at, "none is planned"),
+        _ => (None, "none is known; the space's page shows any time to live"),
+    };
+    let end = end.map(|at| (at, "its time to live ends; knot then deletes it"));
+    let mut timed = Vec::from_iter(config.stop.map(|stop| (stop.at, stop.cause())));
+    timed.extend(end);
+    timed.sort_unstable();
+    let timed =
+        timed.into_iter().map(|(at, why)| format!("in {}, because {why}", time_left(at, now)));
+    let idle =
+        config.idle_timeout.map(|limit| format!("after {} without use", duration::format(limit)));
+    let all = Vec::from_iter(timed.chain(idle));
+    if all.is_empty() { vec![otherwise.to_owned()] } else { all }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_names_each_cause_of_a_stop() {
+        let minutes = |count: i64| Timestamp(count * 60_000);
+        let (mut config, now) = (MonitorConfig::default(), minutes(0));
+        assert_eq!(stops(&config, Some(Reply::Deadline { at: None }), now), ["none is planned"]);
+        assert!(stops(&config, None, now)[0].starts_with("none is known"));
+        config.stop.get_or_insert_default().at = minutes(100);
+        config.idle_timeout = Some(3_600);
+        assert_eq!(
+            stops(&config, Some(Reply::Deadline { at: Some(minutes(88)) }), now),
+            [
+                "in 88 minutes, because its time to live ends; knot then deletes it",
+                "in 100 minutes, because it reaches its maximum uptime",
+                "after 1h without use",
+            ]
+        );
     }
 }

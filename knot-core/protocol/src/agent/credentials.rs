@@ -60,6 +60,8 @@ pub enum Wanted {
         /// The receipt for the right of a lasting stream that waits.
         receipt: String,
     },
+    /// A [`Reply::Deadline`]. An older server ends the stream without a reply.
+    Deadline {},
 }
 
 /// The reply to a [`Request`].
@@ -105,6 +107,11 @@ pub enum Reply {
     Revoked {
         /// The cause and the remedy, for users.
         why: String,
+    },
+    /// The end of the space's time to live. Its home then stops and deletes it.
+    Deadline {
+        /// The time, by the home's clock; `None` if the space has no time to live.
+        at: Option<Timestamp>,
     },
 }
 

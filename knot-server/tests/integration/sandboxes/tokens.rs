@@ -115,6 +115,21 @@ async fn a_confined_space_cannot_postpone_its_own_stop() {
 }
 
 #[tokio::test]
+async fn a_space_learns_when_its_time_to_live_ends() {
+    let server = start_server().await;
+    let anna = anna(&server).await;
+    let bot = bot(&anna, "bot", json!({"ttl": 7_200})).await;
+    let limited = bot.create_space("box", "sandbox").await;
+    for id in [limited, anna.create_space("lasting", "other").await] {
+        let reply = inside::answer(&server.app, id.parse().unwrap(), &Wanted::Deadline {}).await;
+        let Some(Reply::Deadline { at }) = reply else { panic!("{reply:?}") };
+        let space = anna.get(&format!("/spaces/{id}")).await.ok();
+        assert_eq!(at.is_some(), space["name"] == "box");
+        assert_eq!(json!(at.map(|at| at.to_string())), space["deadline"]["at"]);
+    }
+}
+
+#[tokio::test]
 async fn a_token_keeps_to_its_limits() {
     let server = start_server().await;
     let bot = bot(&anna(&server).await, "bot", json!({"max_spaces": 2, "ttl": 7_200})).await;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use knot_core::{
     agent::credentials::{Reply, Wanted},
     id::Id,
-    model::Space,
+    model::{Space, SpaceStatus},
 };
-use knot_facts::port_variables::PortUrls as _;
+use knot_facts::{expiry::Deadline, port_variables::PortUrls as _};
 use knot_server_state::{
     access::{Lookup, Receipt, lookup::user_name},
     app::App,
@@ -43,6 +43,12 @@ pub async fn answer(app: &App, id: Id<Space>, wanted: &Wanted) -> Option<Reply> 
                 Some(why) => Reply::Revoked { why: why.to_owned() },
                 None => Reply::Denied { why: "this server knows of no revocation".to_owned() },
             })
+        }
+        Wanted::Deadline {} => {
+            let status = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
+            let counted = status.map(|status| status.countdowns).unwrap_or_default();
+            // The template's `delete_after` applies only to stopped spaces.
+            Some(Reply::Deadline { at: Deadline::of(&space, None, counted).map(Deadline::at) })
         }
         _ => None,
     }
