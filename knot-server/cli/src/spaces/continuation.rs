@@ -1,10 +1,10 @@
 //! `knot space continue`, and the lines of `knot space show` about the copies of a space's files.
 
-use knot_api::{Desired, Space, routes};
+use knot_api::{Desired, Recovery, Space, routes};
 
 use super::{arguments::Change, wait_and_print};
 use crate::{
-    client::{ApiResponse, Body, EMPTY},
+    client::{ApiResponse, Body, Client, EMPTY},
     context::Context,
     failure::Failure,
     progress::Progress,
@@ -33,7 +33,7 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
         if space.value.desired == Desired::Stopped {
             space = client.send(&routes::START_SPACE.at([&id]), EMPTY).await?;
         }
-    } else if let Some(why) = refusal(&space.value, &change.name) {
+    } else if let Some(why) = refusal(&client, &space.value, &change.name).await {
         return Err(Failure::operation(format!("cannot continue {}: {why}", space.value.name)));
     }
     let expectation = Expectation::new(Goal::Recovered, None);
@@ -41,7 +41,7 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
 }
 
 /// Returns why the command fails for a space without an offer. Repeating the command is not a failure.
-fn refusal(space: &Space, key: &str) -> Option<String> {
+async fn refusal(client: &Client, space: &Space, key: &str) -> Option<String> {
     let home = &space.home;
     Some(match (space.home_reachable, space.desired) {
         (true, Desired::Running) => return None,
@@ -51,10 +51,14 @@ fn refusal(space: &Space, key: &str) -> Option<String> {
         _ if space.route.is_some() => {
             format!("it still runs on {home} and can be reached; use it as it is")
         }
-        _ => format!(
-            "no other server offers to run it with its files; wait for {home}, or see \
-             `knot space recover {key} --dry-run`"
-        ),
+        // Servers also make no offer to a caller who lacks the right. The preview needs the same right.
+        _ => match client.get::<Recovery>(&routes::PREVIEW_RECOVERY.at([&space.id])).await {
+            Err(failure) if failure.has_code("forbidden") => failure.to_string(),
+            _ => format!(
+                "no other server offers to run it with its files; wait for {home}, or see \
+                 `knot space recover {key} --dry-run`"
+            ),
+        },
     })
 }
 

@@ -257,6 +257,24 @@ async fn commands_name_the_offer_and_one_accepts_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_may_not_continue_a_space_learns_that() {
+    let (mut scene, home) = (Scene::start("").await, tempfile::tempdir().unwrap());
+    let secret = async |owner: &Client, wanted: Value| {
+        owner.post("/me/tokens", wanted).await.ok()["secret"].as_str().unwrap().to_owned()
+    };
+    let root = scene.cluster.a.root().await;
+    let reader = secret(&root, json!({"name": "reader", "scopes": ["see-spaces"]})).await;
+    let bot = secret(&scene.anna, json!({"name": "bot", "confined": {"templates": ["box"]}})).await;
+    let confined = Client { token: Some(bot.clone()), ..scene.anna.clone() };
+    let sandbox = create_on_beta(&confined, "sandbox").await;
+    scene.cluster.partition().await;
+    for (token, why) in [(bot, "a confined token may not"), (reader, "with the scope")] {
+        let arguments = ["--token", &token, "--no-failover", "space", "continue", &sandbox];
+        assert_has(knot(&scene.cluster.a, home.path(), &arguments, "").await.errors, why);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_and_the_command_warn_before_a_space_with_a_silent_home_is_given_away() {
     let (scene, home) = (Scene::start(VOLUME).await, tempfile::tempdir().unwrap());
     let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
