@@ -2,11 +2,18 @@
 
 use serde_json::Value;
 
-use knot_api::Conflict;
+use knot_api::{Conflict, review::visible};
 
-/// Replaces control characters by spaces, so that text from a server cannot control the terminal.
+/// Replaces control characters by spaces, and escapes the characters that hide or reorder text. So text from a
+/// server can neither control the terminal nor disguise itself.
 pub(crate) fn clean(text: &str) -> String {
-    text.chars().map(|character| if character.is_control() { ' ' } else { character }).collect()
+    visible(&text.replace(char::is_control, " "))
+}
+
+/// Returns whether a character is a control character, or could hide or reorder text.
+pub(crate) fn is_hidden(character: char) -> bool {
+    character.is_control()
+        || (!character.is_ascii() && !visible(&character.to_string()).starts_with(character))
 }
 
 /// Returns the beginning of a long message.
@@ -16,13 +23,17 @@ pub(crate) fn shorten(text: &str) -> String {
     text.chars().take(MAX_CHARACTERS).chain(more).collect()
 }
 
-/// Escapes the control characters that JSON allows in strings: DEL, and those from U+0080, which
-/// some terminals obey. The JSON keeps its meaning.
+/// Escapes the [hidden](is_hidden) characters that JSON allows in strings: DEL, and those from U+0080.
+/// The JSON keeps its meaning.
 pub(crate) fn clean_json(json: &str) -> String {
     let mut cleaned = String::with_capacity(json.len());
     for character in json.chars() {
         match character {
-            '\u{7f}'..='\u{9f}' => cleaned.push_str(&format!("\\u{:04x}", u32::from(character))),
+            '\u{7f}'.. if is_hidden(character) => {
+                for unit in character.encode_utf16(&mut [0; 2]) {
+                    cleaned.push_str(&format!("\\u{unit:04x}"));
+                }
+            }
             _ => cleaned.push(character),
         }
     }
@@ -135,7 +146,7 @@ fn lines(rows: Vec<Vec<Cell>>, colour: bool) -> String {
     let mut widths: Vec<usize> = Vec::new();
     for row in &rows {
         for (column, cell) in row.iter().enumerate() {
-            let width = cell.text.chars().count().max(1);
+            let width = clean(&cell.text).chars().count().max(1);
             match widths.get_mut(column) {
                 Some(widest) => *widest = width.max(*widest),
                 None => widths.push(width),
@@ -187,10 +198,16 @@ mod tests {
 
     #[test]
     fn json_has_no_control_characters_and_keeps_its_meaning() {
-        let value = Value::from("a\u{9b}2J\u{7f}\u{1b}é");
+        let value = Value::from("a\u{9b}2J\u{7f}\u{1b}é\u{202e}\u{e0041}");
         let json = clean_json(&value.to_string());
-        assert!(!json.contains(char::is_control), "{json:?}");
+        assert_eq!(json, r#""a\u009b2J\u007f\u001bé\u202e\udb40\udc41""#);
         assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value);
+    }
+
+    #[test]
+    fn names_cannot_reorder_a_table() {
+        let text = table(["A", "B"], vec![["é\u{202e}".into(), "x".into()]], false);
+        assert_eq!(text, "A          B\né\\u{202e}  x\n");
     }
 
     #[test]

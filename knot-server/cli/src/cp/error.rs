@@ -6,7 +6,7 @@ use std::path::Path;
 
 use knot_protocol::sftp::MAX_PATH;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, text::is_hidden};
 
 /// A failure, by what it means for the rest of the copy.
 #[derive(Debug)]
@@ -77,8 +77,7 @@ pub(super) fn shown(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.get(..MAX_PATH).unwrap_or(bytes).utf8_chunks() {
         for character in chunk.valid().chars() {
-            let reorders = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-            if character.is_control() || reorders || character == '\\' {
+            if is_hidden(character) || character == '\\' {
                 text.extend(character.escape_default());
             } else {
                 text.push(character);
