@@ -2,7 +2,7 @@
 
 use knot_api::routes::{self, Target};
 use knot_api::{
-    CopySpace, CreateSpace, ExtendSpace, NewRepository, Observed, Space, Spaces, Template,
+    CopySpace, CreateSpace, Desired, ExtendSpace, NewRepository, Observed, Space, Spaces, Template,
     Templates,
 };
 use knot_input::{duration, repository::Url};
@@ -174,19 +174,33 @@ fn name_for(call: &Call<'_>, key: &str) -> String {
     format!("space-{digits}")
 }
 
-fn show(space: &Space) -> Value {
-    let is_starting =
-        matches!(space.observed, Observed::Created | Observed::Provisioning | Observed::Starting);
-    let next = match &space.setup {
-        _ if is_starting => Some("It is not ready yet. Call start_space to wait for it."),
-        Some(setup) if !setup.problems.is_empty() => Some(
+/// Returns what to do about a space that is not in its desired state, or not ready.
+fn next_step(space: &Space) -> Option<&'static str> {
+    use Observed::{Created, Provisioning, Running, Starting, Stopped, Stopping, Unreachable};
+    match (space.observed, space.desired) {
+        (Unreachable, _) if space.enterable => Some(
+            "Its server does not answer. Commands and files still work, so push or return your results now.",
+        ),
+        (Unreachable, _) => Some(
+            "Its server does not answer. Repeat this call in a minute. If nothing changes, ask your user to check the space, and to run `knot space continue` if its server is lost.",
+        ),
+        (Provisioning | Starting | Running | Stopping, Desired::Stopped) => {
+            Some("It has not stopped yet. Call stop_space to wait for it.")
+        }
+        (Created | Provisioning | Starting, _) | (Stopping | Stopped, Desired::Running) => {
+            Some("It is not ready yet. Call start_space to wait for it.")
+        }
+        _ if space.setup.as_ref().is_some_and(|setup| !setup.problems.is_empty()) => Some(
             "Its set-up has failed: see `cause`. Once that is resolved, call start_space with `restart`.",
         ),
         _ if is_unfinished(space) => Some(
             "It accepts commands, but its set-up still runs. Call start_space to wait for that.",
         ),
         _ => None,
-    };
+    }
+}
+
+fn show(space: &Space) -> Value {
     let repository = space.repository.as_ref();
     let fields = [
         ("name", json!(space.name)),
@@ -194,7 +208,7 @@ fn show(space: &Space) -> Value {
         ("template", json!(space.template)),
         ("state", json!(space.observed)),
         ("cause", json!(space.cause)),
-        ("next", json!(next)),
+        ("next", json!(next_step(space))),
         ("repository", json!(repository.map(|repository| &repository.url))),
         ("directory", json!(repository.and_then(|repository| repository.folder.as_ref()))),
         ("deleted_at", json!(space.deadline.as_ref().map(|deadline| &deadline.at))),
@@ -202,4 +216,27 @@ fn show(space: &Space) -> Value {
         ("refused_hosts", json!(Some(&space.refused).filter(|hosts| !hosts.is_empty()))),
     ];
     fields.into_iter().filter(|(_, value)| !value.is_null()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_space_that_is_not_as_desired_comes_with_a_next_step() {
+        let next = |desired, observed, enterable| {
+            let shown = show(&Space { desired, observed, enterable, ..Space::default() });
+            shown["next"].as_str().map(str::to_owned)
+        };
+        for (desired, observed, enterable, words) in [
+            (Desired::Running, Observed::Unreachable, false, "knot space continue"),
+            (Desired::Running, Observed::Unreachable, true, "still work"),
+            (Desired::Running, Observed::Stopped, false, "start_space"),
+            (Desired::Stopped, Observed::Running, true, "stop_space"),
+        ] {
+            assert!(next(desired, observed, enterable).unwrap().contains(words), "{words}");
+        }
+        assert_eq!(next(Desired::Running, Observed::Running, true), None);
+        assert_eq!(next(Desired::Stopped, Observed::Stopped, false), None);
+    }
 }
