@@ -63,7 +63,7 @@ pub(super) struct Edited {
     pub(super) line: usize,
 }
 
-/// Replaces the only occurrence of `old`, or `all` of them.
+/// Replaces the only occurrence of `old`, or `all` of them. Refuses to mix LF into a text that has only CRLF.
 pub(super) fn replace(text: &str, old: &str, new: &str, all: bool) -> Result<Edited, Failure> {
     let why = match text.split_once(old) {
         _ if old.is_empty() => "is empty; use write_file for a new file",
@@ -76,10 +76,22 @@ pub(super) fn replace(text: &str, old: &str, new: &str, all: bool) -> Result<Edi
         }
         Some((before, _)) => {
             let (replacements, line) = (text.matches(old).count(), before.split('\n').count());
-            return Ok(Edited { text: text.replace(old, new), replacements, line });
+            let edited = text.replace(old, new);
+            if has_crlf_and_lf(text) == (true, false) && has_crlf_and_lf(&edited) == (true, true) {
+                return Err(Failure::usage(
+                    "the file is unchanged: `new_text` would end lines with \\n; use \\r\\n, as the file does",
+                ));
+            }
+            return Ok(Edited { text: edited, replacements, line });
         }
     };
     Err(Failure::usage(format!("the file is unchanged: `old_text` {why}")))
+}
+
+/// Returns whether some line ends with CRLF, and whether some line ends with LF alone.
+fn has_crlf_and_lf(text: &str) -> (bool, bool) {
+    let crlf = text.matches("\r\n").count();
+    (crlf > 0, text.matches('\n').count() > crlf)
 }
 
 #[cfg(test)]
@@ -112,6 +124,15 @@ mod tests {
         let edited = replace(text, "b", "", false).unwrap();
         assert_eq!((edited.text.as_str(), edited.line), ("aaa\r\n\r\n", 2));
         assert_eq!(replace(text, "a", "aa", true).unwrap().replacements, 3);
+    }
+
+    #[test]
+    fn an_edit_mixes_no_lf_into_crlf() {
+        let edit = |text, old, new| replace(text, old, new, true).map(|edited| edited.text);
+        assert!(edit("a\r\nb\r\n", "b", "b\nc").unwrap_err().to_string().contains("`new_text`"));
+        assert_eq!(edit("a\r\nb\r\n", "b", "b\r\nc").unwrap(), "a\r\nb\r\nc\r\n");
+        assert_eq!(edit("a\r\nb\r\n", "\r\n", "\n").unwrap(), "a\nb\n");
+        assert_eq!(edit("a\r\nb\n", "b", "b\nc").unwrap(), "a\r\nb\nc\n");
     }
 
     #[test]
