@@ -75,8 +75,10 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
             None => shell(call).await?,
         };
         let (lasting, service) = (call.session.lasting()?, service.as_deref());
-        let (environment, directory) =
+        let (mut environment, directory) =
             (arguments.texts("environment"), arguments.given("directory"));
+        // No editor works without a terminal, so git keeps the message that it proposes.
+        environment.entry("GIT_EDITOR".to_owned()).or_insert_with(|| "true".to_owned());
         let open = Open {
             command,
             environment,
