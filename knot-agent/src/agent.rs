@@ -38,6 +38,7 @@ use crate::{
     forwards::{Forwards, ServerLinks},
     gate, helper,
     inside::{Inside, Socket},
+    java,
     launch::Settings,
     link::{self, Dialler, Event},
     links::{Action, Input, Links},
@@ -103,6 +104,7 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let _hangup = signal(SignalKind::hangup()).map_err(Error::Runtime)?;
     let _quit = signal(SignalKind::quit()).map_err(Error::Runtime)?;
     let endpoint = link::endpoint().map_err(Error::Socket)?;
+    let has_proxy = java::is_proxy_from_knot(&environment);
     let _authorities = authorities::install(&mut environment);
     if launch.builder {
         tokio::select! {
@@ -131,7 +133,9 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let log_receiver = LogReceiver::bind().await;
     log_receiver.export_addresses(&mut environment);
     crate::compat::add_old_variables(&mut environment);
-    gate::add_java_options(&mut environment);
+    if has_proxy {
+        java::add_options(&mut environment);
+    }
     gate::configure_ssh(&environment);
     let profile = profile::install(&mut environment);
     let socket = Socket::install(&mut environment);

@@ -1,8 +1,7 @@
 //! The inside of a space that has a [gate](knot_protocol::agent::gate).
 //!
-//! The proxy's variables and `JAVA_TOOL_OPTIONS` lead programs to it; services do not get the
-//! latter. Plain `ssh` follows only in a container that starts as root and has
-//! `/etc/ssh/ssh_config.d`.
+//! The proxy's variables lead programs to it, and `java` translates them for Java. Plain `ssh`
+//! follows only in a container that starts as root and has `/etc/ssh/ssh_config.d`.
 
 use std::{
     env,
@@ -44,24 +43,6 @@ pub(crate) fn addressing(launch: &Launch) -> impl Fn(&mut Vec<ServerAddress>) + 
         }),
         false => addresses::adapt(servers, home.as_ref(), host, has_route),
     }
-}
-
-/// Gives Java the gate as its proxy, if the space has one. Java ignores the usual variables.
-pub(crate) fn add_java_options(environment: &mut Environment) {
-    let value = |name: &str| {
-        environment.get(OsStr::new(name)).and_then(|value| value.to_str()).unwrap_or_default()
-    };
-    if value("https_proxy") != proxy() {
-        return;
-    }
-    let names = value("no_proxy").split(',').filter(|name| !name.contains([':', '/', ' ']));
-    let direct = names.fold("127.*|[::1]".to_owned(), |all, name| all + "|" + name);
-    let [http, https] = ["http", "https"]
-        .map(|scheme| format!("-D{scheme}.proxyHost=127.0.0.1 -D{scheme}.proxyPort={PORT}"));
-    // The options of the image come last, and win.
-    let options =
-        format!("{http} {https} -Dhttp.nonProxyHosts={direct} {}", value("JAVA_TOOL_OPTIONS"));
-    environment.insert("JAVA_TOOL_OPTIONS".into(), options.trim_end().into());
 }
 
 /// Leads plain `ssh` in a container to the gate. `ssh` reads no variable, so this needs a file of the system.
@@ -141,18 +122,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn java_and_ssh_use_the_gate_except_for_the_space_itself() {
-        let mut all = BTreeMap::from([("JAVA_TOOL_OPTIONS".to_owned(), "-Xmx1g".to_owned())]);
+    fn ssh_uses_the_gate_except_for_the_space_itself() {
+        let mut all = BTreeMap::new();
         knot_protocol::agent::gate::add_variables(&mut all, [&"db".to_owned()]);
-        let mut all: Environment =
+        let all: Environment =
             all.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         let ssh = ssh_config(&all, Path::new("/agent")).unwrap();
         assert!(ssh.contains(",!db exec") && ssh.ends_with("/agent --tunnel %h %p\n"), "{ssh}");
         assert_eq!(ssh_config(&Environment::new(), Path::new("/agent")), None);
-        add_java_options(&mut all);
-        let options = all[OsStr::new("JAVA_TOOL_OPTIONS")].to_str().unwrap();
-        for part in ["-Dhttps.proxyPort=61080 ", "|0.0.0.0|", "|db -Xmx1g"] {
-            assert!(options.contains(part), "{options}");
-        }
     }
 }

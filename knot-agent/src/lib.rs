@@ -77,6 +77,7 @@ pub mod image_files;
 #[doc(hidden)]
 pub mod inside;
 pub mod interpreter;
+mod java;
 pub mod launch;
 pub mod link;
 pub mod links;
