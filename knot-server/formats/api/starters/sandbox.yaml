@@ -18,6 +18,7 @@ outgoing: none
 max_ttl: 7d
 idle_timeout: 1h
 start_on_connect: true
+# Keepers get no copy either, so a lost disk loses all work that is not pushed.
 backup:
   enabled: false
 readme: |
