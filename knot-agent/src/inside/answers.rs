@@ -44,9 +44,8 @@ impl Inside {
     }
 
     pub(super) async fn status(&self) -> String {
-        let (page, deadline) =
-            tokio::join!(self.address(None), self.contact.ask(Wanted::Deadline {}, usize::MAX));
-        let page = page.unwrap_or_else(|why| why);
+        let page = self.address(None).await.unwrap_or_else(|why| why);
+        let deadline = self.contact.ask(Wanted::Deadline {}, usize::MAX).await;
         let stops = stops(&self.sources.stop.1.borrow(), deadline.ok(), Timestamp::now());
         let mut lines = vec![format!("Space    {}\nPage     {page}", self.name())];
         lines.extend(stops.iter().map(|stop| format!("Stop     {stop}")));
