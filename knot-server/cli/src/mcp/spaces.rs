@@ -182,7 +182,7 @@ fn next_step(space: &Space) -> Option<&'static str> {
             "Its server does not answer. Commands and files still work, so push or return your results now.",
         ),
         (Unreachable, _) => Some(
-            "Its server does not answer. Repeat this call in a minute. If nothing changes, ask your user to check the space, and to run `knot space continue` if its server is lost.",
+            "Its server does not answer. Call list_spaces in a minute. If nothing changes, ask your user to check the space, and to run `knot space continue` if its server is lost.",
         ),
         (Provisioning | Starting | Running | Stopping, Desired::Stopped) => {
             Some("It has not stopped yet. Call stop_space to wait for it.")
