@@ -32,7 +32,7 @@ use knot_server_monitoring::{
 use knot_server_state::app::{AgentReader, AgentWriter};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader},
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     sync::mpsc,
     time::timeout,
 };
@@ -90,6 +90,10 @@ enum PeerQuery {
     Trial,
     /// Answered with the server's lines in the journal of a space, as a JSON array without a frame.
     Journal { space: Id<Space> },
+    /// Answered like `Journal`, with the server's copies of other servers' lines.
+    JournalCopies { space: Id<Space> },
+    /// Continues with the sender's lines in that form. Answered with whether the server has stored a copy.
+    KeepJournal { space: Id<Space> },
     /// Carries the pulse of the sender, and is answered with that of the server.
     Pulse { pulse: Box<Pulse> },
 }
@@ -173,6 +177,16 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
             PeerQuery::Journal { space } => {
                 let lines = spaces.journals().read(space).await?;
                 serde_json::to_vec(&lines).map(Bytes::from).map_err(io::Error::other)
+            }
+            PeerQuery::JournalCopies { space } => {
+                let lines = spaces.journals().read_copies(space).await;
+                serde_json::to_vec(&lines).map(Bytes::from).map_err(io::Error::other)
+            }
+            PeerQuery::KeepJournal { space } => {
+                let lines =
+                    timeout(QUERY_TIMEOUT, read_lines(&mut receive, journal::MAX_SIZE)).await?;
+                let lines = lines.ok_or_else(|| io::Error::other("the lines are incomplete"))?;
+                frame_of(spaces.journals().keep(peer, space, lines).await.is_ok())
             }
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
             PeerQuery::Trial => frame_of(knot_reconciler::life::trials::request(&node.replica)),
@@ -337,19 +351,59 @@ pub(super) async fn request_trial(net: &Net, peer: ServerId) -> Option<u64> {
     exchange(net, peer, PeerQuery::Trial).await.ok()?
 }
 
-/// Returns a server's lines in the journal of a space. Releases up to 0.2 do not answer.
+/// Returns a server's lines in the journal of a space, and its copies. Releases up to 0.2 do not answer, and 0.3 has no copies.
 pub(super) async fn fetch_journal(
     net: &Net,
     server: ServerId,
     space: Id<Space>,
 ) -> Option<Vec<Line>> {
+    let (own, copies) = tokio::join!(
+        ask_for_lines(net, server, PeerQuery::Journal { space }, journal::MAX_SIZE),
+        ask_for_lines(net, server, PeerQuery::JournalCopies { space }, journal::MAX_COPIES_SIZE),
+    );
+    Some([own?, copies.unwrap_or_default()].concat())
+}
+
+async fn ask_for_lines(
+    net: &Net,
+    server: ServerId,
+    query: PeerQuery,
+    limit: u64,
+) -> Option<Vec<Line>> {
     let fetched = async {
-        let reply = ask(net, server, &PeerQuery::Journal { space }).await.ok()?;
-        let mut json = Vec::new();
-        reply.take(journal::MAX_SIZE).read_to_end(&mut json).await.ok()?;
-        serde_json::from_slice::<Vec<Line>>(&json).ok()
+        let reply = ask(net, server, &query).await.ok()?;
+        read_lines(reply, limit).await
     };
     timeout(QUERY_TIMEOUT, fetched).await.ok()?
+}
+
+async fn read_lines(stream: impl AsyncRead + Unpin, limit: u64) -> Option<Vec<Line>> {
+    let mut json = Vec::new();
+    stream.take(limit).read_to_end(&mut json).await.ok()?;
+    serde_json::from_slice(&json).ok()
+}
+
+/// The members that keep copies of this server's lines in journals.
+pub(super) struct JournalHolders(pub(super) Net);
+
+impl journal::Holders for JournalHolders {
+    fn linked(&self) -> Vec<ServerId> {
+        self.0.links().linked()
+    }
+
+    fn send(&self, to: ServerId, space: Id<Space>, lines: Vec<Line>) -> BoxFuture<'_, bool> {
+        let sent = async move {
+            let json = serde_json::to_vec(&lines).ok()?;
+            let query = PeerQuery::KeepJournal { space };
+            let (mut reader, mut writer) = open_session(&self.0, to, query).await.ok()?;
+            writer.write_all(&json).await.ok()?;
+            writer.shutdown().await.ok()?;
+            let is_stored: Option<bool> =
+                wire::read_frame(&mut reader, MAX_PEER_FRAME).await.ok()?;
+            is_stored
+        };
+        Box::pin(async move { matches!(timeout(QUERY_TIMEOUT, sent).await, Ok(Some(true))) })
+    }
 }
 
 /// Fetches a static file from a peer whose files have the hash `set`.

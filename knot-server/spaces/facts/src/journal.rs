@@ -1,31 +1,46 @@
 //! The journals of confined spaces: what their tokens have requested, and what their gates have seen.
 //!
-//! Each server stores only the lines that it has observed itself, and a reader asks all servers. No request waits for
-//! the disk: a line is queued, and another thread masks and appends it.
+//! Each server stores the lines that it has observed, and sends copies to two others. A reader asks all servers. No
+//! request waits for the disk or for a copy: a line is queued, and another thread masks and appends it.
 //!
 //! So a crash can lose the last entries. A stop loses the hosts that the home has not yet read from
 //! the gate. The input of a command appears when its connection ends.
 
+mod copies;
 mod line;
 mod mask;
 mod store;
 
-use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
-use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
+use knot_core::{
+    agent::gate_events::Event,
+    id::{Id, ServerId},
+    model::Space,
+    secrets::Keyring,
+};
 use parking_lot::Mutex;
-use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tokio::{runtime::Handle, sync::Notify, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::store::Store;
 pub use self::{
-    line::{Kind, Line, MAX_RAW_TEXT, quote},
+    copies::Holders,
+    line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
     mask::review_mask,
 };
 use crate::secrets::git::Recorder;
 
 /// An upper bound for one server's lines about a space as JSON, in bytes.
 pub const MAX_SIZE: u64 = 8 << 20;
+/// Maximum size of the copies about a space that one server sends to a reader, as JSON and in bytes.
+pub const MAX_COPIES_SIZE: u64 = 4 * MAX_SIZE;
 /// Maximum number of lines about one space that wait for the disk. A gate's reports can arrive all at once.
 const MAX_QUEUED: usize = 2_500;
 /// How often to remove the journals of spaces that can no longer be undeleted.
@@ -39,13 +54,17 @@ struct Inner {
     keyring: Keyring,
     queue: Mutex<BTreeMap<Id<Space>, Vec<Line>>>,
     store: Mutex<Store>,
+    /// The spaces with lines that [`Journals::spread`] has not seen yet.
+    changed: Mutex<BTreeSet<Id<Space>>>,
+    has_changed: Notify,
 }
 
 impl Journals {
     /// Uses the journals in this directory, which is created when it is first needed.
     pub fn new(directory: PathBuf, keyring: Keyring) -> Self {
         let store = Mutex::new(Store::new(directory));
-        Self(Arc::new(Inner { keyring, queue: Mutex::default(), store }))
+        let (queue, changed, has_changed) = (Mutex::default(), Mutex::default(), Notify::new());
+        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed }))
     }
 
     /// Queues a line, and returns at once. If the queue is full, the journal gets a [gap](Kind::Gap) instead.
@@ -92,6 +111,34 @@ impl Journals {
         read.await?
     }
 
+    /// Stores a copy of another server's lines.
+    ///
+    /// # Errors
+    /// A file cannot be read or written.
+    #[doc(hidden)]
+    pub async fn keep(&self, from: ServerId, space: Id<Space>, lines: Vec<Line>) -> io::Result<()> {
+        let inner = Arc::clone(&self.0);
+        spawn_blocking(move || inner.store.lock().keep(from, space, &lines)).await?
+    }
+
+    /// Returns this server's copies of other servers' lines about a space. A copy that cannot be read is a gap.
+    #[doc(hidden)]
+    pub async fn read_copies(&self, space: Id<Space>) -> Vec<Line> {
+        let inner = Arc::clone(&self.0);
+        let gap = || vec![Line::default()];
+        let read = spawn_blocking(move || {
+            let store = inner.store.lock();
+            let copies = store.copies().into_iter();
+            Vec::from_iter(copies.flat_map(|copy| copy.read(space).unwrap_or_else(|_| gap())))
+        });
+        read.await.unwrap_or_else(|_| gap())
+    }
+
+    async fn spaces(&self) -> BTreeSet<Id<Space>> {
+        let inner = Arc::clone(&self.0);
+        spawn_blocking(move || inner.store.lock().spaces()).await.unwrap_or_default()
+    }
+
     /// Removes old journals until `stop` is cancelled, and then writes the queued lines.
     #[doc(hidden)]
     pub async fn maintain(self, stop: CancellationToken) {
@@ -99,7 +146,7 @@ impl Journals {
             let inner = Arc::clone(&self.0);
             let swept = spawn_blocking(move || {
                 let replica = inner.keyring.replica();
-                inner.store.lock().remove_if(|space| {
+                inner.store.lock().remove_if(&|space| {
                     replica.tombstone(space).is_some() && replica.deleted(space).is_none()
                 });
             });
@@ -121,6 +168,8 @@ impl Inner {
                 line.shorten(line::MAX_TEXT);
                 store.append(id, &line);
             }
+            self.changed.lock().insert(id);
+            self.has_changed.notify_one();
         }
     }
 }

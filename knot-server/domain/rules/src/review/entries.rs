@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knot_api::review::{Review, ReviewEntry};
-use knot_facts::journal::{Kind, Line};
-
-use super::COPIED;
+use knot_facts::journal::{Kind, Line, UNCONFIRMED};
 
 pub(super) fn arrange(mut lines: Vec<Line>) -> Review {
     lines.sort_by_key(|line| line.at);
@@ -43,7 +41,7 @@ pub(super) fn arrange(mut lines: Vec<Line>) -> Review {
         }
     }
     let mut of_homes =
-        lines.iter().filter(|line| line.kind == Kind::Base && line.outcome != COPIED);
+        lines.iter().filter(|line| line.kind == Kind::Base && line.outcome != UNCONFIRMED);
     review.is_base_unconfirmed =
         review.base.as_ref().is_some_and(|base| !of_homes.any(|line| line.text == *base));
     review
@@ -64,9 +62,9 @@ mod tests {
 
     #[test]
     fn only_a_home_confirms_the_starting_commit() {
-        assert!(arranged(Kind::Base, &[("a", COPIED), ("b", "")]).is_base_unconfirmed);
-        assert!(!arranged(Kind::Base, &[("a", COPIED), ("a", "")]).is_base_unconfirmed);
-        assert!(!arranged(Kind::Base, &[("a", ""), ("b", COPIED)]).is_base_unconfirmed);
+        assert!(arranged(Kind::Base, &[("a", UNCONFIRMED), ("b", "")]).is_base_unconfirmed);
+        assert!(!arranged(Kind::Base, &[("a", UNCONFIRMED), ("a", "")]).is_base_unconfirmed);
+        assert!(!arranged(Kind::Base, &[("a", ""), ("b", UNCONFIRMED)]).is_base_unconfirmed);
     }
 
     #[test]

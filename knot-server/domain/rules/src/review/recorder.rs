@@ -9,7 +9,7 @@ use knot_core::{
     model::{Space, SpaceStatus},
     replica::Doc,
 };
-use knot_facts::journal::{Journals, Kind, Line, MAX_RAW_TEXT, quote};
+use knot_facts::journal::{Journals, Kind, Line, MAX_RAW_TEXT, UNCONFIRMED, quote};
 use knot_server_state::{
     access::Caller,
     app::{AgentReader, AgentWriter, App},
@@ -20,7 +20,6 @@ use tokio_util::io::{InspectReader, InspectWriter};
 use uuid::Uuid;
 
 use super::{
-    COPIED,
     file_changes::{Change, FileChanges},
     terminal_end,
 };
@@ -163,7 +162,7 @@ impl Session {
             && let Some(status) = app.replica.record::<SpaceStatus>(space.id(), home)
             && let Some(commit) = status.workspace.and_then(|workspace| workspace.head?.commit)
         {
-            session.add(Kind::Base, commit, String::new(), COPIED);
+            session.add(Kind::Base, commit, String::new(), UNCONFIRMED);
         }
         Some(session)
     }

@@ -73,7 +73,7 @@ pub trait ClusterControl: Send + Sync {
         Question { round_trip: Duration::ZERO, answer: Box::pin(std::future::ready(is_up)) }
     }
 
-    /// Asks another server for its lines in the journal of a space, for a limited time.
+    /// Asks another server for its lines in the journal of a space and its copies of others, for a limited time.
     #[doc(hidden)]
     fn journal(&self, _server: ServerId, _space: Id<Space>) -> BoxFuture<'_, Option<Vec<Line>>> {
         Box::pin(std::future::ready(None))

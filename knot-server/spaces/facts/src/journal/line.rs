@@ -15,8 +15,13 @@ pub(super) const MAX_TEXT: usize = 4 << 10;
 /// Maximum length of a string before it is masked, in bytes. It leaves room for a secret across the stored end.
 pub const MAX_RAW_TEXT: usize = 2 * MAX_TEXT;
 
+/// The outcome of a [starting commit](Kind::Base) that a server has found later, and that may be the token's own work.
+pub const UNCONFIRMED: &str = "copied";
+
 /// The subject of a line, which gives its `text` a meaning.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Kind {
@@ -45,7 +50,7 @@ pub enum Kind {
 }
 
 /// An observation about a confined space.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Line {
@@ -67,6 +72,20 @@ pub struct Line {
     pub outcome: String,
     /// The exit code of a command, as a shell reports it.
     pub exit_code: Option<i32>,
+    /// The facts of a [push](Kind::Push), which no mask changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pushed: Option<Pushed>,
+}
+
+/// The change of a reference, as the git gate has seen it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Pushed {
+    /// The repository's address, as the owner has named it.
+    pub repository: String,
+    /// The commit before the push; `None` for a new reference.
+    pub old: Option<String>,
+    /// The pushed commit; `None` for a deletion.
+    pub new: Option<String>,
 }
 
 impl Line {
@@ -92,7 +111,24 @@ impl Line {
             detail,
             outcome,
             exit_code: None,
+            pushed: None,
         }
+    }
+
+    /// Returns the facts of a push that the gate has passed on. Release 0.3 has them only in the detail.
+    #[doc(hidden)]
+    pub fn pushed(&self) -> Option<Pushed> {
+        let of_detail = || {
+            let (repository, change) = self.detail.rsplit_once(", ")?;
+            let (old, new) = match change.rsplit_once(' ')? {
+                ("create at", new) => ("", new),
+                ("delete at", old) => (old, ""),
+                ("update", both) => both.split_once("..")?,
+                _ => return None,
+            };
+            Some(Pushed::new(repository.to_owned(), old, new))
+        };
+        self.pushed.clone().or_else(of_detail).filter(|_| self.kind == Kind::Push)
     }
 
     /// Like [`Self::with`], for a line of a gate's output. The same report always gets the same id.
@@ -118,6 +154,7 @@ impl Line {
             }
             Event::Push { repository, reference, old, new, outcome } => {
                 let detail = format!("{repository}, {}", change(&old, &new));
+                let pushed = Some(Pushed::new(repository, &old, &new));
                 match outcome {
                     PushOutcome::Refused(why) => self.with(
                         Kind::RefusedPush,
@@ -125,8 +162,10 @@ impl Line {
                         format!("{detail}: {why}"),
                         "refused",
                     ),
-                    PushOutcome::Accepted => self.with(Kind::Push, reference, detail, "accepted"),
-                    _ => self.with(Kind::Push, reference, detail, "sent"),
+                    PushOutcome::Accepted => {
+                        Self { pushed, ..self.with(Kind::Push, reference, detail, "accepted") }
+                    }
+                    _ => Self { pushed, ..self.with(Kind::Push, reference, detail, "sent") },
                 }
             }
             _ => self.gap(),
@@ -145,6 +184,13 @@ impl Line {
                 text.shrink_to_fit();
             }
         }
+    }
+}
+
+impl Pushed {
+    fn new(repository: String, old: &str, new: &str) -> Self {
+        let commit = |id: &str| id.bytes().any(|digit| digit != b'0').then(|| id.to_owned());
+        Self { repository, old: commit(old), new: commit(new) }
     }
 }
 
@@ -179,6 +225,22 @@ mod tests {
         assert_eq!(change("00", "0b"), "create at 0b");
         assert_eq!(change("0a", "00"), "delete at 0a");
         assert_eq!(change("0a", "0b"), "update 0a..0b");
+    }
+
+    #[test]
+    fn a_push_of_an_earlier_release_has_the_same_facts() {
+        for (old, new) in [("00", "0b"), ("0a", "00"), ("0a", "0b")] {
+            let line = Line::default().with_event(Event::Push {
+                repository: "https://git.example/app".to_owned(),
+                reference: "refs/heads/fix".to_owned(),
+                old: old.to_owned(),
+                new: new.to_owned(),
+                outcome: PushOutcome::Accepted,
+            });
+            let facts = line.pushed().unwrap();
+            assert_eq!((facts.old.is_some(), facts.new.is_some()), (old != "00", new != "00"));
+            assert_eq!(Line { pushed: None, ..line }.pushed(), Some(facts));
+        }
     }
 
     #[test]

@@ -2,21 +2,28 @@
 //!
 //! Each section has its own limit, so that many commands cannot displace a push. Of a long section, the beginning and
 //! the end remain: one file is filled once, and two are rotated.
+//!
+//! The copies of each other server have the same form, and limits of their own, in `copies/SERVER`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet, HashSet},
     fs::{self, OpenOptions},
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::PathBuf,
 };
 
-use knot_core::{id::Id, model::Space};
+use knot_core::{
+    id::{Id, ServerId},
+    model::Space,
+};
 
 use super::line::{Kind, Line};
 
 /// The size from which a file gets no further line, in bytes.
 const PART_SIZE: u64 = 256 << 10;
+/// The directory with the copies of other servers' lines.
+const COPIES: &str = "copies";
 
 pub(super) struct Store {
     directory: PathBuf,
@@ -92,10 +99,31 @@ impl Store {
         Ok(lines)
     }
 
-    pub(super) fn remove_if(&mut self, is_gone: impl Fn(Id<Space>) -> bool) {
+    /// Returns the spaces about which this server has written lines.
+    pub(super) fn spaces(&self) -> BTreeSet<Id<Space>> {
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    /// Adds the lines that are new to the copy of another server's lines.
+    pub(super) fn keep(&self, from: ServerId, space: Id<Space>, lines: &[Line]) -> io::Result<()> {
+        let copy = Self::new(self.directory.join(COPIES).join(from.0.to_string()));
+        let known: HashSet<Line> = copy.read(space)?.into_iter().collect();
+        let mut new = lines.iter().filter(|line| !known.contains(*line));
+        new.try_for_each(|line| copy.write(space, line))
+    }
+
+    /// Returns the stores with the copies of other servers.
+    pub(super) fn copies(&self) -> Vec<Self> {
+        let entries = fs::read_dir(self.directory.join(COPIES)).into_iter().flatten().flatten();
+        entries.map(|entry| Self::new(entry.path())).collect()
+    }
+
+    pub(super) fn remove_if(&mut self, is_gone: &dyn Fn(Id<Space>) -> bool) {
+        self.copies().iter_mut().for_each(|copy| copy.remove_if(is_gone));
         self.gaps.retain(|space, _| !is_gone(*space));
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().parse::<Id<Space>>().is_ok_and(&is_gone)
+            if entry.file_name().to_string_lossy().parse::<Id<Space>>().is_ok_and(is_gone)
                 && let Err(error) = fs::remove_dir_all(entry.path())
             {
                 tracing::warn!(journal = %entry.path().display(), %error, "removing a journal failed");
@@ -124,7 +152,22 @@ mod tests {
         let has = |text: &str| lines.iter().any(|line| line.text == text);
         assert!(["first", "fix", "0", "399"].into_iter().all(has) && !has("second"));
         assert!(lines.len() < 200 && lines.iter().any(|line| line.kind == Kind::Gap));
-        store.remove_if(|_| true);
+        store.remove_if(&|_| true);
         assert!(store.read(space).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_copy_only_grows_and_goes_with_its_space() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut store, space) = (Store::new(directory.path().to_owned()), Id::default());
+        let lines = ["a", "b", "c"]
+            .map(|text| Line::default().with(Kind::Push, text.to_owned(), String::new(), ""));
+        for part in [&lines[..2], &lines[1..], &lines[..1]] {
+            store.keep(ServerId::default(), space, part).unwrap();
+        }
+        assert_eq!(store.copies()[0].read(space).unwrap(), lines);
+        assert!(store.spaces().is_empty() && store.read(space).unwrap().is_empty());
+        store.remove_if(&|_| true);
+        assert!(store.copies()[0].read(space).unwrap().is_empty());
     }
 }

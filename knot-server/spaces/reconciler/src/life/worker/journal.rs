@@ -5,7 +5,7 @@ use std::{collections::HashSet, sync::Arc};
 use futures_util::StreamExt as _;
 use knot_core::{id::Id, model::Space};
 use knot_engine::{Gates, Instance};
-use knot_facts::journal::{Journals, Kind, Line};
+use knot_facts::journal::{Journals, Kind, Line, UNCONFIRMED};
 use tokio::time::sleep;
 
 use super::{RETRY_DELAY, Worker, decide::Observation};
@@ -23,6 +23,7 @@ impl Worker {
     pub(super) fn keep_journal(&mut self, seen: &Observation) {
         let (id, replica) = (self.space, &self.context.replica);
         let space = replica.get(id).or_else(|| replica.deleted(id));
+        let is_first_home = space.as_ref().is_some_and(|space| space.placement.term <= 1);
         let Some(about) = space.and_then(|space| Line::about(replica, &space)) else {
             self.journal.gate = None;
             return;
@@ -32,7 +33,11 @@ impl Worker {
             && let Some(workspace) = &seen.status.workspace
             && let Some(commit) = workspace.head.as_ref().and_then(|head| head.commit.clone())
         {
-            journals.add(id, about.with(Kind::Base, commit, String::new(), ""));
+            // A later home gets the checkout with the token's commits, unless its own agent clones it.
+            let mut steps = workspace.reported.steps.iter();
+            let has_cloned = is_first_home || steps.any(|step| step.name == "clone");
+            let outcome = if has_cloned { "" } else { UNCONFIRMED };
+            journals.add(id, about.with(Kind::Base, commit, String::new(), outcome));
             self.journal.has_base = true;
         }
         let running = seen.running_instance();
