@@ -1,6 +1,6 @@
 //! `knot space review`: prints the work of a confined token in a space.
 
-use knot_api::review::{Review, visible};
+use knot_api::review::{Review, ReviewChanges, visible};
 use knot_api::routes;
 
 use crate::client::ApiResponse;
@@ -16,9 +16,6 @@ pub(super) async fn show(context: &Context, name: &str, no_diff: bool) -> Result
 
 /// Every line from the token or the space has a mark, so that it cannot pass for a heading or an entry.
 fn text(review: &Review) -> String {
-    let marked = |text: &str, mark: &str| {
-        Vec::from_iter(text.split_terminator('\n').map(|line| format!("{mark}{line}")))
-    };
     let mut lines = review.warnings();
     let none = if review.has_withheld { " none shown" } else { " none recorded" };
     for (heading, entries) in review.sections() {
@@ -29,6 +26,44 @@ fn text(review: &Review) -> String {
             lines.extend(marked(&entry.detail, "    : "));
         }
     }
+    for branch in &review.branches {
+        lines.push(format!(
+            "Branch {}, at {}, in {}:",
+            branch.title(),
+            branch.commit,
+            branch.repository
+        ));
+        lines.extend(changes(&branch.changes));
+    }
+    if let Some(unpushed) = &review.unpushed {
+        lines.push("Not pushed:".to_owned());
+        lines.extend(changes(unpushed));
+    } else if review.branches.is_empty() {
+        lines.extend(since_start(review));
+    }
+    visible(&(lines.join("\n") + "\n"))
+}
+
+fn changes(changes: &ReviewChanges) -> Vec<String> {
+    let mut lines = Vec::from_iter(changes.notes.iter().flat_map(|note| marked(note, "    ! ")));
+    if let Some(problem) = &changes.problem {
+        lines.push(format!("  No complete diff: {}", problem.replace('\n', " ")));
+    }
+    if changes.diff.is_some() {
+        let since =
+            changes.base.as_ref().map(|base| format!(" since {base:.12}")).unwrap_or_default();
+        let end = if changes.is_empty() { " none" } else { "" };
+        lines.push(format!(
+            "  Changes{since} (from the space, whose programs can forge them):{end}"
+        ));
+    }
+    lines.extend(changes.lines().into_iter().map(|line| format!("    | {line}")));
+    lines
+}
+
+/// Returns the only diff that a server of an earlier release has, or why a space has none.
+fn since_start(review: &Review) -> Vec<String> {
+    let mut lines = Vec::new();
     if let (Some(base), Some(diff)) = (&review.base, &review.diff) {
         let end = if diff.is_empty() { " none" } else { "" };
         lines.push(format!(
@@ -39,7 +74,11 @@ fn text(review: &Review) -> String {
     if let Some(problem) = &review.diff_problem {
         lines.push(format!("No complete diff: {}", problem.replace('\n', " ")));
     }
-    visible(&(lines.join("\n") + "\n"))
+    lines
+}
+
+fn marked(text: &str, mark: &str) -> Vec<String> {
+    Vec::from_iter(text.split_terminator('\n').map(|line| format!("{mark}{line}")))
 }
 
 #[cfg(test)]
@@ -51,6 +90,22 @@ mod tests {
         let review = serde_json::json!({"has_withheld": true});
         let shown = text(&serde_json::from_value(review).unwrap());
         assert!(shown.contains("withheld") && !shown.contains("none recorded"), "{shown}");
+    }
+
+    #[test]
+    fn a_branch_and_other_work_are_shown_apart() {
+        let changes =
+            serde_json::json!({"base": "0a", "diff": "-guard\n", "submodule_diff": "+inner\n"});
+        let review = serde_json::json!({
+            "branches": [{"repository": "app", "branch": "fix", "commit": "0b", "target": "main", "changes": changes}],
+            "unpushed": {"diff": "", "notes": ["big is left out"]}, "base": "00", "diff": "+misleading\n",
+        });
+        let shown = text(&serde_json::from_value(review).unwrap());
+        let (branch, rest) = shown.split_once("Not pushed:").unwrap();
+        assert!(branch.contains("Branch fix into main, at 0b, in app:"), "{shown}");
+        assert!(branch.ends_with("    | -guard\n    | +inner\n"), "{shown}");
+        assert!(rest.contains("! big is left out") && !rest.contains("none"), "{shown}");
+        assert!(!shown.contains("misleading"), "{shown}");
     }
 
     #[test]

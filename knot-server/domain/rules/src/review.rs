@@ -1,14 +1,19 @@
 //! The review of a confined space: who may read its [journal](knot_facts::journal), and how requests get there.
 //!
-//! The diff begins at the earliest starting commit that any server has recorded. The review of a
+//! The unit of a review is a branch that the space has pushed through the git gate. The review of a
 //! copy, a restored backup or an undeleted space includes the original's entries, for as long as
 //! these exist. A take-over ends the journal, but the review still works.
 
 mod diff;
 mod entries;
 mod file_changes;
+mod output;
+mod proposals;
+mod pushes;
 mod recorder;
 mod terminal_end;
+
+use std::collections::HashSet;
 
 use futures_util::future::join_all;
 use knot_api::review::Review;
@@ -34,12 +39,14 @@ use knot_server_state::{
 };
 
 pub use self::recorder::Recorder;
+use self::{
+    diff::Asker,
+    proposals::{Plan, is_commit},
+};
 use crate::undo::bin::Bin;
 
 /// Maximum number of spaces in one review: the space itself, and those that it was copied, restored or undeleted from.
 const MAX_SOURCES: usize = 4;
-/// The outcome of a starting commit that another server has copied from the home's status.
-const COPIED: &str = "copied";
 
 /// Returns a space that the caller may review. It may be a deleted one.
 pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
@@ -56,7 +63,8 @@ pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem
     Ok(space)
 }
 
-/// Collects the journal of a space from all servers, and asks the space for its diff. [`find`] returns the space.
+/// Collects the journal of a space from all servers, asks the git hosts for its branches, and the space for their diffs.
+/// [`find`] returns the space.
 pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: bool) -> Review {
     let (sources, servers) = (sources(app, space), members(app));
     let mut parts = Vec::new();
@@ -71,6 +79,11 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
             None => unreachable.push(server.name.clone()),
         }
     }
+    // A line arrives from the server that wrote it, and from each holder of a copy.
+    let mut seen = HashSet::new();
+    lines.retain(|line| seen.insert(line.clone()));
+    drop(seen);
+    lines.sort_by_key(|line| line.at);
     // Guests and later owners get the files, but not what another user's token has sent.
     let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
     let count = lines.len();
@@ -80,18 +93,47 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     let has_withheld = lines.len() < count;
     let mask = review_mask(app.keys.keyring(), space).await;
     for line in &mut lines {
-        (line.text, line.detail) = (mask.text(&line.text), mask.text(&line.detail));
+        line.text = mask.text(&line.text);
+    }
+    let pushed = pushes::by_repository(&lines);
+    for line in &mut lines {
+        line.detail = mask.text(&line.detail);
     }
     let mut review = entries::arrange(lines);
     review.has_withheld = has_withheld;
     (review.name, review.unreachable) = (space.name.clone(), unreachable);
     review.removed = removed_servers(app, &sources);
     review.has_gaps |= sources.len() > MAX_SOURCES;
-    if with_diff {
-        let found = diff::of(app, caller, space, review.base.as_deref(), &mask).await;
-        (review.diff, review.diff_problem) = found;
+    let has_checkout = with_diff && (space.confined_to.is_some() || review.base.is_some());
+    let plan = Plan::new(app, space, &pushed, has_checkout, &mask).await;
+    if !with_diff {
+        review.branches = plan.branches;
+        return review;
     }
+    let asker = Asker::new(app, caller, space, &mask).await;
+    let since = since_start(&asker, space, review.base.clone());
+    let (found, ()) = tokio::join!(since, plan.compare(&asker, &mut review));
+    (review.diff, review.diff_problem) = found;
     review
+}
+
+/// Returns the diff of the files against the starting commit, and the reason why it is missing or incomplete.
+async fn since_start(
+    asker: &Asker<'_>,
+    space: &Space,
+    base: Option<String>,
+) -> (Option<String>, Option<String>) {
+    let Some(base) = base.filter(|base| is_commit(base)) else {
+        let why = if space.confined_to.is_some() && space.repository.is_some() {
+            "no starting commit is known: the clone is incomplete, or no server that stores the commit has answered; use `knot space fetch`"
+        } else {
+            "no starting commit is known: only a confined space with a repository has one"
+        };
+        return (None, Some(why.to_owned()));
+    };
+    let changes = asker.ask(vec!["since".to_owned(), base]).await;
+    let left_out = Some(changes.notes.join(" ")).filter(|notes| !notes.is_empty());
+    (changes.diff, changes.problem.or(left_out))
 }
 
 /// Returns the spaces whose work is in the files of a space, each with the time up to which that holds.
@@ -135,7 +177,7 @@ fn removed_servers(app: &App, sources: &[(Id<Space>, Timestamp)]) -> Vec<String>
     names
 }
 
-/// Returns the lines of one server, if it sends them all.
+/// Returns the lines of one server and its copies of others, if it sends all its own.
 async fn part(
     app: &App,
     server: ServerId,
@@ -144,7 +186,12 @@ async fn part(
     let mut all = Vec::new();
     for &(space, until) in sources.iter().take(MAX_SOURCES) {
         let mut lines = match app.reachability(server) {
-            _ if server == app.replica.me() => app.journals.get()?.read(space).await.ok()?,
+            _ if server == app.replica.me() => {
+                let journals = app.journals.get()?;
+                let mut lines = journals.read(space).await.ok()?;
+                lines.append(&mut journals.read_copies(space).await);
+                lines
+            }
             Reachability::Reachable => app.cluster.journal(server, space).await?,
             Reachability::Unreachable { .. } => return None,
         };

@@ -10,6 +10,11 @@ use utoipa::ToSchema;
 pub struct Review {
     /// The space's name.
     pub name: String,
+    /// The branches that the space has pushed through the git gate, by repository and name.
+    pub branches: Vec<ProposedBranch>,
+    /// The files and commits of the checkout that are not pushed, including those of submodules and nested
+    /// repositories; null without a checkout, and if no diff was requested.
+    pub unpushed: Option<ReviewChanges>,
     /// The token's commands and their input, oldest first.
     pub commands: Vec<ReviewEntry>,
     /// The files that the token has changed through the API, but not those that its commands have changed.
@@ -24,16 +29,73 @@ pub struct Review {
     pub has_withheld: bool,
     /// The names of the servers that have not sent their entries.
     pub unreachable: Vec<String>,
-    /// The names of the servers that were removed, with any entries that they had stored.
+    /// The names of the servers that were removed, with any entries that no other server had copied.
     pub removed: Vec<String>,
     /// The starting commit; null if it is unknown.
     pub base: Option<String>,
     /// Whether no home has confirmed that commit, so that the true one may be earlier.
     pub is_base_unconfirmed: bool,
     /// The changes since that commit, including uncommitted ones. The space computes them, so they can be forged.
+    /// After a rebase, they are not what a merge would change: use `branches`.
     pub diff: Option<String>,
     /// The reason why the diff is missing or incomplete.
     pub diff_problem: Option<String>,
+}
+
+/// A pushed branch. Its names and commits come from the git gate and the git host, so the space cannot forge them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ProposedBranch {
+    /// The repository's address.
+    pub repository: String,
+    /// The branch's name, without `refs/heads/`.
+    pub branch: String,
+    /// Its commit on the git host, or else the last one that the gate has seen.
+    pub commit: String,
+    /// The branch that the space began on, or else the default branch; null if it is unknown.
+    pub target: Option<String>,
+    /// The target's commit on the git host; null if it is unknown.
+    pub target_commit: Option<String>,
+    /// What a merge into the target would change, as `git diff TARGET...BRANCH` shows it.
+    pub changes: ReviewChanges,
+}
+
+/// A diff that the space has computed, so that its programs can forge it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReviewChanges {
+    /// The commit at which the diff begins: for a branch, its merge base. Null if there is none.
+    pub base: Option<String>,
+    /// The diff; null if it is missing or was not requested.
+    pub diff: Option<String>,
+    /// The changes inside the submodules whose commits a branch changes.
+    pub submodule_diff: String,
+    /// A sentence for each path that is left out, and for each doubt about the commits.
+    pub notes: Vec<String>,
+    /// The reason why the diff is missing, or ends early.
+    pub problem: Option<String>,
+}
+
+impl ProposedBranch {
+    /// Returns the branch and its target, such as `bot/fix into main`.
+    pub fn title(&self) -> String {
+        format!("{} into {}", self.branch, self.target.as_deref().unwrap_or("the default branch"))
+    }
+}
+
+impl ReviewChanges {
+    /// Returns the lines of the diff, and then those of the submodules.
+    pub fn lines(&self) -> Vec<&str> {
+        let diff = self.diff.as_deref().unwrap_or_default();
+        diff.split_terminator('\n').chain(self.submodule_diff.split_terminator('\n')).collect()
+    }
+
+    /// Returns whether the space has compared everything, and found no change.
+    pub fn is_empty(&self) -> bool {
+        self.diff.is_some() && self.lines().is_empty() && self.notes.is_empty()
+    }
 }
 
 /// An observation of a server or of the gate.
@@ -79,12 +141,11 @@ impl Review {
         ];
         let notes = notes.into_iter().filter(|note| note.0).map(|note| note.1.to_owned());
         let servers = self.unreachable.iter().map(|server| {
-            format!("{server} has not sent its entries. Try again when it is online and upgraded.")
+            format!("{server} has not sent its entries, and other servers may lack copies. Try again when it is online and upgraded.")
         });
-        let removed = self
-            .removed
-            .iter()
-            .map(|server| format!("{server} was removed, with any entries that it had stored."));
+        let removed = self.removed.iter().map(|server| {
+            format!("{server} was removed, with any entries that no other server had copied.")
+        });
         servers.chain(removed).chain(notes).collect()
     }
 }

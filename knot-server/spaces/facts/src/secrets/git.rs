@@ -4,6 +4,7 @@
 //! builds each request to a git host itself, and checks the rights again for each one.
 
 mod access;
+mod branches;
 mod commands;
 mod host;
 mod lfs;
@@ -46,7 +47,8 @@ use self::{
 };
 pub use self::{
     access::{specificity, tokens_for},
-    commands::is_pattern,
+    branches::{Branches, branches},
+    commands::{is_pattern, matches_pattern},
 };
 
 /// How long one connection may last. The clone of a space has the same limit.

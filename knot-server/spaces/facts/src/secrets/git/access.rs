@@ -75,12 +75,7 @@ impl Access {
         let (url, secret) = named.find(|(url, _)| url.same_repository(wanted)).ok_or_else(|| {
             format!("this space may not use {wanted}: its owner can allow that with `knot token create --repo`")
         })?;
-        let template = replica.get(space.template).filter(|template| {
-            may_use_template(replica, token.user, template) && specificity(template, &url).is_some()
-        });
-        let template = template.ok_or_else(|| {
-            format!("the template of this space does not allow {url}: ask an admin to check its `repositories` and `groups`")
-        })?;
+        let template = template_for(replica, &space, token.user, &url)?;
         let secret =
             tokens_for(replica, token.user, &url).into_iter().find(|one| one.id() == secret);
         let secret = secret.ok_or_else(|| {
@@ -97,11 +92,37 @@ impl Access {
         } else {
             Ok(token.push.iter().cloned().collect())
         };
-        let password =
-            open(keyring, &secret).and_then(|value| value.expose_text().map(str::to_owned));
-        let password = password.ok_or("this server cannot open the git token: try again")?;
-        let login =
-            credentials::Token { name: secret.name.clone(), user: secret.login.clone(), password };
-        Ok(Self { url, login, template, branches })
+        Ok(Self { url, login: login(keyring, &secret)?, template, branches })
     }
+
+    /// Returns the right of a space's owner to read a repository. It is never for a request of the space.
+    pub(super) fn of_owner(keyring: &Keyring, space: &Space, url: &Url) -> Result<Self, String> {
+        let (replica, owner) = (keyring.replica(), space.owner());
+        let template = template_for(replica, space, owner, url)?;
+        let secret = tokens_for(replica, owner, url).into_iter().next().ok_or_else(|| {
+            format!("the owner has no git token for {url}: add one with `knot secret add`")
+        })?;
+        let branches = Err("a review does not push");
+        Ok(Self { url: url.clone(), login: login(keyring, &secret)?, template, branches })
+    }
+}
+
+fn template_for(
+    replica: &Replica,
+    space: &Space,
+    user: Id<User>,
+    url: &Url,
+) -> Result<Doc<Template>, String> {
+    let template = replica.get(space.template).filter(|template| {
+        may_use_template(replica, user, template) && specificity(template, url).is_some()
+    });
+    template.ok_or_else(|| {
+        format!("the template of this space does not allow {url}: ask an admin to check its `repositories` and `groups`")
+    })
+}
+
+fn login(keyring: &Keyring, secret: &Doc<Secret>) -> Result<credentials::Token, &'static str> {
+    let password = open(keyring, secret).and_then(|value| value.expose_text().map(str::to_owned));
+    let password = password.ok_or("this server cannot open the git token: try again")?;
+    Ok(credentials::Token { name: secret.name.clone(), user: secret.login.clone(), password })
 }

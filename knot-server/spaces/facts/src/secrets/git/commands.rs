@@ -50,6 +50,11 @@ pub fn is_pattern(text: &str) -> bool {
     is_branch(&example)
 }
 
+/// Returns whether a [pattern](is_pattern) covers a branch.
+pub fn matches_pattern(branch: &str, pattern: &str) -> bool {
+    pattern.strip_suffix('*').map_or(branch == pattern, |start| branch.starts_with(start))
+}
+
 /// git could take a branch with a name such as `refs/tags/v1` for that other ref.
 fn is_branch(name: &str) -> bool {
     name != "HEAD" && !name.starts_with("refs/") && reference(name).is_ok_and(|valid| valid == name)
@@ -97,11 +102,7 @@ impl Push {
     /// Returns why the complete push is refused, if only the branches in `patterns` may change.
     pub(super) fn obstacle(&self, patterns: &[String]) -> Option<String> {
         let is_allowed = |branch: &str| {
-            is_branch(branch)
-                && patterns.iter().any(|pattern| match pattern.strip_suffix('*') {
-                    Some(start) => branch.starts_with(start),
-                    None => branch == pattern,
-                })
+            is_branch(branch) && patterns.iter().any(|pattern| matches_pattern(branch, pattern))
         };
         let mut branches = self.commands.iter().map(|one| one.name.strip_prefix("refs/heads/"));
         if !branches.all(|branch| branch.is_some_and(is_allowed)) {
@@ -164,7 +165,7 @@ fn is_hex(text: &str) -> bool {
 }
 
 /// Removes a packet with data from the beginning of `bytes`. Returns `None` if it is incomplete.
-fn take_packet<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Malformed> {
+pub(super) fn take_packet<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Malformed> {
     let Some((digits, rest)) = bytes.split_at_checked(4) else { return Ok(None) };
     let digits = str::from_utf8(digits).ok().filter(|digits| is_hex(digits));
     let length = digits.and_then(|digits| usize::from_str_radix(digits, 16).ok()?.checked_sub(4));

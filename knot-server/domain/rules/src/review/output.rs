@@ -1,0 +1,160 @@
+//! Reads the output of `changes.sh`, within bounds. This is a pure function.
+//!
+//! A file whose changes do not fit is left out whole and named, so that it hides no later one. Only complete lines are
+//! kept, because the mask would miss a part of a secret.
+
+use knot_api::review::ReviewChanges;
+use knot_facts::mask::Mask;
+
+/// Maximum size of a diff with that of its submodules, in bytes.
+const MAX_DIFF: usize = 512 << 10;
+/// The size of the output from which the rest is not read, in bytes.
+const MAX_OUTPUT: usize = 64 << 20;
+const MAX_NOTES: usize = 200;
+/// Maximum length of a note, in bytes.
+const MAX_NOTE: usize = 1_000;
+const HEADER: &str = "diff --git ";
+const GUESSED: &str = "The space lacks the git host's present commit of the target branch, so it has used its own \
+                       copy of that branch. Its programs can have changed that. Check with `knot space fetch`.";
+
+pub(super) struct Output<'a> {
+    mask: &'a Mask,
+    changes: ReviewChanges,
+    diff: String,
+    is_in_submodules: bool,
+    /// The unfinished line, up to one byte above [`MAX_DIFF`].
+    line: Vec<u8>,
+    /// The lines about the current file; `None` if they do not fit.
+    file: Option<String>,
+    size: usize,
+    dropped_notes: usize,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(mask: &'a Mask) -> Self {
+        Self {
+            mask,
+            changes: ReviewChanges::default(),
+            diff: String::new(),
+            is_in_submodules: false,
+            line: Vec::new(),
+            file: Some(String::new()),
+            size: 0,
+            dropped_notes: 0,
+        }
+    }
+
+    /// Reads the next bytes. An error says why no further ones are wanted.
+    pub(super) fn add(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let room = (MAX_DIFF + 1).saturating_sub(self.line.len());
+            self.line.extend_from_slice(piece.get(..room).unwrap_or(piece));
+            if piece.ends_with(b"\n") {
+                let line = std::mem::take(&mut self.line);
+                self.add_line(&line);
+            }
+        }
+        self.size += bytes.len();
+        match self.size <= MAX_OUTPUT {
+            true => Ok(()),
+            false => Err("the diff is too long to read in full: use `knot space fetch`"),
+        }
+    }
+
+    fn add_line(&mut self, bytes: &[u8]) {
+        if bytes.len() > MAX_DIFF {
+            return self.leave_out();
+        }
+        let line = String::from_utf8_lossy(bytes);
+        if line.starts_with('#') || line.starts_with(HEADER) {
+            self.end_file();
+        }
+        match line.trim_end().split_once(' ').unwrap_or((line.trim_end(), "")) {
+            ("#base", id) if id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                self.changes.base = Some(id.to_owned());
+            }
+            ("#guessed", "") => self.note(GUESSED),
+            ("#note", text) => self.note(text),
+            ("#submodules", "") => self.is_in_submodules = true,
+            _ => {
+                let Some(file) = &mut self.file else { return };
+                file.push_str(&self.mask.text(&line));
+                if file.len() + self.diff.len() + self.changes.submodule_diff.len() > MAX_DIFF {
+                    self.leave_out();
+                }
+            }
+        }
+    }
+
+    fn leave_out(&mut self) {
+        let Some(file) = self.file.take() else { return };
+        let header = file.lines().next().unwrap_or_default();
+        let paths = header.strip_prefix(HEADER).unwrap_or(header);
+        self.note(&format!("Left out, because the diff is too long: {paths}"));
+    }
+
+    fn end_file(&mut self) {
+        let file = self.file.replace(String::new()).unwrap_or_default();
+        match self.is_in_submodules {
+            true => self.changes.submodule_diff.push_str(&file),
+            false => self.diff.push_str(&file),
+        }
+    }
+
+    fn note(&mut self, text: &str) {
+        if self.changes.notes.len() < MAX_NOTES {
+            let text = self.mask.text(text);
+            let kept = text.get(..text.floor_char_boundary(MAX_NOTE)).unwrap_or_default();
+            self.changes.notes.push(kept.to_owned());
+        } else {
+            self.dropped_notes += 1;
+        }
+    }
+
+    /// Returns the changes, given how the script has ended.
+    pub(super) fn finish(mut self, end: Result<(), String>) -> ReviewChanges {
+        self.end_file();
+        let Self { mask, mut changes, diff, dropped_notes, .. } = self;
+        if dropped_notes > 0 {
+            changes.notes.push(format!("{dropped_notes} further paths are left out."));
+        }
+        changes.problem = end.err().map(|why| mask.text(&why));
+        changes.diff = Some(diff).filter(|diff| changes.problem.is_none() || !diff.is_empty());
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str, end: Result<(), String>) -> ReviewChanges {
+        let mut mask = Mask::default();
+        mask.add_whole("hidden");
+        let mut output = Output::new(&mask);
+        text.as_bytes().chunks(5).for_each(|part| output.add(part).unwrap());
+        output.finish(end)
+    }
+
+    #[test]
+    fn a_long_file_is_named_and_hides_no_other() {
+        let file = |name: &str, lines: &str| format!("{HEADER}a/{name} b/{name}\n{lines}");
+        let (first, last) = (file("a", "+#note x\n"), file("z", "+1\n"));
+        let lines = file("lines", &"+x\n".repeat(MAX_DIFF / 2));
+        let line = file("line", &format!("+{}\n", "x".repeat(2 * MAX_DIFF)));
+        let text = format!("#base 0a\n{first}{lines}{line}{last}#submodules\n{last}");
+        let found = read(&text, Ok(()));
+        assert_eq!(found.base.as_deref(), Some("0a"));
+        assert_eq!((found.diff, found.submodule_diff), (Some(format!("{first}{last}")), last));
+        let named = found.notes.iter().map(|note| note.rsplit_once(' ').unwrap().1);
+        assert_eq!(Vec::from_iter(named), ["b/lines", "b/line"]);
+    }
+
+    #[test]
+    fn a_failure_shows_no_part_of_a_secret_and_no_empty_diff() {
+        let found = read("#note hidden\n+hidden\n+hidd", Err("hidden".to_owned()));
+        assert_eq!(found.notes, ["***"]);
+        assert_eq!((found.diff.unwrap(), found.problem.unwrap()), ("+***\n".into(), "***".into()));
+        assert_eq!(read("", Err("lost".to_owned())).diff, None);
+    }
+}

@@ -1,0 +1,219 @@
+//! Decides what a review compares: each pushed branch with its target, and the files with all that is pushed.
+//!
+//! The gate's record names the branches, and the git host has the last word on their commits. The space only gets ids.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use knot_api::review::{ProposedBranch, Review};
+use knot_core::{
+    id::Id,
+    model::{Space, User},
+    replica::Doc,
+};
+use knot_facts::{
+    mask::Mask,
+    secrets::git::{self, Branches, matches_pattern},
+};
+use knot_input::repository::Url;
+use knot_server_state::app::App;
+
+use super::{
+    diff::Asker,
+    pushes::{Repository, Span},
+};
+
+/// Maximum number of branches with a diff. The others are only listed.
+const MAX_COMPARED: usize = 10;
+/// Maximum number of pushed commits that the space gets, to tell them from other work.
+const MAX_KNOWN: usize = 50;
+/// The script's word for a target without commits.
+const NO_TARGET: &str = "none";
+
+/// The comparisons of one review.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) branches: Vec<ProposedBranch>,
+    /// The target of each branch.
+    targets: Vec<Target>,
+    /// The addresses of the repositories with pushes.
+    urls: Vec<String>,
+    /// The address of the space's own repository, and the target of its checkout.
+    own: Option<(String, Target)>,
+}
+
+/// A target, as the arguments of the script.
+#[derive(Default)]
+struct Target {
+    /// Its commit, [`NO_TARGET`], or nothing if it is unknown.
+    commit: String,
+    /// The space's ref for it, if the checkout has one.
+    guess: String,
+}
+
+/// A repository, as its host shows it now.
+struct Hosted {
+    listed: Result<Branches, String>,
+    /// The branch that work goes into, if it is known.
+    target: Option<String>,
+    is_own: bool,
+}
+
+impl Plan {
+    /// Asks the git hosts. Without `has_checkout`, the space's own repository counts only if it has pushes.
+    pub(super) async fn new(
+        app: &App,
+        space: &Doc<Space>,
+        pushed: &BTreeMap<String, Repository>,
+        has_checkout: bool,
+        mask: &Mask,
+    ) -> Self {
+        let mut asked = Vec::new();
+        for (url, repository) in pushed {
+            asked.push(Hosted::ask(app, space, url, Some(repository.pusher)));
+        }
+        let hosts = join_all(asked).await;
+        let mut plan = Self { urls: Vec::from_iter(pushed.keys().cloned()), ..Self::default() };
+        for ((url, repository), host) in pushed.iter().zip(&hosts) {
+            for (name, span) in &repository.branches {
+                plan.add(url, name, span, host, mask);
+            }
+            if has_checkout && host.is_own {
+                plan.own = Some((url.clone(), host.target()));
+            }
+        }
+        if has_checkout
+            && plan.own.is_none()
+            && let Some(own) = &space.repository
+        {
+            let host = Hosted::ask(app, space, &own.url, None).await;
+            plan.own = Some((own.url.clone(), host.target()));
+        }
+        plan
+    }
+
+    fn add(&mut self, url: &str, name: &str, span: &Span, host: &Hosted, mask: &Mask) {
+        let mut found = Vec::new();
+        // The record has masked names, so one of them can stand for several branches.
+        for (listed, commit) in host.listed.iter().flat_map(|listed| &listed.commits) {
+            if mask.text(listed) == name {
+                let moved =
+                    "The git host has another commit than the last one that the gate has seen.";
+                let note = (Some(commit) != span.after.as_ref()).then(|| moved.to_owned());
+                found.push((commit.clone(), note));
+            }
+        }
+        if let (true, Some(commit)) = (found.is_empty(), &span.after) {
+            let note = match &host.listed {
+                Ok(_) => "The git host does not have this branch now.".to_owned(),
+                Err(why) => format!("The git host has not confirmed this commit: {why}."),
+            };
+            found.push((commit.clone(), Some(note)));
+        }
+        for (commit, note) in found {
+            let mut branch = ProposedBranch::default();
+            (branch.repository, branch.branch) = (url.to_owned(), name.to_owned());
+            branch.commit = commit;
+            branch.target = host.target.as_deref().map(|target| mask.text(target));
+            branch.changes.notes.extend(note);
+            let mut target = host.target();
+            if branch.target.as_deref() == Some(name) {
+                let direct = "The space has pushed to the target itself, so these changes are already in it.";
+                branch.changes.notes.push(direct.to_owned());
+                let commit = span.before.clone().unwrap_or_else(|| NO_TARGET.to_owned());
+                target = Target { commit, guess: String::new() };
+            }
+            branch.target_commit = Some(target.commit.clone()).filter(|id| is_commit(id));
+            self.branches.push(branch);
+            self.targets.push(target);
+        }
+    }
+
+    /// Adds the branches with their changes to a review, and the work that is not pushed.
+    pub(super) async fn compare(self, asker: &Asker<'_>, review: &mut Review) {
+        let mut asked = Vec::new();
+        for (branch, Target { commit, guess }) in self.branches.iter().zip(&self.targets) {
+            if asked.len() < MAX_COMPARED {
+                let mut words = vec!["branch".to_owned(), branch.repository.clone()];
+                words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
+                words.extend(self.urls.iter().cloned());
+                asked.push(asker.ask(words));
+            }
+        }
+        let words = self.unpushed(review);
+        let unpushed = async move { Some(asker.ask(words?).await) };
+        let (answers, unpushed) = tokio::join!(join_all(asked), unpushed);
+        (review.branches, review.unpushed) = (self.branches, unpushed);
+        let mut answers = answers.into_iter();
+        for branch in &mut review.branches {
+            let Some(mut changes) = answers.next() else {
+                let why = "too many branches were pushed to compare all: use `knot space fetch`";
+                branch.changes.problem = Some(why.to_owned());
+                continue;
+            };
+            branch.changes.notes.append(&mut changes.notes);
+            changes.notes = std::mem::take(&mut branch.changes.notes);
+            branch.changes = changes;
+        }
+    }
+
+    /// Returns the arguments that ask for the work that is not pushed, if the space has a checkout.
+    fn unpushed(&self, review: &Review) -> Option<Vec<String>> {
+        let (url, Target { commit, guess }) = self.own.as_ref()?;
+        let commit = if is_commit(commit) { commit.clone() } else { String::new() };
+        let mut words = vec!["unpushed".to_owned(), url.clone(), commit, guess.clone()];
+        for branch in self.branches.iter().take(MAX_KNOWN) {
+            words.extend([branch.repository.clone(), branch.commit.clone()]);
+        }
+        if let Some(base) = &review.base
+            && is_commit(base)
+            && !review.is_base_unconfirmed
+        {
+            words.extend([String::new(), base.clone()]);
+        }
+        Some(words)
+    }
+}
+
+impl Hosted {
+    async fn ask(app: &App, space: &Doc<Space>, url: &str, pusher: Option<Id<User>>) -> Self {
+        let Ok(url) = Url::parse(url) else {
+            let listed = Err("the repository's address is not valid".to_owned());
+            return Self { listed, target: None, is_own: false };
+        };
+        let listed = git::branches(app.keys.keyring(), space, &url, pusher).await;
+        let own = space.repository.as_ref();
+        let own = own.filter(|own| Url::parse(&own.url).is_ok_and(|own| own.same_repository(&url)));
+        let began_on = own.and_then(|own| own.reference.as_deref());
+        let began_on = began_on.map(|name| name.strip_prefix("refs/heads/").unwrap_or(name));
+        let is_branch =
+            |name: &&str| listed.iter().all(|listed| listed.commits.contains_key(*name));
+        // A token could hide its work in a branch that it then begins on.
+        let began_on = began_on.filter(is_branch).filter(|name| !may_push(app, space, name));
+        let default = listed.as_ref().ok().and_then(|listed| listed.default.clone());
+        Self { target: began_on.map(str::to_owned).or(default), is_own: own.is_some(), listed }
+    }
+
+    fn target(&self) -> Target {
+        let name = self.target.as_deref();
+        let commit = match &self.listed {
+            Ok(listed) => {
+                name.and_then(|name| listed.commits.get(name)).map_or(NO_TARGET, String::as_str)
+            }
+            Err(_) => "",
+        };
+        let guess = self.is_own.then(|| format!("refs/remotes/origin/{}", name.unwrap_or("HEAD")));
+        Target { commit: commit.to_owned(), guess: guess.unwrap_or_default() }
+    }
+}
+
+fn may_push(app: &App, space: &Space, branch: &str) -> bool {
+    let token =
+        space.confined_to.and_then(|id| app.replica.get(id).or_else(|| app.replica.deleted(id)));
+    token.is_some_and(|token| token.push.iter().any(|pattern| matches_pattern(branch, pattern)))
+}
+
+/// Returns whether a string has the form of an id, and so is no option of git.
+pub(super) fn is_commit(id: &str) -> bool {
+    !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
