@@ -24,13 +24,14 @@ pub(crate) mod single;
 mod stream;
 mod upload;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use clap::Args;
 use knot_api::{Space, routes};
 
 use self::copied::Copied;
-use self::copy_path::CopyPath;
+use self::copy_path::{CopyPath, RemotePath};
 use self::error::Error;
 use self::files::Files;
 use self::stream::{Connection, Reach};
@@ -93,6 +94,35 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
         }
     }
     copied.finish(context)
+}
+
+/// Copies entries of the directory `name` in `folder`, or in the nearest directory above it, into a local directory.
+/// It skips those that do not exist, and starts no space.
+pub(crate) async fn from_nearest(
+    context: &Context,
+    space: &str,
+    (folder, name): (&str, &str),
+    entries: &[&str],
+    to: &Path,
+) -> Result<(), Failure> {
+    let mut copied = Copied::new(Progress::new("copying", context.shows_progress()));
+    let copy = async |files: &mut Files, copied: &mut Copied| {
+        for above in Path::new(folder).ancestors() {
+            let directory = RemotePath::new(above.join(name).into_os_string().into_encoded_bytes());
+            if files.find(&directory).await?.is_none() {
+                continue;
+            }
+            for entry in entries {
+                let from = directory.join(OsStr::new(entry));
+                if files.find(&from).await?.is_some() {
+                    download::copy(files, from, (to, true), true, copied).await?;
+                }
+            }
+            return Ok(());
+        }
+        Err(Error::entry(name, "it is not among the files that survive a stop; start the space"))
+    };
+    supervised(context, Reconnect::default(), space, Reach::AlsoStopped, &mut copied, copy).await
 }
 
 /// Runs a copy, and closes its stream however it ends.

@@ -25,12 +25,31 @@ pub(crate) async fn run(
     let lasting = Lasting::with_options(&context.client()?, reconnect)?;
     let work = async {
         let command = connect(context, &lasting, space, service, &open).await?;
-        let signals = Signals::to_forward()
-            .map_err(|error| Failure::local(format!("cannot handle signals: {error}")))?;
-        let end = socket::run(command, signals).await?;
-        exit_status(&lasting, space, end).await
+        follow(&lasting, space, command).await
     };
     lasting.supervise(&[SignalKind::hangup(), SignalKind::quit()], Box::pin(work)).await
+}
+
+/// Like [`run`], but fails if the space does not run.
+pub(crate) async fn run_without_start(
+    context: &Context,
+    space: &str,
+    open: Open,
+) -> Result<u8, Failure> {
+    let lasting = Lasting::with_options(&context.client()?, Reconnect::default())?;
+    let work = async {
+        let command = CommandStream::open(&lasting, space, None, &open).await?;
+        follow(&lasting, space, command).await
+    };
+    lasting.supervise(&[SignalKind::hangup(), SignalKind::quit()], Box::pin(work)).await
+}
+
+/// Connects a command to the streams of this program, until it ends.
+async fn follow(lasting: &Lasting, space: &str, command: CommandStream) -> Result<u8, Failure> {
+    let signals = Signals::to_forward()
+        .map_err(|error| Failure::local(format!("cannot handle signals: {error}")))?;
+    let end = socket::run(command, signals).await?;
+    exit_status(lasting, space, end).await
 }
 
 /// Runs a command on this terminal. Returns its exit status. Unlike a `knot space terminal`, the

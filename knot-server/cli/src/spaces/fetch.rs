@@ -3,84 +3,146 @@
 //! git runs the same command line again with `--upload-pack`, as its connection to the space. The space is a remote
 //! that may be hostile: it chooses no name in the clone, git checks its objects, and nothing is checked out.
 //!
-//! The commits go to `refs/knot/NAME`, and replace an earlier fetch. Submodules and the files of
-//! Git LFS are not fetched. Like any remote, the space learns the ids of the clone's recent
-//! commits.
+//! The space's commit goes to `refs/knot/NAME`, and replaces an earlier fetch. The clone also gets the commit of each
+//! branch that the review lists for the space's repository, from the git host if necessary. If one of these commits is
+//! missing or incomplete, the command fails, and the ref stays as it was. It never starts the space.
 //!
-//! The confined token of the space needs no right to push.
+//! Submodules and the files of Git LFS are not fetched. Like any remote, the space learns the ids of the clone's recent
+//! commits. The confined token of the space needs no right to push.
 
-use std::{collections::BTreeMap, env, process::Stdio};
+mod clone;
+mod stopped;
 
-use knot_api::{Space, exec::Open, review::visible, routes};
+use std::{collections::BTreeMap, env};
+
+use knot_api::{
+    Desired, Observed, Space,
+    exec::Open,
+    review::{ProposedBranch, Review, visible},
+    routes,
+};
+use knot_input::repository::Url;
 use serde_json::json;
-use tokio::{io::AsyncReadExt as _, process::Command};
 
-use crate::client::ApiResponse;
+use self::{
+    clone::{Repository, Source, UPLOAD_PACK},
+    stopped::Snapshot,
+};
+use crate::client::{ApiResponse, Client};
 use crate::context::Context;
+use crate::ensure_running::{Entry, ensure_running};
 use crate::exec;
 use crate::failure::Failure;
-use crate::lasting::Reconnect;
 use crate::ssh_config::started_path;
-
-/// Maximum size of git's messages, in bytes. The space can add to them.
-const MAX_MESSAGES: u64 = 64 << 10;
 
 pub(super) async fn run(
     context: &Context,
     name: &str,
     branch: Option<&str>,
 ) -> Result<(), Failure> {
-    let space: ApiResponse<Space> = context.client()?.get(&routes::GET_SPACE.at([name])).await?;
-    let source = branch.map_or_else(|| "HEAD".to_owned(), |branch| format!("refs/heads/{branch}"));
-    let target = format!("knot/{}", space.value.name);
-    let transport = transport().ok_or_else(|| {
-        Failure::local("cannot pass this command to git: its path or the current directory is missing, or not UTF-8")
-    })?;
-    let failed = |error: std::io::Error| Failure::local(format!("cannot run git: {error}"));
-    let mut git = Command::new("git")
-        .args([
-            "-c",
-            "fetch.fsckObjects=true",
-            "fetch",
-            "--quiet",
-            "--no-tags",
-            "--no-recurse-submodules",
-        ])
-        .args(["--upload-pack", transport.as_str(), "."])
-        .arg(format!("+{source}:refs/{target}"))
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(failed)?;
-    let mut messages = Vec::new();
-    if let Some(stderr) = git.stderr.take() {
-        stderr.take(MAX_MESSAGES).read_to_end(&mut messages).await.map_err(failed)?;
+    let client = context.client()?;
+    let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([name])).await?;
+    let (space, clone) = (space.value, Repository(".".into()));
+    let failed = |cause: String| Failure::operation(format!("cannot fetch from {name}: {cause}"));
+    clone.git(&["rev-parse", "--git-dir"]).await.map_err(failed)?;
+    let mut pushed = pushed_branches(&client, &space).await?;
+    pushed.retain(|one| branch.is_none_or(|branch| one.branch == branch));
+
+    let snapshot = match (space.desired, space.observed) {
+        (Desired::Running, Observed::Failed) if space.enterable => None,
+        (Desired::Stopped, _) | (_, Observed::Failed) => {
+            Some(Snapshot::take(context, &clone, &space).await?)
+        }
+        _ => {
+            // In these states, this only waits for a start that is under way.
+            ensure_running(context, &client, space.clone(), Entry::Program).await?;
+            None
+        }
+    };
+    let source = match &snapshot {
+        Some(snapshot) => snapshot.source(),
+        None => Source::served_by(&transport().ok_or_else(|| {
+            Failure::local("cannot pass this command to git: its path or the current directory is missing, or not UTF-8")
+        })?, "."),
+    };
+    let wanted = branch.map_or_else(|| "HEAD".to_owned(), |branch| format!("refs/heads/{branch}"));
+    let found = clone.look_up(&source, &wanted).await.map_err(failed)?;
+    // A continued space can lack a branch that it has pushed.
+    let recorded = || branch.and(pushed.first()).map(|one| one.commit.clone());
+    let commit = found.or_else(recorded).ok_or_else(|| failed(format!("it has no {wanted}")))?;
+    for ProposedBranch { repository, branch, commit, .. } in &pushed {
+        let obtained = clone.obtain(commit, &[&source, &Source::host(repository)]).await;
+        obtained.map_err(|cause| {
+            failed(visible(&format!(
+                "{branch} was pushed at {commit}, which this clone has not got: {cause}; name a branch to fetch only that one"
+            )))
+        })?;
     }
-    let messages = visible(&String::from_utf8_lossy(&messages));
-    if !git.wait().await.map_err(failed)?.success() {
-        // Further lines only report the lost connection.
-        let is_cause =
-            |line: &&str| ["knot:", "fatal:", "error:"].iter().any(|mark| line.starts_with(mark));
-        let cause = messages.lines().find(is_cause).unwrap_or(messages.trim());
-        return Err(Failure::operation(format!("cannot fetch from {name}: {cause}")));
+    let obtained = clone.obtain(&commit, &[&source]).await;
+    obtained
+        .map_err(|cause| failed(visible(&format!("this clone has not got {commit}: {cause}"))))?;
+    let (target, reference) = (format!("knot/{}", space.name), format!("refs/knot/{}", space.name));
+    clone.git(&["update-ref", &reference, &commit]).await.map_err(failed)?;
+
+    let listed = pushed.iter().map(|one| json!({"branch": one.branch, "commit": one.commit}));
+    let result = json!({"ref": reference, "commit": commit, "pushed": Vec::from_iter(listed)});
+    context.output.show(&result, |_| visible(&text(&target, &commit, &pushed)))
+}
+
+/// Returns the branches that a space has pushed to its own repository.
+async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedBranch>, Failure> {
+    let Some(own) = space.repository.as_ref().and_then(|own| Url::parse(&own.url).ok()) else {
+        return Ok(Vec::new());
+    };
+    let (target, query) = (routes::REVIEW_SPACE.at([&space.id]), [("no_diff", "true")]);
+    let response: Result<ApiResponse<Review>, Failure> = client.query(&target, &query).await;
+    let mut review = match response {
+        // A confined token may read no review, and older servers have none.
+        Err(failure) if failure.has_code("forbidden") || failure.has_code("not_found") => {
+            return Ok(Vec::new());
+        }
+        response => response?.value,
+    };
+    if space.confined_to.is_some() {
+        review
+            .warnings()
+            .iter()
+            .for_each(|warning| eprintln!("knot: warning: {}", visible(warning)));
     }
-    eprint!("{messages}");
-    context.output.show(&json!({"ref": format!("refs/{target}")}), |_| {
-        visible(&format!("Fetched {target}; read it with `git diff HEAD...{target}`\n"))
-    })
+    review
+        .branches
+        .retain(|one| Url::parse(&one.repository).is_ok_and(|url| url.same_repository(&own)));
+    Ok(review.branches)
+}
+
+fn text(target: &str, commit: &str, pushed: &[ProposedBranch]) -> String {
+    let mut text = format!(
+        "Fetched {target} at {commit}; after `git pull`, read it with `git diff HEAD...{target}`\n"
+    );
+    for one in pushed {
+        text += &match one.commit == commit {
+            true => format!("{} is pushed at this commit\n", one.branch),
+            false => format!(
+                "{} is pushed at another commit; read it with `git diff HEAD...{}`\n",
+                one.branch, one.commit
+            ),
+        };
+    }
+    text
 }
 
 /// Connects stdin and stdout to `git upload-pack` in the space.
 pub(super) async fn upload_pack(context: &Context, name: &str) -> Result<(), Failure> {
-    let script = r#"directory=$(git rev-parse --git-dir) && exec git upload-pack "$directory""#;
+    let script =
+        format!(r#"directory=$(git rev-parse --git-dir) && exec {UPLOAD_PACK} "$directory""#);
     let open = Open {
-        command: ["sh", "-c", script].map(str::to_owned).into(),
+        command: ["sh", "-c", script.as_str()].map(str::to_owned).into(),
         environment: BTreeMap::new(),
         directory: None,
         terminal: None,
         timeout: None,
     };
-    match exec::run(context, name, None, open, Reconnect::default()).await? {
+    match exec::run_without_start(context, name, open).await? {
         0 => Ok(()),
         code => Err(Failure::operation(format!("git has ended with exit code {code} in {name}"))),
     }
