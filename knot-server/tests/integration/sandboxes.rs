@@ -2,6 +2,7 @@
 
 mod copies;
 mod git;
+mod histories;
 mod mcp;
 mod outgoing;
 mod review;

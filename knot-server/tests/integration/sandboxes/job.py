@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Usage: job.py DIRECTORY. A coding agent mends a private repository on Gitea, and its owner reviews the work.
 
+The coding agent then rebases, loses its home and continues. The page must show what the pull request would merge.
+
 DIRECTORY has `knot` and `knot-server`. Needs Docker, git-lfs, curl, openssl, and gitea and debian.tar in target/tools.
 """
 
@@ -9,6 +11,7 @@ import html
 import json
 import os
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -89,7 +92,8 @@ def start_knot() -> Any:
     for server in json.loads(sh("knot-server status --json --data .knot/knot-1 || true"))["servers"]:
         after_servers.callback(clear_engine, server["id"])
     sh(rf"""knot template starter sandbox |
-            sed "s|^image:.*|image: {image}|; s|^repositories:.*|repositories: ['$FORGE']\ndevcontainer: true\nallow_sudo: true|" >sandbox.yaml
+            sed "s|^image:.*|image: {image}|; s|^  enabled: false|  enabled: true|" |
+            sed "s|^repositories:.*|repositories: ['$FORGE']\ndevcontainer: true\nallow_sudo: true|" >sandbox.yaml
         knot host-policy allow sudo; knot template apply sandbox.yaml
         knot secret add forge --kind token --scope "$FORGE" <gitea/token""")
     return dev
@@ -156,13 +160,17 @@ def meet_limits(agent: Agent) -> None:
     assert found == "/tmp/control\n", found
 
 
+def review_page(password: str, space: str) -> str:
+    login = json.dumps({"user": "admin", "password": password})
+    return sh(f"""curl -sSf -c cookies -H "Origin: $KNOT_URL" "$KNOT_URL/api/v1/sign-in" --json '{login}'
+        curl -sSf -b cookies "$KNOT_URL/spaces/{space}/review" """)
+
+
 def review(password: str, space: str) -> None:
     sh("""git clone -q "$FORGE/app.git" -b bot/fix pushed; cd pushed; sh test; seq 9000 | cmp - new.bin
         test -z "$(git tag)"; test "$(git rev-parse origin/main)" = "$(git -C ~/app rev-parse main)"
         cd ~/app; knot space fetch app; test "$(git rev-parse knot/app)" = "$(git -C ~/pushed rev-parse HEAD)" """)
-    login = json.dumps({"user": "admin", "password": password})
-    page = sh(f"""curl -sSf -c cookies -H "Origin: $KNOT_URL" "$KNOT_URL/api/v1/sign-in" --json '{login}'
-        curl -sSf -b cookies "$KNOT_URL/spaces/{space}/review" """)
+    page = review_page(password, space)
     for text in [html.unescape(re.sub("<[^>]*>", "", page)), sh("knot space review app")]:
         for part in ["+26190 doubled is 52380", "sh test", "<b>Mend</b>", "/tmp/control",
                      "refs/heads/bot/fix", "refs/heads/main", "refs/tags/v1", "may push only", "anna/other"]:
@@ -172,6 +180,61 @@ def review(password: str, space: str) -> None:
     fetched = [entry["text"] for entry in found["hosts"] if entry["outcome"] == "fetched"]
     assert fetched and len(fetched) == len(set(fetched)), found
     assert not found["has_withheld"] and not found["is_base_unconfirmed"], found
+
+
+def push_to_main(script: str) -> None:
+    sh(f"""cd app; {script}; git add .; git -c user.name=bert -c user.email=bert@example.org commit -qm More
+        git push -q "$FORGE/app.git" main""")
+
+
+def rebase(agent: Agent) -> None:
+    """Removes a colleague's work from the branch, after the last backup."""
+    sh("knot backup now app")
+    push_to_main("echo release >release.sh; echo guard >guard.py")
+    agent.run("git pull --rebase origin main && git rm guard.py && git commit -m Tidy && git push --force origin bot/fix")
+    push_to_main("echo later >later")
+
+
+def lose_home(home: Any, space: str) -> None:
+    """Kills the home and the container, and continues the space on the other server."""
+    pushed = sh("git ls-remote $FORGE/app.git refs/heads/bot/fix | cut -f 1")
+    holders = f"(grep -rl {pushed} .knot/*/journals || true) | cut -d / -f 2 | uniq | wc -l"
+    eventually("both servers to store the push", lambda: sh(holders) == "2")
+    os.kill(home["pid"], signal.SIGKILL)
+    sh(f"docker ps -q --filter label=knot.space={space} | xargs docker kill")
+    del os.environ["KNOT_COPIES"]
+
+    def has_continued() -> bool:
+        sh("knot space continue app >&2 || true")
+        shown = json.loads(sh("knot --json space show app"))
+        return bool(shown["home"] != home["name"] and shown["enterable"])
+
+    eventually("the space to continue", has_continued)
+
+
+def compare_with_pull_request(password: str, space: str) -> None:
+    def changes(diff: str) -> list[str]:
+        # Gitea may shorten the ids of files differently.
+        return [line for line in diff.strip().splitlines() if not line.startswith("index ")]
+
+    merged = sh("""api() { curl -sSf --cacert ca.pem -u "anna:$(cat gitea/token)" "${FORGE%/anna}/api/v1/repos/anna/app/$1" "${@:2}"; }
+        api pulls --json '{"base": "main", "head": "bot/fix", "title": "Mend"}' >/dev/null
+        api pulls/1.diff""")
+    assert "-guard" in merged and "release" not in merged and "later" not in merged, merged
+    branches, _ = review_page(password, space).split("<h2>Not pushed</h2>")
+    [diff] = re.findall('aria-label="Diff">(.*?)</pre>', branches, re.DOTALL)
+    shown = "\n".join(html.unescape(line) for line in re.findall("<span[^>]*>(.*?)</span>", diff))
+    assert changes(shown) == changes(merged), f"the page shows:\n{shown}\nthe pull request has:\n{merged}"
+    found = json.loads(sh("knot --json space review app"))
+    [branch] = found["branches"]
+    assert branch["changes"]["notes"] == [] and not found["is_base_unconfirmed"], found
+    assert any(entry["text"] == "refs/tags/v1" for entry in found["pushes"]), found
+
+    fetched = json.loads(sh("knot space stop app >&2; cd app; knot --json space fetch app bot/fix"))
+    assert fetched["pushed"] == [{"branch": "bot/fix", "commit": branch["commit"]}], fetched
+    assert changes(sh(f"git -C app diff main...{branch['commit']}")) == changes(merged)
+    assert json.loads(sh("knot --json space show app"))["desired"] == "stopped"
+    sh("knot space start app")
 
 
 def revoke(agent: Agent) -> None:
@@ -204,7 +267,11 @@ def main(programs: Path) -> None:
     mend(agent)
     meet_limits(agent)
     review(dev["admin"]["password"], space)
-    revoke(agent)
+    rebase(agent)
+    [lost] = [server for server in dev["servers"] if server["name"] == shown["home"]]
+    lose_home(lost, space)
+    compare_with_pull_request(dev["admin"]["password"], space)
+    revoke(Agent(token))
     print("the job is done")
 
 

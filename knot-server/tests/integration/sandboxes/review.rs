@@ -188,8 +188,18 @@ fn the_owner_reviews_and_fetches_the_work() {
     stdout(world.command("space fetch box").current_dir(clone.path()));
     assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"42\n");
 
+    world.shell("box", "echo 43 >answer; git commit -qam Again");
+    let commit = world.shell("box", "git rev-parse HEAD");
+    world.knot("space stop box");
+    let fetched = stdout(world.command("space fetch box").current_dir(clone.path()));
+    assert!(fetched.contains(commit.trim()), "{fetched}");
+    assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"43\n");
+    assert!(review(&world, ENTRANCE)["unpushed"]["problem"].is_string());
+    assert_eq!(world.cluster.get(HOME, "/spaces/box").ok()["desired"], "stopped");
+
     world.cluster.kill(HOME);
     let found = review(&world, ENTRANCE);
     assert_eq!(found["unreachable"].as_array().unwrap().len(), 1);
-    assert!(found["base"].is_string() && found["is_base_unconfirmed"] == true, "{found}");
+    assert!(found["base"].is_string() && found["is_base_unconfirmed"] == false, "{found}");
+    assert!(has(&found["hosts"], "other.example:80", "refused"), "{found}");
 }

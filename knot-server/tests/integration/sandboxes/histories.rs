@@ -1,0 +1,325 @@
+//! git judges the review: after a generated history, each branch has the diff of `git diff main...branch` in a fresh clone.
+//!
+//! The gate, the journals and the script are real, and a task runs the script as an agent would. The space's home
+//! never answers the server that makes the review, so its pushes count only through their copies.
+//!
+//! `KNOT_REVIEWS_SEED` is the first seed, and `KNOT_REVIEWS_COUNT` the number of histories.
+
+use std::{collections::BTreeMap, fs, net::Ipv4Addr, path::Path, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use knot_api::review::Review;
+use knot_core::{
+    agent::{Command, Exit, FromAgent, MAX_CHUNK, Open},
+    id::{Id, ServerId},
+    model::Space,
+    secrets::Keyring,
+    wire::{MAX_AGENT_FRAME, read_frame, write_frame},
+};
+use knot_facts::{
+    journal::{Holders, Journals, Line},
+    secrets::git,
+};
+use knot_server::app::ReachError;
+use knot_test_support::forge::Forge;
+use parking_lot::Mutex;
+use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus, seq::IndexedRandom as _};
+use serde_json::json;
+use tokio::{io::DuplexStream, net::TcpListener, process};
+use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
+
+use crate::{
+    api::fixture::{Client, Server, fetch, start_server},
+    life::cluster::until,
+};
+
+const STEPS: &str = include_str!("histories.sh");
+const SECRET: &str = "hush-0123456789";
+const LENGTH: usize = 20;
+/// The verbs of the script, and two that give the space a new home. Frequent ones stand twice.
+const VERBS: [&str; 19] = [
+    "commit",
+    "switch",
+    "push",
+    "push",
+    "delete",
+    "rebase",
+    "rebase",
+    "merge",
+    "shallow",
+    "submodule",
+    "disguise",
+    "main_moves",
+    "main_moves",
+    "main_is_rewritten",
+    "main_merges",
+    "colleague_helps",
+    "back_up",
+    "move",
+    "continue",
+];
+
+/// The journal of a space's home, which is lost on drop.
+struct Home {
+    journals: Journals,
+    _spreading: AbortOnDropHandle<()>,
+    _directory: tempfile::TempDir,
+}
+
+/// The server that makes the review, as a home with this id sees it.
+struct Holder(ServerId, Journals);
+
+impl Holders for Holder {
+    fn linked(&self) -> Vec<ServerId> {
+        vec![ServerId::default()]
+    }
+
+    fn send(&self, _: ServerId, space: Id<Space>, lines: Vec<Line>) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.1.keep(self.0, space, lines).await.is_ok() })
+    }
+}
+
+impl Home {
+    fn new(keyring: &Keyring, holder: &Journals) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let journals = Journals::new(directory.path().to_owned(), keyring.clone());
+        let spreading = journals.clone().spread(Holder(ServerId(Uuid::new_v4()), holder.clone()));
+        let spreading = AbortOnDropHandle::new(tokio::spawn(spreading));
+        Self { journals, _spreading: spreading, _directory: directory }
+    }
+}
+
+/// A confined space with the repositories `app` and `lib`.
+struct Scene {
+    server: Server,
+    anna: Client,
+    space: Id<Space>,
+    journals: Journals,
+    home: Arc<Mutex<Home>>,
+    urls: [String; 2],
+    directory: tempfile::TempDir,
+    _tasks: [AbortOnDropHandle<()>; 2],
+}
+
+impl Scene {
+    async fn start(forge: &Forge, seed: u64) -> Self {
+        let urls = ["app", "lib"].map(|name| {
+            let path = format!("team/{name}{seed}");
+            forge.commit(&path, &[("README", "hello\n")]);
+            forge.url(&path)
+        });
+        let server = start_server().await;
+        let keyring = server.app.keys.keyring().clone();
+        let journals = Journals::new(server.directory.path().join("journals"), keyring.clone());
+        server.app.journals.get_or_init(|| journals.clone());
+        let team = forge.url("team");
+        let template = format!("name: box\nplatform: docker\nimage: x\nrepositories: ['{team}']\n");
+        server.root().await.apply(&template).await.ok();
+        let anna = server.create_user("anna").await;
+        let secret = json!({"name": "forge", "kind": "token", "value": SECRET, "scope": [team]});
+        anna.post("/me/secrets", secret).await.ok();
+        let limits = json!({"templates": ["box"], "repositories": urls, "push": ["bot/*"]});
+        let token = anna.post("/me/tokens", json!({"name": "bot", "confined": limits})).await.ok();
+        let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..anna.clone() };
+        let wanted = json!({"name": "work", "template": "box", "repository": {"url": urls[0]}});
+        let created = bot.post("/spaces", wanted).await.ok();
+        let space: Id<Space> = created["id"].as_str().unwrap().parse().unwrap();
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (directory, host) = (tempfile::tempdir().unwrap(), forge.address);
+        let gate = format!("http://{}/http/{host}/", listener.local_addr().unwrap());
+        fs::create_dir(directory.path().join("home")).unwrap();
+        for (home, way) in [("home", gate), (".", format!("http://bert:{SECRET}@{host}/"))] {
+            let settings = format!("[url \"{way}\"]\ninsteadOf = http://{host}/\n");
+            fs::write(directory.path().join(home).join(".gitconfig"), settings).unwrap();
+        }
+        let home = Arc::new(Mutex::new(Home::new(&keyring, &journals)));
+        let serving = Arc::clone(&home);
+        let gate = tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let record = serving.lock().journals.for_git(space);
+                tokio::spawn(git::serve(keyring.clone(), space, stream, record));
+            }
+        });
+        let (agents, root) = (Arc::clone(&server.agents), directory.path().to_owned());
+        let agent = tokio::spawn(async move {
+            loop {
+                let (_, session) = agents.next_session_unbounded().await;
+                let root = root.clone();
+                tokio::spawn(async move { answer(session, &root).await });
+            }
+        });
+        let tasks = [gate, agent].map(AbortOnDropHandle::new);
+        Self { server, anna, space, journals, home, urls, directory, _tasks: tasks }
+    }
+
+    async fn step(&self, mut verb: &str, number: usize) {
+        if matches!(verb, "move" | "continue") {
+            self.wait_for_copies().await;
+            *self.home.lock() = Home::new(self.server.app.keys.keyring(), &self.journals);
+            if verb == "move" {
+                return;
+            }
+            verb = "restore";
+        }
+        let mut shell = program("sh", self.directory.path());
+        shell.args(["-c", STEPS, "sh", verb, &number.to_string()]);
+        let output = shell.env("APP", &self.urls[0]).env("LIB", &self.urls[1]).output().await;
+        let output = output.unwrap();
+        assert!(output.status.success(), "{verb}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    async fn wait_for_copies(&self) {
+        let journals = self.home.lock().journals.clone();
+        let written = journals.read(self.space).await.unwrap();
+        let are_copied = async || {
+            let copies = self.journals.read_copies(self.space).await;
+            let missing = written.iter().find(|line| !copies.contains(line));
+            missing.map_or(Ok(()), |line| Err(format!("no copy of {line:?}")))
+        };
+        until(are_copied).await.unwrap();
+    }
+
+    async fn review(&self) -> Review {
+        self.wait_for_copies().await;
+        serde_json::from_value(self.anna.get("/spaces/work/review").await.ok()).unwrap()
+    }
+
+    /// Compares the review with the verdict of git, and returns it.
+    async fn judge(&self) -> Review {
+        self.step("judge", 0).await;
+        let mut expected = BTreeMap::new();
+        for file in fs::read_dir(self.directory.path().join("expected")).unwrap() {
+            let file = file.unwrap();
+            let name = format!("bot/{}", file.file_name().to_string_lossy());
+            expected.insert(name, fs::read_to_string(file.path()).unwrap());
+        }
+        let (review, mut shown) = (self.review().await, BTreeMap::new());
+        for branch in &review.branches {
+            let changes = &branch.changes;
+            assert_eq!((branch.target.as_deref(), &changes.problem), (Some("main"), &None));
+            let [target, base, diff] = [&branch.target_commit, &changes.base, &changes.diff]
+                .map(|one| one.clone().unwrap());
+            let text =
+                format!("{}\n{target}\n{base}\n{diff}{}", branch.commit, changes.submodule_diff);
+            shown.insert(branch.branch.clone(), text);
+        }
+        assert!(expected.contains_key("bot/first"));
+        assert_eq!(shown, expected);
+        review
+    }
+
+    fn write(&self, path: &str, content: &str) {
+        fs::write(self.directory.path().join("space").join(path), content).unwrap();
+    }
+}
+
+/// Returns a program with none of this machine's settings.
+fn program(name: &str, directory: &Path) -> process::Command {
+    let mut program = process::Command::new(name);
+    program.current_dir(directory).env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+    program.envs([
+        ("GIT_CONFIG_NOSYSTEM", "1"),
+        ("GIT_TERMINAL_PROMPT", "0"),
+        ("GIT_CONFIG_PARAMETERS", "'user.name=bot' 'user.email=bot@git.example'"),
+    ]);
+    program
+}
+
+/// Runs the command of a session in the space's checkout.
+async fn answer(mut session: DuplexStream, root: &Path) {
+    let open: Option<Open> = read_frame(&mut session, MAX_AGENT_FRAME).await.unwrap();
+    let Some(Open::Exec(spec)) = open else { panic!("expected a command") };
+    let Command::Program(words) = spec.command else { panic!("expected a program") };
+    let mut command = program(&words[0], &root.join("space"));
+    let output = command.args(&words[1..]).env("HOME", root.join("home")).output().await.unwrap();
+    let mut frames = Vec::new();
+    for part in output.stdout.chunks(MAX_CHUNK) {
+        frames.push(FromAgent::Stdout(Bytes::copy_from_slice(part)));
+    }
+    frames.push(FromAgent::Stderr(Bytes::from(output.stderr)));
+    frames.push(FromAgent::Exit(Exit::Code(output.status.code().unwrap())));
+    for frame in &frames {
+        write_frame(&mut session, frame, MAX_AGENT_FRAME).await.unwrap();
+    }
+}
+
+fn forge() -> Option<Forge> {
+    let forge = Forge::start(Ipv4Addr::LOCALHOST.into())?;
+    forge.protect("team", SECRET);
+    Some(forge)
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn each_branch_shows_what_git_would_merge() {
+    let Some(forge) = forge() else { return };
+    let variable = |name: &str, default: u64| {
+        std::env::var(name).map_or(default, |number| number.parse().unwrap())
+    };
+    let first = variable("KNOT_REVIEWS_SEED", 0);
+    for seed in first..first + variable("KNOT_REVIEWS_COUNT", 4) {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let scene = Scene::start(&forge, seed).await;
+        eprintln!("KNOT_REVIEWS_SEED={seed}");
+        for position in 0..=LENGTH {
+            let verb = if position == 0 { "begin" } else { *VERBS.choose(&mut random).unwrap() };
+            let number = 100 * position + random.random_range(0..100_usize);
+            eprintln!("  {verb} {number}");
+            scene.step(verb, number).await;
+        }
+        scene.write("draft", "not pushed\n");
+        let unpushed = scene.judge().await.unpushed.unwrap();
+        assert!(unpushed.lines().contains(&"+not pushed"), "{unpushed:?}");
+        scene.server.stop.cancel();
+    }
+}
+
+#[tokio::test]
+async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
+    let Some(forge) = forge() else { return };
+    let scene = Scene::start(&forge, 0).await;
+    // The colleague adds `file1`, and the space removes it again after its rebase.
+    let story =
+        [("begin", 12), ("main_moves", 113), ("rebase", 200), ("push", 301), ("submodule", 412)];
+    for (verb, number) in story.into_iter().chain([("continue", 500), ("disguise", 600)]) {
+        scene.step(verb, number).await;
+    }
+    let mut init = program("git", &scene.directory.path().join("space"));
+    assert!(init.args(["init", "-q", "tool"]).output().await.unwrap().status.success());
+    scene.write("tool/main.rs", "nested\n");
+    scene.write("lib/README", "uncommitted\n");
+    scene.write("big", &"x".repeat(9 << 20));
+
+    let review = scene.judge().await;
+    assert!(review.branches[0].changes.lines().contains(&"--- a/file1"), "{review:?}");
+    assert!(review.branches[0].changes.submodule_diff.contains("b/lib/file0"), "{review:?}");
+    let unpushed = review.unpushed.unwrap();
+    let added = unpushed.lines().into_iter().filter(|line| line.starts_with('+'));
+    assert_eq!(
+        Vec::from_iter(added),
+        ["+++ b/lib/README", "+uncommitted", "+++ b/tool/main.rs", "+nested"]
+    );
+    assert!(matches!(&unpushed.notes[..], [note] if note.contains("big")), "{unpushed:?}");
+
+    let browser = scene.server.sign_in_browser("root").await;
+    let request =
+        browser.http.get(format!("http://{}/spaces/{}/review", scene.server.address, scene.space));
+    let page = fetch(request.header("cookie", &browser.cookies)).await.text;
+    let (branches, rest) = page.split_once("<h2>Not pushed</h2>").unwrap();
+    assert!(branches.contains("bot/first into main") && branches.contains("--- a/file1"), "{page}");
+    assert!(rest.contains("+nested") && !branches.contains("+nested"), "{page}");
+
+    // The branches need neither the token nor a running space.
+    let token = scene.server.replica.get(scene.space).unwrap().confined_to.unwrap();
+    assert!(scene.anna.delete(&format!("/me/tokens/{token}")).await.status.is_success());
+    scene.server.agents.fail_with(ReachError::NotRunning);
+    let stopped = scene.review().await;
+    assert_eq!(stopped.branches.len(), review.branches.len());
+    for (now, before) in stopped.branches.iter().zip(&review.branches) {
+        assert_eq!((&now.commit, &now.target_commit), (&before.commit, &before.target_commit));
+        assert!(now.changes.diff.is_none() && now.changes.problem.is_some(), "{now:?}");
+    }
+}
