@@ -2,6 +2,7 @@
 //!
 //! It records each HTTP request. Programs in spaces report what they do with requests for [`Forge::signal`].
 
+mod gitlab;
 mod http;
 mod ssh;
 
@@ -18,7 +19,7 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 pub use self::http::Request;
-use self::http::Rules;
+use self::{gitlab::GitLab, http::Rules};
 use crate::{commands::succeed, engine::have_programs, ports::port, wait::eventually};
 
 /// A git host. It is stopped on drop.
@@ -66,6 +67,39 @@ impl Forge {
             runtime.enable_all().build().unwrap().block_on(serve);
         });
         Some(Self { address, ssh, rules, server: Some((stop, thread)), directory })
+    }
+
+    /// Like [`Forge::start`], for a host with the habits of GitLab. The name of each repository must end in `.git`, and
+    /// Git LFS needs a [token](Forge::protect).
+    pub fn start_like_gitlab(ip: IpAddr) -> Option<Self> {
+        let forge = Self::start(ip)?;
+        *forge.rules.gitlab.lock() = Some(GitLab::default());
+        Some(forge)
+    }
+
+    fn gitlab<T>(&self, action: impl FnOnce(&mut GitLab) -> T) -> T {
+        action(self.rules.gitlab.lock().as_mut().expect("a host like GitLab"))
+    }
+
+    /// Stores a file in Git LFS, and returns its pointer.
+    pub fn store_large_file(&self, content: &[u8]) -> String {
+        let (oid, size) = (self.gitlab(|host| host.store(content.to_vec().into())), content.len());
+        format!("version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {size}\n")
+    }
+
+    /// Returns the ids of the files in Git LFS.
+    pub fn large_files(&self) -> Vec<String> {
+        self.gitlab(|host| host.files.keys().cloned().collect())
+    }
+
+    /// Serves this number of requests for Git LFS, and then answers 429 for a second.
+    pub fn limit_after(&self, requests: usize) {
+        self.gitlab(|host| host.allowed = Some(requests));
+    }
+
+    /// Returns the number of requests that this limit has refused.
+    pub fn limited_requests(&self) -> usize {
+        self.gitlab(|host| host.refusals)
     }
 
     /// Closes all connections, and refuses new ones.

@@ -39,7 +39,7 @@ pub enum Event {
     Connected(String),
     /// The gate has refused a connection to this `HOST:PORT`.
     Refused(String),
-    /// The gate has passed on a fetch of the repository with this URL.
+    /// The gate has passed on a fetch of the repository with this URL. For Git LFS, ` (Git LFS)` follows.
     Fetched(String),
     /// The space has tried to change one reference. A push of several references is several events.
     Push {
@@ -63,6 +63,17 @@ pub enum Event {
     },
     /// The gate has reached its limit for one kind of event, and reports no further ones of that kind.
     Omitted,
+    /// The gate has sent a file to Git LFS.
+    Uploaded {
+        /// The repository's URL.
+        repository: String,
+        /// The file's id, which is its SHA-256.
+        oid: String,
+        /// The file's size, in bytes.
+        size: u64,
+        /// Whether the git host has confirmed the upload.
+        is_confirmed: bool,
+    },
 }
 
 /// The outcome of a push to one reference.

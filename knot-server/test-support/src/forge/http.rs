@@ -17,7 +17,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::git;
+use super::{
+    git,
+    gitlab::{GitLab, without_suffix},
+};
 use crate::commands::with_input;
 
 /// A request that has arrived.
@@ -42,6 +45,8 @@ pub(super) struct Rules {
     /// The parts of paths whose requests must wait.
     pub(super) held: watch::Sender<Vec<String>>,
     pub(super) requests: Mutex<Vec<Request>>,
+    /// The state of a host with the habits of GitLab.
+    pub(super) gitlab: Mutex<Option<GitLab>>,
 }
 
 impl Rules {
@@ -52,6 +57,7 @@ impl Rules {
             answers: Mutex::default(),
             held: watch::Sender::new(Vec::new()),
             requests: Mutex::default(),
+            gitlab: Mutex::default(),
         }
     }
 
@@ -86,8 +92,20 @@ async fn serve(
     rules.requests.lock().push(request.clone());
     let mut held = rules.held.subscribe();
     held.wait_for(|parts| !parts.iter().any(|part| request.path.contains(part))).await.ok();
+    let is_gitlab = rules.gitlab.lock().is_some();
+    if is_gitlab && let Some(response) = without_suffix(&uri) {
+        return response;
+    }
     if let Some((status, (name, value))) = rules.answer(&request) {
         return Response::builder().status(status).header(name, value).body(Body::empty()).unwrap();
+    }
+    let of_lfs = rules
+        .gitlab
+        .lock()
+        .as_mut()
+        .and_then(|host| host.answer(&method, uri.path(), &headers, &body));
+    if let Some(response) = of_lfs {
+        return response;
     }
 
     let mut backend = git(&rules.root);

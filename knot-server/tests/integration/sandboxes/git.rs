@@ -1,5 +1,7 @@
 //! The git gate, between the real git and `git http-backend`.
 
+mod gitlab;
+
 use std::{net::Ipv4Addr, sync::Arc};
 
 use axum::{
@@ -65,6 +67,7 @@ impl Scene {
         let record = git::Recorder::new(move |event| seen.lock().push(event));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
+                stream.set_nodelay(true).ok();
                 tokio::spawn(git::serve(keyring.clone(), id, stream, record.clone()));
             }
         });
@@ -164,7 +167,7 @@ async fn only_the_named_repository_and_branches_are_served() {
     assert!(matches!(reply, Reply::Denied { why } if why.contains("the git gate adds it")));
 
     forge.answer(APP, 302, ("location", forge.url("moved")));
-    scene.refuses("git fetch", "follows no redirect").await;
+    scene.refuses("git fetch", "does not follow this redirect").await;
     assert!(forge.requests("moved").is_empty());
 }
 

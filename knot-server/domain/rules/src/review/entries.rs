@@ -38,7 +38,7 @@ pub(super) fn arrange(mut lines: Vec<Line>) -> Review {
             Kind::End => {}
             Kind::File => review.files.push(entry),
             Kind::Host | Kind::RefusedHost => review.hosts.push(entry),
-            Kind::Push | Kind::RefusedPush => review.pushes.push(entry),
+            Kind::Push | Kind::RefusedPush | Kind::Upload => review.pushes.push(entry),
             _ => review.has_gaps = true,
         }
     }

@@ -38,6 +38,8 @@ pub enum Kind {
     Push,
     /// A reference whose push was refused, or the repository if the gate knows no reference.
     RefusedPush,
+    /// The id of a file that was sent to Git LFS.
+    Upload,
     /// Lines are missing. The kinds of newer releases count as that too.
     #[default]
     #[serde(other)]
@@ -108,6 +110,10 @@ impl Line {
             Event::Connected(to) => self.with(Kind::Host, to, String::new(), "connected"),
             Event::Fetched(url) => self.with(Kind::Host, url, String::new(), "fetched"),
             Event::Refused(to) => self.with(Kind::RefusedHost, to, String::new(), "refused"),
+            Event::Uploaded { repository, oid, size, is_confirmed } => {
+                let detail = format!("{repository}, upload of {size} bytes to Git LFS");
+                self.with(Kind::Upload, oid, detail, if is_confirmed { "accepted" } else { "sent" })
+            }
             Event::GitRefused { repository, why } => {
                 self.with(Kind::RefusedHost, repository, why, "refused")
             }

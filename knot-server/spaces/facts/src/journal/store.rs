@@ -48,6 +48,7 @@ impl Store {
             Kind::Host => "hosts",
             Kind::RefusedHost | Kind::RefusedPush => "refusals",
             Kind::Push => "pushes",
+            Kind::Upload => "uploads",
             Kind::Gap => "gap",
         };
         let directory = self.directory.join(space.to_string());

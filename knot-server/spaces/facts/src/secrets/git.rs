@@ -8,6 +8,8 @@ mod commands;
 mod host;
 mod lfs;
 mod push;
+mod record;
+mod redirects;
 mod route;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -15,22 +17,17 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::{
-    Method, Request, Response, StatusCode,
+    Request, Response, StatusCode,
     body::Incoming,
-    header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue},
+    header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER},
     server::conn::http1,
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use knot_core::{
-    agent::gate_events::{Event, PushOutcome},
-    id::Id,
-    model::Space,
-    secrets::Keyring,
-};
+use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
 use knot_input::repository::Url;
 use parking_lot::Mutex;
-use reqwest::{Body, RequestBuilder};
+use reqwest::Body;
 use serde_json::json;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -40,8 +37,9 @@ use tokio::{
 pub(super) use self::access::admit;
 use self::{
     access::Access,
-    host::{Hosts, Refusal, send, with_body},
+    host::{Cause, Hosts, Refusal, send, with_body},
     lfs::Lfs,
+    record::{Entry, Log, Subject},
     route::{RECEIVE_PACK, Route, UPLOAD_PACK},
 };
 pub use self::{
@@ -56,7 +54,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of a connection's buffer in each direction, and of the head of a request, in bytes.
 const MAX_BUFFER: usize = 128 << 10;
 
-/// Receives the fetches, pushes and refusals of one space.
+/// Receives the fetches, pushes, uploads and refusals of one space.
 #[derive(Clone)]
 pub struct Recorder(Arc<dyn Fn(Event) + Send + Sync>);
 
@@ -78,8 +76,8 @@ pub fn serve(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     record: Recorder,
 ) -> BoxFuture<'static, ()> {
-    let gate =
-        Arc::new(Gate { keyring, space, record, hosts: Hosts::default(), used: Mutex::default() });
+    let (log, hosts) = (Log::new(record), Hosts::default());
+    let gate = Arc::new(Gate { keyring, space, log, hosts, used: Mutex::default() });
     let watched = Arc::clone(&gate);
     let service = service_fn(move |request: Request<Incoming>| Arc::clone(&gate).respond(request));
     let connection: BoxFuture<'static, hyper::Result<()>> = Box::pin(
@@ -100,7 +98,7 @@ pub fn serve(
 struct Gate {
     keyring: Keyring,
     space: Id<Space>,
-    record: Recorder,
+    log: Log,
     hosts: Hosts,
     /// The repository of the last request that was allowed.
     used: Mutex<Option<Url>>,
@@ -112,111 +110,61 @@ impl Gate {
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         Box::pin(async move {
-            let path = request.uri().path().to_owned();
-            let is_lfs = path.contains("/info/lfs/");
-            let parsed = route::parse(request.method(), request.uri());
-            let begins_push = matches!(parsed, Some((_, Route::Refs(RECEIVE_PACK))));
-            let (repository, result) = match parsed {
-                Some((url, route)) => (url.to_string(), self.pass_on(url, route, request).await),
-                None => (
-                    path,
-                    Err(Refusal::denied("the git gate serves only fetches, pushes and Git LFS")),
-                ),
-            };
-            Ok(result
-                .unwrap_or_else(|refusal| self.refuse(repository, refusal, is_lfs, begins_push)))
+            let is_lfs = request.uri().path().contains("/info/lfs/");
+            let mut entry = Entry::new(&self.log, request.uri().path().to_owned());
+            let result = self.pass_on(request, &mut entry).await;
+            entry.result = Some(result.as_ref().map(|_| ()).map_err(|refusal| refusal.1.clone()));
+            Ok(result.unwrap_or_else(|refusal| refuse(refusal, is_lfs)))
         })
     }
 
     async fn pass_on(
         &self,
-        url: Url,
-        route: Route,
         request: Request<Incoming>,
+        entry: &mut Entry<'_>,
     ) -> Result<Response<Body>, Refusal> {
+        let (head, body) = request.into_parts();
+        let (url, route) = route::parse(&head.method, &head.uri).ok_or_else(|| {
+            Refusal::denied("the git gate serves only fetches, pushes and Git LFS")
+        })?;
+        entry.repository = url.to_string();
+        entry.subject = match route {
+            Route::Refs(RECEIVE_PACK) | Route::Push | Route::Upload(_) => Subject::Write,
+            Route::Refs(_) | Route::Fetch => Subject::Read,
+            Route::Batch | Route::Download(_) | Route::Locks => Subject::LargeFiles,
+        };
         let access = &Access::of(&self.keyring, self.space, &url).map_err(Refusal::denied)?;
+        entry.repository = access.url.to_string();
         *self.used.lock() = Some(url);
-        let files = Lfs { hosts: &self.hosts, access };
-        Ok(match route {
-            Route::Refs(service) => self.list_refs(access, service, request.headers()).await?,
-            Route::Fetch => {
-                let kind = "application/x-git-upload-pack-result";
-                let outer = with_options(self.post(access, UPLOAD_PACK).await?, request.headers());
-                let outer = with_body(outer, Bytes::new(), request.into_body());
-                response(kind, send(outer, kind).await?.into())
-            }
-            Route::Push => {
-                let outer = self.post(access, RECEIVE_PACK).await?;
-                response(
-                    push::RESULT,
-                    push::serve(access, outer, request.into_body(), &self.record).await?,
-                )
-            }
-            Route::Batch => response(lfs::JSON, files.batch(request).await?),
-            Route::Download(object) => response(lfs::BINARY, files.download(&object).await?),
-            Route::Upload(object) => {
-                response(lfs::BINARY, files.upload(&object, request.into_body()).await?)
-            }
-            // With this status, Git LFS continues without locks.
-            Route::Locks => {
-                return Err(Refusal(StatusCode::NOT_FOUND, "the git gate has no locks".to_owned()));
-            }
-        })
-    }
-
-    async fn list_refs(
-        &self,
-        access: &Access,
-        service: &str,
-        headers: &HeaderMap,
-    ) -> Result<Response<Body>, Refusal> {
-        if service == RECEIVE_PACK {
+        if matches!(entry.subject, Subject::Write) {
             access.branches.clone().map_err(Refusal::denied)?;
         }
-        let url = format!("{}/info/refs?service={service}", access.url);
-        let kind = format!("application/x-{service}-advertisement");
-        let outer = self.hosts.signed(access, Method::GET, &url).await?;
-        let refs = send(with_options(outer, headers), &kind).await?;
-        if service == UPLOAD_PACK {
-            self.record.note(Event::Fetched(access.url.to_string()));
-        }
-        Ok(response(&kind, refs.into()))
-    }
-
-    async fn post(&self, access: &Access, service: &str) -> Result<RequestBuilder, Refusal> {
-        let url = format!("{}/{service}", access.url);
-        let request = self.hosts.signed(access, Method::POST, &url).await?;
-        Ok(request
-            .header(CONTENT_TYPE, format!("application/x-{service}-request"))
-            .header(ACCEPT, format!("application/x-{service}-result")))
-    }
-
-    fn refuse(
-        &self,
-        repository: String,
-        Refusal(status, why): Refusal,
-        is_lfs: bool,
-        begins_push: bool,
-    ) -> Response<Body> {
-        let message = format!("knot: {why}");
-        if begins_push {
-            // git has named no reference yet.
-            self.record.note(Event::Push {
-                repository,
-                reference: String::new(),
-                old: String::new(),
-                new: String::new(),
-                outcome: PushOutcome::Refused(why),
-            });
-        } else if status != StatusCode::NOT_FOUND {
-            self.record.note(Event::GitRefused { repository, why });
-        }
-        let mut refusal = match is_lfs {
-            true => response(lfs::JSON, json!({"message": message}).to_string().into()),
-            false => response("text/plain; charset=utf-8", (message + "\n").into()),
-        };
-        *refusal.status_mut() = status;
-        refusal
+        let (hosts, headers) = (&self.hosts, &head.headers);
+        let files = Lfs { keyring: &self.keyring, space: self.space, hosts, access, headers };
+        Ok(match route {
+            Route::Refs(service) => {
+                let refs = hosts.refs(access, service, options(headers)).await?;
+                response(&format!("application/x-{service}-advertisement"), refs.into())
+            }
+            Route::Fetch => {
+                let kind = "application/x-git-upload-pack-result";
+                let outer = hosts.post(access, UPLOAD_PACK).await?.headers(options(headers));
+                response(kind, send(with_body(outer, Bytes::new(), body), kind).await?.into())
+            }
+            Route::Push => {
+                response(push::RESULT, push::serve(hosts, access, body, &mut entry.subject).await?)
+            }
+            Route::Batch => response(lfs::JSON, files.batch(body).await?),
+            Route::Download(object) => response(lfs::BINARY, files.download(&object).await?),
+            Route::Upload(object) => {
+                response(lfs::BINARY, files.upload(&object, body, &mut entry.subject).await?)
+            }
+            // Git LFS then continues without locks.
+            Route::Locks => {
+                entry.subject = Subject::Local;
+                return Err(Refusal(Cause::Unsupported, "the git gate has no locks".to_owned()));
+            }
+        })
     }
 
     /// Returns when the space may no longer use the repository of its last request.
@@ -231,14 +179,33 @@ impl Gate {
     }
 }
 
-/// Copies the only headers that a space chooses. A push has none: the host must read the same bytes as the gate.
-fn with_options(mut request: RequestBuilder, headers: &HeaderMap) -> RequestBuilder {
+/// Returns the only headers that a space chooses. A push has none: the host must read the same bytes as the gate.
+fn options(headers: &HeaderMap) -> HeaderMap {
+    let mut options = HeaderMap::new();
     for (name, value) in [("git-protocol", "version=2"), ("content-encoding", "gzip")] {
         if headers.get(name).is_some_and(|sent| sent == value) {
-            request = request.header(name, value);
+            options.insert(name, HeaderValue::from_static(value));
         }
     }
-    request
+    options
+}
+
+fn refuse(Refusal(cause, why): Refusal, is_lfs: bool) -> Response<Body> {
+    let message = format!("knot: {why}");
+    let mut refusal = match is_lfs {
+        true => response(lfs::JSON, json!({"message": message}).to_string().into()),
+        false => response("text/plain; charset=utf-8", (message + "\n").into()),
+    };
+    *refusal.status_mut() = match cause {
+        Cause::Denied => StatusCode::FORBIDDEN,
+        Cause::Unsupported => StatusCode::NOT_FOUND,
+        Cause::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
+        Cause::Failed => StatusCode::BAD_GATEWAY,
+    };
+    if let Cause::Limited(Some(wait)) = cause {
+        refusal.headers_mut().insert(RETRY_AFTER, wait);
+    }
+    refusal
 }
 
 fn response(kind: &str, body: Body) -> Response<Body> {

@@ -32,7 +32,7 @@ pub(super) struct Push {
 }
 
 /// The change of one ref.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Command {
     pub(super) old: String,
     pub(super) new: String,

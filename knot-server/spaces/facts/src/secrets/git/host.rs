@@ -1,7 +1,7 @@
 //! Requests to git hosts, and to their storage for Git LFS.
 //!
 //! Users name these hosts, so each address is checked. A space gets no header and no error page of a host,
-//! because both can repeat the token.
+//! because both can repeat the token. The exception is a `Retry-After` that holds a time.
 //!
 //! The template's `*` covers only HTTPS hosts with public addresses. Its `repositories` must name any other host, also
 //! one that only stores the files of Git LFS, or that only a proxy can resolve.
@@ -19,11 +19,15 @@ use knot_input::{outbound, repository};
 use parking_lot::Mutex;
 use reqwest::{
     Body, Client, Method, RequestBuilder, Response, StatusCode, Url,
-    header::{CONTENT_LENGTH, CONTENT_TYPE},
+    header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER},
     redirect,
 };
 
-use super::access::{Access, specificity};
+use super::{
+    access::{Access, specificity},
+    redirects,
+    route::UPLOAD_PACK,
+};
 
 /// Some hosts speak git's protocol only with clients whose name begins like this.
 const USER_AGENT: &str = concat!("git/2 (knot-server/", env!("CARGO_PKG_VERSION"), ")");
@@ -33,25 +37,128 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_CLIENTS: usize = 4;
 /// Maximum size of a body that is read into memory, in bytes.
 const MAX_BODY: usize = 1 << 20;
+/// Maximum number of redirects that one request follows.
+const MAX_REDIRECTS: usize = 5;
 
-/// Why a request fails: a status, and a message that git shows.
-pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+/// Why a request fails: a cause, and a message that git shows.
+pub(super) struct Refusal(pub(super) Cause, pub(super) String);
+
+/// The kind of a [`Refusal`], which decides whether and when git tries again.
+pub(super) enum Cause {
+    Denied,
+    /// The gate lacks an optional part of the protocol.
+    Unsupported,
+    /// The host limits the rate of requests. Has its `Retry-After`.
+    Limited(Option<HeaderValue>),
+    Failed,
+}
 
 impl Refusal {
     pub(super) fn denied(why: impl Into<String>) -> Self {
-        Self(StatusCode::FORBIDDEN, why.into())
+        Self(Cause::Denied, why.into())
     }
 
     pub(super) fn failed(why: impl Into<String>) -> Self {
-        Self(StatusCode::BAD_GATEWAY, why.into())
+        Self(Cause::Failed, why.into())
     }
 }
 
-/// The clients of one connection of git: by origin, and by whether that may have a private address.
+/// The way to the hosts for one connection of git.
 #[derive(Default)]
-pub(super) struct Hosts(Mutex<Vec<((String, bool), Client)>>);
+pub(super) struct Hosts {
+    /// The clients: by origin, and by whether that may have a private address.
+    clients: Mutex<Vec<((String, bool), Client)>>,
+    /// The repository whose refs were listed last, and the address that has listed them.
+    listed: Mutex<Option<(repository::Url, String)>>,
+}
 
 impl Hosts {
+    /// Requests the refs of a repository for a service.
+    pub(super) async fn refs(
+        &self,
+        access: &Access,
+        service: &str,
+        headers: HeaderMap,
+    ) -> Result<Response, Refusal> {
+        Ok(self.list(access, service, headers).await?.1)
+    }
+
+    async fn list(
+        &self,
+        access: &Access,
+        service: &str,
+        headers: HeaderMap,
+    ) -> Result<(String, Response), Refusal> {
+        let path = format!("/info/refs?service={service}");
+        let (address, response) =
+            self.follow(access, access.url.to_string(), &path, headers, None).await?;
+        let response = check(response, &format!("application/x-{service}-advertisement"))?;
+        *self.listed.lock() = Some((access.url.clone(), address.clone()));
+        Ok((address, response))
+    }
+
+    /// Begins a request to a service. Like git, it uses the address that has listed the refs.
+    pub(super) async fn post(
+        &self,
+        access: &Access,
+        service: &str,
+    ) -> Result<RequestBuilder, Refusal> {
+        let listed = self.listed.lock().clone();
+        let address = match listed.filter(|(url, _)| *url == access.url) {
+            Some((_, address)) => address,
+            // git has a new connection, perhaps to another server. In version 2, the response has no refs.
+            None => {
+                let mut headers = HeaderMap::new();
+                headers.insert("git-protocol", HeaderValue::from_static("version=2"));
+                self.list(access, UPLOAD_PACK, headers).await?.0
+            }
+        };
+        let request = self.signed(access, Method::POST, &format!("{address}/{service}")).await?;
+        Ok(request
+            .header(CONTENT_TYPE, format!("application/x-{service}-request"))
+            .header(ACCEPT, format!("application/x-{service}-result")))
+    }
+
+    /// Requests a path below a repository's address, and follows redirects to the same repository. With a body, the
+    /// method is POST. Returns the last address, and its response with any status.
+    pub(super) async fn follow(
+        &self,
+        access: &Access,
+        mut address: String,
+        path: &str,
+        headers: HeaderMap,
+        body: Option<Bytes>,
+    ) -> Result<(String, Response), Refusal> {
+        for _ in 0..=MAX_REDIRECTS {
+            let url = format!("{address}{path}");
+            let request = match body.clone() {
+                Some(body) => self.signed(access, Method::POST, &url).await?.body(body),
+                None => self.signed(access, Method::GET, &url).await?,
+            };
+            let response =
+                request.headers(headers.clone()).send().await.map_err(unreachable_host)?;
+            match target(&response).and_then(|to| redirects::new_address(&access.url, &to, path)) {
+                Some(new) => address = new,
+                None => return Ok((address, response)),
+            }
+        }
+        Err(too_many_redirects())
+    }
+
+    /// Sends the request for a file, and follows redirects to any allowed address, without its headers.
+    pub(super) async fn download(
+        &self,
+        access: &Access,
+        mut request: RequestBuilder,
+    ) -> Result<Response, Refusal> {
+        for _ in 0..=MAX_REDIRECTS {
+            let response = request.send().await.map_err(unreachable_host)?;
+            let Some(to) = target(&response) else { return check(response, "") };
+            request = self.unsigned(access, Method::GET, to.as_str()).await?;
+        }
+        Err(too_many_redirects())
+    }
+
     /// Begins a request with the owner's token.
     pub(super) async fn signed(
         &self,
@@ -81,12 +188,12 @@ impl Hosts {
                 .is_ok_and(|storage| names(&access.template, &storage)),
         };
         let key = (origin, is_named);
-        let known = self.0.lock().iter().find(|one| one.0 == key).map(|one| one.1.clone());
+        let known = self.clients.lock().iter().find(|one| one.0 == key).map(|one| one.1.clone());
         if let Some(client) = known {
             return Ok(client.request(method, url));
         }
         let client = connect(&url, is_named).await?;
-        let mut clients = self.0.lock();
+        let mut clients = self.clients.lock();
         clients.truncate(MAX_CLIENTS - 1);
         clients.push((key, client.clone()));
         Ok(client.request(method, url))
@@ -97,8 +204,23 @@ fn parse(url: &str) -> Result<Url, Refusal> {
     Url::parse(url).map_err(|_| Refusal::failed("an address of the git host is not valid"))
 }
 
+/// Returns whether an address is on the repository's host and port. HTTPS can replace HTTP.
 fn is_own(access: &Access, url: &Url) -> bool {
-    Url::parse(&access.url.to_string()).is_ok_and(|own| own.origin() == url.origin())
+    Url::parse(&access.url.to_string()).is_ok_and(|own| {
+        (own.host(), own.port()) == (url.host(), url.port())
+            && [own.scheme(), "https"].contains(&url.scheme())
+    })
+}
+
+/// Returns the address that a response redirects to.
+fn target(response: &Response) -> Option<Url> {
+    let location = response.headers().get(LOCATION)?.to_str().ok()?;
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    redirects::target(response.url(), location).filter(|_| is_redirect)
+}
+
+fn too_many_redirects() -> Refusal {
+    Refusal::failed("the git host redirects too often: ask its admin to check its settings")
 }
 
 /// Returns whether a template allows an address by more than `*`.
@@ -149,9 +271,13 @@ pub(super) fn with_body(request: RequestBuilder, first: Bytes, rest: Incoming) -
     request.body(Body::wrap(StreamBody::new(chunks.map_ok(Frame::data))))
 }
 
-/// Sends a request. The response must be a success, with a content type that begins with `expected`.
+/// Sends a request, and [checks](check) the response.
 pub(super) async fn send(request: RequestBuilder, expected: &str) -> Result<Response, Refusal> {
-    let response = request.send().await.map_err(unreachable_host)?;
+    check(request.send().await.map_err(unreachable_host)?, expected)
+}
+
+/// Returns a response if it is a success, with a content type that begins with `expected`.
+pub(super) fn check(response: Response, expected: &str) -> Result<Response, Refusal> {
     let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let is_expected = kind.unwrap_or_default().starts_with(expected);
     let status = response.status().as_u16();
@@ -159,9 +285,10 @@ pub(super) async fn send(request: RequestBuilder, expected: &str) -> Result<Resp
         200..300 if is_expected => return Ok(response),
         200..300 => "that is not git's protocol, so check the address",
         300..=399 => {
-            "the git gate follows no redirect, so the owner must name the final address, which may end in .git"
+            "the git gate does not follow this redirect; if the repository has moved, the owner must name its new address"
         }
         401 | 403 | 404 => "the owner must check the address, and the rights of the git token",
+        429 => "it limits the rate of requests, so try again later",
         _ => "try again later",
     };
     let url = response.url();
@@ -169,10 +296,23 @@ pub(super) async fn send(request: RequestBuilder, expected: &str) -> Result<Resp
         "{} has answered with status {status}: {remedy}",
         url.host_str().unwrap_or_default()
     );
-    Err(Refusal::failed(with_advice(
-        why,
-        outbound::current().advice_on_status(url.as_str(), status),
-    )))
+    let cause = match response.status() {
+        StatusCode::TOO_MANY_REQUESTS => {
+            Cause::Limited(response.headers().get(RETRY_AFTER).cloned().filter(is_time))
+        }
+        _ => Cause::Failed,
+    };
+    Err(Refusal(
+        cause,
+        with_advice(why, outbound::current().advice_on_status(url.as_str(), status)),
+    ))
+}
+
+/// Returns whether a header holds a number of seconds, or has the form of HTTP's dates.
+fn is_time(value: &HeaderValue) -> bool {
+    let text = value.to_str().unwrap_or_default();
+    let is_date = text.split(' ').map(str::len).eq([4, 2, 3, 4, 8, 3]) && text.ends_with(" GMT");
+    is_date || text.parse::<u32>().is_ok()
 }
 
 /// Reads a small body.
@@ -200,6 +340,13 @@ fn unreachable_host(error: reqwest::Error) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_time_is_passed_on_as_one() {
+        let texts = ["60", "Sun, 06 Nov 1994 08:49:37 GMT", "", "hush-0123456789", "hush GMT"];
+        let passed = texts.map(|text| is_time(&HeaderValue::from_static(text)));
+        assert_eq!(passed, [true, true, false, false, false]);
+    }
 
     #[test]
     fn only_a_template_can_allow_a_host_that_is_not_public() {

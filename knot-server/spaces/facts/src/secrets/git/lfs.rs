@@ -1,12 +1,18 @@
 //! Git LFS through the git gate.
 //!
 //! A host answers a batch with addresses and headers, which often contain the token. So the space gets only
-//! addresses of the gate. For each transfer the gate asks the host again, because another server may have seen the batch.
+//! addresses of the gate. Each has a header with the host's offer, sealed for this space and this transfer. So any
+//! server can serve the transfer, without a second batch, and without memory for offers.
 
 use std::{collections::BTreeMap, slice};
 
 use bytes::Bytes;
-use hyper::{Request, body::Incoming};
+use hyper::body::{Body as _, Incoming};
+use knot_core::{
+    id::Id,
+    model::Space,
+    secrets::{Keyring, Sealed, SecretLocation},
+};
 use reqwest::{
     Body, Method, RequestBuilder,
     header::{
@@ -14,13 +20,14 @@ use reqwest::{
         HeaderValue, TRANSFER_ENCODING,
     },
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
     access::Access,
     commands::is_id,
-    host::{Hosts, Refusal, read, send, with_body},
+    host::{Hosts, Refusal, check, read, send, with_body},
+    record::Subject,
     route::Object,
 };
 
@@ -28,6 +35,8 @@ use super::{
 pub(super) const JSON: &str = "application/vnd.git-lfs+json";
 /// The content type of files.
 pub(super) const BINARY: &str = "application/octet-stream";
+/// The header of a transfer that has its sealed [`Offer`].
+const OFFER: &str = "knot-offer";
 /// The message that replaces a host's own error about a file.
 const MISSING: &str = "the git host lacks or refuses this file";
 /// Maximum number of files in a batch. Git LFS sends 100 by default.
@@ -45,7 +54,7 @@ struct Offers {
 }
 
 /// A host's answer about one file. An upload has no actions if the host has the file.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Offer {
     oid: String,
     authenticated: Option<bool>,
@@ -53,29 +62,34 @@ struct Offer {
     error: Option<Failure>,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Action {
     href: String,
     header: Option<BTreeMap<String, String>>,
+    expires_in: Option<i64>,
+    expires_at: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Failure {
     code: u16,
 }
 
-/// The files of one repository.
+/// One request for the files of a repository.
 pub(super) struct Lfs<'a> {
+    pub(super) keyring: &'a Keyring,
+    pub(super) space: Id<Space>,
     pub(super) hosts: &'a Hosts,
     pub(super) access: &'a Access,
+    pub(super) headers: &'a HeaderMap,
 }
 
 impl Lfs<'_> {
-    pub(super) async fn batch(&self, request: Request<Incoming>) -> Result<Body, Refusal> {
+    pub(super) async fn batch(&self, body: Incoming) -> Result<Body, Refusal> {
         let unknown = || Refusal::denied("the git gate does not understand this batch of Git LFS");
-        let gate = request.headers().get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
+        let gate = self.headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
         let gate: std::net::SocketAddr = gate.ok_or_else(unknown)?;
-        let bytes = read(Body::wrap(request.into_body())).await?;
+        let bytes = read(Body::wrap(body)).await?;
         let Batch { operation, objects } = serde_json::from_slice(&bytes).map_err(|_| unknown())?;
         let operation = operation.as_str();
         if !matches!(operation, "download" | "upload")
@@ -85,16 +99,24 @@ impl Lfs<'_> {
             return Err(unknown());
         }
         let offers = self.ask(operation, &objects).await?;
-        let base = format!("http://{gate}/{}", self.objects_url().replacen("://", "/", 1));
-        let answer = |Object { oid, size }: &Object| {
+        let base =
+            format!("http://{gate}/{}/info/lfs/objects", self.address().replacen("://", "/", 1));
+        let answer = |object: &Object| {
+            let Object { oid, size } = object;
             let code = match offers.iter().find(|offer| offer.oid == *oid) {
                 None => 404,
                 Some(Offer { error: Some(Failure { code }), .. }) => *code,
-                Some(offer) if offer.action(operation).is_none() => {
-                    return json!({"oid": oid, "size": size});
-                }
-                Some(_) => {
-                    let actions = json!({operation: {"href": format!("{base}/{oid}/{size}")}});
+                Some(offer) => {
+                    let Some(action) = offer.action(operation) else {
+                        return json!({"oid": oid, "size": size});
+                    };
+                    // Git LFS replaces an expired offer with its next batch.
+                    let actions = json!({operation: {
+                        "href": format!("{base}/{oid}/{size}"),
+                        "header": {OFFER: self.seal(operation, object, offer).unwrap_or_default()},
+                        "expires_in": action.expires_in,
+                        "expires_at": action.expires_at.as_deref().filter(|text| is_date(text)),
+                    }});
                     return json!({"oid": oid, "size": size, "authenticated": true, "actions": actions});
                 }
             };
@@ -108,13 +130,25 @@ impl Lfs<'_> {
         let offer = self.offer("download", object).await?;
         let action = offer.action("download").ok_or_else(|| Refusal::failed(MISSING))?;
         let request = self.follow(&offer, action, Method::GET, None).await?;
-        Ok(send(request, "").await?.into())
+        Ok(self.hosts.download(self.access, request).await?.into())
     }
 
-    pub(super) async fn upload(&self, object: &Object, content: Incoming) -> Result<Body, Refusal> {
+    pub(super) async fn upload(
+        &self,
+        object: &Object,
+        content: Incoming,
+        subject: &mut Subject,
+    ) -> Result<Body, Refusal> {
+        // The journal must have the size of what leaves the space.
+        if content.size_hint().exact() != Some(object.size) {
+            return Err(Refusal::denied(
+                "the upload's length differs from the size of its file: add the file again",
+            ));
+        }
         let offer = self.offer("upload", object).await?;
         if let Some(action) = offer.action("upload") {
             let request = self.follow(&offer, action, Method::PUT, Some(BINARY)).await?;
+            *subject = Subject::Upload(object.clone());
             send(with_body(request, Bytes::new(), content), "").await?;
         }
         if let Some(action) = offer.action("verify") {
@@ -124,12 +158,35 @@ impl Lfs<'_> {
         Ok(Body::from(""))
     }
 
-    fn objects_url(&self) -> String {
+    /// Returns the repository's address for Git LFS, which always ends in `.git`.
+    fn address(&self) -> String {
         let url = self.access.url.to_string();
-        format!("{}.git/info/lfs/objects", url.strip_suffix(".git").unwrap_or(&url))
+        format!("{}.git", url.strip_suffix(".git").unwrap_or(&url))
+    }
+
+    /// Returns the name that an offer is sealed for. No field of a space has a name like this.
+    fn transfer(&self, operation: &str, Object { oid, size }: &Object) -> String {
+        format!("git-lfs {operation} {oid} {size} {}", self.access.url)
+    }
+
+    fn seal(&self, operation: &str, object: &Object, offer: &Offer) -> Option<String> {
+        let field = self.transfer(operation, object);
+        let location = SecretLocation { doc: self.space.into(), field: &field };
+        Some(self.keyring.seal(location, &serde_json::to_vec(offer).ok()?).ok()?.to_string())
+    }
+
+    fn open(&self, operation: &str, object: &Object) -> Option<Offer> {
+        let sealed: Sealed = self.headers.get(OFFER)?.to_str().ok()?.parse().ok()?;
+        let field = self.transfer(operation, object);
+        let location = SecretLocation { doc: self.space.into(), field: &field };
+        serde_json::from_slice(self.keyring.open(location, &sealed).ok()?.expose()).ok()
     }
 
     async fn offer(&self, operation: &str, object: &Object) -> Result<Offer, Refusal> {
+        if let Some(offer) = self.open(operation, object) {
+            return Ok(offer);
+        }
+        // A server of an earlier release has answered the batch, or one with a data key that has not arrived here.
         let offer = self.ask(operation, slice::from_ref(object)).await?.pop();
         offer.filter(|offer| offer.error.is_none()).ok_or_else(|| Refusal::failed(MISSING))
     }
@@ -138,11 +195,11 @@ impl Lfs<'_> {
         if operation != "download" {
             self.access.branches.clone().map_err(Refusal::denied)?;
         }
-        let url = format!("{}/batch", self.objects_url());
         let batch = json!({"operation": operation, "transfers": ["basic"], "objects": objects});
-        let request = self.hosts.signed(self.access, Method::POST, &url).await?;
-        let response =
-            send(request.header(ACCEPT, JSON).header(CONTENT_TYPE, JSON).json(&batch), "").await?;
+        let (path, body) = ("/info/lfs/objects/batch", Some(Bytes::from(batch.to_string())));
+        let (_, response) =
+            self.hosts.follow(self.access, self.address(), path, headers_for(JSON), body).await?;
+        let response = check(response, "")?;
         // The parser's error could quote the token.
         let offers =
             serde_json::from_slice::<Offers>(&read(response.into()).await?).map_err(|_| {
@@ -177,11 +234,7 @@ impl Offer {
 
 impl Action {
     fn headers(&self, kind: Option<&'static str>) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        if let Some(kind) = kind {
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-            headers.insert(ACCEPT, HeaderValue::from_static(JSON));
-        }
+        let mut headers = kind.map(headers_for).unwrap_or_default();
         for (name, value) in self.header.iter().flatten() {
             if let (Ok(name), Ok(value)) =
                 (name.parse::<HeaderName>(), value.parse::<HeaderValue>())
@@ -192,4 +245,17 @@ impl Action {
         }
         headers
     }
+}
+
+/// Returns the headers of a request with this type of content.
+fn headers_for(kind: &'static str) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(ACCEPT, HeaderValue::from_static(JSON));
+    headers
+}
+
+/// Returns whether a text has only the characters of a time in RFC 3339, and so cannot repeat a token.
+fn is_date(text: &str) -> bool {
+    text.contains(':') && text.bytes().all(|byte| b"0123456789-:.+TZ".contains(&byte))
 }

@@ -1,55 +1,29 @@
-//! Passes on a push if all its commands are allowed, and records the outcome of each.
+//! Passes on a push if all its commands are allowed, and finds the outcome of each.
+
+use std::iter::repeat;
 
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use knot_core::agent::gate_events::{Event, PushOutcome};
-use reqwest::{Body, RequestBuilder};
+use knot_core::agent::gate_events::PushOutcome;
+use reqwest::Body;
 
 use super::{
-    Recorder,
     access::Access,
-    commands::{Command, Push},
-    host::{Refusal, read, send, with_body},
+    commands::Push,
+    host::{Hosts, Refusal, read, send, with_body},
+    record::Subject,
+    route::RECEIVE_PACK,
 };
 
 /// The content type of a report.
 pub(super) const RESULT: &str = "application/x-git-receive-pack-result";
 
-/// Records a push when it is dropped, so that a space cannot hide one by closing its connection.
-struct Attempt<'a> {
-    push: &'a Push,
-    access: &'a Access,
-    record: &'a Recorder,
-    verdicts: Vec<Option<Result<(), String>>>,
-}
-
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        let mut verdicts = self.verdicts.drain(..);
-        for Command { old, new, name } in &self.push.commands {
-            let outcome = match verdicts.next().flatten() {
-                None => PushOutcome::Sent,
-                Some(Ok(())) => PushOutcome::Accepted,
-                Some(Err(why)) => PushOutcome::Refused(why),
-            };
-            let (repository, reference) = (self.access.url.to_string(), name.clone());
-            self.record.note(Event::Push {
-                repository,
-                reference,
-                old: old.clone(),
-                new: new.clone(),
-                outcome,
-            });
-        }
-    }
-}
-
-/// Returns the report for git. `request` is sent only after all commands are checked.
+/// Returns the report for git. The host gets no request until all commands are checked.
 pub(super) async fn serve(
+    hosts: &Hosts,
     access: &Access,
-    request: RequestBuilder,
     mut body: Incoming,
-    record: &Recorder,
+    subject: &mut Subject,
 ) -> Result<Body, Refusal> {
     let branches = access.branches.clone().map_err(Refusal::denied)?;
     let (push, first) = read_commands(&mut body).await.ok_or_else(|| {
@@ -58,19 +32,30 @@ pub(super) async fn serve(
         )
     })?;
     if push.commands.is_empty() {
+        *subject = Subject::Local;
         return Ok(Body::from(""));
     }
-    let mut attempt = Attempt { push: &push, access, record, verdicts: Vec::new() };
     if let Some(why) = push.obstacle(&branches) {
-        attempt.verdicts.resize(push.commands.len(), Some(Err(why.clone())));
+        *subject = with_outcomes(&push, repeat(PushOutcome::Refused(why.clone())));
         // git reads the report only after it has sent its pack.
         while let Some(Ok(_)) = body.frame().await {}
         return Ok(push.rejection(&why).into());
     }
+    let request = hosts.post(access, RECEIVE_PACK).await?;
+    *subject = with_outcomes(&push, repeat(PushOutcome::Sent));
     let response = send(with_body(request, first.into(), body), RESULT).await?;
     let report = read(response.into()).await?;
-    attempt.verdicts.extend(push.verdicts(&report));
+    let outcomes = push.verdicts(&report).into_iter().map(|verdict| match verdict {
+        None => PushOutcome::Sent,
+        Some(Ok(())) => PushOutcome::Accepted,
+        Some(Err(why)) => PushOutcome::Refused(why),
+    });
+    *subject = with_outcomes(&push, outcomes);
     Ok(report.into())
+}
+
+fn with_outcomes(push: &Push, outcomes: impl Iterator<Item = PushOutcome>) -> Subject {
+    Subject::Push(push.commands.iter().cloned().zip(outcomes).collect())
 }
 
 /// Returns the commands, and all bytes that were read. The parser limits their number.

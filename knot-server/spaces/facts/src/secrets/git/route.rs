@@ -24,7 +24,7 @@ pub(super) enum Route {
 }
 
 /// A file in Git LFS.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Object {
     pub(super) oid: String,
     pub(super) size: u64,
