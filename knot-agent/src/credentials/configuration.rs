@@ -61,17 +61,18 @@ impl Settings<'_> {
         let system = match self.socket {
             None => identity + &include,
             Some(socket) => {
-                let (ssh, own) =
-                    (self.ssh(directory)?, identity + &self.credentials(socket) + &self.rewrites());
+                // The image's own settings win over these.
+                let defaults = self.ssh(directory)? + &self.template(directory)?;
+                let own = identity + &self.credentials(socket) + &self.rewrites();
                 if self.has_old_git() {
-                    let file = directory.write("gitconfig-old", &format!("{ssh}{own}"))?;
+                    let file = directory.write("gitconfig-old", &format!("{defaults}{own}"))?;
                     let parameter =
                         for_shell(Path::new(&format!("include.path={}", file.display())));
                     let others = self.variable(PARAMETERS_VARIABLE).unwrap_or_default();
                     let all = format!("{parameter} {}", others.to_string_lossy());
                     variables.insert(PARAMETERS_VARIABLE.into(), all.trim_end().into());
                 }
-                ssh + &include + &own
+                defaults + &include + &own
             }
         };
         variables.insert(SYSTEM_VARIABLE.into(), directory.write("gitconfig", &system)?.into());
@@ -107,7 +108,17 @@ impl Settings<'_> {
         for (from, to) in git_gate::rewrites(&self.git.gated, address) {
             text += &setting(&format!("url {}", quoted(&to)), "insteadOf", &from);
         }
+        let (section, key) = git_gate::SETTING;
+        text.extend(self.git.gated.iter().map(|url| setting(section, key, url)));
         text
+    }
+
+    /// Writes the template for new repositories if the space uses the git gate, and returns its setting.
+    fn template(&self, directory: &Directory) -> io::Result<String> {
+        if self.gate.is_none() {
+            return Ok(String::new());
+        }
+        Ok(setting("init", "templateDir", &git_gate::template(directory)?.to_string_lossy()))
     }
 
     /// Writes the configuration of `ssh`, and returns the setting that makes git use it.

@@ -67,6 +67,19 @@ impl Directory {
         Ok(path)
     }
 
+    /// Like [`Directory::write`], for a file that all users can run.
+    pub(crate) fn write_program(&self, name: &str, content: &str) -> io::Result<()> {
+        fs::set_permissions(self.write(name, content)?, Permissions::from_mode(0o755))
+    }
+
+    /// Creates a directory that all users can list, and returns its path.
+    pub(crate) fn add(&self, name: &str) -> io::Result<PathBuf> {
+        let path = self.path.join(name);
+        fs::create_dir(&path)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        Ok(path)
+    }
+
     /// Lets all users reach the files: git fails for a user who cannot read its configuration.
     pub(crate) fn open(&self) -> io::Result<()> {
         fs::set_permissions(&self.path, Permissions::from_mode(0o711))

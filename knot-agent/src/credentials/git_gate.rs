@@ -2,12 +2,9 @@
 //!
 //! The agent decides nothing here, so root gains nothing by replacing it.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    time::Duration,
-};
+mod spellings;
+
+use std::{io, net::Ipv4Addr, path::PathBuf, time::Duration};
 
 use knot_admission::Admission;
 use knot_protocol::agent::credentials::Wanted;
@@ -17,10 +14,16 @@ use tokio::{
     time::timeout,
 };
 
-use super::asking::{Asker, Granted};
+pub(crate) use self::spellings::{named, rewrites};
+use super::{
+    asking::{Asker, Granted},
+    directory::Directory,
+};
 
 /// Environment variable that is 1 in a space whose git uses the gate.
 pub(crate) const VARIABLE: &str = "KNOT_GIT_GATE";
+/// The setting of git that lists the repositories of the gate, as a section and a key.
+pub(crate) const SETTING: (&str, &str) = ("knot", "gated");
 /// Size of the buffer for each direction, in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
 /// How long git may take to read a refusal.
@@ -45,25 +48,19 @@ pub(super) fn listen() -> io::Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
-/// Returns beginnings of addresses, each with its replacement.
+/// Writes git's template for new repositories, and returns its path.
 ///
-/// git applies the longest one that matches, and cannot match the end of an address. So the beginnings of longer
-/// names, such as `app-` for `app`, replace themselves.
-pub(super) fn rewrites(urls: &[String], gate: SocketAddr) -> BTreeMap<String, String> {
-    let mut all = BTreeMap::new();
-    for url in urls {
-        let stem = url.strip_suffix(".git").unwrap_or(url);
-        let letters = ('0'..='z').filter(char::is_ascii_alphanumeric).map(String::from);
-        for next in letters.chain(["-", "_", ".", ".github", ".gitlab"].map(String::from)) {
-            let other = format!("{stem}{next}");
-            all.entry(other.clone()).or_insert(other);
-        }
-        for own in [stem.to_owned(), format!("{stem}.git")] {
-            let gated = format!("http://{gate}/{}", own.replacen("://", "/", 1));
-            all.insert(own, gated);
-        }
-    }
-    all
+/// `git pull` names the rewritten address in the message of a merge, and no setting changes that. The template's hook
+/// puts the real address back. `core.hooksPath` would turn a repository's own hooks off.
+pub(super) fn template(directory: &Directory) -> io::Result<PathBuf> {
+    let path = directory.add("template")?;
+    directory.add("template/hooks")?;
+    let hook = include_str!("git_gate/prepare-commit-msg.sh");
+    directory.write_program("template/hooks/prepare-commit-msg", hook)?;
+    // Programs expect this file of git's own template.
+    directory.add("template/info")?;
+    directory.write("template/info/exclude", "")?;
+    Ok(path)
 }
 
 /// Waits for a seat, and connects git to the first server that accepts the space.
@@ -124,20 +121,22 @@ mod tests {
     use crate::{credentials::Servers, server_links::ServerLinks};
 
     #[test]
-    fn only_the_named_repositories_lead_to_the_gate() {
-        let url = |name: &str| format!("https://git.example/{name}");
-        let all = rewrites(&["app2", "app.git", "app-ui"].map(url), ([127, 0, 0, 1], 7).into());
-        let used = |name: &str| {
-            let url = url(name);
-            let (from, to) = all.iter().rfind(|(from, _)| url.starts_with(from.as_str())).unwrap();
-            url.replacen(from.as_str(), to, 1)
-        };
-        for name in ["app", "app/", "app.git", "app.git/info/lfs", "app2", "app-ui.git"] {
-            assert_eq!(used(name), format!("http://127.0.0.1:7/https/git.example/{name}"));
-        }
-        for name in ["app-docs", "apps.git", "app.wiki.git", "app.github.io", "app23"] {
-            assert_eq!(used(name), url(name));
-        }
+    fn a_merge_names_the_repository_and_not_the_gate() {
+        let (directory, work) = (Directory::create().unwrap(), tempfile::tempdir().unwrap());
+        let script = r#"git init -q --template="$0"; git commit -q --allow-empty -m first
+            git checkout -q -b side; git commit -q --allow-empty -m second
+            gate=http://127.0.0.1:7/https/git.example/app
+            printf '%s\t\tbranch %s of %s\n' "$(git rev-parse HEAD)" "'fix'" $gate >.git/FETCH_HEAD
+            git checkout -q -; git merge -q --no-ff --no-edit FETCH_HEAD; git log -1 --format=%s"#;
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-ec", script]).arg(template(&directory).unwrap()).current_dir(work.path());
+        shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).envs([
+            ("GIT_CONFIG_NOSYSTEM", "1"),
+            ("GIT_CONFIG_PARAMETERS", "'user.name=bot' 'user.email=bot@git.example'"),
+        ]);
+        let output = shell.output().unwrap();
+        let expected = b"Merge branch 'fix' of https://git.example/app";
+        assert!(output.stdout.starts_with(expected), "{output:?}");
     }
 
     #[tokio::test]
