@@ -1,7 +1,8 @@
 //! Spaces of a confined token with limited outgoing traffic, as a coding agent uses them through `knot mcp`.
 //!
 //! A space with `outgoing: none` and a space without a gate clone nine times, in turns, from
-//! `git http-backend` over plain HTTP.
+//! `git http-backend` over plain HTTP. Then they download the files of another repository from Git LFS, each after a
+//! redirect.
 
 use std::{
     fs::{self, File},
@@ -16,7 +17,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use knot_test_support::{
     commands::Process,
     debian::try_docker,
-    engine::{Bridge, have_docker, labelled},
+    engine::{Bridge, have_docker, have_programs, labelled},
     forge::Forge,
     images::import_base,
     wait::eventually,
@@ -40,6 +41,9 @@ const DOWNLOAD_SIZE: usize = 2_048;
 const CLONES: usize = 9;
 /// The number of files in the repository. Each has 16 KiB of random data.
 const FILES: usize = 4_096;
+/// The number of files in Git LFS, and the size of each in bytes.
+const LARGE_FILES: usize = 2_000;
+const LARGE_FILE_SIZE: usize = 64 << 10;
 
 /// A running `knot mcp`.
 struct Mcp {
@@ -213,14 +217,14 @@ fn downloads(mcp: &mut Mcp, address: SocketAddr) -> BenchResult<()> {
 
 /// `common` has the fields of both templates.
 fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
-    let Some(forge) = Forge::start(host) else { return Ok(()) };
+    let Some(forge) = Forge::start_like_gitlab(host) else { return Ok(()) };
     let noise = || STANDARD.encode(Vec::from_iter((0..16_384).map(|_| rand::random::<u8>())));
     let files = Vec::from_iter((0..FILES).map(|n| (n.to_string(), noise())));
     forge.commit(
-        "team/app",
+        "team/app.git",
         &Vec::from_iter(files.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
     );
-    let (url, secret) = (forge.url("team/app"), "hush-0123456789");
+    let (url, secret) = (forge.url("team"), "hush-0123456789");
     forge.protect("team", secret);
     let add = ["secret", "add", "forge", "--kind", "token", "--scope", &url];
     let value = cluster.directory().join("git-token");
@@ -237,12 +241,12 @@ fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
     };
     let mut sides = [
         side("direct", "", url.replace("://", &format!("://bot:{secret}@")))?,
-        side("gated", &format!(" --repo {url}"), url)?,
+        side("gated", &format!(" --repo {url}/app.git --repo {url}/assets.git"), url)?,
     ];
     for _ in 0..CLONES {
         for (name, mcp, url, times) in &mut sides {
             let began = Instant::now();
-            mcp.run(name, &format!("git clone --quiet {url} /tmp/clone"))?;
+            mcp.run(name, &format!("git clone --quiet {url}/app.git /tmp/clone"))?;
             times.add(began);
             mcp.run(name, "rm -rf /tmp/clone")?;
         }
@@ -254,7 +258,55 @@ fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
         ("A direct clone", direct),
         Aim::AtMost(1.2),
     );
+    if have_programs(&["git-lfs"]) {
+        large_files(cluster, &forge, &mut sides)?;
+    }
     sides.iter_mut().try_for_each(|(name, mcp, ..)| mcp.delete(name))
+}
+
+/// A space's name, its client, the address of its repositories, and its times.
+type Side = (&'static str, Mcp, String, Times);
+
+fn large_files(cluster: &Cluster, forge: &Forge, sides: &mut [Side; 2]) -> BenchResult<()> {
+    let file = |n| {
+        let noise = Vec::from_iter((0..LARGE_FILE_SIZE).map(|_| rand::random::<u8>()));
+        (format!("{n}.bin"), forge.store_large_file(&noise))
+    };
+    let pointers = Vec::from_iter((0..LARGE_FILES).map(file));
+    let mut files = vec![(".gitattributes", "*.bin filter=lfs -text\n")];
+    files.extend(pointers.iter().map(|(name, text)| (name.as_str(), text.as_str())));
+    forge.commit("team/assets.git", &files);
+
+    let memory = || -> BenchResult<f64> {
+        Ok(cluster.memory()?.iter().map(|server| server.own).sum::<u64>() as f64 / 1e6)
+    };
+    let before = memory()?;
+    let (mut most, mut times) = (before, <[Times; 2]>::default());
+    for _ in 0..CLONES {
+        for ((name, mcp, url, _), times) in sides.iter_mut().zip(&mut times) {
+            mcp.run(name, &format!("git clone --quiet {url}/assets.git /tmp/clone"))?;
+            mcp.run(name, "git -C /tmp/clone lfs install --local")?;
+            let began = Instant::now();
+            mcp.run(name, "git -C /tmp/clone lfs pull")?;
+            times.add(began);
+            most = most.max(memory()?);
+            let size = LARGE_FILES * LARGE_FILE_SIZE;
+            mcp.run(
+                name,
+                &format!("[ $(cat /tmp/clone/*.bin | wc -c) = {size} ] && rm -rf /tmp/clone"),
+            )?;
+        }
+    }
+    let [direct, gated] = times.each_ref().map(Times::median);
+    let label = format!("{LARGE_FILES} files of Git LFS through the git gate");
+    table::times(&label, gated, ("Directly", direct), Aim::AtMost(1.2));
+    table::row(
+        "The most memory of all servers after such a download",
+        Figure::Amount(most, "MB"),
+        ("Before the first", Figure::Amount(before, "MB")),
+        Aim::None,
+    );
+    Ok(())
 }
 
 fn serve_zeros(listener: &TcpListener) -> std::io::Result<()> {
