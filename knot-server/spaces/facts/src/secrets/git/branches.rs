@@ -9,13 +9,13 @@ use knot_core::{
     secrets::Keyring,
 };
 use knot_input::repository::Url;
-use reqwest::Method;
+use reqwest::header::HeaderMap;
 use tokio::time::timeout;
 
 use super::{
     access::Access,
     commands::{Malformed, is_id, take_packet},
-    host::{Hosts, Refusal, send},
+    host::{Hosts, Refusal},
     route::UPLOAD_PACK,
 };
 
@@ -55,10 +55,7 @@ pub async fn branches(
 }
 
 async fn list(access: &Access) -> Result<Branches, Refusal> {
-    let url = format!("{}/info/refs?service={UPLOAD_PACK}", access.url);
-    let hosts = Hosts::default();
-    let request = hosts.signed(access, Method::GET, &url).await?;
-    let mut response = send(request, "application/x-git-upload-pack-advertisement").await?;
+    let mut response = Hosts::default().refs(access, UPLOAD_PACK, HeaderMap::new()).await?;
     let (mut reader, mut size) = (Reader::default(), 0);
     while let Ok(Some(chunk)) = response.chunk().await {
         size += chunk.len();
