@@ -80,6 +80,7 @@ look_up() { # port, name…
 describe() { # file…
     read -r image </image
     echo "started $PROBE_START"
+    # shellcheck disable=SC2153 # The image sets IMAGE in the environment.
     echo "has the files of $image, IMAGE=$IMAGE and EDITION=$EDITION"
     grep -H . "$@" | sed 's/^/reads /'
 }
