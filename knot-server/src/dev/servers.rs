@@ -9,8 +9,10 @@ use std::{
     time::Duration,
 };
 
+use clap::{Args as _, FromArgMatches as _};
 use knot_cli::eprintln;
 use knot_core::net::identity::Identity;
+use knot_drivers::config::DriverFlags;
 use knot_engine::Platform;
 use knot_server_operations::{
     config::{self, Config, Flags},
@@ -44,7 +46,8 @@ pub(super) fn configure(
     let data = dir.join(name);
     let file = data.join(config::FILE);
     let failed = |source| Error::File { path: file.clone(), source };
-    let flags = Flags { data: Some(data.clone()), ..Flags::default() };
+    let flags =
+        Flags { data: Some(data.clone()), drivers: inherited_drivers(), ..Flags::default() };
     let before = if file.exists() { Some(Config::load(&flags)?) } else { None };
     let http = ports.http(before.as_ref().map(|before| before.http_listen))?;
     let quic = ports.quic(before.as_ref().map(|before| before.quic_listen.port()))?;
@@ -61,6 +64,14 @@ pub(super) fn configure(
     knot_server_operations::data::make_private(&data).map_err(failed)?;
     knot_core::file::replace(&file, text.as_bytes()).map_err(failed)?;
     Ok(Config::load(&flags)?)
+}
+
+/// Returns the settings of drivers that the servers inherit, such as `KNOT_DOCKER_HOST`. Without them, `dev` would ask
+/// other engines than its servers use. If a value is invalid, the first server reports that.
+fn inherited_drivers() -> DriverFlags {
+    let matches =
+        DriverFlags::augment_args(clap::Command::new("run")).try_get_matches_from(["run"]);
+    matches.and_then(|matches| DriverFlags::from_arg_matches(&matches)).unwrap_or_default()
 }
 
 /// Returns the address at which this machine reaches a server that listens on all addresses.
