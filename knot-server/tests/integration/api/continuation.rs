@@ -405,7 +405,7 @@ async fn a_former_owners_newer_work_is_named_to_all_and_offered_to_those_who_may
 
         let copy = scene.field(&scene.bert, "other_copies").await[0].clone();
         assert_eq!(copy["backup"], backup);
-        assert_has(&copy["refusal"], "an admin, or anna once the space is shared");
+        assert_has(&copy["refusal"], "ask an admin to fetch it, or share api with anna, who");
         let fetch = format!("{path}/backups/{backup}/restore");
         let refused = scene.bert.post(&fetch, json!({"name": "old"})).await.problem("not_found");
         assert_eq!(refused["detail"], copy["refusal"]);

@@ -75,11 +75,11 @@ pub(super) fn check_owner(
     }
     let name = Lookup::new(app).space_name(space);
     let author = work.owner.and_then(|user| app.replica.get(user));
-    let as_guest =
-        author.map(|user| format!(", or {} once the space is shared with that user,", user.name));
+    let as_guest = author
+        .filter(|_| permissions::may(caller, space, SpaceAction::Share))
+        .map(|user| format!(", or share {name} with {}, who can then fetch it", user.name));
     let detail = format!(
-        "cannot open the newer work: {name} had another owner then; an admin{} can get it with \
-         `knot space fetch-copy {name}`",
+        "cannot open the newer work: {name} had another owner then; ask an admin to fetch it{}",
         as_guest.unwrap_or_default()
     );
     Err(Problem::new(Code::NotFound, detail))
