@@ -139,8 +139,10 @@ async fn a_space_says_where_its_files_are_and_lists_do_not_change() {
     let scene = Scene::start(VOLUME).await;
     let list = scene.anna.get("/spaces").await.ok();
     scene.keep().await;
-    assert_eq!(scene.field(&scene.anna, "files").await["keeper"], "alpha");
-    assert_has(scene.page("anna").await, "on beta; also on alpha, ");
+    let files = scene.field(&scene.anna, "files").await;
+    assert_eq!(files["keeper"], "alpha");
+    assert_has(&files["message"], "on beta; also on alpha, ");
+    assert_has(scene.page("anna").await, "Backed up as they were <time");
     assert_eq!(scene.anna.get("/spaces/api/backups").await.ok()["backups"][0]["keeper"], "alpha");
     assert_eq!(scene.anna.get("/spaces").await.ok(), list);
     scene.set_keepers(false).await;
