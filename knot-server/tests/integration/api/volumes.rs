@@ -347,9 +347,12 @@ async fn a_retained_volume_is_named_as_the_list_shows_it() {
         assert!(refused["detail"].as_str().unwrap().contains("SPACE:NAME"), "{refused}");
     }
 
-    let (_, second) = space_with_archived(&server, &anna, &[]).await;
-    anna.delete("/volumes/web:data").await.problem("volume_in_use");
-    anna.delete("/spaces/web").await.ok();
+    let (successor, second) = space_with_archived(&server, &anna, &[]).await;
+    // The request could be a repeated one for the space that was just deleted.
+    anna.delete("/volumes/web:data").await.problem("ambiguous_name");
+    let request = anna.request(Method::DELETE, "/volumes/web:data");
+    fetch(request.header("prefer", "knot-current-names")).await.problem("volume_in_use");
+    anna.delete(&format!("/spaces/{successor}")).await.ok();
     anna.delete("/volumes/web:data").await.problem("ambiguous_name");
     anna.delete(&format!("/volumes/{engine}")).await.ok();
     assert!(server.replica.get(first).is_none() && server.replica.get(second).is_some());

@@ -201,7 +201,7 @@ async fn change(
 }
 
 /// Returns the volume that a key refers to, if the caller may change it. The key is an id, an engine id, the
-/// name of one of the caller's own volumes, or `SPACE:NAME`. A live space wins over deleted ones with its name.
+/// name of one of the caller's own volumes, or `SPACE:NAME`. Deleted spaces are searched only if no live one has the name.
 fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Volume>, Problem> {
     let lookup = Lookup::new(app);
     let not_found = || {
