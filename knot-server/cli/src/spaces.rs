@@ -238,12 +238,12 @@ async fn list(context: &Context) -> Result<(), Failure> {
             [space.name.into(), state, since.into(), space.template.into(), space.owner.into(), space.home.into(), notes.into()]
         });
         if repositories.iter().all(String::is_empty) {
-            return table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "SERVER", "NOTES"], rows.collect(), colour);
+            return table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "NOTES"], rows.collect(), colour);
         }
         let rows = rows.zip(repositories).map(|([name, state, since, template, owner, home, notes], repository)| {
             [name, state, since, template, owner, home, repository.into(), notes]
         });
-        table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "SERVER", "REPOSITORY", "NOTES"], rows.collect(), colour)
+        table(["NAME", "STATE", "SINCE", "TEMPLATE", "OWNER", "HOME", "REPOSITORY", "NOTES"], rows.collect(), colour)
     })
 }
 
@@ -291,7 +291,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("State", state(&space)),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
             (
-                if space.observed == Observed::Running { "Notice" } else { "Cause" },
+                "Cause",
                 Cell::coloured(space.cause.clone().unwrap_or_default(), cause_colour(&space)),
             ),
             ("Delayed", space.setback.clone().unwrap_or_default().into()),
@@ -315,7 +315,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Generation", space.generation.clone().unwrap_or_default().into()),
             ("Config hash", space.config_hash.clone().unwrap_or_default().into()),
             ("Owner", space.owner.clone().into()),
-            ("Server", home.into()),
+            ("Home", home.into()),
             ("Route", space.route.as_ref().map(ToString::to_string).unwrap_or_default().into()),
             ("Driver", space.driver.clone().unwrap_or_default().into()),
             ("Created", ago(&space.created).into()),

@@ -38,7 +38,7 @@ pub(crate) async fn outdated(context: &Context, name: &str) -> Result<(), Failur
             ]
             .map(Into::into)
         });
-        table(["NAME", "OWNER", "SERVER", "CONFIG HASH", "SINCE"], rows.collect(), colour)
+        table(["NAME", "OWNER", "HOME", "CONFIG HASH", "SINCE"], rows.collect(), colour)
     })
 }
 

@@ -286,7 +286,7 @@ fn describe(recoveries: &[Recovery], now: Option<i64>) -> String {
         [one.space, one.owner, home, age, one.message].map(Into::into)
     };
     let rows = recoveries.iter().cloned().map(row).collect();
-    table(["SPACE", "OWNER", "NEW SERVER", "AGE OF FILES", "OUTCOME"], rows, false)
+    table(["SPACE", "OWNER", "NEW HOME", "AGE OF FILES", "OUTCOME"], rows, false)
 }
 
 /// Prints the consequences, and asks for confirmation on a terminal. Returns `false` for a dry run.

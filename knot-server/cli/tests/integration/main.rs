@@ -210,7 +210,7 @@ fn tables_are_aligned_and_have_no_colours_in_a_pipe() {
     let (_, output, _) = run(knot(&server, &["space", "ls"]));
     let lines: Vec<&str> = output.lines().collect();
     assert!(!output.contains('\u{1b}'), "{output:?}");
-    let column = lines[0].find("SERVER").unwrap();
+    let column = lines[0].find("HOME").unwrap();
     assert!(lines[1][column..].starts_with("alpha"), "{output}");
     for command in [["volume", "ls"], ["server", "ls"], ["template", "ls"]] {
         let (status, output, errors) = run(knot(&server, &command));
