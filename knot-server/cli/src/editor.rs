@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     };
     context.output.show(&response.raw, |colour| {
         if response.value.releases.is_empty() {
-            return "Spaces have no editor in the browser; add one with `knot editor add FILE`\n"
+            return "Spaces have no editor in the browser; add one with `knot editor add`\n"
                 .to_owned();
         }
         let rows = response.value.releases.into_iter().map(|release| {
