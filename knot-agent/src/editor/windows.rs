@@ -11,7 +11,7 @@ const QUEUE_CAPACITY: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct Windows(Mutex<Vec<mpsc::Sender<Order>>>);
 
-/// What a command asks of a window. Paths are absolute. With `wait`, it lasts until the user has closed the tabs.
+/// A command's request to a window. Paths are absolute. With `wait`, it lasts until the user has closed the tabs.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Task {

@@ -30,7 +30,7 @@ const KNOT_HELP: &str = "Usage: knot [COMMAND]
 
 For anything else, use the space's page.";
 
-/// What the arguments ask for.
+/// The action that the arguments select.
 enum Call<'a> {
     Ask(Request),
     Offer(&'a str),

@@ -17,7 +17,7 @@ use super::{
 
 /// How often to check whether a start has begun.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// What a space without a container means for its user.
+/// The note for the user of a space without a container.
 const LOCAL: &str =
     "The space is a local one, with this machine's programs and without its devcontainer.json.";
 

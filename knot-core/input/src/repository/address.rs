@@ -1,5 +1,5 @@
-//! What users paste to open a repository: its address, or that of a page about a branch, a tag, a commit, a file or a
-//! pull request.
+//! The address that users paste to open a repository: its own, or that of a page about a branch, a tag, a commit, a
+//! file or a pull request.
 //!
 //! A page is recognised by the form of its path, because any host may run GitHub, GitLab, Gitea, Forgejo or Bitbucket. If
 //! the path of a repository has such a form, `.git` at its end says that it is not a page.

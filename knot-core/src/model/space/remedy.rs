@@ -1,4 +1,4 @@
-//! What users can do about each kind of notice, problem and failure.
+//! The remedies for each kind of notice, problem and failure.
 //!
 //! Only this crate can match those kinds exhaustively. So a new kind does not compile without a remedy here, and a new
 //! remedy does not compile without its controls on the page of a space.

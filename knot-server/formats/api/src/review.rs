@@ -57,7 +57,7 @@ pub struct ProposedBranch {
     pub target: Option<String>,
     /// The target's commit on the git host; null if it is unknown.
     pub target_commit: Option<String>,
-    /// What a merge into the target would change, as `git diff TARGET...BRANCH` shows it.
+    /// The changes that a merge would bring into the target, as `git diff TARGET...BRANCH` shows them.
     pub changes: ReviewChanges,
 }
 
@@ -66,7 +66,7 @@ pub struct ProposedBranch {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ReviewChanges {
-    /// The commit at which the diff begins: for a branch, its merge base. Null if there is none.
+    /// The base commit of the diff: for a branch, its merge base. Null if there is none.
     pub base: Option<String>,
     /// The diff; null if it is missing or was not requested.
     pub diff: Option<String>,

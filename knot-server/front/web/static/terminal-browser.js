@@ -62,7 +62,7 @@ function offer(page) {
   document.querySelector("#said")?.append(toast);
 }
 
-// Asks for the address at which a sign-in has ended, and passes it to the program that waits for it.
+// Asks for the final address of a sign-in, and passes it to the program that waits for it.
 export function finishSignIn() {
   const dialog = /** @type {HTMLDialogElement} */ (document.querySelector("#finish"));
   /** @param {string} selector */

@@ -106,7 +106,7 @@ impl Request {
             let is_same = |object: &ActivityObject| {
                 object.kind == *kind || object.id == *value || object.name == *value
             };
-            // A service is no document, and may have the name of its space.
+            // A service is not a document, and may have the name of its space.
             if kind == "service" || !objects.iter().any(is_same) {
                 objects.push(named(replica, kind, value));
             }

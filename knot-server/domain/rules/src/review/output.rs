@@ -44,7 +44,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Reads the next bytes. An error says why no further ones are wanted.
+    /// Reads the next bytes. An error says why the caller must stop reading.
     pub(super) fn add(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let room = (MAX_DIFF + 1).saturating_sub(self.line.len());

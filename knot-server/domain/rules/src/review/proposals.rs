@@ -213,7 +213,7 @@ fn may_push(app: &App, space: &Space, branch: &str) -> bool {
     token.is_some_and(|token| token.push.iter().any(|pattern| matches_pattern(branch, pattern)))
 }
 
-/// Returns whether a string has the form of an id, and so is no option of git.
+/// Returns whether a string has the form of an id, so that git cannot take it for an option.
 pub(super) fn is_commit(id: &str) -> bool {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

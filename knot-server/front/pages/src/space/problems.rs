@@ -24,7 +24,7 @@ use knot_server_state::{
 
 use crate::SpaceRow;
 
-/// What the banners depend on, in addition to the API's view.
+/// The facts that the banners depend on, in addition to the API's view.
 #[derive(Default)]
 pub(super) struct Circumstances {
     status: SpaceStatus,
@@ -66,7 +66,7 @@ pub(super) struct Banner {
     pub(super) cloning: Option<Cloning>,
 }
 
-/// What the banner about a failed clone has in addition.
+/// The additional parts of the banner about a failed clone.
 pub(super) struct Cloning {
     /// The rest of the message, which the page folds away. It may be empty.
     pub(super) advice: String,

@@ -35,7 +35,7 @@ pub trait Holders: Send + Sync {
     fn send(&self, to: ServerId, space: Id<Space>, lines: Vec<Line>) -> BoxFuture<'_, bool>;
 }
 
-/// What a sender knows about the copies of its lines.
+/// A sender's knowledge of the copies of its lines.
 #[derive(Default)]
 struct Sender {
     linked: BTreeSet<ServerId>,

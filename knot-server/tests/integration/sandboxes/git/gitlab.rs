@@ -28,7 +28,7 @@ const PUSH: &str =
     git add noise; git commit -qm noise
     git -c http.postBuffer=70000 push -q origin HEAD:bot/a HEAD:bot/b; git push -q origin :bot/b";
 
-/// What the host does in a scenario.
+/// The host's behaviour in a scenario.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Habit {
     Serves,
@@ -39,7 +39,7 @@ enum Habit {
     LacksAFile,
 }
 
-/// What a scenario leaves in the clone and on the host.
+/// The state of the clone and of the host after a scenario.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     mentions_limit: bool,
