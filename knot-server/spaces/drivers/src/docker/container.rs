@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, net::IpAddr};
+use std::{collections::HashMap, net::IpAddr, path::Path};
 
 use bollard::models::{
     ContainerCreateBody, ContainerUpdateBody, DeviceMapping, EndpointSettings, HealthConfig,
@@ -288,7 +288,13 @@ impl Role<'_> {
                 let unlimited = InstanceSpec { shm_size: spec.shm_size, ..InstanceSpec::default() };
                 let sized = if is_adjustable { &unlimited } else { spec };
                 host.shm_size = sized.shared_memory(machine_memory).map(signed);
-                host.tmpfs = Some([(RUNTIME_PATH.to_owned(), RUNTIME_OPTIONS.to_owned())].into());
+                // In a template's own `/dev`, which may be read-only, the engine cannot create the mount point.
+                let is_covered = spec
+                    .bind_mounts
+                    .iter()
+                    .any(|one| Path::new(RUNTIME_PATH).starts_with(&one.path));
+                host.tmpfs = (!is_covered)
+                    .then(|| [(RUNTIME_PATH.to_owned(), RUNTIME_OPTIONS.to_owned())].into());
                 host.port_bindings = Some(spec.published.iter().map(binding).collect());
                 // The home decides when a space starts, not the engine.
                 host.restart_policy = Some(restart(RestartPolicyNameEnum::NO, None));

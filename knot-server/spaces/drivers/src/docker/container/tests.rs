@@ -59,6 +59,20 @@ fn an_agent_of_any_user_gets_a_directory_that_is_not_temporary() {
 }
 
 #[test]
+fn the_directory_of_the_agent_is_never_mounted_into_one_of_the_host() {
+    for (path, is_mounted) in
+        [("/dev", false), ("/dev/knot", false), ("/dev/bus", true), ("/de", true)]
+    {
+        let mut spec = spec();
+        let (source, path) = ("/srv".to_owned(), path.to_owned());
+        spec.bind_mounts.push(BindMount { source, path, read_only: true });
+        let role = Role::Instance { spec: &spec, machine_memory: None, visited: None };
+        let body = Container::new(role, "image", Program::default(), Vec::new()).request(OWNER);
+        assert_eq!(body.host_config.unwrap().tmpfs.is_some(), is_mounted, "{:?}", spec.bind_mounts);
+    }
+}
+
+#[test]
 fn a_gate_has_the_selinux_level_of_its_space() {
     let options = |context: &str| {
         let role = Role::Gate { spec: &spec(), served: "abc", host: None, context };
