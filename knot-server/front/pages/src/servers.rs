@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::{extract::State, response::Response};
 use knot_core::{id::ServerId, model::ObservedState};
-use knot_facts::indexes::Among;
-use knot_server_http::{html::html_with_value, http::extract::PathParam};
+use knot_facts::{indexes::Among, tally::Tally};
+use knot_server_http::{
+    html::{html_with_value, html_with_values},
+    http::extract::PathParam,
+};
 use knot_server_monitoring::health::{
     Contact, Finding, Overview, ServerOverview, Severity, Zone,
     keepers::leaving::{Loss, Losses, losses},
@@ -85,6 +88,18 @@ struct Cell {
     y: usize,
 }
 
+/// For each server, the number of spaces that run although their set-up has failed.
+struct FailedSetups(BTreeMap<ServerId, usize>);
+
+impl FailedSetups {
+    fn new(app: &App, overview: &Overview) -> Self {
+        let homes = overview.servers.iter().map(|server| ServerId(server.id.uuid()));
+        Tally::read(&app.replica, |tally| {
+            Self(homes.map(|home| (home, tally.failed_setups(home))).collect())
+        })
+    }
+}
+
 /// The values that the page shows for a zone.
 trait ShownZone {
     fn is_online(&self) -> bool;
@@ -105,8 +120,10 @@ impl ShownZone for Zone<'_> {
 /// The values that pages show for a server.
 trait ShownServer {
     fn has_named_zone(&self) -> bool;
+    /// Returns the number of spaces in each state. One whose set-up has failed counts as failed.
+    fn states(&self, setups: Option<&FailedSetups>) -> BTreeMap<ObservedState, usize>;
     /// Returns a square for each space, or for each few if there are many.
-    fn cells(&self) -> Vec<Cell>;
+    fn cells(&self, setups: Option<&FailedSetups>) -> Vec<Cell>;
     fn cpu(&self) -> Option<CpuChart>;
     /// Returns the numbers of its version.
     fn release(&self) -> Vec<u64>;
@@ -118,8 +135,21 @@ impl ShownServer for ServerOverview {
         is_zone_named(&self.zone, &self.name)
     }
 
-    fn cells(&self) -> Vec<Cell> {
-        let mut states: Vec<_> = self.spaces.iter().map(|(state, n)| (tone(*state), *n)).collect();
+    fn states(&self, setups: Option<&FailedSetups>) -> BTreeMap<ObservedState, usize> {
+        let failed = setups.and_then(|all| all.0.get(&ServerId(self.id.uuid()))).copied();
+        let mut states = self.spaces.clone();
+        let running = states.entry(ObservedState::Running).or_default();
+        // The two counts are from different moments.
+        let failed = failed.unwrap_or_default().min(*running);
+        *running -= failed;
+        *states.entry(ObservedState::Failed).or_default() += failed;
+        states.retain(|_, count| *count > 0);
+        states
+    }
+
+    fn cells(&self, setups: Option<&FailedSetups>) -> Vec<Cell> {
+        let mut states: Vec<_> =
+            self.states(setups).into_iter().map(|(state, n)| (tone(state), n)).collect();
         states.sort_unstable();
         let tones = states.into_iter().flat_map(|((_, tone), n)| std::iter::repeat_n(tone, n));
         let tones = tones.step_by(self.space_count().div_ceil(MAX_CELLS).max(1));
@@ -206,7 +236,9 @@ pub(super) async fn list(State(app): State<App>, visitor: Visitor) -> Response {
         overview: app.cluster.overview(&app.replica),
     };
     let has_offline = page.overview.servers.iter().any(|server| !server.is_online());
-    html_with_value(&page, "lost", &LostCopies::new(&app, page.may_manage && has_offline))
+    let lost = LostCopies::new(&app, page.may_manage && has_offline);
+    let setups = FailedSetups::new(&app, &page.overview);
+    html_with_values(&page, &[("lost", &lost), ("setups", &setups)])
 }
 
 pub(super) async fn one(

@@ -7,6 +7,7 @@ use std::{
 };
 
 use knot_core::{
+    agent::Report,
     id::{Id, ServerId},
     model::{CauseKind, DesiredState, ObservedState, Server, Space, SpaceStatus, Template, User},
     net::AgentPresence,
@@ -72,6 +73,7 @@ pub struct Tally {
     by_state: BTreeMap<Option<ObservedState>, BTreeSet<Id<Space>>>,
     unusual: BTreeSet<Id<Space>>,
     failed_by_engine: BTreeMap<(ServerId, Id<Space>), ()>,
+    failed_setups: BTreeMap<(ServerId, Id<Space>), ()>,
     /// The spaces that have files on other servers than their homes. These count only on members.
     scattered: BTreeSet<Id<Space>>,
     /// Contains each name that several spaces of an owner have. It may contain others too.
@@ -145,6 +147,12 @@ impl Tally {
         with_first(&self.failed_by_engine, home).map(|(space, ())| space)
     }
 
+    /// Returns how many spaces of a home run although their set-up has failed.
+    #[doc(hidden)]
+    pub fn failed_setups(&self, home: ServerId) -> usize {
+        with_first(&self.failed_setups, home).count()
+    }
+
     /// Returns the names that several spaces of an owner have, after a partition.
     pub fn duplicates(&self) -> impl Iterator<Item = &(Id<User>, String)> {
         self.duplicates.iter()
@@ -163,6 +171,7 @@ impl Tally {
             by_state: BTreeMap::new(),
             unusual: BTreeSet::new(),
             failed_by_engine: BTreeMap::new(),
+            failed_setups: BTreeMap::new(),
             scattered: BTreeSet::new(),
             duplicates: BTreeSet::new(),
         };
@@ -191,6 +200,9 @@ impl Tally {
         {
             self.failed_by_engine.insert((home, space.id()), ());
         }
+        if status.state == ObservedState::Running && has_failed_setup(&status) {
+            self.failed_setups.insert((home, space.id()), ());
+        }
         if Stored::all(replica, space.id()).iter().any(|(server, _)| *server != home) {
             self.scattered.insert(space.id());
         }
@@ -218,6 +230,7 @@ impl Tally {
         };
         self.unusual.remove(&space);
         self.failed_by_engine.remove(&(class.home, space));
+        self.failed_setups.remove(&(class.home, space));
         self.scattered.remove(&space);
         self.by_state.entry(class.certain_state()).or_default().remove(&space);
         decrement(&mut self.classes, &class);
@@ -239,6 +252,12 @@ fn is_unusual(replica: &Replica, space: &Doc<Space>, status: &SpaceStatus) -> bo
     (status.agent_missing && space.desired == DesiredState::Running)
         || (status.state == ObservedState::Failed && space.pending_fill().is_some())
         || agents.iter().any(|(_, agent)| agent.protocol < Protocols::AGENT.newest)
+}
+
+/// Returns whether the API lists a problem for the set-up in a record.
+fn has_failed_setup(status: &SpaceStatus) -> bool {
+    status.workspace.as_ref().is_some_and(|workspace| workspace.all_problems().next().is_some())
+        || status.command_failure.as_ref().is_some_and(|why| why.starts_with(Report::NOT_STARTED))
 }
 
 fn is_duplicate(replica: &Replica, owner: Id<User>, name: &str) -> bool {

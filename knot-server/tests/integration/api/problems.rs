@@ -221,6 +221,7 @@ async fn a_forgotten_token_is_entered_on_the_page_and_the_space_looks_failed_unt
         let list = page(&admin, &path).await;
         assert!(between(&list, "<tbody>", "</tbody>").contains("Set-up failed"), "{list}");
     }
+    assert!(page(&admin, "/servers").await.contains("\"Spaces: 1 failed\""));
 
     // The requests of `clone-with-token` in space.js.
     let form = between(&shown, "id=\"clone-with-token\"", "</form>");
@@ -242,6 +243,7 @@ async fn a_forgotten_token_is_entered_on_the_page_and_the_space_looks_failed_unt
     let shown = scene.show(SpaceStatus { generation, ..running(WorkspaceStatus::default()) }).await;
     assert!(!shown.contains("data-setup-failed") && !shown.contains("failed-clone"), "{shown}");
     assert!(shown.contains("class=\"button primary\" id=\"editor\" href="), "{shown}");
+    assert!(page(&admin, "/servers").await.contains("\"Spaces: 1 running\""));
 }
 
 #[tokio::test]
