@@ -10,7 +10,7 @@ use axum::{
 use knot_api::Orphan;
 use knot_core::{
     id::{Id, ServerId},
-    model::{self, Server, ServerStatus, Space},
+    model::{self, Server, ServerStatus, Space, SystemVolume},
     replica::Doc,
 };
 use knot_engine::Platform;
@@ -128,6 +128,16 @@ impl VolumeRow {
         match self.is_archived() {
             true => format!("{}-{}", self.server, self.engine_id),
             false => self.id.clone(),
+        }
+    }
+
+    /// Returns the name, or what the volume holds if knot has chosen the name.
+    pub(super) fn title(&self) -> String {
+        let Some(system) = SystemVolume::parse(&self.name) else { return self.name.clone() };
+        let words = system.describe().replacen("the ", "The ", 1);
+        match system {
+            SystemVolume::Previous(number, _) => format!("{words} ({number})"),
+            _ => words,
         }
     }
 
@@ -311,4 +321,21 @@ fn places(app: &App) -> Vec<VolumeLocation> {
     }
     places.sort_by(|a, b| (&a.server, &a.platform).cmp(&(&b.server, &b.platform)));
     places
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_volumes_of_a_system_say_what_they_hold() {
+        for (name, title) in [
+            ("home", "home"),
+            (".system", "The system"),
+            (".system-db", "The system of service db"),
+            (".previous-2", "The previous changes to the system (2)"),
+        ] {
+            assert_eq!(VolumeRow { name: name.to_owned(), ..VolumeRow::default() }.title(), title);
+        }
+    }
 }
