@@ -25,6 +25,9 @@ use uuid::Uuid;
 
 use super::{shown_port, visitor::Visitor};
 
+/// Maximum number of ports without a name in the bar. More would push the tabs and the menu out of it.
+const MAX_UNNAMED_PORTS: usize = 2;
+
 /// `/spaces/{id}/terminal`: the terminals of a space, in tabs and splits. The page has no navigation.
 #[derive(Default, Template)]
 #[template(path = "terminal.html")]
@@ -80,12 +83,12 @@ pub(super) async fn page(
     let users = space.shared_with().chain([space.owner()]);
     let others = users.filter(|user| *user != visitor.caller.user);
     let first = first_terminal(visitor.caller.user, &shown);
-    let mut ports = ports::seen_by(&app, &visitor.caller, &space).await.ports;
-    ports.sort_by_key(|port| port.name.is_none());
-    let apps = ports.iter().filter_map(|port| {
-        let detected = || format!("{} {}", shown_port::title(port), port.number);
-        Some((port.name.clone().unwrap_or_else(detected), port.link()?.to_owned()))
+    let ports = ports::seen_by(&app, &visitor.caller, &space).await.ports;
+    let named = ports.iter().filter_map(|port| Some((port.name.clone()?, port.link()?.to_owned())));
+    let unnamed = ports.iter().filter(|port| port.name.is_none()).filter_map(|port| {
+        Some((format!("{} {}", shown_port::title(port), port.number), port.link()?.to_owned()))
     });
+    let apps = named.chain(unnamed.take(MAX_UNNAMED_PORTS));
     TerminalPage {
         id: shown.id,
         name: shown.name,
