@@ -19,7 +19,7 @@ mod first_day;
 mod gallery;
 mod generated;
 mod images;
-mod one_command;
+pub(crate) mod one_command;
 mod outbound;
 mod rebuilds;
 pub(crate) mod scene;

@@ -63,8 +63,12 @@ bar.addEventListener("click", ({ target }) => {
 
 // The button of the list "Left to do". The template needs the policy, and granting an element twice does no harm.
 actions.set("allow-repositories", async (form, { policy, file }) => {
-  for (const element of policy) await call("PUT", `/api/v1/host-policy/${encodeURIComponent(element)}`);
-  await call("POST", "/api/v1/templates", file, { type: "application/yaml" });
+  // If the download fails and the form is sent again, the template exists.
+  if (!form.dataset.allowed) {
+    for (const element of policy) await call("PUT", `/api/v1/host-policy/${encodeURIComponent(element)}`);
+    await call("POST", "/api/v1/templates", file, { type: "application/yaml" });
+    form.dataset.allowed = "true";
+  }
   // Last, so that a server without internet access still allows repositories.
   const address = document.querySelector("#editor-address");
   if (address?.value) await addEditor({ url: address.value, sha256: address.dataset.sha256 });

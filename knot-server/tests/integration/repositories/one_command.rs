@@ -107,7 +107,7 @@ impl Drop for Trial {
 }
 
 /// Writes the smallest archive that counts as a release of the editor.
-fn small_editor(directory: &Path) -> PathBuf {
+pub(crate) fn small_editor(directory: &Path) -> PathBuf {
     let (top, archive) = (directory.join("editor"), directory.join("editor.tar.gz"));
     fs::create_dir_all(top.join("lib")).unwrap();
     fs::write(top.join("package.json"), r#"{"version": "4.0.0"}"#).unwrap();
@@ -118,12 +118,12 @@ fn small_editor(directory: &Path) -> PathBuf {
 }
 
 /// Serves a file on loopback until the runtime is dropped. Returns its address.
-fn mirror(runtime: &tokio::runtime::Runtime, file: &Path) -> String {
+pub(crate) async fn mirror(file: &Path) -> String {
     let bytes = fs::read(file).unwrap();
-    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/editor.tar.gz", listener.local_addr().unwrap());
     let router = axum::Router::new().fallback(move || std::future::ready(bytes.clone()));
-    runtime.spawn(axum::serve(listener, router).into_future());
+    tokio::spawn(axum::serve(listener, router).into_future());
     url
 }
 
@@ -148,7 +148,8 @@ fn without_an_engine_the_user_gets_the_checkout_and_then_the_editor() {
 
     let (files, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
     let archive = small_editor(files.path());
-    let refusal = trial.knot(&format!("editor add {}", mirror(&runtime, &archive))).unwrap_err();
+    let url = runtime.block_on(mirror(&archive));
+    let refusal = trial.knot(&format!("editor add {url}")).unwrap_err();
     assert!(refusal.contains("another SHA-256 checksum"), "{refusal}");
     assert_eq!(trial.json("editor ls")["arriving_bytes"], 0);
 

@@ -2,11 +2,12 @@
 
 use knot_core::{
     agent::workspace::Step,
-    model::{Space, SpaceStatus, WorkspaceStatus},
+    model::{Editor, Space, SpaceStatus, WorkspaceStatus},
 };
 use knot_facts::editor::Archives;
 use knot_spaces::home_queries::HomeReply;
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 
 use crate::{
     api::{
@@ -14,6 +15,7 @@ use crate::{
         repositories::{APP, allow, running},
     },
     e2e::browser::Browser,
+    repositories::one_command::{mirror, small_editor},
 };
 
 async fn screenshots(browser: &mut Browser, name: &str) {
@@ -179,5 +181,36 @@ async fn an_admin_allows_and_denies_an_element_of_the_host_policy() {
     browser.click("#host-policy li button").await;
     browser
         .until("document.querySelector('#host-policy').innerText.includes('Nothing is allowed')")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_same_button_downloads_the_editor_from_a_mirror() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let (server, files) = (start_server().await, tempfile::tempdir().unwrap());
+    let root = server.root().await;
+    server.app.editors.get_or_init(|| Archives::new(server.directory.path().join("editors")));
+    let archive = small_editor(files.path());
+    let hash = Sha256::digest(std::fs::read(&archive).unwrap());
+    let checksum: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let url = mirror(&archive).await;
+
+    browser.sign_in_as(&server.url("/"), "root", PASSWORD).await;
+    browser.loaded("#allow-repositories").await;
+    browser.click("#allow-repositories button").await;
+    browser.until("document.querySelector('#ask-repositories[open]')").await;
+    let (field, editor) =
+        ("document.querySelector('#editor-address')", root.get("/editor").await.ok());
+    assert_eq!(browser.value(&format!("{field}.dataset.sha256")).await, editor["known"]["sha256"]);
+    // The small archive takes the place of the known release.
+    for (property, value) in [("dataset.sha256", &checksum), ("value", &url)] {
+        assert_eq!(browser.value(&format!("{field}.{property} = {value:?}")).await, value.as_str());
+    }
+    browser.click("#ask-repositories [value=go]").await;
+    wait_until(&server.replica, || server.replica.get(Editor::id()).is_some()).await;
+    assert_eq!(root.get("/editor").await.ok()["releases"][0]["version"], "4.0.0");
+    browser
+        .until("document.querySelector('#repo') && !document.querySelector('#ask-repositories')")
         .await;
 }
