@@ -5,6 +5,7 @@
 //! entries of a user's own helpers need the repository's path.
 
 use std::{
+    collections::BTreeSet,
     env,
     ffi::OsStr,
     fs, io,
@@ -13,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use knot_input::repository::Url;
 use knot_protocol::agent::{gate, workspace::GitSettings};
 use rustix::process::getuid;
 
@@ -61,9 +63,15 @@ impl Settings<'_> {
         let system = match self.socket {
             None => identity + &include,
             Some(socket) => {
+                let advice = self.advice(directory)?;
                 // The image's own settings win over these.
-                let defaults = self.ssh(directory)? + &self.template(directory)?;
-                let own = identity + &self.credentials(socket) + &self.rewrites();
+                let defaults =
+                    self.ssh(directory, advice.as_deref())? + &self.template(directory)?;
+                let mut own = identity + &self.credentials(socket) + &self.rewrites();
+                // Without the gate, git reaches the host, and the credential program names the address.
+                if let Some(advice) = advice.filter(|_| self.has_gate()) {
+                    own += &http_advice(&self.git.gated, &gate::proxy(), &advice);
+                }
                 if self.has_old_git() {
                     let file = directory.write("gitconfig-old", &format!("{defaults}{own}"))?;
                     let parameter =
@@ -84,6 +92,11 @@ impl Settings<'_> {
             .get(OsStr::new(name))
             .map(|value| &**value)
             .filter(|value| !value.is_empty())
+    }
+
+    /// Returns whether the space's outgoing traffic passes through a gate.
+    fn has_gate(&self) -> bool {
+        self.variable("https_proxy").is_some_and(|proxy| proxy == gate::proxy().as_str())
     }
 
     /// Returns the settings that make the agent git's credential program.
@@ -113,6 +126,19 @@ impl Settings<'_> {
         text
     }
 
+    /// Returns a shell command that prints the addresses of the git gate, if the space uses it. git runs the command
+    /// before it contacts one of their hosts directly, because no setting can rewrite every spelling.
+    fn advice(&self, directory: &Directory) -> io::Result<Option<String>> {
+        if self.gate.is_none() {
+            return Ok(None);
+        }
+        let text = format!(
+            "knot: this address does not use the git gate; for a repository of the token, write exactly {}\n",
+            self.git.gated.join(" or ")
+        );
+        Ok(Some(format!("cat {} >&2", for_shell(&directory.write("advice", &text)?))))
+    }
+
     /// Writes the template for new repositories if the space uses the git gate, and returns its setting.
     fn template(&self, directory: &Directory) -> io::Result<String> {
         if self.gate.is_none() {
@@ -122,7 +148,7 @@ impl Settings<'_> {
     }
 
     /// Writes the configuration of `ssh`, and returns the setting that makes git use it.
-    fn ssh(&self, directory: &Directory) -> io::Result<String> {
+    fn ssh(&self, directory: &Directory, advice: Option<&str>) -> io::Result<String> {
         // The setting would override this variable.
         if self.variable("GIT_SSH").is_some() {
             return Ok(String::new());
@@ -144,11 +170,12 @@ impl Settings<'_> {
             let file = own.join("known_hosts").to_string_lossy().replace('%', "%%");
             text += &format!("UserKnownHostsFile {}\n", quoted(&file));
         }
-        if self.variable("https_proxy").is_some_and(|proxy| proxy == gate::proxy().as_str()) {
+        if self.has_gate() {
             let command = format!("{}; exec \"$p\" {TUNNEL} \"$@\"", find_agent());
             let command = for_shell(Path::new(&command)).replace('%', "%%");
             text += &format!("Host !localhost !127.* *\nProxyCommand sh -c {command} sh %h %p\n");
         }
+        text.extend(advice.map(|advice| ssh_advice(&self.git.gated, advice)));
         let file = directory.write("ssh_config", &text)?;
         Ok(setting("core", "sshCommand", &format!("ssh -F {}", for_shell(&file))))
     }
@@ -182,6 +209,31 @@ impl Settings<'_> {
     }
 }
 
+/// Returns the lines with which `ssh` runs a command before it connects to a host of these addresses.
+fn ssh_advice(urls: &[String], command: &str) -> String {
+    let hosts = urls.iter().filter_map(|url| Some(Url::parse(url).ok()?.host().to_owned()));
+    let command = quoted(&command.replace('%', "%%"));
+    let line = |host: String| format!("Match originalhost {} exec {command}\n", quoted(&host));
+    BTreeSet::from_iter(hosts).into_iter().map(line).collect()
+}
+
+/// Returns the settings with which git runs a command before it asks a proxy for a host of these addresses.
+///
+/// git shows no message of a proxy. But it asks a credential program for the password of the proxy's user, which the
+/// gate ignores.
+fn http_advice(urls: &[String], proxy: &str, command: &str) -> String {
+    let proxy = proxy.replacen("://", "://advice@", 1);
+    let section = format!("credential {}", quoted(&proxy));
+    let helper =
+        format!("!f() {{ [ \"$1\" != get ] || {{ {command}; echo password=none; }}; }}; f");
+    let mut text = setting(&section, "helper", "") + &setting(&section, "helper", &helper);
+    for url in urls {
+        let origin = Vec::from_iter(url.split('/').take(3)).join("/");
+        text += &setting(&format!("http {}", quoted(&origin)), "proxy", &proxy);
+    }
+    text
+}
+
 /// Returns shell commands that set `p` to the agent's program.
 fn find_agent() -> String {
     // Only the agent's own user can use the second path, but it works even if the file is gone.
@@ -211,6 +263,36 @@ fn for_shell(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn git_prints_advice_for_a_host_of_the_git_gate() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || listener.incoming().for_each(drop));
+        let urls = ["app", "lib"].map(|name| format!("https://git.example:3000/team/{name}"));
+        let home = tempfile::tempdir().unwrap();
+        fs::write(home.path().join(".gitconfig"), http_advice(&urls, &proxy, "echo hint >&2"))
+            .unwrap();
+        for (url, expected) in [
+            ("https://anna@Git.Example:3000/Team/app", true),
+            ("https://other.example/team/app", false),
+        ] {
+            let mut git = std::process::Command::new("git");
+            git.args(["ls-remote", url]).current_dir(home.path()).env_clear();
+            git.env("PATH", env::var_os("PATH").unwrap()).env("HOME", home.path());
+            git.env("https_proxy", &proxy).env("GIT_CONFIG_NOSYSTEM", "1");
+            let output = git.env("GIT_TERMINAL_PROMPT", "0").output().unwrap();
+            assert_eq!(
+                output.stderr.starts_with(b"hint\nfatal: unable to access"),
+                expected,
+                "{output:?}"
+            );
+        }
+        assert_eq!(
+            ssh_advice(&urls, "cat 1%"),
+            "Match originalhost \"git.example\" exec \"cat 1%%\"\n"
+        );
+    }
 
     #[test]
     fn a_name_cannot_add_a_setting() {

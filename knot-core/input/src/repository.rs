@@ -105,6 +105,25 @@ impl Url {
             && own.is_below(&other.keys)
     }
 
+    /// Returns the address that means this repository, if there is exactly one.
+    ///
+    /// A host serves SSH and HTTP on different ports, so ports do not count if this address uses SSH.
+    pub fn find_among<'a>(
+        &self,
+        addresses: impl IntoIterator<Item = &'a String>,
+    ) -> Option<&'a String> {
+        let mut found = addresses.into_iter().filter(|text| {
+            Self::parse(text).is_ok_and(|mut other| {
+                if self.is_ssh() {
+                    other.0.port = self.0.port;
+                }
+                other.same_repository(self)
+            })
+        });
+        let first = found.next();
+        first.filter(|_| found.next().is_none())
+    }
+
     /// Returns the prefix that covers this repository and the others in its directory.
     pub fn parent(&self) -> Prefix {
         Prefix(Some(self.0.parent()))

@@ -1,34 +1,16 @@
 //! Finds the addresses that mean a repository of the git gate. These are pure functions.
 //!
 //! git replaces addresses by their beginnings, so its configuration can list only the usual spellings. One with another
-//! user, port or case must first be replaced with the [`named`] address.
+//! user, port or case must first be replaced with the [`named`] address. Otherwise git only prints advice.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use knot_input::repository::Url;
 
 /// Returns the one address among `urls` that means the same repository as `spelling`.
-///
-/// A host serves SSH and HTTP on different ports, so the ports count only between two HTTP addresses.
 pub(crate) fn named<'a>(urls: &'a [String], spelling: &str) -> Option<&'a String> {
     // git takes `HOST/PATH` for a directory.
-    let spelled = Url::parse(spelling).ok().filter(|_| spelling.contains(':'))?;
-    let key = |url: Url| if spelled.is_ssh() { without_port(url) } else { Some(url) };
-    let wanted = key(spelled.clone())?;
-    let is_same = |url: &&String| {
-        Url::parse(url).ok().and_then(key).is_some_and(|url| url.same_repository(&wanted))
-    };
-    let mut found = urls.iter().filter(is_same);
-    let first = found.next();
-    first.filter(|_| found.next().is_none())
-}
-
-fn without_port(url: Url) -> Option<Url> {
-    match host_and_path(&url.to_string()) {
-        Some((host, path)) => Url::parse(&format!("https://{host}/{path}")).ok(),
-        // `USER@HOST:PATH` has no port.
-        None => Some(url),
-    }
+    Url::parse(spelling).ok().filter(|_| spelling.contains(':'))?.find_among(urls)
 }
 
 /// Splits an address with a scheme. The host has neither a user nor a port.

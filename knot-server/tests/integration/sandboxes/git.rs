@@ -123,6 +123,25 @@ fn forge() -> Option<Forge> {
 }
 
 #[tokio::test]
+async fn a_new_space_gets_the_address_that_its_token_names() {
+    let named = "https://git.example:3000/team/app";
+    let scene = Scene::start("https://git.example:3000/", &[]).await;
+    let limits = json!({"templates": ["box"], "repositories": [named]});
+    let token =
+        scene.anna.post("/me/tokens", json!({"name": "other", "confined": limits})).await.ok();
+    let bot = Client { token: token["secret"].as_str().map(str::to_owned), ..scene.anna.clone() };
+    let with_suffix = "https://git.example:3000/team/app.git";
+    for (name, url, expected) in [
+        ("port", "ssh://git@git.example:2222/team/app.git", named),
+        ("account", "gitea@git.example:team/app", named),
+        ("suffix", with_suffix, with_suffix),
+    ] {
+        let wanted = json!({"name": name, "template": "box", "repository": {"url": url}});
+        assert_eq!(bot.post("/spaces", wanted).await.ok()["repository"]["url"], expected);
+    }
+}
+
+#[tokio::test]
 async fn only_the_named_repository_and_branches_are_served() {
     let Some(forge) = forge() else { return };
     let main = forge.commit(APP, &[("second", "")]);
@@ -162,9 +181,9 @@ async fn only_the_named_repository_and_branches_are_served() {
     }
     assert_eq!(forge.requests("").len(), before);
     assert!(matches!(scene.events.lock().last(), Some(Event::GitRefused { .. })));
-    let request = Request { wanted: Wanted::Token { url: forge.url(APP) }, for_clone: true };
+    let request = Request { wanted: Wanted::Token { url: forge.url("Team/App") }, for_clone: true };
     let reply = answer(scene.server.app.keys.keyring(), scene.space.parse().unwrap(), &request);
-    assert!(matches!(reply, Reply::Denied { why } if why.contains("the git gate adds it")));
+    assert!(matches!(reply, Reply::Denied { why } if why.contains(&forge.url(APP))));
 
     forge.answer(APP, 302, ("location", forge.url("moved")));
     scene.refuses("git fetch", "does not follow this redirect").await;

@@ -96,6 +96,8 @@ pub(super) async fn create_with(
     permissions::check(caller, Action::CreateSpace)?;
     let asked = wanted.repository.take();
     let source = asked.as_ref().map(source_of).transpose()?;
+    // First files already have a checkout, whose directory follows from its address.
+    let source = source.map(|one| if files.is_none() { one.for_gate(caller) } else { one });
     // The repository that gives the space its name, if the user has not.
     let namesake = source.as_ref().map(|source| &source.url).filter(|_| wanted.name.is_empty());
     if namesake.is_none() {

@@ -47,6 +47,19 @@ impl Source {
         })
     }
 
+    /// Takes the address with which a confined caller's token names the repository. Other spellings can miss the git gate.
+    pub(super) fn for_gate(mut self, caller: &Caller) -> Self {
+        let stem = |text: &str| text.strip_suffix(".git").unwrap_or(text).to_owned();
+        if let Some(confinement) = &caller.confinement
+            && let Some(named) = self.url.find_among(confinement.token.repositories.keys())
+            && stem(named) != stem(&self.url.to_string())
+            && let Ok(url) = Url::parse(named)
+        {
+            self.url = url;
+        }
+        self
+    }
+
     /// Returns the value that a space's document stores.
     pub(super) fn stored(&self) -> Repository {
         let Self { url, reference, config } = self.clone();

@@ -284,13 +284,14 @@ impl Asker<'_> {
         Ok(Reply::Signature { signature: signature.into() })
     }
 
-    /// Returns whether the space's confined token names a repository for the git gate.
-    fn is_gated(&self, url: &Url) -> bool {
-        let Ok((_, token)) = git::admit(self.keyring.replica(), self.space.id()) else {
-            return false;
-        };
-        let is_same = |named: &str| Url::parse(named).is_ok_and(|named| named.same_repository(url));
-        token.repositories.keys().any(|named| is_same(named))
+    /// Returns the address with which the space's confined token names a repository for the git gate. It is only for
+    /// advice, so case does not count.
+    fn gated_address(&self, url: &Url) -> Option<String> {
+        let (_, token) = git::admit(self.keyring.replica(), self.space.id()).ok()?;
+        let lower = |text: &str| Url::parse(&text.to_ascii_lowercase()).ok();
+        let wanted = lower(&url.to_string())?;
+        let mut all = token.repositories.keys();
+        all.find(|named| lower(named).is_some_and(|named| named.same_repository(&wanted))).cloned()
     }
 
     /// Returns what the owner must do to get a credential. It does not show which secrets exist.
@@ -300,10 +301,13 @@ impl Asker<'_> {
                     create a space from a branch or a tag"
                 .to_owned();
         }
-        if kind == SecretKind::Token && url.is_some_and(|url| self.is_gated(url)) {
-            return "the git gate adds it outside the space; use git with knot's settings and the address of \
-                    `--repo`, on an upgraded home"
-                .to_owned();
+        if kind == SecretKind::Token
+            && let Some(named) = url.and_then(|url| self.gated_address(url))
+        {
+            return format!(
+                "the git gate adds it outside the space; use git with knot's settings and exactly the address \
+                 {named}, on an upgraded home"
+            );
         }
         if self.space.confined_to.is_some() {
             return "a confined space gets only the secrets that its token lists; the owner can create a token \
