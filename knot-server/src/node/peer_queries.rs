@@ -92,8 +92,9 @@ enum PeerQuery {
     Journal { space: Id<Space> },
     /// Answered like `Journal`, with the server's copies of other servers' lines.
     JournalCopies { space: Id<Space> },
-    /// Continues with the sender's lines in that form. Answered with whether the server has stored a copy.
-    KeepJournal { space: Id<Space> },
+    /// Continues with the lines of `writer`, or else of the sender, in that form. Answered with whether the server has
+    /// stored a copy.
+    KeepJournal { space: Id<Space>, writer: Option<ServerId> },
     /// Carries the pulse of the sender, and is answered with that of the server.
     Pulse { pulse: Box<Pulse> },
 }
@@ -182,11 +183,11 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
                 let lines = spaces.journals().read_copies(space).await;
                 serde_json::to_vec(&lines).map(Bytes::from).map_err(io::Error::other)
             }
-            PeerQuery::KeepJournal { space } => {
+            PeerQuery::KeepJournal { space, writer } => {
                 let lines =
                     timeout(QUERY_TIMEOUT, read_lines(&mut receive, journal::MAX_SIZE)).await?;
                 let lines = lines.ok_or_else(|| io::Error::other("the lines are incomplete"))?;
-                frame_of(spaces.journals().keep(peer, space, lines).await.is_ok())
+                frame_of(spaces.journals().keep(writer.unwrap_or(peer), space, lines).await.is_ok())
             }
             PeerQuery::CatchUp => frame_of(node.net.catch_up(peer, QUERY_TIMEOUT).await.is_ok()),
             PeerQuery::Trial => frame_of(knot_reconciler::life::trials::request(&node.replica)),
@@ -391,10 +392,16 @@ impl journal::Holders for JournalHolders {
         self.0.links().linked()
     }
 
-    fn send(&self, to: ServerId, space: Id<Space>, lines: Vec<Line>) -> BoxFuture<'_, bool> {
+    fn send(
+        &self,
+        to: ServerId,
+        writer: Option<ServerId>,
+        space: Id<Space>,
+        lines: Vec<Line>,
+    ) -> BoxFuture<'_, bool> {
         let sent = async move {
             let json = serde_json::to_vec(&lines).ok()?;
-            let query = PeerQuery::KeepJournal { space };
+            let query = PeerQuery::KeepJournal { space, writer };
             let (mut reader, mut writer) = open_session(&self.0, to, query).await.ok()?;
             writer.write_all(&json).await.ok()?;
             writer.shutdown().await.ok()?;

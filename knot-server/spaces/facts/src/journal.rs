@@ -1,6 +1,6 @@
 //! The journals of confined spaces: what their tokens have requested, and what their gates have seen.
 //!
-//! Each server stores the lines that it has observed, and sends copies to two others. A reader asks all servers. No
+//! Each server stores the lines that it has observed, and sends copies to two others, which pass them on. A reader asks all servers. No
 //! request waits for the disk or for a copy: a line is queued, and another thread masks and appends it.
 //!
 //! So a crash can lose the last entries. A stop loses the hosts that the home has not yet read from
@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::store::Store;
+use self::store::{Part, Store};
 pub use self::{
     copies::Holders,
     line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
@@ -54,8 +54,8 @@ struct Inner {
     keyring: Keyring,
     queue: Mutex<BTreeMap<Id<Space>, Vec<Line>>>,
     store: Mutex<Store>,
-    /// The spaces with lines that [`Journals::spread`] has not seen yet.
-    changed: Mutex<BTreeSet<Id<Space>>>,
+    /// This server's parts with lines that [`Journals::spread`] has not seen yet.
+    changed: Mutex<BTreeSet<Part>>,
     has_changed: Notify,
 }
 
@@ -111,12 +111,15 @@ impl Journals {
         read.await?
     }
 
-    /// Stores a copy of another server's lines.
+    /// Stores a copy of the lines that the server `from` has written, unless their space is deleted permanently.
     ///
     /// # Errors
     /// A file cannot be read or written.
     #[doc(hidden)]
     pub async fn keep(&self, from: ServerId, space: Id<Space>, lines: Vec<Line>) -> io::Result<()> {
+        if self.0.is_gone(space) {
+            return Ok(());
+        }
         let inner = Arc::clone(&self.0);
         spawn_blocking(move || inner.store.lock().keep(from, space, &lines)).await?
     }
@@ -134,9 +137,14 @@ impl Journals {
         read.await.unwrap_or_else(|_| gap())
     }
 
-    async fn spaces(&self) -> BTreeSet<Id<Space>> {
+    async fn parts(&self) -> BTreeSet<Part> {
         let inner = Arc::clone(&self.0);
-        spawn_blocking(move || inner.store.lock().spaces()).await.unwrap_or_default()
+        spawn_blocking(move || inner.store.lock().parts()).await.unwrap_or_default()
+    }
+
+    async fn read_part(&self, part: Part) -> io::Result<Vec<Line>> {
+        let inner = Arc::clone(&self.0);
+        spawn_blocking(move || inner.store.lock().read_part(part)).await?
     }
 
     /// Removes old journals until `stop` is cancelled, and then writes the queued lines.
@@ -145,10 +153,7 @@ impl Journals {
         while stop.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
             let inner = Arc::clone(&self.0);
             let swept = spawn_blocking(move || {
-                let replica = inner.keyring.replica();
-                inner.store.lock().remove_if(&|space| {
-                    replica.tombstone(space).is_some() && replica.deleted(space).is_none()
-                });
+                inner.store.lock().remove_if(&|space| inner.is_gone(space));
             });
             swept.await.ok();
         }
@@ -157,6 +162,12 @@ impl Journals {
 }
 
 impl Inner {
+    /// Returns whether a space can no longer be undeleted.
+    fn is_gone(&self, space: Id<Space>) -> bool {
+        let replica = self.keyring.replica();
+        replica.tombstone(space).is_some() && replica.deleted(space).is_none()
+    }
+
     fn flush(&self) {
         let (mut store, replica) = (self.store.lock(), self.keyring.replica());
         let queue = std::mem::take(&mut *self.queue.lock());
@@ -168,7 +179,7 @@ impl Inner {
                 line.shorten(line::MAX_TEXT);
                 store.append(id, &line);
             }
-            self.changed.lock().insert(id);
+            self.changed.lock().insert(Part { space: id, writer: None });
             self.has_changed.notify_one();
         }
     }

@@ -76,8 +76,14 @@ impl Holders for Holder {
         vec![ServerId::default()]
     }
 
-    fn send(&self, _: ServerId, space: Id<Space>, lines: Vec<Line>) -> BoxFuture<'_, bool> {
-        Box::pin(async move { self.1.keep(self.0, space, lines).await.is_ok() })
+    fn send(
+        &self,
+        _: ServerId,
+        writer: Option<ServerId>,
+        space: Id<Space>,
+        lines: Vec<Line>,
+    ) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.1.keep(writer.unwrap_or(self.0), space, lines).await.is_ok() })
     }
 }
 
@@ -275,6 +281,31 @@ async fn each_branch_shows_what_git_would_merge() {
         assert!(unpushed.lines().contains(&"+not pushed"), "{unpushed:?}");
         scene.server.stop.cancel();
     }
+}
+
+#[tokio::test]
+async fn a_journal_outlives_one_holder_after_the_other() {
+    let server = start_server().await;
+    let (directory, space) = (tempfile::tempdir().unwrap(), Id::<Space>::default());
+    let new =
+        |name: &str| Journals::new(directory.path().join(name), server.app.keys.keyring().clone());
+    let (mut holder, writer, lines) =
+        (new("first"), ServerId(Uuid::new_v4()), vec![Line::default()]);
+    holder.keep(writer, space, lines.clone()).await.unwrap();
+    for name in ["second", "third"] {
+        let next = new(name);
+        let spreading = holder.spread(Holder(ServerId(Uuid::new_v4()), next.clone()));
+        let _spreading = AbortOnDropHandle::new(tokio::spawn(spreading));
+        let is_copied = async || {
+            let copies = next.read_copies(space).await;
+            if copies == lines { Ok(()) } else { Err(format!("{name} has {copies:?}")) }
+        };
+        until(is_copied).await.unwrap();
+        holder = next;
+    }
+    // The lines still count as their writer's.
+    holder.keep(writer, space, lines.clone()).await.unwrap();
+    assert_eq!(holder.read_copies(space).await, lines);
 }
 
 #[tokio::test]

@@ -1,7 +1,9 @@
 //! Sends this server's lines to other servers, so that a journal outlives the servers that wrote it.
 //!
 //! A holder adds the lines that it lacks, and never drops a copy on request. So a repeated message does no harm, and
-//! neither does a sender that was restored without its journals. Copies are not passed on.
+//! neither does a sender that was restored without its journals.
+//!
+//! Whenever the connected servers change, a holder also passes its copies on. So the next loss finds enough of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -16,7 +18,7 @@ use knot_core::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Journals, Line};
+use super::{Journals, Line, store::Part};
 use crate::rendezvous::rank;
 
 /// The number of other servers that get each line.
@@ -31,8 +33,15 @@ pub trait Holders: Send + Sync {
     /// Returns the servers that this one is connected to.
     fn linked(&self) -> Vec<ServerId>;
 
-    /// Sends lines, and returns whether the server has stored them within a limited time.
-    fn send(&self, to: ServerId, space: Id<Space>, lines: Vec<Line>) -> BoxFuture<'_, bool>;
+    /// Sends lines, and returns whether the server has stored them within a limited time. `writer` is the server
+    /// that has written them, unless that is this one.
+    fn send(
+        &self,
+        to: ServerId,
+        writer: Option<ServerId>,
+        space: Id<Space>,
+        lines: Vec<Line>,
+    ) -> BoxFuture<'_, bool>;
 }
 
 /// What a sender knows about the copies of its lines.
@@ -42,10 +51,10 @@ struct Sender {
     /// The servers that get nothing until the next retry. Earlier releases are always among them.
     failed: BTreeSet<ServerId>,
     /// The hashes of the lines that each holder has confirmed.
-    held: BTreeMap<(Id<Space>, ServerId), HashSet<u64>>,
+    held: BTreeMap<(Part, ServerId), HashSet<u64>>,
     hasher: RandomState,
-    /// The spaces with too few copies.
-    behind: BTreeSet<Id<Space>>,
+    /// The parts with too few copies.
+    behind: BTreeSet<Part>,
 }
 
 impl Journals {
@@ -55,8 +64,8 @@ impl Journals {
         let mut sender = Sender::default();
         loop {
             sender.failed.clear();
-            let own = self.spaces().await;
-            sender.held.retain(|(space, _), _| own.contains(space));
+            let stored = self.parts().await;
+            sender.held.retain(|(part, _), _| stored.contains(part));
             let (mut due, retry) = (std::mem::take(&mut sender.behind), Instant::now());
             loop {
                 due.append(&mut self.0.changed.lock());
@@ -72,52 +81,42 @@ impl Journals {
 }
 
 impl Sender {
-    /// Copies the new lines of these spaces, or of all if the connected servers have changed.
-    async fn round(
-        &mut self,
-        journals: &Journals,
-        holders: &dyn Holders,
-        mut due: BTreeSet<Id<Space>>,
-    ) {
+    /// Copies the new lines of these parts, or of all if the connected servers have changed.
+    async fn round(&mut self, journals: &Journals, holders: &dyn Holders, mut due: BTreeSet<Part>) {
         let linked = BTreeSet::from_iter(holders.linked());
         if linked != self.linked {
             // A server can return without its copies.
             self.held.retain(|(_, holder), _| linked.contains(holder));
             self.linked = linked;
-            due.extend(journals.spaces().await);
+            due.extend(journals.parts().await);
         }
-        for space in due {
-            if self.copy(journals, holders, space).await < COPIES.min(self.linked.len()) {
-                self.behind.insert(space);
+        for part in due {
+            if self.copy(journals, holders, part).await < COPIES.min(self.linked.len()) {
+                self.behind.insert(part);
             }
         }
     }
 
-    /// Returns the number of servers that now have all lines about a space.
-    async fn copy(
-        &mut self,
-        journals: &Journals,
-        holders: &dyn Holders,
-        space: Id<Space>,
-    ) -> usize {
+    /// Returns the number of servers that now have all lines of a part.
+    async fn copy(&mut self, journals: &Journals, holders: &dyn Holders, part: Part) -> usize {
         let mut candidates = Vec::from_iter(self.linked.difference(&self.failed).copied());
         if candidates.is_empty() {
             return 0;
         }
-        rank(space.uuid(), &mut candidates, |server| (*server, 1));
-        let Ok(lines) = journals.read(space).await else { return 0 };
+        rank(part.space.uuid(), &mut candidates, |server| (*server, 1));
+        let Ok(lines) = journals.read_part(part).await else { return 0 };
         let hashes = Vec::from_iter(lines.iter().map(|line| self.hasher.hash_one(line)));
         let mut complete = 0;
         for holder in candidates {
-            let held = self.held.remove(&(space, holder)).unwrap_or_default();
+            let held = self.held.remove(&(part, holder)).unwrap_or_default();
             let mut missing = Vec::new();
             for (line, hash) in lines.iter().zip(&hashes) {
                 if !held.contains(hash) {
                     missing.push(line.clone());
                 }
             }
-            if missing.is_empty() || holders.send(holder, space, missing).await {
-                self.held.insert((space, holder), HashSet::from_iter(hashes.iter().copied()));
+            if missing.is_empty() || holders.send(holder, part.writer, part.space, missing).await {
+                self.held.insert((part, holder), HashSet::from_iter(hashes.iter().copied()));
                 complete += 1;
             } else {
                 self.failed.insert(holder);

@@ -10,7 +10,8 @@ use std::{
     fs::{self, OpenOptions},
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
+    str::FromStr,
 };
 
 use knot_core::{
@@ -24,6 +25,14 @@ use super::line::{Kind, Line};
 const PART_SIZE: u64 = 256 << 10;
 /// The directory with the copies of other servers' lines.
 const COPIES: &str = "copies";
+
+/// The lines of one server about one space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Part {
+    pub(super) space: Id<Space>,
+    /// `None` for this server.
+    pub(super) writer: Option<ServerId>,
+}
 
 pub(super) struct Store {
     directory: PathBuf,
@@ -100,24 +109,45 @@ impl Store {
         Ok(lines)
     }
 
-    /// Returns the spaces about which this server has written lines.
-    pub(super) fn spaces(&self) -> BTreeSet<Id<Space>> {
-        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    /// Returns each part that has files.
+    pub(super) fn parts(&self) -> BTreeSet<Part> {
+        let mut parts = BTreeSet::new();
+        for writer in self.writers().into_iter().map(Some).chain([None]) {
+            let directory =
+                writer.map_or_else(|| self.directory.clone(), |id| self.copy(id).directory);
+            parts.extend(named_in(&directory).into_iter().map(|space| Part { space, writer }));
+        }
+        parts
     }
 
-    /// Adds the lines that are new to the copy of another server's lines.
-    pub(super) fn keep(&self, from: ServerId, space: Id<Space>, lines: &[Line]) -> io::Result<()> {
-        let copy = Self::new(self.directory.join(COPIES).join(from.0.to_string()));
-        let known: HashSet<Line> = copy.read(space)?.into_iter().collect();
+    pub(super) fn read_part(&self, Part { space, writer }: Part) -> io::Result<Vec<Line>> {
+        writer.map_or_else(|| self.read(space), |writer| self.copy(writer).read(space))
+    }
+
+    /// Adds the lines that this server lacks to its copy of a server's lines. Its own can return to it.
+    pub(super) fn keep(
+        &self,
+        writer: ServerId,
+        space: Id<Space>,
+        lines: &[Line],
+    ) -> io::Result<()> {
+        let copy = self.copy(writer);
+        let known: HashSet<Line> = copy.read(space)?.into_iter().chain(self.read(space)?).collect();
         let mut new = lines.iter().filter(|line| !known.contains(*line));
         new.try_for_each(|line| copy.write(space, line))
     }
 
     /// Returns the stores with the copies of other servers.
     pub(super) fn copies(&self) -> Vec<Self> {
-        let entries = fs::read_dir(self.directory.join(COPIES)).into_iter().flatten().flatten();
-        entries.map(|entry| Self::new(entry.path())).collect()
+        self.writers().into_iter().map(|writer| self.copy(writer)).collect()
+    }
+
+    fn writers(&self) -> Vec<ServerId> {
+        named_in(&self.directory.join(COPIES)).into_iter().map(ServerId).collect()
+    }
+
+    fn copy(&self, writer: ServerId) -> Self {
+        Self::new(self.directory.join(COPIES).join(writer.0.to_string()))
     }
 
     pub(super) fn remove_if(&mut self, is_gone: &dyn Fn(Id<Space>) -> bool) {
@@ -131,6 +161,12 @@ impl Store {
             }
         }
     }
+}
+
+/// Returns the ids that name the entries of a directory.
+fn named_in<T: FromStr>(directory: &Path) -> Vec<T> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -166,8 +202,13 @@ mod tests {
         for part in [&lines[..2], &lines[1..], &lines[..1]] {
             store.keep(ServerId::default(), space, part).unwrap();
         }
-        assert_eq!(store.copies()[0].read(space).unwrap(), lines);
-        assert!(store.spaces().is_empty() && store.read(space).unwrap().is_empty());
+        let part = Part { space, writer: Some(ServerId::default()) };
+        assert_eq!(store.parts(), BTreeSet::from([part]));
+        assert!(store.read(space).unwrap().is_empty());
+        let own = [Line::default().with(Kind::Push, "own".to_owned(), String::new(), "")];
+        store.append(space, &own[0]);
+        store.keep(ServerId::default(), space, &own).unwrap();
+        assert_eq!(store.read_part(part).unwrap(), lines);
         store.remove_if(&|_| true);
         assert!(store.copies()[0].read(space).unwrap().is_empty());
     }
