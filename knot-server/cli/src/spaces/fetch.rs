@@ -89,7 +89,7 @@ pub(super) async fn run(
     context.output.show(&result, |_| visible(&text(&target, &commit, &pushed)))
 }
 
-/// Returns the branches that a space has pushed to its own repository.
+/// Returns the branches that a space has pushed to its own repository, and warns about the others.
 async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedBranch>, Failure> {
     let Some(own) = space.repository.as_ref().and_then(|own| Url::parse(&own.url).ok()) else {
         return Ok(Vec::new());
@@ -109,9 +109,14 @@ async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedB
             .iter()
             .for_each(|warning| eprintln!("knot: warning: {}", visible(warning)));
     }
-    review
-        .branches
-        .retain(|one| Url::parse(&one.repository).is_ok_and(|url| url.same_repository(&own)));
+    review.branches.retain(|ProposedBranch { repository, branch, commit, .. }| {
+        let is_own = Url::parse(repository).is_ok_and(|url| url.same_repository(&own));
+        if !is_own {
+            let warning = format!("{branch} is left out: it is pushed to {repository}, at {commit}; fetch it from there");
+            eprintln!("knot: warning: {}", visible(&warning));
+        }
+        is_own
+    });
     Ok(review.branches)
 }
 

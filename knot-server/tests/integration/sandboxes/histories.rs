@@ -309,6 +309,19 @@ async fn a_journal_outlives_one_holder_after_the_other() {
 }
 
 #[tokio::test]
+async fn a_second_merge_base_and_another_work_tree_are_named() {
+    let Some(forge) = forge() else { return };
+    let scene = Scene::start(&forge, 0).await;
+    for (verb, number) in [("begin", 12), ("cross", 114), ("work_tree", 200)] {
+        scene.step(verb, number).await;
+    }
+    let review = scene.judge().await;
+    let notes = Vec::from_iter(review.branches.iter().map(|branch| branch.changes.notes.concat()));
+    assert!(notes[0].contains("several merge bases") && notes[1].is_empty(), "{review:?}");
+    assert!(review.unpushed.unwrap().notes.concat().contains("/apart are left out"));
+}
+
+#[tokio::test]
 async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;

@@ -72,6 +72,15 @@ case $1 in
     main_is_rewritten) colleague && git commit -q --amend --allow-empty -m "$number" && edit && git push -q --force origin HEAD:main ;;
     main_merges) colleague && merge origin/bot/first && git push -q origin HEAD:main ;;
     colleague_helps) colleague bot/first && edit && git push -q origin HEAD:bot/first ;;
+    # `main` merges a colleague's branch. The space has merged both sides before, and has dropped that branch's file.
+    cross)
+        (colleague && echo guard >guard && git add guard && git commit -qm guard && git push -q origin HEAD:refs/heads/guard)
+        (colleague && edit && git push -q origin HEAD:main)
+        (space && git fetch -q --no-recurse-submodules && git switch -q -C "$branch" origin/main &&
+            git merge -q --no-edit -s ours origin/guard && git push -q --force origin HEAD)
+        colleague && git merge -q --no-edit origin/guard && git push -q origin HEAD:main
+        ;;
+    work_tree) space && git worktree add -q --detach ../apart ;;
     back_up) rm -rf backup && cp -R space backup ;;
     # The files of the backup lack the later commits, whether pushed or not.
     restore) rm -rf space && cp -R backup space && space && git switch -C "$branch" ;;

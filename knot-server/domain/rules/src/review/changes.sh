@@ -135,6 +135,9 @@ branch() {
         fail "it lacks the target branch or its history, and cannot fetch them: $(why)"
     elif base=$(ours merge-base "$target" "$commit"); then
         echo "#base $base"
+        # A merge that drops one side's changes leaves no trace in the diff against the other side.
+        [ "$(ours merge-base --all "$target" "$commit")" = "$base" ] ||
+            note "The branch has several merge bases, so a merge can change more than this diff shows. Ask for a rebase."
     else
         base=$target
         note "The branch shares no history with its target, so all their files are compared."
@@ -161,6 +164,14 @@ name_other_work() {
         # shellcheck disable=SC2086 # Each commit is a word.
         [ "$(ours --shallow-file "$scratch/shallow" rev-list --count "$tip" --not $head $known --)" = 0 ] ||
             note "$name${1:+ in $1} has further commits, which are left out: they are neither pushed nor checked out."
+    done
+} 2>/dev/null
+
+# Names the other work trees of the checkout, except those that count as nested repositories.
+name_work_trees() {
+    theirs worktree list --porcelain | sed -n 's/^worktree //p' | sed 1d | head -n 20 | while IFS= read -r path; do
+        [ "$path" = "$top" ] || children | grep -qxF -e "${path#"$top"/}" ||
+            note "The files in $path are left out: that is another work tree of the checkout."
     done
 } 2>/dev/null
 
@@ -227,6 +238,7 @@ unpushed() {
     done
     base=$(newest_known)
     [ "$base" = "$nothing" ] || echo "#base $base"
+    name_work_trees
     files "$base" "" 0
 }
 
