@@ -75,8 +75,13 @@ impl Plan {
         let hosts = join_all(asked).await;
         let mut plan = Self { urls: Vec::from_iter(pushed.keys().cloned()), ..Self::default() };
         for ((url, repository), host) in pushed.iter().zip(&hosts) {
+            // The record has masked names, so one of them can stand for several branches.
+            let mut commits = BTreeMap::<String, Vec<String>>::new();
+            for (name, commit) in host.listed.iter().flat_map(|listed| &listed.commits) {
+                commits.entry(mask.text(name)).or_default().push(commit.clone());
+            }
             for (name, span) in &repository.branches {
-                plan.add(url, name, span, host, mask);
+                plan.add(url, name, span, commits.remove(name).unwrap_or_default(), host, mask);
             }
             if has_checkout && host.is_own {
                 plan.own = Some((url.clone(), host.target()));
@@ -92,16 +97,21 @@ impl Plan {
         plan
     }
 
-    fn add(&mut self, url: &str, name: &str, span: &Span, host: &Hosted, mask: &Mask) {
+    /// Adds a pushed branch, given the host's commits for its name.
+    fn add(
+        &mut self,
+        url: &str,
+        name: &str,
+        span: &Span,
+        commits: Vec<String>,
+        host: &Hosted,
+        mask: &Mask,
+    ) {
         let mut found = Vec::new();
-        // The record has masked names, so one of them can stand for several branches.
-        for (listed, commit) in host.listed.iter().flat_map(|listed| &listed.commits) {
-            if mask.text(listed) == name {
-                let moved =
-                    "The git host has another commit than the last one that the gate has seen.";
-                let note = (Some(commit) != span.after.as_ref()).then(|| moved.to_owned());
-                found.push((commit.clone(), note));
-            }
+        for commit in commits {
+            let moved = "The git host has another commit than the last one that the gate has seen.";
+            let note = (Some(&commit) != span.after.as_ref()).then(|| moved.to_owned());
+            found.push((commit, note));
         }
         if let (true, Some(commit)) = (found.is_empty(), &span.after) {
             let note = match &host.listed {
