@@ -98,6 +98,11 @@ impl Access {
     /// Returns the right of a space's owner to read a repository. It is never for a request of the space.
     pub(super) fn of_owner(keyring: &Keyring, space: &Space, url: &Url) -> Result<Self, String> {
         let (replica, owner) = (keyring.replica(), space.owner());
+        if replica.get(owner).is_none_or(|user| !user.disabled.is_empty()) {
+            return Err(
+                "the owner is disabled, so knot uses no git token of that account".to_owned()
+            );
+        }
         let template = template_for(replica, space, owner, url)?;
         let secret = tokens_for(replica, owner, url).into_iter().next().ok_or_else(|| {
             format!("the owner has no git token for {url}: add one with `knot secret add`")
