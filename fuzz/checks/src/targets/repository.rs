@@ -14,6 +14,8 @@ pub fn check(text: &str) {
         check_argument(&url.to_string());
         assert_eq!(Url::parse(&url.to_string()).as_ref(), Ok(&url));
         assert!(!url.name().starts_with('.') && !url.name().contains('/'));
+        let others = [url.to_string(), format!("{url}/other")];
+        assert_eq!(url.find_among(&others), others.first());
         assert!(url.parent().covers(&url) && Prefix::from(url.clone()).covers(&url));
     }
     if let Ok(address) = Address::parse(text) {

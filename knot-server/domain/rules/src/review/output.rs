@@ -3,8 +3,8 @@
 //! A file whose changes do not fit is left out whole and named, so that it hides no later one. Only complete lines are
 //! kept, because the mask would miss a part of a secret.
 
-use knot_api::review::ReviewChanges;
-use knot_facts::mask::Mask;
+// The fuzz target includes this file, with types of its own.
+use super::{Mask, ReviewChanges};
 
 /// Maximum size of a diff with that of its submodules, in bytes.
 const MAX_DIFF: usize = 512 << 10;

@@ -11,6 +11,7 @@ mod lfs;
 mod push;
 mod record;
 mod redirects;
+mod refs;
 mod route;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -45,8 +46,9 @@ use self::{
 };
 pub use self::{
     access::{specificity, tokens_for},
-    branches::{Branches, branches},
+    branches::branches,
     commands::{is_pattern, matches_pattern},
+    refs::Branches,
 };
 
 /// How long one connection may last. The clone of a space has the same limit.
