@@ -5,6 +5,7 @@ import { call } from "./api.js";
 import { actions } from "./forms.js";
 import { shortcuts } from "./keys.js";
 import { current, offers, press, setCurrent } from "./space-controls.js";
+import { showProblem } from "./toasts.js";
 
 const results = document.querySelector("#results");
 const bar = document.querySelector(".bulk");
@@ -62,20 +63,19 @@ bar.addEventListener("click", ({ target }) => {
 });
 
 // The button of the list "Left to do". The template needs the policy, and granting an element twice does no harm.
-actions.set("allow-repositories", async (form, { policy, file }) => {
-  // If the download fails and the form is sent again, the template exists.
-  if (!form.dataset.allowed) {
-    for (const element of policy) await call("PUT", `/api/v1/host-policy/${encodeURIComponent(element)}`);
-    await call("POST", "/api/v1/templates", file, { type: "application/yaml" });
-    form.dataset.allowed = "true";
-  }
+actions.set("allow-repositories", async (_, { policy, file }) => {
+  for (const element of policy) await call("PUT", `/api/v1/host-policy/${encodeURIComponent(element)}`);
+  await call("POST", "/api/v1/templates", file, { type: "application/yaml" });
   // Last, so that a server without internet access still allows repositories.
   const address = document.querySelector("#editor-address");
-  if (address?.value) await addEditor({ url: address.value, sha256: address.dataset.sha256 });
-  return "/";
+  if (!address?.value || (await addEditor({ url: address.value, sha256: address.dataset.sha256 }))) return "/";
+  return undefined;
 });
 
-/** @param {{url: string, sha256: string}} release */
+/**
+ * Returns whether the editor was added. A failure gets a toast, because the form leaves the list with its step.
+ * @param {{url: string, sha256: string}} release
+ */
 async function addEditor(release) {
   const line = document.querySelector("#editor-progress");
   const show = ({ arriving_bytes: bytes = 0 }) => (line.textContent = `Downloading the editor: ${Math.floor(bytes / 2 ** 20)} MiB so far.`);
@@ -84,9 +84,10 @@ async function addEditor(release) {
   line.hidden = false;
   try {
     await call("POST", "/api/v1/editor", release);
+    return true;
   } catch (error) {
-    error.message = `Repositories are allowed. ${error.message[0].toUpperCase()}${error.message.slice(1)}`;
-    throw error;
+    showProblem(`Repositories are allowed. ${error.message[0].toUpperCase()}${error.message.slice(1)}`);
+    return false;
   } finally {
     clearInterval(timer);
     line.hidden = true;

@@ -192,7 +192,7 @@ fn no_secret_is_in_a_volume_a_saved_image_or_a_backup() {
         let mounts: Vec<Value> = serde_json::from_str(&mounts).unwrap();
         let writable = mounts.iter().filter(|mount| mount["RW"] == true);
         let directories: Vec<_> = writable.map(|mount| mount["Source"].to_string()).collect();
-        assert_eq!(directories.len(), 2, "{directories:?}");
+        assert_eq!(directories.len(), 2, "{mounts:?}");
         directories.iter().for_each(|directory| search(format!("tar -c -C {directory} .")));
         directories
     };

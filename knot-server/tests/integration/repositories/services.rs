@@ -93,7 +93,8 @@ services:
     assert_eq!(scene.shell(&space, "pwd; id -un"), "/workspaces/app\ndev\n");
     push(&scene, &space, "first");
     let in_db = |command: &str| scene.knot(&format!("exec {space} --service db -- {command}"));
-    assert_eq!(format!("{} {}", in_db("printenv WORD").trim(), in_db("id -un")), start);
+    assert_has(in_db("env"), &[&format!("WORD={}\n", shown["name"].as_str().unwrap())]);
+    assert_eq!(in_db("id -un"), "dev\n");
 
     scene.knot(&format!("space stop {space}"));
     eventually("the containers to go", || scene.all("container").is_empty().then_some(()));
