@@ -50,7 +50,8 @@ def eventually(what: str, check: Callable[[], object]) -> None:
 
 def start_gitea() -> None:
     """Serves the private repositories `app` and `other` below $FORGE, with a private CA."""
-    address = sh("docker network inspect --format '{{(index .IPAM.Config 0).Gateway}}' bridge")
+    # `docker network inspect` can lack the gateway of the default bridge.
+    address = json.loads(sh("ip -4 -json address show docker0"))[0]["addr_info"][0]["local"]
     with socket.create_server((address, 0)) as first, socket.create_server((address, 0)) as second:
         port, ssh_port = first.getsockname()[1], second.getsockname()[1]
     url = f"https://{address}:{port}"
@@ -100,11 +101,13 @@ def start_knot() -> Any:
 
 
 def clear_engine(server: str) -> None:
-    """Removes everything of a cluster, if this server of it has a volume."""
+    """Removes everything of a cluster, if this server of it has a volume, and the server's names for images."""
     clusters = sh(f"docker volume ls --filter label=knot.home={server} --format " + """'{{.Label "knot.cluster"}}'""")
     for cluster in set(clusters.split()):
         for kind, listing, removal in [("container", "-a", "-fv"), ("volume", "", ""), ("network", "", ""), ("image", "", "-f")]:
             sh(f"docker {kind} ls -q {listing} --filter label=knot.cluster={cluster} | uniq | xargs -r docker {kind} rm {removal}")
+    names = f"localhost/knot/{server.replace('-', '')}/*"
+    sh(f"docker image ls --filter 'reference={names}' --format " + "'{{.Repository}}:{{.Tag}}' | xargs -r docker image rm -f")
 
 
 class Agent:
