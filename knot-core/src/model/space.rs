@@ -266,7 +266,7 @@ by_text!([] Move);
 
 crate::entity! {
     /// A development environment of one user.
-    pub struct Space("space", 18) {
+    pub struct Space("space", 19) {
         /// The name, unique among the owner's spaces unless two partitions created the same one.
         name: Field<String>,
         /// A description for users.
@@ -364,6 +364,8 @@ crate::entity! {
         service_restarts: Map<String, ServiceRestart> [LargestWins],
         /// The `SERVICE:PORT` that each shared port led to when it was shared, by port number.
         port_services: Map<String, String>,
+        /// The space whose backup this one began with. Releases up to 0.3 record none.
+        restored_from: Field<Option<Id<Space>>>,
     }
 }
 

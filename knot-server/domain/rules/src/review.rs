@@ -21,7 +21,7 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
     id::{Id, ServerId},
-    model::{Server, Source, Space},
+    model::{Server, Space},
     names::Purpose,
     replica::Doc,
     schema::Entity as _,
@@ -143,23 +143,10 @@ async fn since_start(
 fn sources(app: &App, space: &Doc<Space>) -> Vec<(Id<Space>, Timestamp)> {
     let all = std::iter::successors(Some((space.id(), Timestamp(i64::MAX))), |&(id, until)| {
         let space = app.replica.get(id).or_else(|| app.replica.deleted(id))?;
-        let original = || Some((origin(app, &space)?, space.created));
+        let original = || Some((catalogue::origin(&app.replica, &space)?, space.created));
         space.predecessor().map(|deleted| (deleted, until)).or_else(original)
     });
     all.take(MAX_SOURCES + 1).collect()
-}
-
-/// Returns the other space whose files or backup a space began with.
-///
-/// For a backup, the answer ends when the backup expires, or when the space moves or is restored again. Without the
-/// entries of the original, the diff leaves out the commits that the space began with.
-fn origin(app: &App, space: &Doc<Space>) -> Option<Id<Space>> {
-    space.original.or_else(|| {
-        let Source::Snapshot(restored) = &space.fill.source else { return None };
-        let backup =
-            catalogue::all(&app.replica).into_iter().find(|one| one.reference == *restored)?;
-        (backup.space != space.id()).then_some(backup.space)
-    })
 }
 
 /// Returns the names of the servers that were removed after the work began.

@@ -9,7 +9,7 @@ use knot_core::{
     replica::Batch,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
-use knot_facts::journal::{Journals, review_mask};
+use knot_facts::journal::{Journals, Kind, Line, review_mask};
 use knot_test_support::{
     commands::{output, stdout},
     wait::eventually,
@@ -18,7 +18,10 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::world::{ENTRANCE, HOME, World};
-use crate::api::fixture::{HttpResponse, fetch, start_server, within};
+use crate::api::{
+    fixture::{HttpResponse, fetch, start_server, within},
+    space_backups::Stored,
+};
 
 #[tokio::test]
 async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
@@ -103,6 +106,31 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     assert!(page.contains(&path) && !page.contains(&format!("{plain}/review")), "{page}");
     root.post("/spaces/box/undelete", json!({})).await.ok();
     assert_eq!(commands_of("box").await[0]["exit_code"], 3);
+}
+
+#[tokio::test]
+async fn a_restored_space_keeps_the_journal_of_its_origin_without_the_backup() {
+    let server = start_server().await;
+    let (directory, keyring) =
+        (server.directory.path().join("journals"), server.app.keys.keyring().clone());
+    let journals = server.app.journals.get_or_init(|| Journals::new(directory, keyring));
+    let root = server.root().await;
+    root.apply("name: sandbox\nplatform: docker\nimage: x\noutgoing: none\n").await.ok();
+    let token = json!({"name": "bot", "confined": {"templates": ["sandbox"]}});
+    let mut bot = root.clone();
+    bot.token = root.post("/me/tokens", token).await.ok()["secret"].as_str().map(str::to_owned);
+    let id = bot.create_space("box", "sandbox").await;
+    let mut line = Line::default();
+    (line.kind, line.text) = (Kind::Command, "make".to_owned());
+    journals.add(id.parse().unwrap(), line);
+
+    let stored = Stored::create(&server).await;
+    stored.give_to(&server, &id).await;
+    root.post("/spaces/box/backups/latest/restore", json!({"name": "restored"})).await.ok();
+    let subject = SpaceBackups::subject(id.parse().unwrap());
+    server.replica.publish_record(subject, &SpaceBackups::default()).await.unwrap();
+    let review = root.get("/spaces/restored/review").await.ok();
+    assert_eq!(review["commands"][0]["text"], "make", "{review}");
 }
 
 #[tokio::test]

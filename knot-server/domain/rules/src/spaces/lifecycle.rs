@@ -188,7 +188,7 @@ pub(super) async fn create_with(
         let user = token_user.as_deref().or(source.url.http_user()).unwrap_or_default();
         secrets::add_token(app, caller, &source.url, user, token, &mut batch)?;
     }
-    let repository = source.as_ref().map(Source::stored);
+    let (repository, origin) = (source.as_ref().map(Source::stored), origin.map(Doc::id));
     batch.put::<Space, _>(id, move |edit| {
         let ownership = Ownership { term: 1, user: owner };
         edit.set(Space::name, wanted.name);
@@ -212,7 +212,8 @@ pub(super) async fn create_with(
         }
         match files {
             Some(FirstFiles::Snapshot(snapshot)) => {
-                Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot))
+                edit.set_sparse(Space::restored_from, origin);
+                Space::replace_volumes(edit, placement, model::Source::Snapshot(snapshot));
             }
             Some(FirstFiles::Original(original)) => {
                 edit.set(Space::original, Some(original));

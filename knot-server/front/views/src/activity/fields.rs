@@ -181,6 +181,7 @@ fn is_known(kind: &str, field: &str) -> bool {
             "recoveries",
             "restart",
             "restored_copy",
+            "restored_from",
             "settled_copies",
             "takeovers_seen",
             "template_heads",

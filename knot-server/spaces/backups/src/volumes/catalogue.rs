@@ -143,6 +143,17 @@ pub fn substitutes(replica: &Replica, snapshot: &SnapshotRef) -> Vec<Snapshot> {
     .collect()
 }
 
+/// Returns the other space whose files or backup a space began with.
+///
+/// If a release up to 0.3 has restored the space, the answer ends with the backup, or with the next move or restore.
+pub fn origin(replica: &Replica, space: &Doc<Space>) -> Option<Id<Space>> {
+    space.original.or(space.restored_from).or_else(|| {
+        let Source::Snapshot(restored) = &space.fill.source else { return None };
+        let backup = all(replica).into_iter().find(|one| one.reference == *restored)?;
+        (backup.space != space.id()).then_some(backup.space)
+    })
+}
+
 /// Returns all spaces that can have snapshots, including deleted ones.
 pub fn spaces(replica: &Replica) -> Vec<Id<Space>> {
     let deleted =

@@ -11,7 +11,7 @@ use knot_backups::volumes::catalogue;
 use knot_core::{
     generation::Generation,
     id::{DocId, Id, Kind},
-    model::{Source, Space, SpaceStatus},
+    model::{Space, SpaceStatus},
     replica::{Doc, EditError, Replica},
 };
 use knot_facts::failure::Failure;
@@ -80,12 +80,7 @@ pub(super) fn of(replica: &Replica, space: &Doc<Space>, image: Option<&Saved>) -
 
 /// Returns the space that was undeleted, copied or restored as this one.
 fn ancestor(replica: &Replica, space: &Doc<Space>) -> Option<Id<Space>> {
-    let restored = || {
-        let Source::Snapshot(source) = &space.fill.source else { return None };
-        let snapshot = catalogue::all(replica).into_iter().find(|one| one.reference == *source)?;
-        Some(snapshot.space).filter(|id| *id != space.id())
-    };
-    space.predecessor().or(space.original).or_else(restored)
+    space.predecessor().or_else(|| catalogue::origin(replica, space))
 }
 
 /// Publishes the old services of a space, which has this `image` here. A space without Compose needs no record.
