@@ -3,7 +3,10 @@
 use std::{collections::HashSet, sync::Arc};
 
 use futures_util::StreamExt as _;
-use knot_core::{id::Id, model::Space};
+use knot_core::{
+    id::Id,
+    model::{Fill, Space},
+};
 use knot_engine::{Gates, Instance};
 use knot_facts::journal::{Journals, Kind, Line, UNCONFIRMED};
 use tokio::time::sleep;
@@ -23,7 +26,8 @@ impl Worker {
     pub(super) fn keep_journal(&mut self, seen: &Observation) {
         let (id, replica) = (self.space, &self.context.replica);
         let space = replica.get(id).or_else(|| replica.deleted(id));
-        let is_first_home = space.as_ref().is_some_and(|space| space.placement.term <= 1);
+        let began_empty =
+            space.as_ref().is_some_and(|space| began_empty(space, space.predecessor()));
         let Some(about) = space.and_then(|space| Line::about(replica, &space)) else {
             self.journal.gate = None;
             return;
@@ -33,9 +37,9 @@ impl Worker {
             && let Some(workspace) = &seen.status.workspace
             && let Some(commit) = workspace.head.as_ref().and_then(|head| head.commit.clone())
         {
-            // A later home gets the checkout with the token's commits, unless its own agent clones it.
+            // A checkout from elsewhere can have the token's commits.
             let mut steps = workspace.reported.steps.iter();
-            let has_cloned = is_first_home || steps.any(|step| step.name == "clone");
+            let has_cloned = began_empty || steps.any(|step| step.name == "clone");
             let outcome = if has_cloned { "" } else { UNCONFIRMED };
             journals.add(id, about.with(Kind::Base, commit, String::new(), outcome));
             self.journal.has_base = true;
@@ -57,6 +61,11 @@ impl Worker {
     }
 }
 
+/// Returns whether a space is on its first home, and has got no files from a copy, a backup or a deleted space.
+fn began_empty(space: &Space, predecessor: Option<Id<Space>>) -> bool {
+    space.placement.term <= 1 && space.fill == Fill::default() && predecessor.is_none()
+}
+
 /// Stores each report once. A gate's output begins with the earlier ones, whose number the gate limits.
 async fn follow(
     gates: &dyn Gates,
@@ -75,5 +84,25 @@ async fn follow(
             }
         }
         sleep(RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use knot_core::model::{Placement, SnapshotRef, Source};
+
+    use super::*;
+
+    #[test]
+    fn files_from_elsewhere_confirm_no_starting_commit() {
+        let [first, later] = [1, 2].map(|term| Placement { term, ..Placement::default() });
+        let new = Space { placement: first, ..Space::default() };
+        assert!(began_empty(&new, None));
+        assert!(!began_empty(&new, Some(Id::default())));
+        assert!(!began_empty(&Space { placement: later, ..Space::default() }, None));
+        for source in [Source::Copy, Source::Snapshot(SnapshotRef::default())] {
+            let filled = Space { fill: Fill { placement: first, source }, ..new.clone() };
+            assert!(!began_empty(&filled, None));
+        }
     }
 }
