@@ -322,6 +322,31 @@ async fn a_second_merge_base_and_another_work_tree_are_named() {
 }
 
 #[tokio::test]
+async fn the_review_of_a_space_that_was_given_away_says_what_it_lacks() {
+    let Some(forge) = forge() else { return };
+    let scene = Scene::start(&forge, 0).await;
+    for (verb, number) in [("begin", 12), ("submodule", 412)] {
+        scene.step(verb, number).await;
+    }
+    scene.wait_for_copies().await;
+    let (root, bert) = (scene.server.root().await, scene.server.create_user("bert").await);
+    let path = format!("/spaces/{}", scene.space);
+    scene.anna.post(&format!("{path}/take-over"), json!({})).await.ok();
+    scene.anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    bert.post(&format!("{path}/accept"), json!({})).await.ok();
+
+    let review: Review =
+        serde_json::from_value(root.get(&format!("{path}/review")).await.ok()).unwrap();
+    for branch in &review.branches {
+        assert!(branch.changes.notes[0].contains("has changed its owner"), "{branch:?}");
+    }
+    // Only the space's own repository has a ref that can replace the target.
+    let lib = review.branches.iter().find(|branch| branch.repository.contains("team/lib")).unwrap();
+    let problem = lib.changes.problem.as_deref().unwrap();
+    assert!(problem.contains("has not named the target's commit"), "{problem}");
+}
+
+#[tokio::test]
 async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;

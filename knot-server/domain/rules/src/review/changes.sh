@@ -88,7 +88,8 @@ obtain() {
     return 1
 }
 
-why() { head -n 1 "$scratch/why" 2>/dev/null; }
+# Prints git's reason for the last failed fetch after a colon, if there is one.
+why() { sed -n '1s/^/: /p' "$scratch/why" 2>/dev/null; }
 
 # Sets `target` to the commit $2 of the repository $1, or else to the commit of the ref $3.
 find_target() {
@@ -128,11 +129,12 @@ submodules() (
 
 branch() {
     url=$1 commit=$2
-    obtain "$url" "$commit" || fail "it lacks the commit or its history, and cannot fetch them: $(why)"
+    obtain "$url" "$commit" || fail "it lacks the commit or its history, and cannot fetch them$(why)"
     if [ "$3" = none ]; then
         base=$nothing
     elif ! { find_target "$url" "$3" "$4" && has_history "$target"; }; then
-        fail "it lacks the target branch or its history, and cannot fetch them: $(why)"
+        [ -n "$3" ] || fail "it has nothing to compare with, because the git host has not named the target's commit"
+        fail "it lacks the target branch or its history, and cannot fetch them$(why)"
     elif base=$(ours merge-base "$target" "$commit"); then
         echo "#base $base"
         # A merge that drops one side's changes leaves no trace in the diff against the other side.

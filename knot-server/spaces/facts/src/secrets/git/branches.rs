@@ -38,6 +38,13 @@ pub async fn branches(
 ) -> Result<Branches, String> {
     let access = match Access::of(keyring, space.id(), url) {
         Err(_) if pusher == Some(space.owner()) => Access::of_owner(keyring, space, url)?,
+        // The gate's reasons are advice for git in the space, and would not help here.
+        Err(_) if pusher.is_some() => {
+            return Err(
+                "the space has changed its owner since the push; check with `knot space fetch`"
+                    .to_owned(),
+            );
+        }
         access => access?,
     };
     let listed = timeout(TIME_LIMIT, list(&access)).await;
