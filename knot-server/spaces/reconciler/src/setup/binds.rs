@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use knot_core::model::Omission;
+use knot_core::model::{Omission, SystemVolume};
 use knot_engine::{InstanceSpec, Mount};
 use knot_facts::failure::Failure;
 
@@ -73,9 +73,11 @@ fn is_hidden(spec: &InstanceSpec, checkout: &str, path: &str) -> bool {
 }
 
 /// Lets backups and copies read the files that a bind hides, and users those of the checkout that a volume hides.
-/// The agent uses a volume at its last mount point, so that must not be read-only either.
+/// The agent uses a volume at its last mount point, so that must not be read-only either. The recipe is an exception:
+/// the agent only reads it, and no program of the space may damage it.
 fn uncover_volumes(spec: &mut InstanceSpec) {
     let mut covered = spec.mounts.clone();
+    covered.retain(|mount| SystemVolume::parse(&mount.volume.name) != Some(SystemVolume::Recipe));
     covered.retain(|mount| {
         // A link in the image can lead any target into the checkout.
         let is_checkout = spec.checkout.as_ref() == Some(mount);
@@ -105,12 +107,22 @@ mod tests {
 
     use super::*;
 
+    fn mount(name: &str, path: &str) -> Mount {
+        let volume = VolumeSpec { name: name.into(), ..VolumeSpec::default() };
+        Mount { volume, path: path.into() }
+    }
+
+    #[test]
+    fn the_recipe_gets_no_writable_mount() {
+        let mounts = vec![mount(&SystemVolume::Recipe.to_string(), "/.recipe")];
+        let mut spec = InstanceSpec { mounts: mounts.clone(), ..InstanceSpec::default() };
+        spec.read_only.insert("/.recipe".into());
+        uncover_volumes(&mut spec);
+        assert_eq!(spec.mounts, mounts);
+    }
+
     #[test]
     fn a_volume_that_has_a_bind_in_it_or_is_read_only_is_mounted_again() {
-        let mount = |name: &str, path: &str| Mount {
-            volume: VolumeSpec { name: name.into(), ..VolumeSpec::default() },
-            path: path.into(),
-        };
         let mut spec = InstanceSpec {
             mounts: vec![mount("checkout", "/w"), mount("home", "/home")],
             binds: [("/w/config".into(), "/w/other".into())].into(),
