@@ -4,7 +4,8 @@ use std::path::Path;
 
 use knot_core::{
     generation::Generation,
-    model::{NoticeTopic, Repository, SpaceNotice, Template},
+    model::{NoticeTopic, Repository, SpaceNotice, Template, Volume},
+    replica::Doc,
 };
 use knot_engine::Mount;
 use knot_facts::failure::Failure;
@@ -54,7 +55,13 @@ impl Setup<'_> {
             let name = &volume.name;
             // An earlier start has decided for a volume that was dropped already.
             let heir = successor(&volume.service, &volume.service_path, &uses);
-            let heir = heir.filter(|_| !volume.dropped);
+            let earlier = self.earlier_volume(name).filter(|_| volume.successor.is_empty());
+            let inherited = earlier.as_ref().map(|one| one.successor.as_str());
+            let heir = heir.filter(|_| !volume.dropped).or(inherited.filter(|one| !one.is_empty()));
+            if let Some(one) = earlier.as_ref().filter(|_| volume.service.is_empty()) {
+                let (service, path) = (&one.service, &one.service_path);
+                volumes::note_service(context, space.id(), name, service, path).await?;
+            }
             if let Some(heir) = heir {
                 volumes::note_successor(context, volume.id(), heir).await?;
             }
@@ -72,6 +79,13 @@ impl Setup<'_> {
         }
         record::renew_warnings(context, space.id(), NoticeTopic::VolumeHidden, all).await?;
         Ok(mounts)
+    }
+
+    /// Returns the volume with this name before the space was undeleted, or in the space that it is a copy of. Only
+    /// the files of a volume pass on, so only that document knows what they were for.
+    fn earlier_volume(&self, name: &str) -> Option<Doc<Volume>> {
+        let id = Volume::id_of(self.space.predecessor().or(self.space.original)?, name);
+        self.context.replica.get(id).or_else(|| self.context.replica.deleted(id))
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use crate::{
     oracle::{Files, read_files},
     user::files,
-    world::play,
+    world::{World, play},
 };
 
 #[test]
@@ -85,5 +85,29 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
         world.discard("other-old-2").await;
         world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
         world.assert_files(&[("work", "draft")]);
+    });
+}
+
+/// Leaves the space running, with the unused volume `other-old-1`. Its files were those of `other`.
+async fn replace_files(world: &mut World) {
+    world.start().await;
+    world.write("work", "thesis");
+    world.oracle.lock().chosen(world.space.uuid(), Files::new());
+    world.declare(&[("other", "/data")]).await;
+    world.restart_space().await;
+    world.write("work", "draft");
+    world.reattach_to("data", "other").await;
+    world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "thesis")]));
+    world.restart_space().await;
+}
+
+#[test]
+fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
+    play(5, async |world| {
+        replace_files(world).await;
+        world.stop().await;
+        world.space = world.copy("copy").await;
+        world.start().await;
+        assert!(world.notice().contains("copy:other-old-1 --to other"), "{}", world.notice());
     });
 }
