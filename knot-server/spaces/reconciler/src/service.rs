@@ -14,6 +14,7 @@ use knot_core::{
     id::Id,
     model::{
         ObservedState, Server, ServerStatus, Space, SpaceBackups, SpaceStatus, Template, User,
+        Volume,
     },
     net::Net,
     replica::{Changed, Doc, Replica},
@@ -157,7 +158,7 @@ async fn supervise_helpers(context: Arc<Context>) {
 async fn manage(context: Arc<Context>) {
     let changes = context.replica.watch_where(|changed| match changed.subject().kind {
         Space::KIND | SpaceBackups::KIND | Server::KIND => true,
-        Template::KIND | User::KIND => matches!(changed, Changed::Document(_)),
+        Template::KIND | User::KIND | Volume::KIND => matches!(changed, Changed::Document(_)),
         _ => false,
     });
     let mut changes = changes.relaxed();
@@ -195,6 +196,15 @@ async fn manage(context: Arc<Context>) {
                     // zone.
                     Template::KIND => wake_all(&workers, &affected::by_template(&context.replica, Id::from_uuid(subject.uuid))),
                     User::KIND => wake_all(&workers, &affected::by_owner(&context.replica, Id::from_uuid(subject.uuid))),
+                    // The notice about an unused volume ends when its owner deletes the volume.
+                    Volume::KIND => {
+                        let volume = context.replica.get(Id::<Volume>::from_uuid(subject.uuid));
+                        if let Some(volume) = volume.filter(|one| !one.discard.is_empty())
+                            && let Some(worker) = workers.get(&volume.space.uuid())
+                        {
+                            worker.notify_one();
+                        }
+                    }
                     _ => wake_shared(&context, &workers),
                 }
             }

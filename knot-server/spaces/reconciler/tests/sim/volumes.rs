@@ -111,3 +111,14 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
         assert!(world.notice().contains("copy:other-old-1 --to other"), "{}", world.notice());
     });
 }
+
+#[test]
+fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
+    play(6, async |world| {
+        replace_files(world).await;
+        assert!(world.notice().contains("other-old-1"), "{}", world.notice());
+        world.discard("other-old-1").await;
+        let has_ended = |world: &World| !world.notice().contains("other-old-1");
+        world.until("the end of the notice", |world| has_ended(world).then_some(())).await;
+    });
+}

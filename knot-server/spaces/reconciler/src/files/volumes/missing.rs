@@ -86,11 +86,16 @@ pub(crate) fn has_existed(context: &Context, space: &Space, volume: &Doc<Volume>
 /// Returns whether a volume [has existed](has_existed), and is neither lost nor deleted by its owner.
 pub(super) fn has_files(context: &Context, space: &Space, volume: &Doc<Volume>) -> bool {
     let engine = engine_id(volume.id(), volume, Some(space));
-    let is_deleted = volume.dropped && volume.discard.contains(&engine.to_string());
     let is_cached = volume.cache && is_recorded(context, volume.id(), engine);
     (has_existed(context, space, volume) || is_cached)
-        && !is_deleted
+        && !is_deleted(space, volume)
         && !status(context, volume.id()).lost
+}
+
+/// Returns whether the owner has deleted a dropped volume. It stays on the engine while a container has it.
+pub(crate) fn is_deleted(space: &Space, volume: &Doc<Volume>) -> bool {
+    let engine = engine_id(volume.id(), volume, Some(space));
+    volume.dropped && volume.discard.contains(&engine.to_string())
 }
 
 async fn find_home(

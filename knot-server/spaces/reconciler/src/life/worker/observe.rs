@@ -11,6 +11,7 @@ use knot_core::{
 use knot_facts::{
     expiry::{self, Deadline},
     freshness::Freshness,
+    indexes::volumes_of,
     mask,
     notices::compat::upgrade,
 };
@@ -43,6 +44,8 @@ impl Worker {
             unreadable || space.as_ref().is_some_and(|space| space.is_unknown(Space::desired));
         let record = record.ok().flatten();
         let missing_volumes = if record.is_some() { self.missing_volumes() } else { Vec::new() };
+        let deleted_volumes =
+            own_space.map(|space| self.deleted_volumes(space)).unwrap_or_default();
         let status = upgrade(record.unwrap_or_default());
         let template = own_space.and_then(|space| replica.get(space.template));
         let report = self.masked_report(status.generation);
@@ -104,6 +107,7 @@ impl Worker {
             status,
             job,
             missing_volumes,
+            deleted_volumes,
             refused: None,
             services: None,
             verdict: self.verdict(request.as_ref()),
@@ -120,6 +124,12 @@ impl Worker {
         // That list is renewed only from time to time, and a start may just have restored a volume.
         missing.retain(|name| volumes::missing::is_lost(&self.context, self.space, name));
         missing
+    }
+
+    fn deleted_volumes(&self, space: &Doc<Space>) -> Vec<String> {
+        let mut all = volumes_of(&self.context.replica, self.space);
+        all.retain(|volume| volumes::missing::is_deleted(space, volume));
+        all.iter().map(|volume| volume.name.clone()).collect()
     }
 
     fn masked_report(&self, generation: Generation) -> Option<Report> {

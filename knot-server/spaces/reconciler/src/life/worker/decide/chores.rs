@@ -1,4 +1,4 @@
-//! Decides what to do about missing volumes, refusals of the gate, an absent agent and failed services.
+//! Decides what to do about missing and deleted volumes, refusals of the gate, an absent agent and failed services.
 
 use std::{ops::Deref, time::Duration};
 
@@ -6,8 +6,8 @@ use knot_core::{
     agent::workspace::MAX_PROBLEMS,
     generation::Generation,
     model::{
-        ObservedState, ServicePhase, SetupProblem, SetupProblemKind, Space, Template,
-        WorkspaceStatus,
+        NoticeTopic, ObservedState, ServicePhase, SetupProblem, SetupProblemKind, Space,
+        SpaceNotice, Template, Tree, WorkspaceStatus,
     },
 };
 use knot_engine::FailedService;
@@ -29,6 +29,13 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
     pub(super) fn follow_volumes(&self, decision: &mut Decision) {
         if self.missing_volumes != self.status.files.missing {
             decision.record(FilesEvent::Missing(self.missing_volumes.clone()).into());
+        }
+        let topic = NoticeTopic::VolumeHidden;
+        let is_obsolete = |notice: &SpaceNotice| matches!(notice.subject.parse::<Tree>(), Ok(Tree::Volume(name)) if self.deleted_volumes.contains(&name));
+        let hidden = self.status.notices.iter().filter(|notice| notice.topic == topic);
+        let (obsolete, rest): (Vec<_>, Vec<_>) = hidden.cloned().partition(is_obsolete);
+        if !obsolete.is_empty() {
+            decision.record(Event::Checked(topic, rest));
         }
     }
 

@@ -78,6 +78,8 @@ pub(crate) struct Observation<S = Doc<Space>, T = Doc<Template>> {
     pub(crate) target: plan::Target,
     /// The names of the volumes that have disappeared from this server's engine.
     pub(crate) missing_volumes: Vec<String>,
+    /// The names of the dropped volumes that the owner has deleted, if this server is the home.
+    pub(crate) deleted_volumes: Vec<String>,
     /// The last destinations that the gate has refused, if the space runs behind one.
     pub(crate) refused: Option<Vec<String>>,
     /// The services, if the space runs with any.

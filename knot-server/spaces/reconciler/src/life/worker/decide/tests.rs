@@ -51,6 +51,7 @@ fn running() -> Seen {
         is_past_deadline: false,
         is_certain: true,
         missing_volumes: Vec::new(),
+        deleted_volumes: Vec::new(),
         refused: None,
         services: None,
         verdict: None,

@@ -21,6 +21,16 @@ fn missing_volumes_are_recorded_once_and_only_by_a_server_that_may_act() {
 }
 
 #[test]
+fn only_the_notice_about_a_deleted_volume_ends() {
+    let hidden = |name: &str| crate::record::notices::volume_hidden("dev", name);
+    let mut seen = Seen { deleted_volumes: vec!["old".to_owned()], ..running() };
+    seen.status.notices = vec![hidden("old"), hidden("older")];
+    step(&mut seen, 0);
+    assert_eq!(seen.status.notices, [hidden("older")]);
+    assert_eq!(decide(&seen).chores, []);
+}
+
+#[test]
 fn refusals_leave_out_what_the_template_now_allows_and_delay_no_stop() {
     let refused = Some(vec!["a.example:443".to_owned(), "b.example:443".to_owned()]);
     let mut seen = Seen { refused, space: space(ME, DesiredState::Stopped), ..running() };
