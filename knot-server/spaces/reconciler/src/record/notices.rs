@@ -128,8 +128,9 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
 /// Like [`volume_hidden`], if the files may belong in the volume `successor`.
 pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> SpaceNotice {
     let message = format!(
-        "the volume {name} is no longer mounted, so its files are hidden: put them back with \
-         `knot volume reattach {space}:{name} --to {successor}`, or run `knot volume delete {space}:{name}`"
+        "the volume {name} is no longer mounted, so its files are hidden: to have them instead of the current \
+         ones, run `knot volume reattach {space}:{name} --to {successor}`, or else run \
+         `knot volume delete {space}:{name}`"
     );
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
