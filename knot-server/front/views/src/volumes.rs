@@ -93,6 +93,15 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
         {
             ("removed", String::new())
         }
+        // No start creates a dropped volume, so its archives do not make it wanted, unless one is reattached.
+        Some(VolumeStatus { engine_id: None, archived, .. })
+            if volume.dropped
+                && volume.path.is_empty()
+                && !archived.contains(&engine)
+                && cause.is_none() =>
+        {
+            ("removed", String::new())
+        }
         _ => ("wanted", String::new()),
     };
     let cause = cause

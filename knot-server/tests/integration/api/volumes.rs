@@ -175,6 +175,23 @@ async fn space_with_archived(
 }
 
 #[tokio::test]
+async fn a_dropped_volume_that_has_only_archives_is_not_wanted() {
+    let (server, anna, _) = server_with_users().await;
+    let (_, id) = space_with_archived(&server, &anna, &[]).await;
+    let archived = [Uuid::from_u128(7).to_string()].into();
+    let status = VolumeStatus { archived, ..VolumeStatus::default() };
+    server.replica.publish_record(id, &status).await.unwrap();
+    let root = server.root().await;
+    assert_eq!(root.get("/volumes").await.ok()["volumes"][0]["state"], "wanted");
+    let edit = server.replica.edit(id, Author::Server(server.replica.me()), |edit| {
+        edit.set(Volume::dropped, true);
+        Ok(())
+    });
+    edit.await.unwrap();
+    assert_eq!(root.get("/volumes").await.ok()["volumes"][0]["state"], "removed");
+}
+
+#[tokio::test]
 async fn the_volumes_of_a_deleted_space_are_marked() {
     let (server, anna, _) = server_with_users().await;
     let (space, _) = space_with_archived(&server, &anna, &[Uuid::from_u128(7)]).await;
