@@ -165,18 +165,18 @@ impl<'a> Restarter<'a> {
     ) -> Option<String> {
         let replica = &self.context.replica;
         let rights = replica.get(space.template).map(|one| basis::rights(replica, space, &one));
-        let has_rights = (status.basis.as_deref().zip(rights))
-            .is_some_and(|(then, now)| !basis::has_lost_right(then, &now));
+        let lost_right = match status.basis.as_deref().zip(rights) {
+            Some((then, now)) => basis::lost_right(then, &now),
+            None => Some("the home cannot compare the space's rights with those at its start"),
+        };
         let only_theirs = &status.workspace.as_ref()?.service_volumes;
         let mut names = emptied.iter().map(|mount| &mount.volume.name);
         if request.has_expired(replica.now()) {
             let why = "the request has reached the home too late; repeat it, and if that fails too, ask an admin to \
                        check the servers' clocks";
             Some(why.to_owned())
-        } else if !has_rights {
-            let why =
-                "the space has another owner or fewer rights than at its start; restart the space";
-            Some(why.to_owned())
+        } else if let Some(why) = lost_right {
+            Some(format!("{why}; restart the space"))
         } else if let Some(volume) = used.iter().find(|one| status.files.missing.contains(*one)) {
             Some(format!(
                 "the volume {volume} has disappeared; restart the space, which restores it"
