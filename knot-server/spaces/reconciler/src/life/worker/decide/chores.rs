@@ -31,7 +31,10 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
             decision.record(FilesEvent::Missing(self.missing_volumes.clone()).into());
         }
         let topic = NoticeTopic::VolumeHidden;
-        let is_obsolete = |notice: &SpaceNotice| matches!(notice.subject.parse::<Tree>(), Ok(Tree::Volume(name)) if self.deleted_volumes.contains(&name));
+        let is_obsolete = |notice: &SpaceNotice| match notice.subject.parse::<Tree>() {
+            Ok(Tree::Volume(name)) => self.deleted_volumes.contains(&name),
+            _ => false,
+        };
         let hidden = self.status.notices.iter().filter(|notice| notice.topic == topic);
         let (obsolete, rest): (Vec<_>, Vec<_>) = hidden.cloned().partition(is_obsolete);
         if !obsolete.is_empty() {
