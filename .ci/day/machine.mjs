@@ -13,7 +13,8 @@ import { promisify } from "node:util";
 export const KNOT = "https://knot.example.org";
 export const REPOSITORY = "https://git.example.org/team/mosaic";
 export const MODULES = 400;
-export const PATIENCE_MS = 600_000;
+/** How long each wait may take. To mend a script, set fewer seconds in this variable. */
+export const PATIENCE_MS = Number(process.env.KNOT_TEST_PATIENCE ?? 600) * 1000;
 const GITEA = "https://git.example.org:3300";
 const IMAGE = "buildpack-deps:bookworm-scm";
 
