@@ -76,6 +76,8 @@ export async function photograph(page, stem) {
     await session.send("Emulation.setTouchEmulationEnabled", { enabled: look === "phone" });
     await page.setViewport(look === "phone" ? { width: 390, height: 844 } : desk);
     await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: look === "dark" ? "dark" : "light" }]);
+    // The editor loads its theme only now.
+    if (await page.$(".monaco-workbench")) await see(page, `.monaco-workbench.${look === "dark" ? "vs-dark" : "vs"}`);
     await page.evaluate(async () => {
       await new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)));
       for (const one of document.getAnimations()) if (one instanceof CSSTransition) one.finish();

@@ -42,6 +42,7 @@ async function supplyToken({ editor, token }) {
   await click(editor, "Try again", "#clone-with-token button");
   await see(editor, ".view-line", "# Mosaic");
   await see(editor, ".statusbar-item", "fix/title");
+  assert.equal((await editor.$$(".editor-group-container .tab")).length, 1, "only the README is open");
 }
 
 /** @param {Scene} scene */

@@ -31,6 +31,12 @@ globalThis.knotOptions = {
       fragment: "",
     }),
   commands,
+  // Defaults of an extension arrive only after the first window has chosen its theme, its panels and its focus.
+  configurationDefaults: {
+    "window.autoDetectColorScheme": true,
+    "workbench.secondarySideBar.defaultVisibility": "hidden",
+    "workbench.startupEditor": "none",
+  },
 };
 
 await unpack(requestKey).catch(reportLoss);

@@ -194,6 +194,8 @@ fn the_link_signs_in_and_opens_the_editor_in_a_development_container() {
         let Some(mut browser) = Browser::start_with(&[ONLY_LOOPBACK]).await else { return };
         browser.open(&link).await;
         browser.until("document.querySelector(\".explorer-item[aria-label*='index.html']\")").await;
+        let has_chat = "document.querySelector('.auxiliarybar')?.offsetWidth > 0";
+        assert_eq!(browser.value(has_chat).await, false, "the chat would take the focus");
     });
 
     // As without a network, the engine cannot fetch the image.
