@@ -62,6 +62,8 @@ use crate::{
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a stop may measure the size of the files.
 const LAST_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a stop may count the unsaved work. It must leave time to log the result within the agent's `EXIT_LIMIT`.
+const LAST_COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the agent has to send the packets that close its connections. QUIC would linger for three round trips, in
 /// case one is lost. A server notices the silence then.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);
@@ -305,10 +307,10 @@ fn editor_of(
     )
 }
 
-/// Tells the home about the work that only the checkout has, if it can be counted quickly.
+/// Tells the home about the work that only the checkout has, if it is known.
 async fn log_work(counter: Option<&WorkCounter>) {
     let Some(counter) = counter else { return };
-    if let Ok(Some(work)) = timeout(LAST_SCAN_TIMEOUT, counter.count()).await {
+    if let Some(work) = counter.count_within(LAST_COUNT_TIMEOUT).await {
         let logged = task::spawn_blocking(move || io::stderr().write_all(work.line().as_bytes()));
         let _ = timeout(LAST_SCAN_TIMEOUT, logged).await;
     }

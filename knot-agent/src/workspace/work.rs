@@ -13,7 +13,10 @@ use std::{
 };
 
 use knot_protocol::agent::query::Work;
-use tokio::{sync::Mutex, time::Instant};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
 
 use super::{checkout, git::Git, journal::Journal};
 use crate::{script::Shell, sessions::queries::WorkSource};
@@ -44,6 +47,13 @@ struct Last {
     paid_at: Instant,
     /// When the last fresh count began.
     fresh_at: Option<Instant>,
+}
+
+impl Last {
+    /// Returns the work that was found. A count without any may be outdated, so it says nothing.
+    fn found(&self) -> Option<Work> {
+        self.work.filter(|work| *work != Work::default())
+    }
 }
 
 /// The work that a count has found so far.
@@ -97,7 +107,7 @@ impl WorkCounter {
         let mut last = self.last.lock().await;
         let began = Instant::now();
         if last.paid_at > began + CREDIT {
-            return last.work.filter(|work| *work != Work::default());
+            return last.found();
         }
         last.work = self.count().await;
         let took = began.elapsed();
@@ -107,8 +117,13 @@ impl WorkCounter {
         last.work
     }
 
+    /// Counts now. If that takes longer than `limit`, returns the work that was last found.
+    pub(crate) async fn count_within(&self, limit: Duration) -> Option<Work> {
+        timeout(limit, self.count()).await.unwrap_or_else(|_| self.last.try_lock().ok()?.found())
+    }
+
     /// Counts now, in all worktrees and submodules.
-    pub(crate) async fn count(&self) -> Option<Work> {
+    async fn count(&self) -> Option<Work> {
         let git = Git::new(&Journal::runner("", &self.shell), "", Duration::ZERO)
             .in_checkout(&self.checkout);
         let (mut tally, mut left) = (Tally::default(), vec![self.checkout.clone()]);
@@ -247,9 +262,11 @@ mod tests {
         let (mut work, paid_at) = (Work::default(), Instant::now() + CREDIT * 100);
         *counter.last.lock().await = Last { work: Some(work), paid_at, fresh_at: None };
         assert_eq!(counter.recent().await, None, "files may have changed since");
+        assert_eq!(counter.count_within(QUICK).await, None);
         work.unpushed = 1;
         counter.last.lock().await.work = Some(work);
         assert_eq!(counter.recent().await, Some(work));
+        assert_eq!(counter.count_within(QUICK).await, Some(work), "a slow count forgets nothing");
         assert_eq!(counter.fresh().await, None, "the checkout does not exist");
         assert_eq!(counter.recent().await, None);
     }

@@ -82,7 +82,7 @@ pub(super) async fn confirm_deletion(client: &Client, space: &Space) -> Result<(
     let may_ask = io::stdin().is_terminal() && errors.is_terminal();
     let warning = match work.summary() {
         Some(work) => format!("{name} has {work}"),
-        None if may_ask && space.repository.is_some() && !work.known => {
+        None if space.repository.is_some() && !work.known => {
             format!("knot cannot tell whether {name} has uncommitted or unpushed work")
         }
         None if may_ask && !space.missing_work().is_empty() => {

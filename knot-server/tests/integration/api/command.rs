@@ -142,6 +142,23 @@ async fn the_knot_command_works_with_the_real_api() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_is_warned_if_it_deletes_work_that_was_not_checked() {
+    let (server, home) = (start_server().await, tempfile::tempdir().unwrap());
+    let run = async |line: &str, input: &str| {
+        let result = knot(&server, home.path(), &Vec::from_iter(line.split(' ')), input).await;
+        assert_eq!(result.code, Some(0), "{line}: {}", result.errors);
+        result.errors
+    };
+    let login = format!("login {} --user root --password-stdin", server.url(""));
+    run(&login, &format!("{PASSWORD}\n")).await;
+    let file = "name: git\nplatform: docker\nimage: busybox\nrepositories: ['*']\n";
+    run("template apply -", file).await;
+    run("space create app --template git --repo https://git.example/team/app --no-start", "").await;
+    let errors = run("space delete app --no-wait", "").await;
+    assert!(errors.contains("cannot tell whether app has uncommitted"), "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mistyped_names_get_the_nearest_one_that_the_user_may_see() {
     let (server, home) = (start_server().await, tempfile::tempdir().unwrap());
     let (root, anna) = (server.root().await, server.create_user("anna").await);
