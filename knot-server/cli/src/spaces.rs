@@ -82,7 +82,7 @@ async fn change_state(
     change: &Change,
 ) -> Result<(), Failure> {
     let client = context.client()?;
-    let progress = Progress::new(&change.name, context.shows_progress());
+    let mut progress = Progress::new(&change.name, context.shows_progress());
     let name = change.name.as_str();
     if change.wait.limit().is_none() {
         let space = client.query(&entry.at([name]), query).await?;
@@ -99,6 +99,7 @@ async fn change_state(
     // Compare with the state before the request, so that an earlier failure does not count as its
     // outcome.
     let before: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([name])).await?;
+    progress.rename(&before.value.name);
     let space: ApiResponse<Space> = client.query(&entry.at([&before.value.id]), query).await?;
     let expectation = Expectation::new(goal, Some(&before.value));
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await
@@ -173,7 +174,7 @@ async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Resul
     if !is_confirmed {
         stops::confirm_deletion(&client, &space).await?;
     }
-    let progress = Progress::new(&change.name, context.shows_progress());
+    let progress = Progress::new(&space.name, context.shows_progress());
     client
         .delete(&routes::DELETE_SPACE.at([client.key_to_delete(&change.name, &space.id)]))
         .await?;

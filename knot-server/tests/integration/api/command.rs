@@ -103,8 +103,11 @@ async fn the_knot_command_works_with_the_real_api() {
             server.publish_status(&space.to_string(), status).await;
         }
     };
-    let (started, ()) = tokio::join!(run(&["space", "start", "web"], ""), home_starts);
-    assert!(started.contains("running"), "{started}");
+    let id = space.to_string();
+    let by_id = ["space", "start", id.as_str()];
+    let (started, ()) = tokio::join!(knot(&server, home.path(), &by_id, ""), home_starts);
+    assert!(started.output.contains("running"), "{}", started.errors);
+    assert!(started.errors.contains("web: "), "the progress has the name: {}", started.errors);
 
     let agent = async {
         // An older agent cannot read the request for a lasting stream, so the server stands in.
