@@ -20,14 +20,15 @@ pub(crate) async fn whoami(context: &Context) -> Result<(), Failure> {
     })
 }
 
-/// `knot time-zone`: sets the time zone for schedules.
+/// `knot time-zone`: sets the time zone of spaces and their schedules.
 pub(crate) async fn time_zone(context: &Context, zone: String) -> Result<(), Failure> {
     let body = EditMe { time_zone: Some(zone), ..EditMe::default() };
     let client = context.client()?;
     let response: ApiResponse<User> =
         client.send(&routes::CHANGE_ACCOUNT.at([]), Body::Json(&body)).await?;
     context.output.show(&response.raw, |_| {
-        format!("Time zone for your spaces' schedules: {}\n", clean(&response.value.time_zone))
+        let zone = clean(&response.value.time_zone);
+        format!("Time zone: {zone}; schedules use it at once, and spaces from their next start\n")
     })
 }
 

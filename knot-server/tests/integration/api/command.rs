@@ -64,6 +64,7 @@ async fn the_knot_command_works_with_the_real_api() {
     )
     .await;
     assert!(run(&["whoami"], "").await.contains("root"));
+    assert!(run(&["time-zone", "Asia/Tokyo"], "").await.contains("spaces from their next start"));
     let file = "name: rust\nplatform: docker\nimage: busybox\n";
     assert!(run(&["template", "apply", "-"], file).await.contains("Created"));
     assert!(run(&["template", "show", "rust", "--yaml"], "").await.contains("image: busybox"));
