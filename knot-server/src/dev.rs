@@ -11,7 +11,6 @@ mod shell;
 mod template;
 
 use std::{
-    collections::BTreeMap,
     io::{self, Read as _, Write as _},
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -159,14 +158,11 @@ impl From<JoinError> for Error {
     }
 }
 
-/// Content of [`FILE`]: the admin's password, the names of the servers, and the spaces of `--repo`.
+/// Content of [`FILE`]: the admin's password, and the names of the servers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct State {
     password: String,
     servers: Vec<String>,
-    /// The ids of the spaces, by their template and their address.
-    #[serde(default)]
-    spaces: BTreeMap<String, String>,
 }
 
 /// The output of `--json`.
@@ -233,7 +229,7 @@ pub async fn run_with_repository(
     // First, so that a mistyped address changes nothing. clap's message would quote a password in it.
     let address = wanted_repository.repo.as_deref();
     let parsed = address.map(Address::parse).transpose();
-    let url = parsed.map_err(|why| Error::Repository(why.to_string()))?.map(|parsed| parsed.url);
+    let parsed = parsed.map_err(|why| Error::Repository(why.to_string()))?;
     let dir = std::path::absolute(&options.data)
         .map_err(|source| Error::File { path: options.data.clone(), source })?;
     let _lock = lock(&dir)?;
@@ -247,9 +243,11 @@ pub async fn run_with_repository(
     let start = async {
         let state = state.unwrap_or_default();
         let (up, path) = bring_up(&dir, state, wanted, options.http, cluster, &mut running).await?;
-        let Some((address, url)) = address.zip(url.as_ref()) else { return Ok((up, path, None)) };
+        let Some((address, parsed)) = address.zip(parsed.as_ref()) else {
+            return Ok((up, path, None));
+        };
         let platform = running.best_platform().await?;
-        let request = repository::Request { dir: &dir, address, url, options: &wanted_repository };
+        let request = repository::Request { address, parsed, options: &wanted_repository };
         let opened = request.open(&up, platform).await?;
         Ok::<_, Error>((up, path, Some(opened)))
     };

@@ -18,6 +18,8 @@ const FAILURE: &str = "knot: ";
 pub(super) struct Knot<'a> {
     program: PathBuf,
     pub(super) server: &'a UpServer,
+    /// The admin's name.
+    pub(super) user: &'a str,
     token: &'a str,
 }
 
@@ -26,7 +28,7 @@ impl<'a> Knot<'a> {
         let (Some(bin), Some(server)) = (&up.bin, up.servers.first()) else {
             return Err(io::Error::other("the `knot` command is missing"));
         };
-        Ok(Self { program: bin.join("knot"), server, token: &up.admin.token })
+        Ok(Self { program: bin.join("knot"), server, user: &up.admin.user, token: &up.admin.token })
     }
 
     /// Returns a command that is killed on drop.

@@ -1,18 +1,18 @@
 //! `knot-server dev --repo`: from the address of a repository to a link that opens its space.
 
-use std::{future::pending, path::Path, process::Stdio, time::Duration};
+use std::{future::pending, process::Stdio, time::Duration};
 
 use knot_api::{Editor, Observed};
 use knot_cli::println;
 use knot_engine::Platform;
-use knot_input::repository::Url;
+use knot_input::repository::{Address, Url};
 use serde::Deserialize;
 
 use super::{
     Error, RepositoryOptions, Up,
     editor::{self, Plan},
     knot::Knot,
-    read_state, template, write_state,
+    template,
 };
 
 /// How often to check whether a start has begun.
@@ -23,11 +23,9 @@ const LOCAL: &str =
 
 /// A repository to open.
 pub(super) struct Request<'a> {
-    /// The directory of `knot-server dev`.
-    pub(super) dir: &'a Path,
     /// The address as the user has written it, which may name a branch.
     pub(super) address: &'a str,
-    pub(super) url: &'a Url,
+    pub(super) parsed: &'a Address,
     pub(super) options: &'a RepositoryOptions,
 }
 
@@ -51,6 +49,39 @@ struct Space {
     #[serde(default)]
     enterable: bool,
     generation: Option<String>,
+    owner: String,
+    template: String,
+    created: String,
+    repository: Option<Repository>,
+}
+
+#[derive(Deserialize)]
+struct Repository {
+    url: String,
+    #[serde(rename = "ref")]
+    reference: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Spaces {
+    spaces: Vec<Space>,
+}
+
+impl Spaces {
+    /// Returns the oldest space that an owner has of this template and address. Its id changes with an undelete.
+    fn earlier(self, owner: &str, template: &str, address: &Address) -> Option<Space> {
+        let has_address = |repository: &Repository| {
+            repository.reference == address.reference
+                && Url::parse(&repository.url).is_ok_and(|url| url.same_repository(&address.url))
+        };
+        let fits = |space: &Space| {
+            space.owner == owner
+                && space.template == template
+                && !matches!(space.observed, Observed::Deleting | Observed::Gone)
+                && space.repository.as_ref().is_some_and(has_address)
+        };
+        self.spaces.into_iter().filter(fits).min_by(|a, b| a.created.cmp(&b.created))
+    }
 }
 
 impl Request<'_> {
@@ -87,13 +118,11 @@ impl Request<'_> {
 
     /// Returns the space of an earlier run, or creates one.
     async fn space(&self, knot: &Knot<'_>, platform: Platform) -> Result<Space, Error> {
-        let provided = template::provide(knot, self.url, platform, self.options.image.as_deref());
+        let url = &self.parsed.url;
+        let provided = template::provide(knot, url, platform, self.options.image.as_deref());
         let name = provided.await.map_err(Error::Repository)?;
-        let mut state = read_state(self.dir)?.unwrap_or_default();
-        let key = format!("{name} {}", self.address);
-        if let Some(id) = state.spaces.get(&key)
-            && let Ok(space) = show(knot, id).await
-        {
+        let all: Spaces = knot.json(&["space", "ls"]).await.map_err(Error::Repository)?;
+        if let Some(space) = all.earlier(knot.user, &name, self.parsed) {
             return Ok(space);
         }
         let (repo, server) = (format!("--repo={}", self.address), knot.server.name.as_str());
@@ -108,9 +137,7 @@ impl Request<'_> {
             "--no-start",
         ];
         let space: Space = knot.json(&create).await.map_err(Error::Repository)?;
-        state.spaces.insert(key, space.id.clone());
-        write_state(self.dir, &state)?;
-        println!("Created a space of {}", self.url);
+        println!("Created a space of {url}");
         Ok(space)
     }
 }
@@ -168,7 +195,35 @@ impl Opened {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    #[test]
+    fn a_later_run_finds_its_space_under_any_id() {
+        let url = "https://git.example/team/app";
+        let space = |id: &str, field: &str, value: Value| {
+            let mut space = json!({"id": id, "observed": "stopped", "owner": "admin", "template": "git",
+                "created": "2027-01-01T00:00:00.000Z", "repository": {"url": url}});
+            space[field] = value;
+            space
+        };
+        let spaces = json!({"spaces": [
+            space("given away", "owner", json!("anna")),
+            space("local", "template", json!("local-repository")),
+            space("deleted", "observed", json!("deleting")),
+            space("empty", "repository", Value::Null),
+            space("pull", "repository", json!({"url": url, "ref": "refs/pull/1/head"})),
+            space("copy", "created", json!("2027-01-03T00:00:00.000Z")),
+            space("undeleted", "created", json!("2027-01-02T00:00:00.000Z")),
+        ]});
+        for (end, expected) in [("", Some("undeleted")), ("/pulls/1", Some("pull")), ("-2", None)] {
+            let all: Spaces = serde_json::from_value(spaces.clone()).unwrap();
+            let address = Address::parse(&format!("{url}{end}")).unwrap();
+            let found = all.earlier("admin", "git", &address).map(|space| space.id);
+            assert_eq!(found.as_deref(), expected);
+        }
+    }
 
     #[test]
     fn the_last_link_leads_to_the_editor_only_if_nothing_is_missing() {
