@@ -32,6 +32,7 @@ async function forgetToken({ editor: page, address }) {
   await click(page, "Create and open editor");
   await see(page, "#space .status", "Set-up failed");
   const banner = await see(page, "#failed-clone");
+  await see(page, "#repository dl", "Opened ref refs/pull/1/head");
   await picture(page, "failed-clone");
   assert.doesNotMatch(await banner.evaluate((it) => it.textContent), /knot (space|secret) /);
 }

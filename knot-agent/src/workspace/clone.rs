@@ -95,6 +95,8 @@ fn cause(url: &str, error: &Error) -> String {
              --scope HOST`, give it to the host, and restart the space"
         ),
         Error::Exit(_, advice) if advice.contains("`knot ") || advice.contains("`outgoing`") => {
+            // git's credential helper has named the address too.
+            let advice = advice.replacen(&format!(" for {url}:"), ":", 1);
             format!("cloning {url} failed: {advice}; then restart the space")
         }
         _ if url.starts_with("http") => format!(
@@ -223,6 +225,15 @@ mod tests {
             assert_eq!(found.as_deref(), Some(repository));
         }
         assert_eq!(repository_of_page(repository), None);
+    }
+
+    #[test]
+    fn a_missing_token_names_the_address_once() {
+        let url = "https://git.example/team/app";
+        let advice = format!("no token for {url}: add one with `knot secret add`");
+        let error = Error::Exit(knot_protocol::agent::Exit::Code(128), advice);
+        let message = cause(url, &error);
+        assert!(message.starts_with(&format!("cloning {url} failed: no token: add")), "{message}");
     }
 
     #[test]
