@@ -119,7 +119,15 @@ impl WorkCounter {
 
     /// Counts now. If that takes longer than `limit`, returns the work that was last found.
     pub(crate) async fn count_within(&self, limit: Duration) -> Option<Work> {
-        timeout(limit, self.count()).await.unwrap_or_else(|_| self.last.try_lock().ok()?.found())
+        self.within(limit, self.count()).await
+    }
+
+    async fn within(
+        &self,
+        limit: Duration,
+        count: impl Future<Output = Option<Work>>,
+    ) -> Option<Work> {
+        timeout(limit, count).await.unwrap_or_else(|_| self.last.try_lock().ok()?.found())
     }
 
     /// Counts now, in all worktrees and submodules.
@@ -262,11 +270,15 @@ mod tests {
         let (mut work, paid_at) = (Work::default(), Instant::now() + CREDIT * 100);
         *counter.last.lock().await = Last { work: Some(work), paid_at, fresh_at: None };
         assert_eq!(counter.recent().await, None, "files may have changed since");
-        assert_eq!(counter.count_within(QUICK).await, None);
+        assert_eq!(counter.within(QUICK, std::future::pending()).await, None);
         work.unpushed = 1;
         counter.last.lock().await.work = Some(work);
         assert_eq!(counter.recent().await, Some(work));
-        assert_eq!(counter.count_within(QUICK).await, Some(work), "a slow count forgets nothing");
+        assert_eq!(
+            counter.within(QUICK, std::future::pending()).await,
+            Some(work),
+            "a slow count forgets nothing"
+        );
         assert_eq!(counter.fresh().await, None, "the checkout does not exist");
         assert_eq!(counter.recent().await, None);
     }
