@@ -32,6 +32,7 @@ async function forgetToken({ editor: page, address }) {
   await click(page, "Create and open editor");
   await see(page, "#space .status", "Set-up failed");
   const banner = await see(page, "#failed-clone");
+  await see(page, "#repository dl", "Opened ref refs/pull/1/head");
   await picture(page, "failed-clone");
   assert.doesNotMatch(await banner.evaluate((it) => it.textContent), /knot (space|secret) /);
 }
@@ -42,6 +43,7 @@ async function supplyToken({ editor, token }) {
   await click(editor, "Try again", "#clone-with-token button");
   await see(editor, ".view-line", "# Mosaic");
   await see(editor, ".statusbar-item", "fix/title");
+  assert.equal((await editor.$$(".editor-group-container .tab")).length, 1, "only the README is open");
 }
 
 /** @param {Scene} scene */

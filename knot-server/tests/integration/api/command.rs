@@ -64,6 +64,7 @@ async fn the_knot_command_works_with_the_real_api() {
     )
     .await;
     assert!(run(&["whoami"], "").await.contains("root"));
+    assert!(run(&["time-zone", "Asia/Tokyo"], "").await.contains("spaces from their next start"));
     let file = "name: rust\nplatform: docker\nimage: busybox\n";
     assert!(run(&["template", "apply", "-"], file).await.contains("Created"));
     assert!(run(&["template", "show", "rust", "--yaml"], "").await.contains("image: busybox"));
@@ -103,8 +104,11 @@ async fn the_knot_command_works_with_the_real_api() {
             server.publish_status(&space.to_string(), status).await;
         }
     };
-    let (started, ()) = tokio::join!(run(&["space", "start", "web"], ""), home_starts);
-    assert!(started.contains("running"), "{started}");
+    let id = space.to_string();
+    let by_id = ["space", "start", id.as_str()];
+    let (started, ()) = tokio::join!(knot(&server, home.path(), &by_id, ""), home_starts);
+    assert!(started.output.contains("running"), "{}", started.errors);
+    assert!(started.errors.contains("web: "), "the progress has the name: {}", started.errors);
 
     let agent = async {
         // An older agent cannot read the request for a lasting stream, so the server stands in.
@@ -139,6 +143,23 @@ async fn the_knot_command_works_with_the_real_api() {
     };
     let (deleted, ()) = tokio::join!(run(&["space", "delete", "web"], ""), home_removes_space);
     assert!(deleted.contains("Deleted"), "{deleted}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_is_warned_if_it_deletes_work_that_was_not_checked() {
+    let (server, home) = (start_server().await, tempfile::tempdir().unwrap());
+    let run = async |line: &str, input: &str| {
+        let result = knot(&server, home.path(), &Vec::from_iter(line.split(' ')), input).await;
+        assert_eq!(result.code, Some(0), "{line}: {}", result.errors);
+        result.errors
+    };
+    let login = format!("login {} --user root --password-stdin", server.url(""));
+    run(&login, &format!("{PASSWORD}\n")).await;
+    let file = "name: git\nplatform: docker\nimage: busybox\nrepositories: ['*']\n";
+    run("template apply -", file).await;
+    run("space create app --template git --repo https://git.example/team/app --no-start", "").await;
+    let errors = run("space delete app --no-wait", "").await;
+    assert!(errors.contains("cannot tell whether app has uncommitted"), "{errors}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
