@@ -1,5 +1,7 @@
 //! `knot space continue`, and the lines of `knot space show` about the copies of a space's files.
 
+use std::time::Duration;
+
 use knot_api::{Desired, Recovery, Space, routes};
 
 use super::{arguments::Change, wait_and_print};
@@ -12,6 +14,11 @@ use crate::{
     wait::{Expectation, Goal},
 };
 
+/// How long to wait for the offer, after a home has fallen silent. Servers notice a loss sooner.
+const MAX_WAIT: Duration = Duration::from_secs(15);
+/// How often to ask during that wait.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Accepts the offer to continue a space, and starts the space.
 pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failure> {
     let client = context.client()?;
@@ -19,6 +26,9 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
         client.query(&routes::GET_SPACE.at([&change.name]), &[("files", "true")]).await?;
     let (id, progress) =
         (space.value.id.clone(), Progress::new(&space.value.name, context.shows_progress()));
+    if space.value.home_reachable {
+        space = answer_or_offer(&client, &id, &progress).await?;
+    }
     if let Some(offer) = space.value.continuation.take() {
         for warning in offer.warnings.iter().filter(|_| context.shows_progress()) {
             progress.note(&format!("knot: warning: {warning}"));
@@ -38,6 +48,26 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
     }
     let expectation = Expectation::new(Goal::Recovered, None);
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await
+}
+
+/// Returns the space once its home has answered, there is an offer, or the time is up.
+///
+/// A home still counts as reachable just after its death.
+async fn answer_or_offer(
+    client: &Client,
+    id: &str,
+    progress: &Progress,
+) -> Result<ApiResponse<Space>, Failure> {
+    let (target, query) = (routes::GET_SPACE.at([id]), [("files", "true"), ("ask_home", "true")]);
+    loop {
+        let space: ApiResponse<Space> = client.query(&target, &query).await?;
+        let Space { home, home_reachable, continuation, .. } = &space.value;
+        if *home_reachable || continuation.is_some() || progress.elapsed() >= MAX_WAIT {
+            return Ok(space);
+        }
+        progress.report(&format!("{home} does not answer; waiting for an offer to continue"));
+        tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
+    }
 }
 
 /// Returns why the command fails for a space without an offer. Repeating the command is not a failure.

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::api::{
     command::knot,
-    fixture::{Client, Cluster, Server, fetch, http},
+    fixture::{Answer, Client, Cluster, Server, fetch, http},
 };
 
 const VOLUME: &str = "volumes: {data: /data}\n";
@@ -452,4 +452,27 @@ async fn giving_fetching_and_deleting_name_an_old_home_until_it_has_reported() {
     assert_has(errors("fetch-copy api").await, "api has no newer work to fetch: for files");
     report(ObservedState::Running).await;
     assert_has(errors("delete api --yes --wait=false").await, WARNING);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_waits_for_the_offer_if_the_loss_of_the_home_is_not_yet_noticed() {
+    let (scene, home) = (Scene::start("").await, tempfile::tempdir().unwrap());
+    let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
+    let beta = scene.cluster.b.replica.me();
+    scene.anna.post("/spaces/api/start", json!({})).await.ok();
+    alpha.peers.set_answer(beta, Answer::Lost);
+    alpha.agents.fail_with(ReachError::NoAgent { why: "its home is silent".to_owned() });
+    assert_eq!(scene.field(&scene.anna, "home_reachable").await, true);
+    assert_eq!(scene.anna.get("/spaces/api?ask_home=true").await.ok()["home_reachable"], false);
+
+    let first_question = alpha.peers.next_question();
+    let notice_the_loss = async {
+        first_question.await;
+        alpha.peers.next_question().await;
+        alpha.peers.set_reachable(beta, false);
+    };
+    let arguments = ["--token", token, "--no-failover", "space", "continue", "api", "--no-wait"];
+    let (result, ()) = tokio::join!(knot(alpha, home.path(), &arguments, ""), notice_the_loss);
+    assert_eq!(result.code, Some(0), "{}", result.errors);
+    assert_eq!(alpha.space(&scene.space).placement.server, alpha.replica.me());
 }

@@ -168,6 +168,13 @@ pub(super) async fn silent_members(app: &App) -> Vec<ServerId> {
     call(app, &servers, Until::All).await.silent
 }
 
+/// Returns whether a server is reachable, and gives a sign of life now.
+#[doc(hidden)]
+pub async fn answers_now(app: &App, server: ServerId) -> bool {
+    app.reachability(server) == Reachability::Reachable
+        && call(app, &[server], Until::All).await.silent.is_empty()
+}
+
 async fn call(app: &App, servers: &[ServerId], until: Until) -> Answers {
     roll_call::call(app.replica.me(), servers, until, |server| app.cluster.question(server)).await
 }

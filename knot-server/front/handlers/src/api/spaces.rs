@@ -41,7 +41,7 @@ use knot_server_rules::spaces::{
     copies::show as show_copies,
     duplicate,
     lifecycle::{self, Created},
-    start,
+    place, start,
 };
 use knot_server_state::{
     access::{Caller, Lookup, permissions},
@@ -173,13 +173,16 @@ pub(super) struct GetQuery {
     /// Whether to include `files` and `continuation`.
     #[serde(default)]
     files: bool,
+    /// Whether `home_reachable` needs an answer of the home to this request. That takes up to five seconds.
+    #[serde(default)]
+    ask_home: bool,
 }
 
 async fn get(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    QueryParams(GetQuery { paths, files }): QueryParams<GetQuery>,
+    QueryParams(GetQuery { paths, files, ask_home }): QueryParams<GetQuery>,
 ) -> SpaceResult {
     let lookup = Lookup::new(&app);
     let views = SpaceViews::new(&app, &lookup);
@@ -187,15 +190,17 @@ async fn get(
         return Ok(caller.answer((StatusCode::OK, Json(space)), &CausalityToken::new()));
     }
     let space = lookup.find(&caller, &key, Purpose::Reading)?;
+    let is_silent = ask_home && !place::answers_now(&app, space.placement.server).await;
     let persistent_paths =
         paths.then(|| knot_facts::persistence::persistent_paths(&app.replica, &space));
-    let shown = Space {
+    let mut shown = Space {
         other_copies: show_copies(&app, files.then_some(&caller), &space),
         persistent_paths: persistent_paths.flatten(),
         files: files.then(|| second_copy::show(&app, &space)).flatten(),
         continuation: files.then(|| continuation::show(&app, &caller, &space)).flatten(),
         ..views.show(&space)
     };
+    shown.home_reachable &= !is_silent;
     Ok(caller.answer((StatusCode::OK, Json(shown)), &document_token(&space)))
 }
 
