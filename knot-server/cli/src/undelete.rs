@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::text::{clean, table};
 use super::time::age;
 use knot_api::nearest::{nearest, question};
-use knot_api::{Deleted, DeletedList, Undeleted, routes};
+use knot_api::{Deleted, DeletedList, Space, Undeleted, routes};
 
 /// How long to wait for the home of a deleted space to stop it and back it up.
 const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
@@ -32,7 +32,11 @@ pub(crate) struct Undelete {
 pub(crate) async fn run(context: &Context, options: Undelete) -> Result<(), Failure> {
     let Some((kind, name)) = options.kind.zip(options.name) else { return list(context).await };
     let kind = kind.to_ascii_lowercase();
-    let response = undelete(context, &kind, &name).await?;
+    let client = context.client()?;
+    let response = undelete(context, &client, &kind, &name).await?;
+    if kind == "space" {
+        note_missing_work(&client, &response.value).await;
+    }
     context.output.show(&response.raw, |_| {
         let Undeleted { name, notes, .. } = response.value;
         let lines = [format!("Undeleted {kind} {name}.")].into_iter().chain(notes);
@@ -40,14 +44,29 @@ pub(crate) async fn run(context: &Context, options: Undelete) -> Result<(), Fail
     })
 }
 
+/// Names the servers with work that an undeleted space lacks. The undelete has succeeded, even if this fails.
+async fn note_missing_work(client: &Client, Undeleted { id, name, .. }: &Undeleted) {
+    let notes = match client.query::<Space>(&routes::GET_SPACE.at([id]), &[("files", "true")]).await
+    {
+        Ok(space) => space.value.missing_work(),
+        Err(why) => {
+            vec![format!("cannot check for newer work: {why}; run `knot space show {name}`")]
+        }
+    };
+    for note in notes {
+        eprintln!("Note: {}", clean(&note));
+    }
+}
+
 async fn undelete(
     context: &Context,
+    client: &Client,
     kind: &str,
     name: &str,
 ) -> Result<ApiResponse<Undeleted>, Failure> {
     let entry = routes::undelete(kind)
         .ok_or_else(|| Failure::usage(format!("cannot undelete a {kind}")))?;
-    let (client, progress) = (context.client()?, Progress::new(name, context.shows_progress()));
+    let progress = Progress::new(name, context.shows_progress());
     loop {
         match client.send(&entry.at([name]), EMPTY).await {
             Err(failure) if failure.has_code("still_deleting") && progress.elapsed() < MAX_WAIT => {
@@ -55,7 +74,7 @@ async fn undelete(
                 tokio::time::timeout(RETRY_INTERVAL, progress.run()).await.ok();
             }
             Err(failure) => {
-                return Err(mistyped::add(context, failure, suggestion(&client, kind, name)).await);
+                return Err(mistyped::add(context, failure, suggestion(client, kind, name)).await);
             }
             result => return result,
         }

@@ -105,3 +105,18 @@ fn a_copy_and_a_deletion_name_the_cause_of_their_end() {
         assert!(status == 1 && errors.contains(expected), "{errors}");
     }
 }
+
+#[test]
+fn an_undelete_names_the_newer_work_of_an_old_home() {
+    let mut dev = space("stopped", "stopped", "2.1");
+    let mut files = knot_api::SpaceFiles::default();
+    files.awaited_work = Some("beta may have newer work".to_owned());
+    dev["files"] = json!(files);
+    let done = Json(json!({"id": "11", "name": "dev", "notes": []}));
+    let undelete = axum::routing::post(move || async move { done });
+    let routes = Router::new().route("/api/v1/spaces/{name}/undelete", undelete);
+    let server = TestServer::with_routes(Script::states(&[dev]), routes);
+    let (status, output, errors) = run(knot(&server, &["undelete", "space", "dev"]));
+    assert_eq!((status, output.as_str()), (0, "Undeleted space dev.\n"), "{errors}");
+    assert!(errors.contains("Note: beta may have newer work"), "{errors}");
+}
