@@ -112,12 +112,21 @@ async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedB
     review.branches.retain(|ProposedBranch { repository, branch, commit, .. }| {
         let is_own = Url::parse(repository).is_ok_and(|url| url.same_repository(&own));
         if !is_own {
-            let warning = format!("{branch} is left out: it is pushed to {repository}, at {commit}; fetch it from there");
+            let warning = left_out(repository, branch, commit);
             eprintln!("knot: warning: {}", visible(&warning));
         }
         is_own
     });
     Ok(review.branches)
+}
+
+/// Returns the warning about a branch of another repository. The space chooses the names, so the command quotes them.
+fn left_out(repository: &str, branch: &str, commit: &str) -> String {
+    let warning = format!("{branch} is left out: it is pushed to {repository}, at {commit}");
+    match shlex::try_join(["git", "fetch", "--", repository, commit]) {
+        Ok(command) => format!("{warning}; in a clone of that repository, run `{command}`"),
+        Err(_) => warning,
+    }
 }
 
 fn text(target: &str, commit: &str, pushed: &[ProposedBranch]) -> String {
@@ -162,4 +171,16 @@ fn transport() -> Option<String> {
         line = format!("{line} {}", shlex::try_quote(word.to_str()?).ok()?);
     }
     Some(line + " --upload-pack")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_branch_of_another_repository_comes_with_its_git_command() {
+        for url in ["https://git.example/lib.git", "https://git.example/a b;$(c)"] {
+            let warning = super::left_out(url, "knot/fix", "abc123");
+            let words = shlex::split(warning.split('`').nth(1).unwrap()).unwrap();
+            assert_eq!(words, ["git", "fetch", "--", url, "abc123"]);
+        }
+    }
 }
