@@ -44,7 +44,10 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
             space = client.send(&routes::START_SPACE.at([&id]), EMPTY).await?;
         }
     } else if let Some(why) = refusal(&client, &space.value, &change.name).await {
-        return Err(Failure::operation(format!("cannot continue {}: {why}", space.value.name)));
+        let Space { name, setback, .. } = &space.value;
+        let delay =
+            setback.as_ref().map(|cause| format!(" (delayed: {cause})")).unwrap_or_default();
+        return Err(Failure::operation(format!("cannot continue {name}: {why}{delay}")));
     }
     let expectation = Expectation::new(Goal::Recovered, None);
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await

@@ -476,3 +476,13 @@ async fn the_command_waits_for_the_offer_if_the_loss_of_the_home_is_not_yet_noti
     assert_eq!(result.code, Some(0), "{}", result.errors);
     assert_eq!(alpha.space(&scene.space).placement.server, alpha.replica.me());
 }
+
+#[tokio::test]
+async fn a_stalled_home_does_not_count_as_answering() {
+    let scene = Scene::start("").await;
+    let ask = async || scene.anna.get("/spaces/api?ask_home=true").await.ok();
+    assert_eq!(ask().await["home_reachable"], true);
+    let beta = scene.cluster.b.replica.me();
+    knot_facts::servers::set_stalled(&scene.cluster.a.replica, [beta].into());
+    assert_eq!(ask().await["home_reachable"], false);
+}

@@ -168,11 +168,12 @@ pub(super) async fn silent_members(app: &App) -> Vec<ServerId> {
     call(app, &servers, Until::All).await.silent
 }
 
-/// Returns whether a server is reachable, and gives a sign of life now.
+/// Returns whether a server gives a sign of life now, and has not reported a stall of its disk or database.
 #[doc(hidden)]
 pub async fn answers_now(app: &App, server: ServerId) -> bool {
     app.reachability(server) == Reachability::Reachable
         && call(app, &[server], Until::All).await.silent.is_empty()
+        && !knot_facts::servers::is_stalled(&app.replica, server)
 }
 
 async fn call(app: &App, servers: &[ServerId], until: Until) -> Answers {

@@ -173,7 +173,7 @@ pub(super) struct GetQuery {
     /// Whether to include `files` and `continuation`.
     #[serde(default)]
     files: bool,
-    /// Whether `home_reachable` needs an answer of the home to this request. That takes up to five seconds.
+    /// Whether `home_reachable` needs a new answer from a home whose disk has not stalled. That takes up to five seconds.
     #[serde(default)]
     ask_home: bool,
 }
