@@ -106,7 +106,8 @@ impl Addresses {
             let shared = containers.filter(|one| one.group == space.group);
             all.of_space = shared.flat_map(|one| one.names.clone()).collect();
         }
-        if has_network && !services.is_empty() {
+        // Compose also names the only container of a project.
+        if has_network && (space.group.is_some() || !services.is_empty()) {
             let shared = services.iter().filter(|one| !all.is_apart(&one.name));
             let containers = shared.map(|one| &one.networking).chain([space]);
             let names = BTreeSet::from_iter(containers.flat_map(|one| one.names.clone()));

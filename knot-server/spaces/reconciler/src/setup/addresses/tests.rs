@@ -41,6 +41,15 @@ fn only_network_mode_shares_an_address() {
 }
 
 #[test]
+fn the_name_server_knows_the_only_container_of_a_project() {
+    let mut space = alone("app", 1).networking;
+    space.names.push("shop".to_owned());
+    assert_eq!(Vec::from_iter(Addresses::of(&space, &[], true).own_names), ["app", "shop"]);
+    assert!(Addresses::of(&space, &[], false).own_names.is_empty());
+    assert!(Addresses::of(&member("app", None, 1).networking, &[], true).own_names.is_empty());
+}
+
+#[test]
 fn a_forwarded_port_belongs_to_the_container_that_it_names() {
     let (mut space, mut test) = (alone("app", 1).networking, alone("test-db", 5432));
     space.forwarded.insert(3000);
