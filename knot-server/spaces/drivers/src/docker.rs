@@ -39,6 +39,7 @@ mod pause;
 mod pull;
 mod pulled;
 mod rescue;
+mod save;
 mod scratch;
 mod separation;
 mod service_commands;

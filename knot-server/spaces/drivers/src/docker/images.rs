@@ -73,7 +73,7 @@ impl Docker {
         let id = running.ok_or_else(|| refusal("the container no longer runs"))?.id.0;
         let base = client.inspect(&id).await?.and_then(|container| container.image);
         let (repository, tag) = self.repository_and_tag(short);
-        let saved = client.save(&id, &repository, &tag).await?;
+        let saved = self.save_running(client, &id, &repository, &tag).await?;
         let size = |image: Option<ImageInspect>| image.and_then(|image| image.size).unwrap_or(0);
         let base = size(client.find_image(&base.unwrap_or_default()).await?);
         Ok(u64::try_from(size(client.find_image(&saved).await?) - base).unwrap_or(0))
