@@ -22,7 +22,7 @@ fn missing_volumes_are_recorded_once_and_only_by_a_server_that_may_act() {
 
 #[test]
 fn only_the_notice_about_a_deleted_volume_ends() {
-    let hidden = |name: &str| crate::record::notices::volume_hidden("dev", name);
+    let hidden = |name: &str| notices::volume_hidden("dev", name);
     let mut seen = Seen { deleted_volumes: vec!["old".to_owned()], ..running() };
     seen.status.notices = vec![hidden("old"), hidden("older")];
     step(&mut seen, 0);
