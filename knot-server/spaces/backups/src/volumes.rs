@@ -24,6 +24,7 @@ mod outbox;
 mod pipe;
 mod pruning;
 mod read;
+mod records;
 mod repository;
 pub mod retention;
 mod sizes;

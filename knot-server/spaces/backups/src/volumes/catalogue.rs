@@ -1,10 +1,8 @@
 //! Lists snapshots from the records of all servers, including lost ones.
 
-use std::cmp::Reverse;
-
 use knot_core::{
     id::Id,
-    model::{BackupReason, Snapshot, SnapshotRef, Source, Space, SpaceBackups},
+    model::{BackupReason, Snapshot, SnapshotRef, Source, Space},
     replica::{Doc, Replica},
     schema::Entity as _,
 };
@@ -12,14 +10,10 @@ use knot_core::{
 use super::{
     gaps::{self, Extent},
     lineage, newer_work,
+    records::{last_document, recorded, records},
     retention::share_hour,
 };
 use crate::keepers;
-
-/// Returns the records of all servers about the backups of a space.
-fn records(replica: &Replica, space: Id<Space>) -> impl Iterator<Item = SpaceBackups> + use<> {
-    replica.all_records(SpaceBackups::subject(space)).into_iter().map(|(_, record)| record)
-}
 
 /// Returns the last request to back up a space that any of its homes has served.
 pub fn served(replica: &Replica, space: Id<Space>) -> u64 {
@@ -44,24 +38,6 @@ pub fn of_id(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
         hide_former_owners(&mut snapshots, &current, current.id() == space, &work);
     }
     snapshots
-}
-
-/// Like [`of_id`], with all snapshots of former owners.
-pub(super) fn recorded(replica: &Replica, space: Id<Space>) -> Vec<Snapshot> {
-    let written = records(replica, space).flat_map(|record| record.snapshots.into_iter().rev());
-    let mut snapshots: Vec<_> = written.filter(|one| !keepers::is_gone(replica, one)).collect();
-    snapshots.sort_by_key(|one| Reverse((one.files_of, one.generation)));
-    if snapshots.iter().any(|one| one.owner.is_none())
-        && let Some(current) = last_document(replica, space)
-    {
-        snapshots.iter_mut().for_each(|one| one.owner = current.owner_of(one));
-    }
-    snapshots
-}
-
-fn last_document(replica: &Replica, space: Id<Space>) -> Option<Doc<Space>> {
-    let last = lineage::last_id(replica, space);
-    replica.get(last).or_else(|| replica.deleted(last))
 }
 
 fn is_kept_for_former_owner(snapshot: &Snapshot, space: &Space) -> bool {

@@ -23,12 +23,12 @@ use uuid::Uuid;
 
 use super::{
     batch::read_chunk,
-    catalogue,
     error::{Error, blocking},
     gaps,
     layers::{Found, Layers},
     lineage,
     read::Reader,
+    records::recorded,
 };
 
 /// Returns the snapshots with newer work that the owner has neither fetched nor dismissed, one for each copy.
@@ -38,7 +38,7 @@ pub fn pending(replica: &Replica, space: &Doc<Space>) -> Vec<Snapshot> {
     if space.recoveries.is_empty() && space.predecessor().is_none() {
         return Vec::new();
     }
-    let all = lineage::ids(replica, space.id()).flat_map(|id| catalogue::recorded(replica, id));
+    let all = lineage::ids(replica, space.id()).flat_map(|id| recorded(replica, id));
     let (all, mut seen) = (Vec::from_iter(all), BTreeSet::new());
     let marked = all.iter().filter(|one| one.newer_work && seen.insert(one.files_of));
     let mut snapshots = Vec::from_iter(marked.cloned());
@@ -61,7 +61,7 @@ pub fn key(snapshot: &Snapshot) -> String {
 /// Returns the last backup under an earlier id, if nobody has compared it, and the space has continued with older files.
 /// Its `files_of` names its server and term. `all` are the snapshots of the space, newest first.
 fn missed(replica: &Replica, id: Id<Space>, all: &[Snapshot]) -> Option<Snapshot> {
-    let own = catalogue::recorded(replica, id);
+    let own = recorded(replica, id);
     let last = gaps::best(&own).filter(|one| !one.compared && !one.newer_work)?;
     let mut records = replica.all_records::<SpaceBackups>(SpaceBackups::subject(id)).into_iter();
     let (server, _) = records

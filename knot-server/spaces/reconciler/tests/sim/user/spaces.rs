@@ -179,6 +179,7 @@ impl World {
         batch.put(id, move |edit| {
             edit.set(Doc::<Space>::PREDECESSOR, Some(old.id()));
             edit.set(Space::name, old.name.clone());
+            edit.set(Space::ownership, old.ownership);
             edit.set(Space::template, old.template);
             edit.set(Space::placement, old.placement);
             for copy in &old.settled_copies {
