@@ -459,7 +459,6 @@ async fn the_command_waits_for_the_offer_if_the_loss_of_the_home_is_not_yet_noti
     let (scene, home) = (Scene::start("").await, tempfile::tempdir().unwrap());
     let (alpha, token) = (&scene.cluster.a, scene.anna.token.as_deref().unwrap());
     let beta = scene.cluster.b.replica.me();
-    scene.anna.post("/spaces/api/start", json!({})).await.ok();
     alpha.peers.set_answer(beta, Answer::Lost);
     alpha.agents.fail_with(ReachError::NoAgent { why: "its home is silent".to_owned() });
     assert_eq!(scene.field(&scene.anna, "home_reachable").await, true);
