@@ -23,20 +23,29 @@ fn wait_for_notice(site: &Keepers, server: usize) {
 }
 
 fn assert_no_notice(site: &Keepers) {
+    assert_nothing_to_fetch(site, "no newer work");
+}
+
+fn assert_nothing_to_fetch(site: &Keepers, why: &str) {
     let refusal = site.refused("space fetch-copy dev");
-    assert!(refusal.contains("no newer work"), "{refusal}");
+    assert!(refusal.contains(why), "{refusal}");
     assert_eq!(site.cluster.space(site.through, "dev")["other_copies"], Value::Null);
 }
 
-/// Fetches the newer work, and checks the lines of both copies.
+/// Fetches the only newer work.
 fn fetch(site: &Keepers, current: &str, other: &str) {
+    fetch_one(site, current, other);
+    assert_no_notice(site);
+}
+
+/// Fetches newer work, and checks the lines of both copies.
+fn fetch_one(site: &Keepers, current: &str, other: &str) {
     let generation = || site.cluster.space(site.through, "dev")["generation"].take();
     let before = generation();
     site.knot("space fetch-copy dev --new other");
     assert_eq!(site.shell("other", READ), other.repeat(2));
     assert_eq!(site.shell("dev", READ), current.repeat(2));
     assert_eq!(generation(), before);
-    assert_no_notice(site);
 }
 
 #[test]
@@ -71,7 +80,9 @@ fn both_sides_recover() {
         site.cluster.wait_for(n, "dev", "home", &site.name(winner));
     }
     let lines = |n| format!("{}{}\n", if n == keeper { "before\n" } else { "" }, site.name(n));
-    fetch(&site, &lines(winner), &lines(loser));
+    fetch_one(&site, &lines(winner), &lines(loser));
+    // The first home is lost, but still a member.
+    assert_nothing_to_fetch(&site, "alpha may have newer work");
 }
 
 #[test]
