@@ -19,7 +19,6 @@ use std::{
 
 use knot_cli::eprintln;
 use knot_core::net::join::ParseError;
-use knot_input::repository::Address;
 use knot_server_operations::{config, control};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -227,9 +226,8 @@ pub async fn run_with_repository(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     // First, so that a mistyped address changes nothing. clap's message would quote a password in it.
-    let address = wanted_repository.repo.as_deref();
-    let parsed = address.map(Address::parse).transpose();
-    let parsed = parsed.map_err(|why| Error::Repository(why.to_string()))?;
+    let address = wanted_repository.repo.as_deref().map(repository::parse).transpose();
+    let address = address.map_err(|why| Error::Repository(why.to_string()))?;
     let dir = std::path::absolute(&options.data)
         .map_err(|source| Error::File { path: options.data.clone(), source })?;
     let _lock = lock(&dir)?;
@@ -243,11 +241,11 @@ pub async fn run_with_repository(
     let start = async {
         let state = state.unwrap_or_default();
         let (up, path) = bring_up(&dir, state, wanted, options.http, cluster, &mut running).await?;
-        let Some((address, parsed)) = address.zip(parsed.as_ref()) else {
+        let Some(address) = &address else {
             return Ok((up, path, None));
         };
         let platform = running.best_platform().await?;
-        let request = repository::Request { address, parsed, options: &wanted_repository };
+        let request = repository::Request { address, options: &wanted_repository };
         let opened = request.open(&up, platform).await?;
         Ok::<_, Error>((up, path, Some(opened)))
     };

@@ -7,6 +7,7 @@ mod branches;
 
 use std::{fs, io, path::Path};
 
+use knot_input::repository::Address;
 use knot_protocol::agent::{outbound::ADVICE, workspace::Checkout};
 
 use self::branches::Found;
@@ -64,23 +65,14 @@ pub(super) async fn clone_with(
 
 /// Returns the failure of a clone with its remedy.
 fn explain(url: &str, error: &Error) -> String {
-    match repository_of_page(url) {
-        Some(repository) => format!(
-            "if {url} is a page, create a space from {repository}, and name a branch as \
-             the ref; {}",
-            cause(url, error)
-        ),
-        None => cause(url, error),
-    }
-}
-
-/// Returns the repository whose page an address may be. This is only advice: a host with subgroups can
-/// have a repository at the same path.
-fn repository_of_page(url: &str) -> Option<String> {
-    const PAGES: [&str; 7] = ["tree", "blob", "src", "commit", "commits", "pull", "pulls"];
-    // The first five parts are those of `https://HOST/TEAM/NAME`.
-    let page = url.split('/').skip(5).position(|part| PAGES.contains(&part))?;
-    url.starts_with("http").then(|| Vec::from_iter(url.split('/').take(5 + page)).join("/"))
+    let cause = cause(url, error);
+    let Some(page) = Address::of_page(url) else { return cause };
+    let reference = page.reference.map(|name| format!(", and name {name} as the ref"));
+    format!(
+        "if {url} is a page, create a space from {}{}; {cause}",
+        page.url,
+        reference.unwrap_or_default()
+    )
 }
 
 fn cause(url: &str, error: &Error) -> String {
@@ -220,11 +212,13 @@ mod tests {
     #[test]
     fn the_address_of_a_page_suggests_its_repository() {
         let repository = "https://git.example/src/app";
-        for page in ["src/branch/main", "pulls/1"] {
-            let found = repository_of_page(&format!("{repository}/{page}"));
-            assert_eq!(found.as_deref(), Some(repository));
+        let error = Error::Exit(knot_protocol::agent::Exit::Code(128), "not found".to_owned());
+        for (page, name) in [("src/branch/main", "main"), ("pulls/1", "refs/pull/1/head")] {
+            let message = explain(&format!("{repository}/{page}"), &error);
+            let advice = format!("from {repository}, and name {name} as the ref; cloning");
+            assert!(message.contains(&advice), "{message}");
         }
-        assert_eq!(repository_of_page(repository), None);
+        assert_eq!(explain(repository, &error), cause(repository, &error));
     }
 
     #[test]

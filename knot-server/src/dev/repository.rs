@@ -5,7 +5,10 @@ use std::{future::pending, process::Stdio, time::Duration};
 use knot_api::{Editor, Observed};
 use knot_cli::println;
 use knot_engine::Platform;
-use knot_input::repository::{Address, Url};
+use knot_input::{
+    Invalid,
+    repository::{Address, Url},
+};
 use serde::Deserialize;
 
 use super::{
@@ -21,11 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LOCAL: &str =
     "The space is a local one, with this machine's programs and without its devcontainer.json.";
 
+/// Parses a pasted address. If it can be that of a page, it is; `.git` at its end says that it is not.
+pub(super) fn parse(text: &str) -> Result<Address, Invalid> {
+    Address::of_page(text).map_or_else(|| Address::parse(text), Ok)
+}
+
 /// A repository to open.
 pub(super) struct Request<'a> {
-    /// The address as the user has written it, which may name a branch.
-    pub(super) address: &'a str,
-    pub(super) parsed: &'a Address,
+    pub(super) address: &'a Address,
     pub(super) options: &'a RepositoryOptions,
 }
 
@@ -118,15 +124,15 @@ impl Request<'_> {
 
     /// Returns the space of an earlier run, or creates one.
     async fn space(&self, knot: &Knot<'_>, platform: Platform) -> Result<Space, Error> {
-        let url = &self.parsed.url;
+        let url = &self.address.url;
         let provided = template::provide(knot, url, platform, self.options.image.as_deref());
         let name = provided.await.map_err(Error::Repository)?;
         let all: Spaces = knot.json(&["space", "ls"]).await.map_err(Error::Repository)?;
-        if let Some(space) = all.earlier(knot.user, &name, self.parsed) {
+        if let Some(space) = all.earlier(knot.user, &name, self.address) {
             return Ok(space);
         }
-        let (repo, server) = (format!("--repo={}", self.address), knot.server.name.as_str());
-        let create = [
+        let (repo, server) = (format!("--repo={url}"), knot.server.name.as_str());
+        let mut create = vec![
             "space",
             "create",
             repo.as_str(),
@@ -136,6 +142,7 @@ impl Request<'_> {
             server,
             "--no-start",
         ];
+        create.extend(self.address.reference.iter().flat_map(|name| ["--ref", name.as_str()]));
         let space: Space = knot.json(&create).await.map_err(Error::Repository)?;
         println!("Created a space of {url}");
         Ok(space)
@@ -219,7 +226,7 @@ mod tests {
         ]});
         for (end, expected) in [("", Some("undeleted")), ("/pulls/1", Some("pull")), ("-2", None)] {
             let all: Spaces = serde_json::from_value(spaces.clone()).unwrap();
-            let address = Address::parse(&format!("{url}{end}")).unwrap();
+            let address = parse(&format!("{url}{end}")).unwrap();
             let found = all.earlier("admin", "git", &address).map(|space| space.id);
             assert_eq!(found.as_deref(), expected);
         }

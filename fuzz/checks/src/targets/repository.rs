@@ -13,12 +13,14 @@ pub fn check(text: &str) {
     if let Ok(url) = Url::parse(text) {
         check_argument(&url.to_string());
         assert_eq!(Url::parse(&url.to_string()).as_ref(), Ok(&url));
+        let address = Address::parse(text).map(|address| (address.url, address.reference));
+        assert_eq!(address, Ok((url.clone(), None)));
         assert!(!url.name().starts_with('.') && !url.name().contains('/'));
         let others = [url.to_string(), format!("{url}/other")];
         assert_eq!(url.find_among(&others), others.first());
         assert!(url.parent().covers(&url) && Prefix::from(url.clone()).covers(&url));
     }
-    if let Ok(address) = Address::parse(text) {
+    for address in [Address::parse(text).ok(), Address::of_page(text)].into_iter().flatten() {
         check_argument(&address.url.to_string());
         if let Some(named) = address.reference {
             assert_eq!(reference(&named), Ok(named));

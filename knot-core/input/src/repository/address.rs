@@ -1,8 +1,9 @@
 //! The address that users paste to open a repository: its own, or that of a page about a branch, a tag, a commit, a
 //! file or a pull request.
 //!
-//! A page is recognised by the form of its path, because any host may run GitHub, GitLab, Gitea, Forgejo or Bitbucket. If
-//! the path of a repository has such a form, `.git` at its end says that it is not a page.
+//! Any host may run GitHub, GitLab, Gitea, Forgejo or Bitbucket, so `HOST/a/b/pulls/7` has two readings: a page of `a/b`,
+//! and a repository in a subgroup. [`Address::parse`] does not guess: a text that can name a repository does so.
+//! [`Address::of_page`] returns the other reading, for users to choose.
 
 use super::{Url, location::decode, reference, unwrapped};
 use crate::Invalid;
@@ -25,22 +26,28 @@ pub struct Address {
 }
 
 impl Address {
-    /// Parses all that [`Url::parse`] does, and the addresses of pages.
+    /// Returns the repository of [`Url::parse`]. Only a text that is not valid there is read as the address of a page.
     ///
     /// # Errors
     /// As for [`Url::parse`], or git cannot fetch what the page shows. The message never quotes the text.
     pub fn parse(text: &str) -> Result<Self, Invalid> {
-        let Some((mut repository, shown)) = split(unwrapped(text)) else {
-            return Ok(Self { url: Url::parse(text)?, reference: None });
-        };
-        // The result must mean the same if it is parsed again.
-        if split(&repository).is_some() {
-            repository.push_str(".git");
+        match Url::parse(text) {
+            Ok(url) => Ok(Self { url, reference: None }),
+            Err(refusal) => Self::read_page(text).unwrap_or(Err(refusal)),
         }
-        let url = Url::parse(&repository)?;
-        let reference =
-            shown.map_err(|why| Invalid(format!("invalid repository address: {why}")))?;
-        Ok(Self { url, reference })
+    }
+
+    /// Returns what a text means as the address of a page, if [`Address::parse`] reads it as that of a repository.
+    pub fn of_page(text: &str) -> Option<Self> {
+        Url::parse(text).ok()?;
+        Self::read_page(text)?.ok()
+    }
+
+    /// Returns `None` if the text does not have the form of a page's address.
+    fn read_page(text: &str) -> Option<Result<Self, Invalid>> {
+        let (repository, shown) = split(unwrapped(text))?;
+        let shown = shown.map_err(|why| Invalid(format!("invalid repository address: {why}")));
+        Some(Url::parse(&repository).and_then(|url| shown.map(|reference| Self { url, reference })))
     }
 }
 

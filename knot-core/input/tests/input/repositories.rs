@@ -1,8 +1,9 @@
 //! Addresses of repositories, their prefixes, refs and paths.
 
 use knot_input::repository::{Address, Prefix, Url, config_path, is_foreign, reference};
+use proptest::prelude::*;
 
-use crate::assert_refused;
+use crate::{assert_refused, one_of};
 
 fn url(text: &str) -> Url {
     Url::parse(text).unwrap()
@@ -265,6 +266,11 @@ fn the_address_of_a_page_is_refused_with_the_part_to_remove() {
     assert!(Url::parse("https://github.com/team/app.git/info/lfs").is_ok());
 }
 
+/// Returns the reading of a user who has pasted the address of a page.
+fn pasted(text: &str) -> Address {
+    Address::of_page(text).unwrap_or_else(|| Address::parse(text).unwrap())
+}
+
 #[test]
 fn the_address_of_a_page_names_its_repository_and_its_ref() {
     let id = "0a".repeat(20);
@@ -300,7 +306,7 @@ fn the_address_of_a_page_names_its_repository_and_its_ref() {
         (bucket, "commits/tag/v1", "v1"),
         (bucket, "commits/ID", "ID"),
     ] {
-        let address = Address::parse(&format!("{repository}/{}", page.replace("ID", &id))).unwrap();
+        let address = pasted(&format!("{repository}/{}", page.replace("ID", &id)));
         let found = (address.url.to_string(), address.reference.unwrap_or_default());
         assert_eq!(found, (repository.to_owned(), expected.replace("ID", &id)), "{page}");
     }
@@ -313,7 +319,7 @@ fn the_address_of_a_page_names_its_repository_and_its_ref() {
         ("projects/KEY/repos/app/browse/a.c?at=refs%2Fheads%2Ffix", "KEY", Some("refs/heads/fix")),
         ("users/anna/repos/app/browse", "~anna", None),
     ] {
-        let address = Address::parse(&format!("git.example/{page}")).unwrap();
+        let address = pasted(&format!("git.example/{page}"));
         assert_eq!(address.url.to_string(), format!("https://git.example/scm/{path}/app.git"));
         assert_eq!(address.reference.as_deref(), expected);
     }
@@ -331,11 +337,75 @@ fn a_repository_is_not_taken_for_a_page() {
         "git@git.example:team/sub/tree/app",
         "ssh://git.example/team/sub/tree/app",
     ] {
-        let address = Address::parse(text).unwrap();
+        let address = pasted(text);
         assert_eq!((address.url, address.reference), (url(text), None));
     }
-    let odd = Address::parse("https://git.example/team/sub/pull/7/-/tree/fix").unwrap().url;
-    assert_eq!(odd.to_string(), "https://git.example/team/sub/pull/7.git");
+    let odd = "https://git.example/team/sub/pull/7/-/tree/fix";
+    assert_eq!(Address::of_page(odd), None);
+    assert_eq!(pasted(odd).url.to_string(), "https://git.example/team/sub/pull/7");
+}
+
+/// Returns paths with the words of pages, as the names of groups and repositories.
+fn paths() -> impl Strategy<Value = String> {
+    let part = one_of(&[
+        "team",
+        "app",
+        "app.git",
+        "7",
+        "c0ffee1",
+        "tree",
+        "blob/main",
+        "raw",
+        "blame",
+        "commit",
+        "commits",
+        "pull/7",
+        "pulls/7",
+        "merge_requests/7",
+        "pull-requests/7",
+        "src/branch",
+        "src/tag",
+        "branch",
+        "releases/tag",
+        "projects/KEY/repos/app",
+        "browse",
+        "HEAD",
+        "a%20b",
+    ]);
+    prop::collection::vec(part, 1..7).prop_map(|parts| parts.join("/"))
+}
+
+proptest! {
+    /// 0.3.0 has stored each of these texts as it is. The API, the command and `knot mcp` all call `Address::parse`.
+    #[test]
+    fn each_path_on_a_host_with_subgroups_names_a_repository(
+        origin in one_of(&["https://git.example/", "http://127.0.0.1:3000/", "https://gitlab.com/", "git@git.example:"]),
+        path in paths(),
+    ) {
+        let text = format!("{origin}{path}");
+        let address = Address::parse(&text).unwrap();
+        prop_assert_eq!((address.url.to_string(), address.reference), (text, None));
+    }
+
+    /// `Url::parse` is the parser of 0.3.0.
+    #[test]
+    fn a_text_that_can_name_a_repository_does_so(
+        before in one_of(&["", "https://", " git clone https://anna@", "ssh://"]),
+        host in one_of(&["git.example", "github.com", "gitlab.com", "bitbucket.org", "codeberg.org"]),
+        path in paths(),
+        after in one_of(&["", "", "/", "/-/tree/fix", "?at=fix", "#L1"]),
+    ) {
+        let text = format!("{before}{host}/team/{path}{after}");
+        if let Ok(released) = Url::parse(&text) {
+            let address = Address::parse(&text).unwrap();
+            prop_assert_eq!(address.url.http_user(), released.http_user());
+            prop_assert_eq!((address.url, address.reference), (released, None));
+        } else if let Ok(page) = Address::parse(&text) {
+            // The command sends this text, and the server parses it again.
+            let again = Address::parse(&page.url.to_string()).unwrap();
+            prop_assert_eq!((again.url, again.reference), (page.url, None));
+        }
+    }
 }
 
 #[test]
@@ -343,7 +413,7 @@ fn a_page_that_cannot_be_opened_is_refused_and_not_repeated() {
     for (text, why) in [
         ("bitbucket.org/team/app/pull-requests/7", "use the address of its branch"),
         ("https://git.example/team/app/-/issues/7", "remove `/-/`"),
-        ("https://git.example/team/app/tree/--upload-pack=s3cret", "no valid ref"),
+        ("https://git.example/team/app/-/tree/--upload-pack=s3cret", "no valid ref"),
         ("https://git.example/team/app/tree/%24(s3cret)", "no valid ref"),
         ("https://anna:s3cret@git.example/team/app/pulls/7", "add the token as a secret"),
         ("https://git.example/team/app?token=s3cret", "remove that part"),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use knot_api::{NewRepository, Setup, SetupStep, Space, SpaceConsent, routes};
+use knot_api::{NewRepository, Setup, SetupStep, Space, SpaceConsent, SpaceRepository, routes};
 use knot_input::repository::Address;
 
 use super::arguments::Repository;
@@ -157,8 +157,7 @@ fn findings(space: &Space, withheld: Option<String>) -> Vec<(&'static str, Strin
     let Some(repository) = &space.repository else { return all };
     let mut steps = space.setup.iter().flat_map(|setup| &setup.steps);
     if repository.commit.is_none() && steps.any(|step| step.name == "clone" && step.failed) {
-        let text = format!("if it is wrong, run `knot space edit {} --repo URL`", space.name);
-        all.push(("Address", text, Colour::Busy));
+        all.push(("Address", correction(&space.name, repository), Colour::Busy));
     }
     if !repository.missing_secrets.is_empty() {
         let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
@@ -166,6 +165,21 @@ fn findings(space: &Space, withheld: Option<String>) -> Vec<(&'static str, Strin
     }
     all.extend(withheld.map(|text| ("Secrets", text, Colour::Busy)));
     all
+}
+
+/// Returns how to correct the address of a repository that could not be cloned.
+fn correction(name: &str, repository: &SpaceRepository) -> String {
+    let options = Address::of_page(&repository.url).and_then(|page| {
+        let (url, reference) =
+            (page.url.to_string(), repository.reference.clone().or(page.reference));
+        let reference = reference.iter().flat_map(|reference| ["--ref", reference.as_str()]);
+        let words = Vec::from_iter(["--repo", url.as_str()].into_iter().chain(reference));
+        shlex::try_join(words).ok()
+    });
+    match options {
+        Some(options) => format!("if it is that of a page, run `knot space edit {name} {options}`"),
+        None => format!("if it is wrong, run `knot space edit {name} --repo URL`"),
+    }
 }
 
 /// Returns a message if a space lacks the consent to secrets that the user has for it.
@@ -222,6 +236,17 @@ mod tests {
             assert_eq!(sent.url, "https://github.com/team/shop");
             assert_eq!(sent.reference.as_deref(), Some(expected));
         }
+    }
+
+    #[test]
+    fn an_address_with_two_readings_is_sent_as_it_is_and_a_failed_clone_names_the_other() {
+        let url = "https://git.example/team/shop/src/branch/a&b";
+        let sent = request(options(Some(url), None), &mut None).unwrap().unwrap();
+        assert_eq!((&sent.url, sent.reference), (&url.replace('&', "%26"), None));
+        let advice =
+            correction("shop", &SpaceRepository { url: sent.url, ..SpaceRepository::default() });
+        let words = shlex::split(advice.split('`').nth(1).unwrap()).unwrap();
+        assert_eq!(words[4..], ["--repo", "https://git.example/team/shop", "--ref", "a&b"]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewRepository {
     /// The address: `https://…`, `ssh://…` or `user@host:path`, without a password. The address of a page, such
-    /// as a pull request, also supplies the default for `ref`.
+    /// as a pull request, also supplies the default for `ref`, unless a repository could have that address.
     pub url: String,
     /// A branch, a tag, a full ref or a commit; the repository's default branch if left out.
     #[serde(rename = "ref", default, skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@
 use knot_api::{NewRepository, Secret, SecretKind};
 use knot_core::{agent::workspace::digest, id::Id, model::Template};
 use knot_facts::indexes::Among;
-use knot_input::repository::{Url, is_foreign};
+use knot_input::repository::{Address, Url, is_foreign};
 use knot_server_http::html::in_query;
 use knot_server_rules::{secrets, spaces::repository::Source};
 use knot_server_state::{
@@ -26,13 +26,32 @@ pub(super) struct RepositoryQuery {
     #[serde(rename = "ref")]
     pub(super) reference: String,
     pub(super) config: String,
+    /// `page` if an address with two readings is that of a page. Forms send it; links to a repository do not.
+    #[serde(rename = "as")]
+    reading: String,
 }
 
 impl RepositoryQuery {
     /// Returns the repository, if the query names one.
     pub(super) fn source(&self) -> Result<Option<Source>, Problem> {
-        let parse = || Source::parse(&self.repo, &self.reference, &self.config);
-        (!self.repo.trim().is_empty()).then(parse).transpose()
+        if self.repo.trim().is_empty() {
+            return Ok(None);
+        }
+        let mut source = Source::parse(&self.repo, &self.reference, &self.config)?;
+        if let Some(page) = self.other_reading().filter(|_| self.is_page()) {
+            source.url = page.url;
+            source.reference = source.reference.or(page.reference);
+        }
+        Ok(Some(source))
+    }
+
+    /// Returns what the address means as that of a page, if it can also be that of a repository.
+    pub(super) fn other_reading(&self) -> Option<Address> {
+        Address::of_page(&self.repo)
+    }
+
+    pub(super) fn is_page(&self) -> bool {
+        self.reading == "page"
     }
 }
 

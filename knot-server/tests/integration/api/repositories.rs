@@ -204,9 +204,9 @@ async fn the_address_of_a_page_opens_its_ref() {
     let [a, _] = cluster.admins().await;
     allow(&a, "any", "*", "").await;
     for (page, given, expected, consent) in [
-        ("src/branch/fix/it", "", "fix/it", true),
-        ("pulls/7/files", "", "refs/pull/7/head", false),
-        ("pulls/7", "main", "main", true),
+        ("-/tree/fix/it", "", "fix/it", true),
+        ("-/merge_requests/7/diffs", "", "refs/merge-requests/7/head", false),
+        ("-/merge_requests/7", "main", "main", true),
     ] {
         let repository =
             json!({"url": format!("https://git.example/team/app/{page}"), "ref": given});
@@ -215,6 +215,44 @@ async fn the_address_of_a_page_opens_its_ref() {
         assert_eq!(space["repository"]["url"], "https://git.example/team/app");
         assert_eq!(space["repository"]["ref"], expected);
         assert_eq!(space["repository"]["consent"], consent);
+    }
+}
+
+#[tokio::test]
+async fn an_address_with_two_readings_is_a_page_only_if_the_form_says_so() {
+    let server = start_server().await;
+    let (root, browser) = (server.root().await, server.sign_in_browser("root").await);
+    allow(&root, "any", "*", "").await;
+    let app = "https://git.example/team/app";
+    assert!(page(&browser, "/").await.contains("name=\"as\" value=\"page\""));
+    assert!(page(&browser, "/spaces/new").await.contains("name=\"as\" value=\"page\""));
+    for (path, reference) in [("commits/fix", "fix"), ("pulls/7", "refs/pull/7/head")] {
+        let url = format!("{app}/{path}");
+        let space = create(&root, &url).await;
+        assert_eq!(space["repository"]["url"], url);
+        assert_eq!(space["repository"]["ref"], Value::Null);
+        let link = page(&browser, &format!("/spaces/new?repo={url}")).await;
+        assert!(link.contains(&format!("<code>{url}</code>")), "{link}");
+        assert!(link.contains("id=\"is-page\"") && !link.contains("\"page\" checked"), "{link}");
+        let form = page(&browser, &format!("/spaces/new?repo={url}&as=page")).await;
+        assert!(form.contains(&format!("<code>{app}</code>")), "{form}");
+        assert!(form.contains(&format!("<bdi>{reference}</bdi>")), "{form}");
+        assert!(form.contains("\"page\" checked"), "{form}");
+
+        let mut status = running(1, "");
+        let workspace = status.workspace.as_mut().unwrap();
+        workspace.steps = vec![Step { name: "clone".to_owned(), millis: Some(1), failed: true }];
+        workspace.reported = WorkspaceReport::default();
+        let id = text(&space["id"]);
+        server.publish_status(id, status).await;
+        let failed = page(&browser, &format!("/spaces/{id}")).await;
+        for (name, value) in [("repository_url", app), ("repository_ref", reference)] {
+            let field = format!("type=\"hidden\" name=\"{name}\" value=\"{value}\"");
+            assert!(failed.contains(&field), "{failed}");
+        }
+        let correction = json!({"repository_url": app, "repository_ref": reference});
+        let corrected = root.patch(&format!("/spaces/{id}"), correction).await.ok();
+        assert_eq!(corrected["repository"]["consent"], reference == "fix");
     }
 }
 

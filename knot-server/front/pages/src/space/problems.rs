@@ -11,7 +11,7 @@ use knot_core::{
     replica::Doc,
 };
 use knot_facts::notices::compat::upgrade;
-use knot_input::repository::Url;
+use knot_input::repository::{Address, Url};
 use knot_server_http::html::in_query;
 use knot_server_rules::secrets::{TokenSlot, token_slot};
 use knot_server_state::{
@@ -80,6 +80,15 @@ pub(super) struct CloneForms {
     /// The branch, tag or commit; empty for the default branch.
     pub(super) reference: String,
     pub(super) token: TokenSlot,
+}
+
+impl CloneForms {
+    /// Returns the repository and the ref to clone instead, if the address can be that of a page.
+    pub(super) fn of_page(&self) -> Option<(Url, String)> {
+        let page = Address::of_page(&self.url.to_string())?;
+        let named = (!self.reference.is_empty()).then(|| self.reference.clone());
+        Some((page.url, named.or(page.reference).unwrap_or_default()))
+    }
 }
 
 /// A button or a link in a banner.
