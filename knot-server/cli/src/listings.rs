@@ -27,9 +27,12 @@ pub(crate) async fn time_zone(context: &Context, zone: String) -> Result<(), Fai
     let response: ApiResponse<User> =
         client.send(&routes::CHANGE_ACCOUNT.at([]), Body::Json(&body)).await?;
     context.output.show(&response.raw, |_| {
-        let zone = clean(&response.value.time_zone);
-        format!("Time zone: {zone}; schedules use it at once, and spaces from their next start\n")
-    })
+        format!("Time zone for your spaces' schedules: {}\n", clean(&response.value.time_zone))
+    })?;
+    if context.shows_progress() {
+        eprintln!("Note: your spaces use it too, from their next start");
+    }
+    Ok(())
 }
 
 /// `knot server ls`: lists the servers, and marks the one that responded with `*`.

@@ -24,6 +24,7 @@ use super::client::{ApiResponse, Body, Client};
 use super::context::Context;
 use super::create;
 use super::failure::{Exit, Failure};
+use super::output;
 use super::ports;
 use super::progress::Progress;
 use super::text::{Cell, Colour, clean, conflicts, details, shorten, table};
@@ -151,11 +152,14 @@ pub(crate) async fn wait_and_print(
     let withheld = if runs { repository::withheld(client, &end.value).await } else { None };
     context.output.show(&end.raw, |_| {
         let space = &end.value;
+        let generation = space.generation.as_ref().filter(|_| runs && !output::is_terminal());
+        let generation =
+            generation.map(|generation| format!(", generation {generation}")).unwrap_or_default();
         // For example a command that could not start.
         let remark = space.cause.as_ref().filter(|_| runs);
         let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
         let outcome = clean(&format!(
-            "{} is {} on {} (after {elapsed}){remark}",
+            "{} is {} on {}{generation} (after {elapsed}){remark}",
             space.name, space.observed, space.home
         ));
         let more = runs.then(|| repository::remarks(space, withheld));
@@ -230,6 +234,9 @@ async fn list(context: &Context) -> Result<(), Failure> {
     }
     context.output.show(&response.raw, |colour| {
         if response.value.spaces.is_empty() {
+            if !output::is_terminal() {
+                return "There are no spaces; create one with `knot space create NAME --template TEMPLATE --start`\n".to_owned();
+            }
             return "There are no spaces that you can see; create one with `knot create URL` or `knot create NAME --template TEMPLATE --start`\n".to_owned();
         }
         let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();

@@ -131,7 +131,7 @@ fn left_out(repository: &str, branch: &str, commit: &str) -> String {
 
 fn text(target: &str, commit: &str, pushed: &[ProposedBranch]) -> String {
     let mut text = format!(
-        "Fetched {target} at {commit}; after `git pull`, read it with `git diff HEAD...{target}`\n"
+        "Fetched {target}; read it with `git diff HEAD...{target}`\nIt is at {commit}; run `git pull` before you compare\n"
     );
     for one in pushed {
         text += &match one.commit == commit {

@@ -270,6 +270,6 @@ fn progress_is_one_line_that_is_erased() {
     let drawn = seen.replace("\u{1b}[K", "|");
     assert!(!drawn.trim_end().contains('\n'), "{drawn:?}");
     assert!(drawn.starts_with("\r|dev: provisioning ("), "{drawn:?}");
-    assert!(drawn.contains("\r|dev is running on alpha "), "{drawn:?}");
+    assert!(drawn.contains("\r|dev is running on alpha (after "), "{drawn:?}");
     assert_eq!(user.child.wait().unwrap().code(), Some(0));
 }

@@ -221,8 +221,13 @@ fn services_on_one_port_answer_under_their_names() {
     assert_eq!(shell(&scene, &space, ASK_ALL), ANSWERS);
     assert_eq!(shell(&scene, &space, ASK_NAME_SERVER), "app\ndb\ntesting\n");
     eventually("each service has a port", || {
-        let list = scene.knot(&format!("port list {space}"));
-        ["test-db:5432", "replica:5432"].iter().all(|one| list.contains(one)).then_some(())
+        let list = scene.knot(&format!("port list {space} --json"));
+        let ports: knot_api::ports::Ports = serde_json::from_str(&list).unwrap();
+        let names = Vec::from_iter(ports.ports.iter().filter_map(knot_api::ports::Port::listener));
+        ["test-db:5432", "replica:5432"]
+            .iter()
+            .all(|one| names.iter().any(|name| name == one))
+            .then_some(())
     });
     if let Some(judge) = Judge::up(&scene, &files) {
         assert_eq!(judge.shell(ASK_ALL), ANSWERS);

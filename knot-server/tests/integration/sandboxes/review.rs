@@ -220,6 +220,7 @@ fn the_owner_reviews_and_fetches_the_work() {
     let commit = world.shell("box", "git rev-parse HEAD");
     world.knot("space stop box");
     let fetched = stdout(world.command("space fetch box").current_dir(clone.path()));
+    assert!(fetched.starts_with("Fetched knot/box; read it with `git diff HEAD...knot/box`\n"));
     assert!(fetched.contains(commit.trim()), "{fetched}");
     assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"43\n");
     assert!(review(&world, ENTRANCE)["unpushed"]["problem"].is_string());
