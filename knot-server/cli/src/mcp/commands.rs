@@ -77,8 +77,9 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
         let (lasting, service) = (call.session.lasting()?, service.as_deref());
         let (mut environment, directory) =
             (arguments.texts("environment"), arguments.given("directory"));
-        // No editor works without a terminal, so git keeps the message that it proposes.
-        environment.entry("GIT_EDITOR".to_owned()).or_insert_with(|| "true".to_owned());
+        // No editor works without a terminal, so git keeps the message that it proposes. git reads this variable
+        // last, so a command can still choose a script as its editor.
+        environment.entry("EDITOR".to_owned()).or_insert_with(|| "true".to_owned());
         let open = Open {
             command,
             environment,

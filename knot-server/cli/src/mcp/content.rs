@@ -61,9 +61,11 @@ pub(super) struct Edited {
     pub(super) replacements: usize,
     /// The number of the line in which the first one begins.
     pub(super) line: usize,
+    /// Whether the edit has mixed LF into a text that had only CRLF.
+    pub(super) mixes_line_ends: bool,
 }
 
-/// Replaces the only occurrence of `old`, or `all` of them. Refuses to mix LF into a text that has only CRLF.
+/// Replaces the only occurrence of `old`, or `all` of them.
 pub(super) fn replace(text: &str, old: &str, new: &str, all: bool) -> Result<Edited, Failure> {
     let why = match text.split_once(old) {
         _ if old.is_empty() => "is empty; use write_file for a new file",
@@ -77,12 +79,9 @@ pub(super) fn replace(text: &str, old: &str, new: &str, all: bool) -> Result<Edi
         Some((before, _)) => {
             let (replacements, line) = (text.matches(old).count(), before.split('\n').count());
             let edited = text.replace(old, new);
-            if has_crlf_and_lf(text) == (true, false) && has_crlf_and_lf(&edited) == (true, true) {
-                return Err(Failure::usage(
-                    "the file is unchanged: `new_text` would end lines with \\n; use \\r\\n, as the file does",
-                ));
-            }
-            return Ok(Edited { text: edited, replacements, line });
+            let mixes_line_ends =
+                has_crlf_and_lf(text) == (true, false) && has_crlf_and_lf(&edited) == (true, true);
+            return Ok(Edited { text: edited, replacements, line, mixes_line_ends });
         }
     };
     Err(Failure::usage(format!("the file is unchanged: `old_text` {why}")))
@@ -127,12 +126,16 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_mixes_no_lf_into_crlf() {
-        let edit = |text, old, new| replace(text, old, new, true).map(|edited| edited.text);
-        assert!(edit("a\r\nb\r\n", "b", "b\nc").unwrap_err().to_string().contains("`new_text`"));
-        assert_eq!(edit("a\r\nb\r\n", "b", "b\r\nc").unwrap(), "a\r\nb\r\nc\r\n");
-        assert_eq!(edit("a\r\nb\r\n", "\r\n", "\n").unwrap(), "a\nb\n");
-        assert_eq!(edit("a\r\nb\n", "b", "b\nc").unwrap(), "a\r\nb\nc\n");
+    fn an_edit_that_mixes_lf_into_crlf_says_so() {
+        for (text, old, new, expected, mixes) in [
+            ("a\r\nb\r\n", "b", "b\nc", "a\r\nb\nc\r\n", true),
+            ("a\r\nb\r\n", "b", "b\r\nc", "a\r\nb\r\nc\r\n", false),
+            ("a\r\nb\r\n", "\r\n", "\n", "a\nb\n", false),
+            ("a\r\nb\n", "b", "b\nc", "a\r\nb\nc\n", false),
+        ] {
+            let edited = replace(text, old, new, true).unwrap();
+            assert_eq!((edited.text.as_str(), edited.mixes_line_ends), (expected, mixes));
+        }
     }
 
     #[test]

@@ -134,9 +134,13 @@ pub(super) async fn edit(call: &Call<'_>) -> Answer {
     }
     let edited = content::replace(&before, old, new, all)?;
     store(call, &edited.text).await?;
-    Ok(
-        json!({ "replacements": edited.replacements, "line": edited.line, "size": edited.text.len() }),
-    )
+    let mixed = "`new_text` has ended lines with \\n, but the file uses \\r\\n. Correct them with another edit.";
+    let fields = [
+        ("replacements", json!(edited.replacements)),
+        ("line", json!(edited.line)),
+        ("size", json!(edited.text.len())),
+    ];
+    Ok(fields.into_iter().chain(edited.mixes_line_ends.then(|| ("next", json!(mixed)))).collect())
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Answer {

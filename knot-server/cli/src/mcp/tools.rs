@@ -240,7 +240,7 @@ const TOOLS: &[Tool] = &[
         name: "run_command",
         title: "Run a command",
         description: "Runs a command, and returns its exit code and the first 8 and last 24 KiB of each output. \
-                      GIT_EDITOR is `true` by default. Use start_command for servers and long jobs.",
+                      EDITOR is `true` by default. Use start_command for servers and long jobs.",
         effect: Effect::Changes,
         traits: &[OpenWorld, Finishes],
         output: outputs::COMMAND,

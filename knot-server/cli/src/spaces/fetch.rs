@@ -5,7 +5,9 @@
 //!
 //! The space's commit goes to `refs/knot/NAME`, and replaces an earlier fetch. The clone also gets the commit of each
 //! branch that the review lists for the space's repository, from the git host if necessary. If one of these commits is
-//! missing or incomplete, the command fails, and the ref stays as it was. It never starts the space.
+//! missing or incomplete, the command fails, and the ref stays as it was.
+//!
+//! It starts a space only if that has no known checkout to read, and never a confined one.
 //!
 //! Submodules and the files of Git LFS are not fetched. Like any remote, the space learns the ids of the clone's recent
 //! commits. The confined token of the space needs no right to push.
@@ -48,13 +50,15 @@ pub(super) async fn run(
     let mut pushed = pushed_branches(&client, &space).await?;
     pushed.retain(|one| branch.is_none_or(|branch| one.branch == branch));
 
+    let has_checkout = space.repository.as_ref().is_some_and(|one| one.folder.is_some());
     let snapshot = match (space.desired, space.observed) {
         (Desired::Running, Observed::Failed) if space.enterable => None,
-        (Desired::Stopped, _) | (_, Observed::Failed) => {
+        (Desired::Stopped, _) | (_, Observed::Failed)
+            if has_checkout || space.confined_to.is_some() =>
+        {
             Some(Snapshot::take(context, &clone, &space).await?)
         }
         _ => {
-            // In these states, this only waits for a start that is under way.
             ensure_running(context, &client, space.clone(), Entry::Program).await?;
             None
         }

@@ -126,8 +126,8 @@ async def files(client: Any) -> None:
 
 
 async def commands(client: Any) -> None:
-    for environment, editor in [({}, "true\n"), ({"GIT_EDITOR": "ed"}, "ed\n")]:
-        assert (await run(client, "box", "echo $GIT_EDITOR", environment=environment))["stdout"] == editor
+    for environment, editor in [({}, "true\n"), ({"EDITOR": "ed"}, "ed\n")]:
+        assert (await run(client, "box", "echo $EDITOR", environment=environment))["stdout"] == editor
     left = await run(client, "box", "nohup sleep 600 & echo $!")
     assert not left["timed_out"] and (await run(client, "box", f"kill {left['stdout']}"))["exit_code"] == 0, left
     late = await run(client, "box", "timeout 900 sleep 704 | tail", timeout=1)
