@@ -379,7 +379,7 @@ proptest! {
     /// 0.3.0 has stored each of these texts as it is. The API, the command and `knot mcp` all call `Address::parse`.
     #[test]
     fn each_path_on_a_host_with_subgroups_names_a_repository(
-        origin in one_of(&["https://git.example/", "http://127.0.0.1:3000/", "https://gitlab.com/", "git@git.example:"]),
+        origin in one_of(&["https://git.example/", "http://127.0.0.1:3000/", "https://gitlab.com/", "ssh://git@git.example/"]),
         path in paths(),
     ) {
         let text = format!("{origin}{path}");

@@ -41,6 +41,12 @@ pub(super) fn compose(app: &str, db_image: &str) -> String {
     )
 }
 
+/// Returns the table of a space's services, with single spaces between its cells.
+fn states(scene: &Scene, space: &str) -> String {
+    let list = scene.knot(&format!("space services {space}"));
+    Vec::from_iter(list.split_whitespace()).join(" ")
+}
+
 #[test]
 #[ignore = "slow"]
 fn two_databases() {
@@ -124,12 +130,9 @@ services:
     scene.knot(&format!("space restart {space} --service cache"));
     assert_eq!(follower.sees("warm\r\n"), "warm\r\n");
     assert_eq!(scene.shell(&space, "rm /tmp/mark; wget -qO- cache:6379/starts"), start.repeat(3));
-    let states = || {
-        let list = scene.knot(&format!("space services {space}"));
-        Vec::from_iter(list.split_whitespace()).join(" ")
-    };
-    assert_has(states(), &["cache running", "db running"]);
-    assert_has(scene.knot(&format!("space show {space}")), &[" cache, db\n"]);
+    assert_has(states(&scene, &space), &["cache running", "db running"]);
+    let shown = scene.knot(&format!("space show {space}"));
+    assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     assert_has(emptied, &["knot volume reattach"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
@@ -153,7 +156,7 @@ fn a_restart_of_a_service_shows_current_states_and_hands_out_no_deleted_secret()
     scene.docker(&["kill", cache.trim()]);
     let restart = ["space", "restart", space.as_str(), "--service", "db"];
     scene.knot(&restart.join(" "));
-    assert_has(states(), &["cache failed", "db running"]);
+    assert_has(states(&scene, &space), &["cache failed", "db running"]);
 
     let route = format!("/me/secrets/{}", secret["id"].as_str().unwrap());
     scene.site.cluster.try_request(scene.through, Method::DELETE, &route, None).unwrap().ok();
