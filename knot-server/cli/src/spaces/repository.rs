@@ -29,7 +29,14 @@ pub(super) fn take_address(
         options.reference.is_some() || options.config.is_some() || options.token_stdin;
     let why = match (is_address, &options.repo) {
         (true, None) => {
-            options.repo = name;
+            // Unlike `--repo`, this is the place for a pasted address.
+            options.repo = match name.as_deref().and_then(Address::of_page) {
+                Some(page) => {
+                    options.reference = options.reference.take().or(page.reference);
+                    Some(page.url.to_string())
+                }
+                None => name,
+            };
             return Ok(None);
         }
         (true, Some(_)) => "it has two addresses; with --repo, the first argument is its name",
@@ -228,12 +235,16 @@ mod tests {
 
     #[test]
     fn the_address_of_a_page_is_sent_as_a_repository_and_a_ref() {
-        let page = "github.com/team/shop/pull/7";
-        for (given, expected) in [(None, "refs/pull/7/head"), (Some("fix"), "fix")] {
-            let mut given = options(None, given);
-            assert_eq!(take_address(Some(page.to_owned()), &mut given, false).unwrap(), None);
+        for (host, given, expected) in [
+            ("github.com", None, "refs/pull/7/head"),
+            ("github.com", Some("fix"), "fix"),
+            ("git.example", None, "refs/pull/7/head"),
+            ("git.example", Some("fix"), "fix"),
+        ] {
+            let (page, mut given) = (format!("{host}/team/shop/pull/7"), options(None, given));
+            assert_eq!(take_address(Some(page), &mut given, false).unwrap(), None);
             let sent = request(given, &mut None).unwrap().unwrap();
-            assert_eq!(sent.url, "https://github.com/team/shop");
+            assert_eq!(sent.url, format!("https://{host}/team/shop"));
             assert_eq!(sent.reference.as_deref(), Some(expected));
         }
     }
