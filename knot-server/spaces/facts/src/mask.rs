@@ -54,11 +54,6 @@ impl Mask {
         self.replace(&output, output.len(), &mut None)
     }
 
-    /// Returns a mask for output that arrives in parts.
-    pub fn lines(&self) -> LineMask<'_> {
-        LineMask { mask: self, held: Vec::new(), hidden_until: None }
-    }
-
     /// Masks the first `count` bytes of an output. `hidden_until` is the end of the last value that was found.
     fn replace(&self, output: &[u8], count: usize, hidden_until: &mut Option<usize>) -> Vec<u8> {
         let mut masked = Vec::with_capacity(count);
@@ -89,31 +84,31 @@ impl Mask {
 }
 
 /// Masks output whose parts may end within a value. It holds back the unfinished line.
-pub struct LineMask<'a> {
-    mask: &'a Mask,
+#[derive(Default)]
+pub struct LineMask {
     held: Vec<u8>,
     /// The end of the last value that was found, as an offset in `held`.
     hidden_until: Option<usize>,
 }
 
-impl LineMask<'_> {
+impl LineMask {
     /// Returns the lines that a part completes. A very long line is returned in pieces.
-    pub fn push(&mut self, part: &[u8]) -> Vec<u8> {
+    pub fn push(&mut self, mask: &Mask, part: &[u8]) -> Vec<u8> {
         let last_break = part.iter().rposition(|byte| *byte == b'\n');
         let complete = last_break.map(|at| self.held.len() + at + 1);
         self.held.extend_from_slice(part);
         // No value that begins before this offset can reach beyond the output so far.
-        let settled = self.held.len().saturating_sub(*self.mask.lengths.last().unwrap_or(&0));
-        self.release(complete.unwrap_or(if settled > MAX_HELD { settled } else { 0 }))
+        let settled = self.held.len().saturating_sub(*mask.lengths.last().unwrap_or(&0));
+        self.release(mask, complete.unwrap_or(if settled > MAX_HELD { settled } else { 0 }))
     }
 
     /// Returns the unfinished line, with a line break.
-    pub fn finish(&mut self) -> Vec<u8> {
-        if self.held.is_empty() { Vec::new() } else { self.push(b"\n") }
+    pub fn finish(&mut self, mask: &Mask) -> Vec<u8> {
+        if self.held.is_empty() { Vec::new() } else { self.push(mask, b"\n") }
     }
 
-    fn release(&mut self, count: usize) -> Vec<u8> {
-        let masked = self.mask.replace(&self.held, count, &mut self.hidden_until);
+    fn release(&mut self, mask: &Mask, count: usize) -> Vec<u8> {
+        let masked = mask.replace(&self.held, count, &mut self.hidden_until);
         self.hidden_until = self.hidden_until.and_then(|end| end.checked_sub(count));
         self.held.drain(..count);
         masked
@@ -165,12 +160,12 @@ mod tests {
         mask.add_whole("ghp_0123456789ABCDEF");
         let output = "npm_0123456789abcdef ghp_0123456789ABCDEF ".repeat(4_000);
         for length in [7, 1_000, 16_384, 16_391] {
-            let (mut lines, mut shown) = (mask.lines(), Vec::new());
+            let (mut lines, mut shown) = (LineMask::default(), Vec::new());
             for part in output.as_bytes().chunks(length) {
-                shown.extend(lines.push(part));
+                shown.extend(lines.push(&mask, part));
                 assert!(lines.held.len() <= MAX_HELD + 20);
             }
-            shown.extend(lines.finish());
+            shown.extend(lines.finish(&mask));
             assert!(shown == ("*** *** ".repeat(4_000) + "\n").as_bytes());
         }
     }

@@ -11,7 +11,10 @@ use std::{
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use knot_core::{generation::Generation, secrets::Sealed};
@@ -31,6 +34,7 @@ const OMISSION_MARK: &[u8] = b"\n[... some lines were omitted ...]\n";
 pub struct Logs {
     directory: PathBuf,
     written: Arc<watch::Sender<u64>>,
+    secrets_version: Arc<AtomicU64>,
 }
 
 /// One log, for writing.
@@ -43,7 +47,7 @@ pub struct Log {
 impl Logs {
     /// Uses the logs in this directory, which is created when it is first needed.
     pub fn new(directory: PathBuf) -> Self {
-        Self { directory, written: Arc::default() }
+        Self { directory, written: Arc::default(), secrets_version: Arc::default() }
     }
 
     /// Opens the log of a generation for appending. Removes the logs of old generations.
@@ -105,23 +109,21 @@ impl Logs {
     /// Stores the values to mask in the logs of a generation. They are removed with these logs.
     pub(crate) fn store_secrets(&self, space: Uuid, generation: Generation, sealed: &Sealed) {
         overwrite(&self.secrets_file(space, generation), sealed.to_string().as_bytes());
+        self.secrets_version.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns a counter that changes after the values to mask were stored for any space.
+    pub(crate) fn secrets_version(&self) -> u64 {
+        self.secrets_version.load(Ordering::SeqCst)
     }
 
     pub(crate) fn secrets(&self, space: Uuid, generation: Generation) -> Option<Sealed> {
         blocking(|| fs::read_to_string(self.secrets_file(space, generation))).ok()?.parse().ok()
     }
 
-    /// Stores how the newest generation has started its services. A crash leaves the old content or the new one.
+    /// Stores how the newest generation has started its services.
     pub(crate) fn store_services(&self, space: Uuid, sealed: &Sealed) {
-        let file = self.services_file(space);
-        let new = file.with_extension("new");
-        remove(&new);
-        let written = blocking(|| {
-            create_parent(&new)?;
-            append(&new, sealed.to_string().as_bytes())?;
-            fs::rename(&new, &file)
-        });
-        warn_on_error(&file, written);
+        overwrite(&self.services_file(space), sealed.to_string().as_bytes());
     }
 
     pub(crate) fn services(&self, space: Uuid) -> Option<Sealed> {
@@ -256,9 +258,18 @@ fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(bytes)
 }
 
+/// Replaces a file. Readers find the old content or the new one, also after a crash.
 fn overwrite(file: &Path, bytes: &[u8]) {
-    remove(file);
-    warn_on_error(file, blocking(|| create_parent(file).and_then(|()| append(file, bytes))));
+    let mut new = file.as_os_str().to_owned();
+    new.push(".new");
+    let new = PathBuf::from(new);
+    remove(&new);
+    let written = blocking(|| {
+        create_parent(&new)?;
+        append(&new, bytes)?;
+        fs::rename(&new, file)
+    });
+    warn_on_error(file, written);
 }
 
 fn remove(file: &Path) {

@@ -35,9 +35,8 @@ pub(crate) async fn store(context: &Context, driver: &dyn Driver, instance: &Ins
     let (space, generation) = (instance.labels.space, instance.labels.generation);
     let read_all = async {
         let containers = engine.containers(instance).await.ok().filter(|all| !all.is_empty())?;
-        let mask = &given_secrets::mask(context, Id::from_uuid(space), generation);
         let reads = containers.into_iter().map(|(name, id)| async move {
-            let mut reader = Reader::new(engine, instance, id, mask);
+            let mut reader = Reader::new(context, engine, instance, id);
             let mut log = reader.latest(MAX_STORED).await.ok()?;
             log.extend(reader.finish());
             Some((name, String::from_utf8_lossy(&log).into_owned()))
@@ -51,23 +50,45 @@ pub(crate) async fn store(context: &Context, driver: &dyn Driver, instance: &Ins
 
 /// Reads the log of one container, which may run several times.
 pub(crate) struct Reader<'a> {
+    context: &'a Context,
     engine: &'a dyn ServiceLogs,
     instance: &'a Instance,
     /// The id of the container.
     pub(crate) id: String,
-    lines: Lines<'a>,
+    lines: Lines,
+    /// The version of the stored secrets that the mask of the lines has.
+    masked: Option<u64>,
     /// The last run that has been read completely.
     read_end: Option<String>,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(
+        context: &'a Context,
         engine: &'a dyn ServiceLogs,
         instance: &'a Instance,
         id: String,
-        mask: &'a Mask,
     ) -> Self {
-        Self { engine, instance, id, lines: Lines::new(mask), read_end: None }
+        Self {
+            context,
+            engine,
+            instance,
+            id,
+            lines: Lines::default(),
+            masked: None,
+            read_end: None,
+        }
+    }
+
+    /// Returns the masked lines that a record completes. A restart may have given the container new secrets.
+    fn lines_of(&mut self, record: &Record) -> Vec<u8> {
+        let version = self.context.logs.secrets_version();
+        if self.masked.replace(version) != Some(version) {
+            let labels = &self.instance.labels;
+            self.lines.mask =
+                given_secrets::mask(self.context, Id::from_uuid(labels.space), labels.generation);
+        }
+        self.lines.push(record)
     }
 
     /// Returns the last lines so far, with at most `limit` bytes. Call it first.
@@ -80,7 +101,7 @@ impl<'a> Reader<'a> {
             if record.bytes == START_LINE.as_bytes() {
                 tail = Tail::default();
             }
-            tail.push(&self.lines.push(&record), limit);
+            tail.push(&self.lines_of(&record), limit);
         }
         Ok(tail.into_bytes())
     }
@@ -96,7 +117,7 @@ impl<'a> Reader<'a> {
         let Ok(mut records) = opened else { return Ok(()) };
         while let Some(record) = records.next().await {
             let Ok(record) = record else { return Ok(()) };
-            to.write_all(&self.lines.push(&record)).await?;
+            to.write_all(&self.lines_of(&record)).await?;
             to.flush().await?;
         }
         if end.is_some() {
@@ -108,7 +129,8 @@ impl<'a> Reader<'a> {
 
     /// Returns the lines whose ends have not arrived.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
-        [self.lines.stdout.finish(), self.lines.stderr.finish()].concat()
+        let Lines { mask, stdout, stderr, .. } = &mut self.lines;
+        [stdout.finish(mask), stderr.finish(mask)].concat()
     }
 }
 
@@ -120,20 +142,18 @@ struct Place {
 }
 
 /// Turns records into masked lines, and drops those that the engine sends again.
-struct Lines<'a> {
-    stdout: LineMask<'a>,
-    stderr: LineMask<'a>,
+#[derive(Default)]
+struct Lines {
+    mask: Mask,
+    stdout: LineMask,
+    stderr: LineMask,
     /// The end of the records so far.
     end: Option<Place>,
     /// The end of the records that are still to come again.
     repeated: Option<Place>,
 }
 
-impl<'a> Lines<'a> {
-    fn new(mask: &'a Mask) -> Self {
-        Self { stdout: mask.lines(), stderr: mask.lines(), end: None, repeated: None }
-    }
-
+impl Lines {
     /// Returns the second from which the engine must send its records again.
     fn rewind(&mut self) -> Option<i64> {
         self.repeated = self.end;
@@ -156,8 +176,8 @@ impl<'a> Lines<'a> {
         }
         match record.is_stderr {
             _ if record.bytes == START_LINE.as_bytes() => Vec::new(),
-            true => self.stderr.push(&record.bytes),
-            false => self.stdout.push(&record.bytes),
+            true => self.stderr.push(&self.mask, &record.bytes),
+            false => self.stdout.push(&self.mask, &record.bytes),
         }
     }
 }
@@ -201,9 +221,8 @@ mod tests {
 
     #[test]
     fn a_value_is_masked_although_stderr_interrupts_it() {
-        let mut mask = Mask::default();
-        mask.add_pieces("hunter2");
-        let mut lines = Lines::new(&mask);
+        let mut lines = Lines::default();
+        lines.mask.add_pieces("hunter2");
         let parts = [(false, "it is hun"), (true, START_LINE), (true, "oh\n"), (false, "ter2\n")];
         let shown = parts.map(|(is_stderr, text)| lines.push(&record(1, is_stderr, text)));
         assert_eq!(shown.concat(), b"oh\nit is ***\n");
@@ -229,8 +248,7 @@ mod tests {
             breaks in prop::collection::vec(0_usize..30, 0..6),
         ) {
             seconds.sort_unstable();
-            let mask = Mask::default();
-            let (mut lines, mut shown) = (Lines::new(&mask), Vec::new());
+            let (mut lines, mut shown) = (Lines::default(), Vec::new());
             for count in breaks.into_iter().chain([usize::MAX]) {
                 let since = lines.rewind().unwrap_or(0);
                 for second in seconds.iter().filter(|second| **second >= since).take(count) {

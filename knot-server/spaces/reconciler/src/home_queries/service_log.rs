@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use knot_core::{generation::Generation, id::Id};
+use knot_core::generation::Generation;
 use knot_engine::{Instance, service_logs::ServiceLogs};
 use knot_facts::home_queries::{HomeReply, ServiceLogQuery};
 use tokio::{
@@ -12,7 +12,7 @@ use tokio::{
 use uuid::Uuid;
 
 use super::{FOLLOW_INTERVAL, HomeQueryServer, MAX_FETCHED_OUTPUT};
-use crate::context::{given_secrets, service_logs::Reader};
+use crate::context::service_logs::Reader;
 
 /// How long an engine may take to send the output so far.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,8 +43,7 @@ impl HomeQueryServer {
         {
             return self.stored_service_log(query, generation, to).await;
         }
-        let mask = given_secrets::mask(&self.0, Id::from_uuid(space), generation);
-        let open = |id: &String| Reader::new(engine, &instance, id.clone(), &mask);
+        let open = |id: &String| Reader::new(&self.0, engine, &instance, id.clone());
         let mut reader = containers.get(name).map(open);
         let is_declared =
             self.status(space).workspace.is_some_and(|one| one.services.contains(&query.service));
