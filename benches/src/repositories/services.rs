@@ -5,9 +5,11 @@ use std::{process::Command, time::Instant};
 use knot_test_support::{engine::remove_labelled, images::Layer};
 use serde_json::json;
 
-use super::{Bench, IS_FINISHED, Pair, RESTARTS};
+use super::{Bench, IS_FINISHED, Pair};
 use crate::{BenchResult, dev::run, figures::print_ratio, table::Aim};
 
+/// Number of restarts of a service in a round.
+const RESTARTS: usize = 7;
 /// Asks each service until it listens.
 const ASK_ALL: &str = "for address in db:5432/name cache:6379/hostname web:8080/README; do
     until wget -qO /dev/null $address 2>/dev/null; do usleep 10000; done

@@ -38,6 +38,12 @@ pub(super) struct Image {
     pub(super) layers: Vec<String>,
     /// The paths of its `VOLUME`s.
     pub(super) volumes: Vec<String>,
+    /// Its `ENV`, as words of the form `NAME=value`.
+    pub(super) variables: Vec<String>,
+    /// The ports of its `EXPOSE`s, with their protocols.
+    pub(super) exposed: Option<Vec<String>>,
+    /// The kind of its `HEALTHCHECK`, and the arguments.
+    pub(super) check: Vec<String>,
 }
 
 impl Image {
@@ -53,6 +59,9 @@ impl Image {
             entrypoint: config.entrypoint.unwrap_or_default(),
             command: config.cmd.unwrap_or_default(),
             volumes: config.volumes.unwrap_or_default(),
+            variables: config.env.unwrap_or_default(),
+            exposed: config.exposed_ports,
+            check: config.healthcheck.and_then(|check| check.test).unwrap_or_default(),
             origins: details.repo_digests.unwrap_or_default(),
             layers: details.root_fs.and_then(|root| root.layers).unwrap_or_default(),
         }

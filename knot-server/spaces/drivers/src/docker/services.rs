@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::{
     Docker,
     addresses::Place,
-    agent::AGENT_PATH,
+    agent::{AGENT_PATH, Source},
     authorities,
     engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
     hosts::{HOSTS_TIMEOUT, hosts_command},
@@ -67,15 +67,23 @@ impl Docker {
         spec.container.check()?;
         let failed = self.failed("prepare the service");
         let client = self.client().await.map_err(failed)?;
-        // Other services of the space may start at the same time.
-        let guard = self.locks.lock(instance.labels.space).await;
-        // The service of a container that has vanished may still use the volumes.
-        let mut old = of_space(&client, instance.labels.space).await.map_err(failed)?;
-        old.retain(|one| label(one, SERVICE_CONTAINER) != Some(&instance.id.0));
-        let old = Vec::from_iter(old.into_iter().filter_map(|one| one.id));
-        dismiss_all(&client, &old).await.map_err(failed)?;
-        drop(guard);
-        let image = image::ensure(&client, &spec.container, progress).await?;
+        let dismissed = async {
+            // Other services of the space may start at the same time.
+            let _guard = self.locks.lock(instance.labels.space).await;
+            // The service of a container that has vanished may still use the volumes.
+            let mut old = of_space(&client, instance.labels.space).await?;
+            old.retain(|one| label(one, SERVICE_CONTAINER) != Some(&instance.id.0));
+            let old = Vec::from_iter(old.into_iter().filter_map(|one| one.id));
+            dismiss_all(&client, &old).await
+        };
+        let in_use = async {
+            let details = client.inspect(&instance.id.0).await.ok().flatten();
+            details.as_ref().map(Source::of).filter(|source| *source != Source::Own)
+        };
+        let (dismissed, in_use, image) =
+            tokio::join!(dismissed, in_use, image::ensure(&client, &spec.container, progress));
+        dismissed.map_err(failed)?;
+        let image = image?;
         let system = match &spec.container.system {
             Some(system) => {
                 Some(self.open_system(&client, &spec.container, system, &image, progress).await?)
@@ -83,11 +91,8 @@ impl Docker {
             None => None,
         };
         let image = system.as_ref().map_or(image, |system| system.base.clone());
-        let config = client.find_image(&image.id).await.map_err(failed)?;
-        let config = config.and_then(|image| image.config).unwrap_or_default();
         let mut container = self.service_container(instance, spec, &image.id);
-        let of_image = config.env.as_deref().unwrap_or_default();
-        authorities::set_variables(container.program.env.get_or_insert_default(), of_image);
+        authorities::set_variables(container.program.env.get_or_insert_default(), &image.variables);
         // A system has the agent anyway, and gets its command at each start.
         let is_supervised = supervision::is_wanted(spec) && system.is_none();
         let agent =
@@ -118,7 +123,8 @@ impl Docker {
             }
         };
         let started = async {
-            if let Some(source) = &agent {
+            // The volume from which the instance runs its agent is complete, and no operator can prune it.
+            if let Some(source) = agent.as_ref().filter(|_| agent != in_use) {
                 self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
             }
             authorities::add(&client, &id, &spec.container, progress).await;
@@ -131,12 +137,10 @@ impl Docker {
             }
             return Err(error.into());
         }
-        let ports = images::tcp_ports(config.exposed_ports);
+        let ports = images::tcp_ports(image.exposed);
         let check = match &spec.check {
             Check::Command(words) => words.clone(),
-            Check::OfImage => {
-                program_of(config.healthcheck.and_then(|check| check.test).unwrap_or_default())
-            }
+            Check::OfImage => program_of(image.check),
         };
         Ok(Service { id, ports, check })
     }

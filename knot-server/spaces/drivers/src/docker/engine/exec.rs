@@ -4,14 +4,15 @@ use std::{future::ready, io, time::Duration};
 
 use bollard::{container::LogOutput, exec::StartExecResults, models::ExecConfig};
 use futures_util::StreamExt as _;
+use knot_core::backoff::Backoff;
 use knot_engine::CommandStream;
 use tokio::time::sleep;
 use tokio_util::io::StreamReader;
 
 use super::{Client, EngineResult, failure::refusal, query, within};
 
-/// How often to ask whether a program has ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The waits between questions whether a program has ended. Most end together with their output.
+const POLLS: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(25));
 /// How much of its output is kept, in bytes.
 const MAX_OUTPUT: usize = 1 << 10;
 
@@ -78,11 +79,12 @@ async fn attend(
         }
     }
     let output = String::from_utf8_lossy(&last).into_owned();
+    let mut polls = POLLS;
     loop {
         let found = query(client.api.inspect_exec(&id)).await?;
         match found.exit_code.filter(|_| found.running != Some(true)) {
             Some(status) => return Ok((status, output)),
-            None => sleep(POLL_INTERVAL).await,
+            None => sleep(polls.next_delay()).await,
         }
     }
 }
