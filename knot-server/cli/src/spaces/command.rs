@@ -97,7 +97,7 @@ pub(crate) enum Command {
     Restart {
         #[command(flatten)]
         change: Change,
-        /// Restart only this service, as the space has started it; terminals keep running
+        /// Restart only this service, with the current secrets; terminals keep running
         #[arg(long, value_name = "NAME")]
         service: Option<String>,
         /// Give the service empty volumes, and set their files aside; services that share them restart too

@@ -1,7 +1,5 @@
 //! Checks what a template asks of the machine that runs its containers, such as bind mounts.
 
-use std::collections::BTreeSet;
-
 use knot_core::{
     model::{EngineAccess, HostAccess, HostPolicy, Template},
     replica::Replica,
@@ -24,12 +22,6 @@ impl Element {
             Self::Host(access) => access.to_string(),
             Self::Engine(access) => access.to_string(),
         }
-    }
-
-    /// Only `any` can have allowed an element that has no valid spelling.
-    fn read(text: &str) -> Self {
-        let host = |_| Self::Host(text.parse().unwrap_or(HostAccess::Any));
-        text.parse::<EngineAccess>().map_or_else(host, Self::Engine)
     }
 }
 
@@ -73,18 +65,6 @@ pub fn violations_when_saved(policy: &HostPolicy, template: &Template) -> Vec<Vi
         | Power::PrivateImage => true,
     });
     denials(policy, known, Reader::Author)
-}
-
-/// Returns the elements that a template needs, for [`withdrawn`].
-#[doc(hidden)]
-pub fn elements(template: &Template) -> BTreeSet<String> {
-    needed(template).iter().map(|(_, element)| element.text()).collect()
-}
-
-/// Returns why the policy no longer allows all of these elements, and what to do.
-#[doc(hidden)]
-pub fn withdrawn(policy: &HostPolicy, elements: &BTreeSet<String>) -> Option<String> {
-    elements.iter().find_map(|text| denial(policy, &Element::read(text), Reader::User))
 }
 
 /// Returns whether a template needs any element of the policy.

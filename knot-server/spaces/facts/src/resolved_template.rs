@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Deref};
 
 use knot_core::{
     generation::Generation,
-    id::{Id, ServerId},
+    id::{ChangeHash, Id, ServerId},
     model::{
         HostPolicy, Parameter, ParameterKind, Server, ServerStatus, Space, SpaceStatus, Template,
         User, Variable,
@@ -45,6 +45,9 @@ pub struct ResolvedTemplate {
     pub health_command: Option<String>,
     /// The secret variables that were left empty, because the space's owner may not use the template.
     pub withheld: Vec<String>,
+    /// The heads of the revision, if a start has chosen it.
+    #[doc(hidden)]
+    pub heads: Vec<ChangeHash>,
 }
 
 impl ResolvedTemplate {
@@ -57,6 +60,7 @@ impl ResolvedTemplate {
             registry: None,
             health_command: None,
             withheld: Vec::new(),
+            heads: Vec::new(),
         }
     }
 

@@ -29,6 +29,7 @@ mod layout;
 mod limits;
 mod notices;
 mod old_services;
+mod renewal;
 mod reporter;
 mod resume;
 mod saved;
@@ -41,18 +42,14 @@ mod systems;
 mod unused_volumes;
 mod wildcards;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{Checkout, Workspace},
     model::{
-        EngineAccess, HostPolicy, ObservedState, Omission, Repository, SetupProblemKind, Space,
-        SpaceStatus, Template,
+        EngineAccess, ObservedState, Omission, Repository, SetupProblemKind, Space, SpaceStatus,
+        Template,
     },
     replica::Doc,
 };
@@ -76,6 +73,7 @@ use self::{
 pub(crate) use self::{
     layout::Layout,
     old_services::find_old_services,
+    renewal::Revision,
     saving::save,
     service_reports::{ServiceNews, report_services, with_news},
     starter::Restarter,
@@ -235,7 +233,12 @@ impl<'a> Setup<'a> {
 
     /// Returns whether the host policy and the template still grant all that the build of an image has used.
     fn is_granted(&self, saved: &Saved) -> bool {
-        grants_build(&host_policy::current(&self.context.replica), self.template, &saved.access)
+        let policy = host_policy::current(&self.context.replica);
+        saved.access.iter().all(|access| {
+            access.parse().is_ok_and(|access| {
+                policy.grants(&access) && (access != EngineAccess::Build || self.allows_builds())
+            })
+        })
     }
 
     /// Waits for a turn, and then runs [`Self::construct`] within the deadline.
@@ -308,7 +311,9 @@ impl<'a> Setup<'a> {
     /// Returns whether the engine's builder stays within the template: it knows no runtime, has all
     /// default capabilities, and reaches every host.
     fn allows_builds(&self) -> bool {
-        allows_builds(self.template)
+        self.template.runtime.is_empty()
+            && !self.template.limits_outgoing()
+            && !self.template.capabilities.iter().any(|name| name.starts_with('-'))
     }
 
     fn place(&self) -> Place {
@@ -357,19 +362,4 @@ fn allows(template: &Template, repository: &Repository) -> bool {
         .iter()
         .filter_map(|text| Prefix::parse(text).ok())
         .any(|one| one.covers(&url))
-}
-
-fn allows_builds(template: &Template) -> bool {
-    template.runtime.is_empty()
-        && !template.limits_outgoing()
-        && !template.capabilities.iter().any(|name| name.starts_with('-'))
-}
-
-/// Returns whether the host policy and a template grant all the `access` that a build has used.
-fn grants_build(policy: &HostPolicy, template: &Template, access: &BTreeSet<String>) -> bool {
-    access.iter().all(|access| {
-        access.parse().is_ok_and(|access| {
-            policy.grants(&access) && (access != EngineAccess::Build || allows_builds(template))
-        })
-    })
 }

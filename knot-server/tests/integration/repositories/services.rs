@@ -132,29 +132,91 @@ services:
 
 #[test]
 #[ignore = "slow"]
-fn a_restart_of_a_service_shows_current_states_and_hands_out_no_deleted_secret() {
+fn a_restart_of_a_service_shows_current_states() {
     let Some(scene) = Scene::new(Site::shared(), "") else { return };
     let service = format!("{{image: {}, command: [httpd, -f, -p, PORT]}}", scene.image);
     let [db, cache] = ["'5432'", "'6379'"].map(|port| service.replace("PORT", port));
     scene.apply(&format!("services: {{db: {db}, cache: {cache}}}\n")).unwrap();
     scene.forge.commit(APP, &[("README", "hello\n")]);
-    let secret = scene.add_secret("variable", "DOOMED", "hush-hush", &scene.forge.url("team"));
     let space = scene.create();
     let id = scene.wait_until_running(&space)["id"].as_str().unwrap().to_owned();
-    assert_eq!(scene.shell(&space, "echo $DOOMED"), "hush-hush\n");
 
     let (of_space, cache) = (format!("label=knot.service.space={id}"), "label=knot.service=cache");
     let cache = scene.docker(&["ps", "--quiet", "--filter", &of_space, "--filter", cache]);
     scene.docker(&["kill", cache.trim()]);
-    let restart = ["space", "restart", space.as_str(), "--service", "db"];
-    scene.knot(&restart.join(" "));
+    scene.knot(&format!("space restart {space} --service db"));
     assert_has(scene.knot(&format!("space show {space}")), &["cache (failed), db (running)"]);
+}
 
+#[test]
+#[ignore = "slow"]
+fn a_restarted_service_has_todays_secrets_and_the_applied_settings() {
+    let Some(scene) = Scene::shared() else { return };
+    let apply = |revision: &str| {
+        let image = &scene.image;
+        let cache = format!(
+            "image: {image}, command: [httpd, -f, -p, '6379'], environment: {{WORD: {revision}}}"
+        );
+        scene.apply(&format!("{DEVCONTAINER}services: {{cache: {{{cache}}}}}\n")).unwrap();
+    };
+    apply("applied");
+    let file = "services:
+  app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app']}
+  db:
+    image: IMAGE
+    environment: {WORD: '${WORD:-none}'}
+    command: [sh, -c, 'echo word=$$WORD.; exec httpd -f -p 5432']
+  strict: {image: IMAGE, command: [sh, -c, 'exec httpd -f -p 7000', '${WORD:?is needed}']}
+";
+    scene.commit(&with_compose(json!({})), &[(COMPOSE, &file.replace("IMAGE", &scene.image))]);
+    let scope = scene.forge.url("team");
+    let secret = scene.add_secret("variable", "WORD", "first-secret", &scope);
+    let space = scene.create_saved();
+    let generation = scene.space(&space)["generation"].clone();
+    let restart = |service: &str| format!("space restart {space} --service {service}");
+    let read = |service: &str| format!("exec {space} --service {service} -- env");
+    let restarts_with = |service: &str, word: &str| {
+        scene.knot(&restart(service));
+        assert_has(scene.knot(&read(service)), &[&format!("WORD={word}\n")]);
+    };
     let route = format!("/me/secrets/{}", secret["id"].as_str().unwrap());
-    scene.site.cluster.try_request(scene.through, Method::DELETE, &route, None).unwrap().ok();
-    let refused = scene.command(&restart).output().unwrap();
-    assert!(!refused.status.success());
-    assert_has(String::from_utf8_lossy(&refused.stderr), &["a secret", "restart the space"]);
+    let send = |method: Method, body: Option<Value>| {
+        scene.site.cluster.try_request(scene.through, method, &route, body).unwrap().ok();
+    };
+
+    // A reader from before the change must not see the new value.
+    let mut follower =
+        TerminalUser::at(&mut scene.command(&["logs", space.as_str(), "--service", "db", "-f"]));
+    follower.sees("word=***.");
+    send(Method::PATCH, Some(json!({"value": "second-secret"})));
+    restarts_with("db", "second-secret");
+    follower.sees("word=***.");
+
+    apply("newer");
+    scene.write(&space, COMPOSE, "services: [");
+    restarts_with("cache", "applied");
+    restarts_with("db", "second-secret");
+
+    let other = scene.with_token(&scene.site.cluster.token_of_admin(scene.through, &scene.name));
+    scene.knot(&format!("space share {space} {}", scene.name));
+    restarts_with("db", "none");
+    assert_has(scene.try_knot(&restart("strict")).unwrap_err(), &["service strict cannot start"]);
+    scene.knot(&read("strict"));
+    scene.knot(&format!("space unshare {space} {}", scene.name));
+    scene.knot(&format!("space consent {space}"));
+    restarts_with("db", "second-secret");
+
+    send(Method::DELETE, None);
+    assert_eq!(scene.knot(&format!("logs {space} --service db")), "word=***.\n");
+    restarts_with("db", "none");
+
+    scene.add_secret("variable", "WORD", "third-secret", &scope);
+    restarts_with("db", "third-secret");
+    scene.knot(&format!("space give {space} {}", scene.name));
+    other.knot(&format!("space accept {space}"));
+    other.knot(&restart("db"));
+    assert_has(other.knot(&read("db")), &["WORD=none\n"]);
+    assert_eq!(scene.space(&space)["generation"], generation);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The secret values that each generation of a space was given. The home masks them in all output that
 //! it stores or sends, because more users can read that than may use the secrets.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
     generation::Generation,
     id::Id,
@@ -9,6 +11,7 @@ use knot_core::{
     secrets::SecretLocation,
 };
 use knot_facts::{
+    failure::Failure,
     mask::Mask,
     resolved_template::{ResolvedTemplate, secret_values},
     secrets::granted_values,
@@ -18,25 +21,41 @@ use serde::{Deserialize, Serialize};
 use super::outbound;
 use crate::context::Context;
 
-/// The values at the time of a start. They may be replaced or withheld later, while a log still has them.
+/// The size of a generation's values up to which restarts of services may add more, in bytes.
+const MAX_SIZE: usize = 256 << 10;
+
+/// The values at the time of a start, and of each restart of a service. They may be replaced or withheld later, while
+/// a log still has them.
 #[derive(Default, Serialize, Deserialize)]
 struct Given {
     /// Those in the environment, and in the template's scripts.
-    variables: Vec<String>,
+    variables: BTreeSet<String>,
     /// Those that programs could ask for.
-    tokens: Vec<String>,
+    tokens: BTreeSet<String>,
+}
+
+impl Given {
+    /// Adds values, and returns whether any of them is new.
+    fn add(&mut self, variables: Vec<String>, tokens: Vec<String>) -> Result<bool, Failure> {
+        let before = self.size();
+        self.variables.extend(variables);
+        self.tokens.extend(tokens);
+        let has_grown = self.size() > before;
+        if has_grown && before > MAX_SIZE {
+            let why =
+                "the space's secrets have changed too often since its start; restart the space";
+            return Err(Failure(why.to_owned()));
+        }
+        Ok(has_grown)
+    }
+
+    fn size(&self) -> usize {
+        self.variables.iter().chain(&self.tokens).map(String::len).sum()
+    }
 }
 
 fn location(space: Id<Space>) -> SecretLocation<'static> {
     SecretLocation { doc: space.into(), field: "given" }
-}
-
-/// Returns the values that a start would put into the environment and the scripts now.
-fn variables(context: &Context, space: &Doc<Space>, template: &ResolvedTemplate) -> Vec<String> {
-    let keyring = context.net.keyring();
-    let mut variables = granted_values(keyring, space, SecretKind::Variable);
-    variables.extend(secret_values(keyring, space, template));
-    variables
 }
 
 fn load(context: &Context, space: Id<Space>, generation: Generation) -> Given {
@@ -46,39 +65,31 @@ fn load(context: &Context, space: Id<Space>, generation: Generation) -> Given {
     opened.and_then(|json| serde_json::from_slice(json.expose()).ok()).unwrap_or_default()
 }
 
-/// Returns whether a generation has a value that a start would no longer get.
-pub(crate) fn has_withdrawn(
-    context: &Context,
-    space: &Doc<Space>,
-    template: &ResolvedTemplate,
-    generation: Generation,
-) -> bool {
-    let now = variables(context, space, template);
-    load(context, space.id(), generation).variables.iter().any(|value| !now.contains(value))
-}
-
-/// Stores the values that a starting generation gets, sealed, next to its logs.
+/// Adds the values that a generation gets now to its earlier ones, and stores them, sealed, next to its logs.
 pub(crate) fn remember(
     context: &Context,
     space: &Doc<Space>,
     template: &ResolvedTemplate,
     generation: Generation,
-) {
+) -> Result<(), Failure> {
     let keyring = context.net.keyring();
-    let variables = variables(context, space, template);
+    let mut variables = granted_values(keyring, space, SecretKind::Variable);
+    variables.extend(secret_values(keyring, space, template));
     let mut tokens = granted_values(keyring, space, SecretKind::Token);
     // A confined space could test its guesses with the mask.
     if space.confined_to.is_none() && !template.limits_outgoing() {
         tokens.extend(outbound::secrets(&context.engines.outbound()));
     }
-    if variables.is_empty() && tokens.is_empty() {
-        return;
+    let mut given = load(context, space.id(), generation);
+    if !given.add(variables, tokens)? {
+        return Ok(());
     }
-    let json = serde_json::to_vec(&Given { variables, tokens }).unwrap_or_default();
+    let json = serde_json::to_vec(&given).unwrap_or_default();
     match keyring.seal(location(space.id()), &json) {
         Ok(sealed) => context.logs.store_secrets(space.id().uuid(), generation, &sealed),
         Err(error) => tracing::warn!(space = %space.id(), %error, "cannot store what to mask"),
     }
+    Ok(())
 }
 
 /// Returns the mask for the output of a generation.
@@ -94,4 +105,19 @@ pub(crate) fn mask(context: &Context, space: Id<Space>, generation: Generation) 
     }
     tokens.iter().for_each(|value| mask.add_whole(value));
     mask
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_value_stays_until_the_limit_refuses_new_ones() {
+        let mut given: Given =
+            serde_json::from_str(r#"{"variables": ["old", "old"], "tokens": []}"#).unwrap();
+        let mut add = |value: &str| given.add(vec![value.to_owned()], Vec::new()).ok();
+        assert_eq!([add("new"), add("old")], [Some(true), Some(false)]);
+        assert_eq!(add(&"x".repeat(MAX_SIZE)), Some(true));
+        assert_eq!([add("new"), add("newer")], [Some(false), None]);
+    }
 }

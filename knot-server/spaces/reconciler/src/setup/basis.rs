@@ -18,22 +18,9 @@ pub(crate) fn rights(replica: &Replica, space: &Space, template: &Template) -> S
 
 /// Returns whether a generation has started for another owner, or with a right that the space has lost.
 pub(crate) fn has_lost_right(then: &StartBasis, now: &StartBasis) -> bool {
-    lost_right(then, now).is_some()
-}
-
-/// Like [`has_lost_right`], but says what has changed.
-pub(crate) fn lost_right(then: &StartBasis, now: &StartBasis) -> Option<&'static str> {
-    if then.ownership != now.ownership {
-        Some("the space has started for another owner")
-    } else if then.has_consent && !now.has_consent {
-        Some(
-            "the owner's secrets were withdrawn after the space's start, for example by sharing it",
-        )
-    } else if then.may_use_template && !now.may_use_template {
-        Some("the owner may no longer use the space's template")
-    } else {
-        None
-    }
+    then.ownership != now.ownership
+        || (then.has_consent && !now.has_consent)
+        || (then.may_use_template && !now.may_use_template)
 }
 
 /// Returns whether systems need new containers. `in_place` tells whether the engine can add or change the limits
@@ -65,18 +52,6 @@ mod tests {
             assert!(!has_lost_right(&none, &more) && !has_lost_right(&more, &more));
         }
         assert!(has_lost_right(&none, &basis(|one| one.ownership.push('2'))));
-    }
-
-    #[test]
-    fn a_lost_right_is_named() {
-        for (then, word) in [
-            (basis(|one| one.ownership.push('2')), "another owner"),
-            (basis(|one| one.has_consent = true), "sharing"),
-            (basis(|one| one.may_use_template = true), "template"),
-        ] {
-            let why = lost_right(&then, &StartBasis::default()).unwrap();
-            assert!(why.contains(word), "{why}");
-        }
     }
 
     #[test]

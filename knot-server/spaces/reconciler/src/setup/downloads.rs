@@ -1,9 +1,12 @@
 //! Gives the builders, builds, services and the instance of a start the server's proxy and further CAs.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use knot_core::{
-    agent::outbound::{ADDED, ADVICE, USUAL_BUNDLE, variables},
+    agent::{
+        gate,
+        outbound::{ADDED, ADVICE, USUAL_BUNDLE, variables},
+    },
     model::Omission,
 };
 use knot_devcontainer::{Build, Preparation};
@@ -68,16 +71,20 @@ impl Setup<'_> {
         outbound::add_authorities(own, &self.outbound());
     }
 
-    /// Completes the variables of an instance and its services.
-    pub(super) fn add_outbound_to_all(&self, spec: &mut InstanceSpec, services: &mut [Wanted]) {
+    /// Completes the variables of an instance. Returns the names that it and its services reach directly.
+    pub(super) fn add_outbound_to_instance(
+        &self,
+        spec: &mut InstanceSpec,
+        services: &[Wanted],
+    ) -> Vec<String> {
         // That machine is the user's own, and may be anywhere.
         if self.driver.platform() == Platform::Manual {
-            return;
+            return Vec::new();
         }
         let setting = self.outbound();
         let proxy = setting.proxy.as_ref();
         if proxy.is_some() {
-            remove_empty(spec, services);
+            remove_empty(spec);
         }
         if proxy.and_then(Proxy::password).is_some() && self.disclosure() == Disclosure::Address {
             self.reporter.omit([Omission {
@@ -91,8 +98,23 @@ impl Setup<'_> {
         let names = own.chain(services.iter().flat_map(Wanted::names));
         let local = Vec::from_iter(names.chain([spec.slug(63)]));
         self.add_outbound(&mut spec.environment, &local);
-        for service in services {
-            self.add_outbound(&mut service.spec.container.environment, &local);
+        local
+    }
+
+    /// Completes the variables of a service. `hosts` are the host names of its space.
+    pub(super) fn add_outbound_to_service(
+        &self,
+        service: &mut Wanted,
+        local: &[String],
+        hosts: &BTreeMap<String, IpAddr>,
+    ) {
+        let own = &mut service.spec.container.environment;
+        if service.is_of_repository && self.outbound().proxy.is_some() {
+            remove_empty_proxies(own);
+        }
+        self.add_outbound(own, local);
+        if self.plain.outgoing.is_some() {
+            gate::add_variables(own, hosts.keys());
         }
     }
 
@@ -139,12 +161,13 @@ impl Setup<'_> {
 }
 
 /// Removes a repository's empty proxy variables. Many pass on `${localEnv:HTTP_PROXY}`, which has no value here.
-fn remove_empty(spec: &mut InstanceSpec, services: &mut [Wanted]) {
-    let of_repository = services.iter_mut().filter(|service| service.is_of_repository);
-    let of_services = of_repository.map(|service| &mut service.spec.container.environment);
-    for all in of_services.chain([&mut spec.environment]) {
-        all.retain(|name, value| !is_proxy(name) || !value.is_empty());
-    }
+fn remove_empty_proxies(all: &mut Variables) {
+    all.retain(|name, value| !is_proxy(name) || !value.is_empty());
+}
+
+/// Like [`remove_empty_proxies`], for an instance and its terminals.
+fn remove_empty(spec: &mut InstanceSpec) {
+    remove_empty_proxies(&mut spec.environment);
     if let Some(container) = spec.launch.workspace.as_mut().and_then(|one| one.container.as_mut()) {
         let remote = &mut container.remote_environment;
         remote.retain(|name, value| !is_proxy(name) || value.as_deref() != Some(""));

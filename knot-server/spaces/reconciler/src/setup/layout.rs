@@ -7,7 +7,6 @@ use std::{
 
 use futures_util::FutureExt as _;
 use knot_core::{
-    agent::gate,
     agent::workspace::{DevContainer, Hook, Stage, line},
     model::{NoticeTopic, Omission, PullPolicy, Repository, SystemVolume, Template, is_path},
 };
@@ -15,7 +14,6 @@ use knot_devcontainer::{Ceiling, Networking, Plan, Recipe};
 use knot_engine::{InstanceSpec, Progress};
 use knot_facts::{
     failure::{Failure, StartFailure},
-    host_policy,
     indexes::volumes_of,
 };
 
@@ -23,6 +21,7 @@ use super::{
     Origin, Setup, Watched,
     addresses::{NOWHERE, PENDING},
     image_volumes, limits, old_services,
+    renewal::{Inputs, Revision},
     saved::Saved,
     services::{self, Wanted},
     starter::{Dependencies, Startup},
@@ -140,9 +139,12 @@ impl Setup<'_> {
         spec.launch.workspace = Some(Box::new(workspace));
         spec.hosts
             .extend(services.iter().map(|one| (one.spec.name.clone(), Ipv4Addr::LOCALHOST.into())));
-        self.add_outbound_to_all(&mut spec, &mut services);
+        let local = self.add_outbound_to_instance(&mut spec, &services);
         for service in services.iter().filter(|service| addresses.is_apart(&service.spec.name)) {
             spec.hosts.extend(service.names().into_iter().map(|name| (name, NOWHERE)));
+        }
+        for service in &mut services {
+            self.add_outbound_to_service(service, &local, &spec.hosts);
         }
         let new = Vec::from_iter(volumes.keys().filter(|name| !self.has_existed(name)).cloned());
         let template = Template { volumes, ..self.template.template.clone() };
@@ -182,9 +184,6 @@ impl Setup<'_> {
             self.reporter.omit(limits::spare(&spec, &mut services, &old));
         }
         self.reporter.omit(limits::divide(&mut spec, &mut services, self.template.shm_size));
-        for service in services.iter_mut().filter(|_| spec.outgoing.is_some()) {
-            gate::add_variables(&mut service.container.environment, spec.hosts.keys());
-        }
         let services = services.into_iter().zip(awaited).collect();
         let hosts = spec.hosts.clone();
         spec.hosts.extend(addresses.of_space.iter().map(|name| (name.clone(), PENDING)));
@@ -200,10 +199,17 @@ impl Setup<'_> {
                 exposed,
                 substitutes: self.substitute_names(origin),
                 hosts,
-                powers: host_policy::elements(self.template),
-                access: match origin {
-                    Origin::Repository { saved, .. } => Some(saved.access.clone()),
-                    Origin::Template { .. } => None,
+                inputs: Inputs {
+                    revision: Revision {
+                        template: self.template.id,
+                        heads: self.template.heads.clone(),
+                        has_gate: self.template.limits_outgoing(),
+                    },
+                    saved: match origin {
+                        Origin::Repository { saved, .. } => Some(saved.clone()),
+                        Origin::Template { .. } => None,
+                    },
+                    local,
                 },
             },
         })
@@ -385,13 +391,12 @@ impl Setup<'_> {
         self.reporter.omit(saved.omissions.iter().cloned().chain(planned));
         let ports =
             plan.ports.iter().take(MAX_NAMES).map(|(port, label)| (*port, line(label, MAX_NAMES)));
-        let missing = plan.missing_secrets.iter().take(MAX_NAMES).map(|name| line(name, MAX_NAMES));
         self.reporter.update(|status| {
             status.config = Some(line(&saved.config, 250));
             status.without_config = None;
             status.unsaved = is_new;
             status.ports = ports.collect();
-            status.missing_secrets = missing.collect();
+            status.missing_secrets = missing_secrets(plan);
         });
     }
 
@@ -440,6 +445,11 @@ impl Setup<'_> {
             status.volumes.retain(|name, path| self.template.volumes.get(name) != Some(path));
         });
     }
+}
+
+/// Returns the secrets that a plan lacks, as a record lists them.
+pub(super) fn missing_secrets(plan: &Plan) -> Vec<String> {
+    plan.missing_secrets.iter().take(MAX_NAMES).map(|name| line(name, MAX_NAMES)).collect()
 }
 
 fn stage(stage: knot_devcontainer::Stage) -> Stage {

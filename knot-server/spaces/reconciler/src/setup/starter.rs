@@ -31,6 +31,7 @@ use super::{
     addresses::{Addresses, NOWHERE},
     directory::Directory,
     limits::memory_advice,
+    renewal::Inputs,
     reporter::Reporter,
     service_reports::{
         STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,
@@ -80,10 +81,7 @@ pub(crate) struct Startup {
     pub(super) substitutes: BTreeSet<String>,
     /// The host names of the space.
     pub(super) hosts: BTreeMap<String, IpAddr>,
-    /// The elements of the host policy that the template has needed.
-    pub(super) powers: BTreeSet<String>,
-    /// Those that the build has used, if the space runs the images of its repository.
-    pub(super) access: Option<BTreeSet<String>>,
+    pub(super) inputs: Inputs,
 }
 
 impl Startup {

@@ -24,8 +24,9 @@ handlers! {
     /// Lists the services of a space, with their states, ports and volumes.
     LIST_SERVICES => list { responses((status = 200, body = Services)) }
 
-    /// Restarts a service as the space has started it. Terminals and other services keep running.
+    /// Restarts a service, with the secrets that the space gets now. Terminals and other services keep running.
     ///
+    /// It keeps the Compose files and the template revision of the space's start.
     /// Services that share its network restart with it. The response comes at once: in `setup.service_states`, the
     /// service is `restarting`, and then `starting` until it has passed its health check.
     RESTART_SERVICE => restart { request_body = RestartService, responses((status = 200, body = Space)) }

@@ -14,8 +14,7 @@ use parking_lot::Mutex;
 use super::{Worker, decide::Observation};
 use crate::{
     context::task::{Task, spawn},
-    record::Event,
-    setup::Restarter,
+    setup::{Restarter, Revision},
 };
 
 /// The waits for restarted services, by name.
@@ -34,22 +33,25 @@ impl Worker {
         &mut self,
         space: &Doc<Space>,
         status: &SpaceStatus,
-        (platform, instance): &(Platform, Instance),
+        running: &(Platform, Instance),
         name: &str,
         request: Option<ServiceRestart>,
     ) -> Result<(), EditError> {
+        let (platform, instance) = running;
         let context = Arc::clone(&self.context);
         let driver = context.engines.driver(*platform);
         let driver = driver.ok_or_else(|| EditError::Refused("the engine is gone".to_owned()))?;
         // A wait would take the old container's end for a failure. The other services get new ones.
         self.service_waits.clear();
         self.check_services_soon();
-        let restarter = Restarter { context: &context, driver: &**driver, instance };
+        let restarter = Restarter { context: &context, driver, instance };
         let Some(request) = request else { return restarter.give_up(name).await };
         let worker = &*self;
         let restart = async {
-            let template = worker.check_service_restart(space, status.generation).await;
-            restarter.restart(space, status, name, request, template).await
+            let prepare =
+                |revision: Revision| worker.prepare_services(space, status.generation, revision);
+            let outcome = restarter.restart(space, status, name, request, prepare).await?;
+            worker.record_with_current_services(Some(running), outcome).await
         };
         tokio::select! {
             result = restart.boxed() => result,
@@ -93,9 +95,7 @@ impl Worker {
         workspace
             .home_problems
             .extend(outcome.home_problems.into_iter().filter(|one| one.subject == name));
-        // Users wait for this record, so it must not leave a failure to the next check.
-        let workspace = self.with_current_services(seen, workspace).boxed().await;
-        self.record(Event::SetUp(Some(workspace))).await?;
+        self.record_with_current_services(seen.instance(), workspace).boxed().await?;
         self.check_services_soon();
         Ok(true)
     }
@@ -107,7 +107,7 @@ impl Worker {
         let (outcome, name) = (Arc::new(Mutex::new(None)), name.to_owned());
         let shared = Arc::clone(&outcome);
         let task = spawn(async move {
-            let restarter = Restarter { context: &context, driver: &*driver, instance: &instance };
+            let restarter = Restarter { context: &context, driver: &driver, instance: &instance };
             let settled = restarter.settle(&name).await;
             *shared.lock() = Some(settled);
             wake.notify_one();

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use knot_core::{backoff::Backoff, model::WorkspaceStatus};
-use knot_engine::{Driver, Instance, Services};
+use knot_core::{backoff::Backoff, model::WorkspaceStatus, replica::EditError};
+use knot_engine::{Driver, Instance, Platform, Services};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     context::task::{Task, spawn},
+    record::Event,
     setup::{self, ServiceNews},
 };
 
@@ -99,18 +100,22 @@ impl Worker {
         }
     }
 
-    /// Adds to a record what the engine says about the services now.
-    pub(super) async fn with_current_services(
+    /// Writes a record with what the engine says about the services now. Users wait for this record, so it must not
+    /// leave a failure to the next check.
+    pub(super) async fn record_with_current_services(
         &self,
-        seen: &Observation,
-        workspace: Box<WorkspaceStatus>,
-    ) -> Box<WorkspaceStatus> {
-        let Some((platform, instance)) = seen.instance() else { return workspace };
-        let driver = self.context.engines.driver(*platform);
-        let Some(engine) = driver.and_then(|driver| driver.services()) else { return workspace };
-        let Some(states) = states_of(engine, instance).await else { return workspace };
-        let news = service_news(&workspace, &states);
-        setup::with_news(&self.context, engine, instance, *workspace, news).await
+        found: Option<&(Platform, Instance)>,
+        mut workspace: Box<WorkspaceStatus>,
+    ) -> Result<(), EditError> {
+        if let Some((platform, instance)) = found
+            && let Some(driver) = self.context.engines.driver(*platform)
+            && let Some(engine) = driver.services()
+            && let Some(states) = states_of(engine, instance).await
+        {
+            let news = service_news(&workspace, &states);
+            workspace = setup::with_news(&self.context, engine, instance, *workspace, news).await;
+        }
+        self.record(Event::SetUp(Some(workspace))).await
     }
 
     /// If the news cannot be recorded, the next check finds them again.

@@ -1,5 +1,6 @@
 //! Starts a generation of a space. [`Worker::start`] and [`Worker::provision`] list the steps.
 
+mod applied;
 mod check;
 mod instance;
 mod spec;
@@ -130,7 +131,7 @@ impl Worker {
         homes::take_into_use(&self.context, self.space).await.map_err(of_files)?;
         transfer::restore(&self.context, space).await.map_err(of_files)?;
         let settled = parameters::settle(&self.context.replica, space).await?;
-        given_secrets::remember(&self.context, &settled, template, generation);
+        given_secrets::remember(&self.context, &settled, template, generation)?;
         let template = self.resolve(&settled, template, generation).await.map_err(of_template)?;
         let mut spec = self.spec(space, &template, generation, &attempt.key).await;
         let driver = self.driver(&template.platform).map_err(of_template)?;

@@ -1,4 +1,4 @@
-//! The stored start of an instance. With it, the home restarts a service without reading the checkout or the template.
+//! The stored start of an instance. With it, the home restarts a service without reading the checkout.
 //!
 //! It has the variables of the services, so it is sealed. It lies next to the logs, and outlasts the server's process.
 

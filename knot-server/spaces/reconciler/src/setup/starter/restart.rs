@@ -1,25 +1,25 @@
-//! Restarts a service of a running space, with the steps and the settings of its first start.
+//! Restarts a service of a running space, with the steps of its first start.
 //!
 //! The worker replaces the containers itself. A task then waits for each health check, and leaves the record to the worker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, line},
     id::Id,
-    model::{
-        HostPolicy, ServicePhase, ServiceRestart, Space, SpaceStatus, Volume, WorkspaceStatus,
-    },
+    model::{ServicePhase, ServiceRestart, Space, SpaceStatus, Volume, WorkspaceStatus},
     replica::{Doc, EditError},
 };
-use knot_engine::{Driver, Error, Instance, Mount, Progress, ServiceSpec, Services};
+use knot_engine::{Driver, Error, Instance, InstanceSpec, Mount, Progress, ServiceSpec, Services};
 use knot_facts::{
-    failure::Failure, host_policy, indexes::volumes_of, resolved_template::ResolvedTemplate,
-    volumes::engine_id,
+    failure::Failure, indexes::volumes_of, resolved_template::ResolvedTemplate, volumes::engine_id,
 };
 
 use super::{
-    Starter, Startup, State,
+    Dependencies, Starter, Startup, State,
     kept::{self, Reached},
 };
 use crate::{
@@ -27,10 +27,9 @@ use crate::{
     files::volumes::aside,
     record::{self, Event},
     setup::{
+        Revision, Setup,
         addresses::{NOWHERE, Place},
-        allows, basis,
         directory::Directory,
-        grants_build,
         reporter::Reporter,
         service_reports::{STEP, names_of, record_failure, reporter_of},
     },
@@ -40,7 +39,7 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(crate) struct Restarter<'a> {
     pub(crate) context: &'a Context,
-    pub(crate) driver: &'a dyn Driver,
+    pub(crate) driver: &'a Arc<dyn Driver>,
     pub(crate) instance: &'a Instance,
 }
 
@@ -68,19 +67,23 @@ impl<'a> Restarter<'a> {
         Starter { reporter, start_deadline, instance, startup, directory, engine, progress, states }
     }
 
-    /// Takes up a request, or refuses it. Each service that has started again is then [`ServicePhase::Starting`].
+    /// Takes up a request, or refuses it. Returns the record with the outcome, in which each service that has yet to
+    /// pass a check is [`ServicePhase::Starting`].
     ///
-    /// `template` is the one that a start would use now, or why that start would be refused.
-    pub(crate) async fn restart(
+    /// `prepare` fills in a revision of the template as a start would do now, and adds the instance that it describes.
+    pub(crate) async fn restart<F>(
         self,
         space: &Doc<Space>,
         status: &SpaceStatus,
         name: &str,
         request: ServiceRestart,
-        template: Result<ResolvedTemplate, Failure>,
-    ) -> Result<(), EditError> {
+        prepare: impl FnOnce(Revision) -> F,
+    ) -> Result<Box<WorkspaceStatus>, EditError>
+    where
+        F: Future<Output = Result<(ResolvedTemplate, InstanceSpec), Failure>>,
+    {
         let (context, reporter) = (self.context, self.reporter());
-        let publish = || record::write(context, space.id(), Event::SetUp(reporter.status()));
+        let outcome = || reporter.status().unwrap_or_default();
         let refuse = |why: String| {
             reporter.update_service(name, |own| own.refusal = Some(line(&why, MAX_PROBLEM_LEN)));
         };
@@ -90,7 +93,7 @@ impl<'a> Restarter<'a> {
         });
         let Some((engine, mut startup, reached)) = self.load() else {
             refuse("the home no longer knows how it has started it; restart the space".to_owned());
-            return publish().await;
+            return Ok(outcome());
         };
         let (mut emptied, mut used) = (Vec::<Mount>::new(), Vec::<String>::new());
         for (spec, _) in &startup.services {
@@ -104,21 +107,24 @@ impl<'a> Restarter<'a> {
                 used.extend(spec.container.mounts.iter().map(|mount| mount.volume.name.clone()));
             }
         }
-        if let Some(why) = self.obstacle(space, status, request, &used, &emptied) {
+        if let Some(why) = self.obstacle(status, request, &used, &emptied) {
             refuse(why);
-            return publish().await;
+            return Ok(outcome());
         }
-        let policy = host_policy::current(&context.replica);
-        if let Err(Failure(why)) = template.and_then(|now| startup.authorise(&policy, space, &now))
-        {
+        let prepared = prepare(startup.inputs.revision.clone()).await;
+        let renewed = prepared.and_then(|(template, plain)| {
+            let setup = Setup::new(context, space, &template, self.driver, plain);
+            setup.renew(&mut startup, &group, &reporter)
+        });
+        if let Err(Failure(why)) = renewed {
             refuse(given_secrets::mask(context, space.id(), status.generation).text(&why));
-            return publish().await;
+            return Ok(outcome());
         }
         for one in &group {
             reporter.update_service(one, |own| own.phase = ServicePhase::Restarting);
         }
         reporter.update(|all| all.home_problems.retain(|one| !group.contains(&one.subject)));
-        publish().await?;
+        record::write(context, space.id(), Event::SetUp(reporter.status())).await?;
 
         let (progress, grace) = (reporter.progress(STEP), context.options.stop_grace);
         progress.line(format!("restarting {}", group.join(", ")));
@@ -127,11 +133,11 @@ impl<'a> Restarter<'a> {
                 record_failure(&reporter, one, &format!("could not be stopped: {error}"), None);
                 reporter.update_service(one, |own| own.phase = ServicePhase::Settled);
             }
-            return publish().await;
+            return Ok(outcome());
         }
         if !emptied.is_empty() {
             let before = emptied.clone();
-            let result = aside::empty(context, space, self.driver, &mut emptied).await;
+            let result = aside::empty(context, space, &**self.driver, &mut emptied).await;
             let asides = self.asides(space, &before);
             reporter.update_service(name, |own| own.emptied = asides);
             if let Err(Failure(why)) = result {
@@ -151,32 +157,23 @@ impl<'a> Restarter<'a> {
         if let Err(error) = announced {
             refuse(format!("the space has not learned its address: {error}; restart it again"));
         }
-        publish().await
+        Ok(outcome())
     }
 
     /// Returns why a request must not stop anything. Its services need the volumes that are `used`.
     fn obstacle(
         self,
-        space: &Doc<Space>,
         status: &SpaceStatus,
         request: ServiceRestart,
         used: &[String],
         emptied: &[Mount],
     ) -> Option<String> {
-        let replica = &self.context.replica;
-        let rights = replica.get(space.template).map(|one| basis::rights(replica, space, &one));
-        let lost_right = match status.basis.as_deref().zip(rights) {
-            Some((then, now)) => basis::lost_right(then, &now),
-            None => Some("the home cannot compare the space's rights with those at its start"),
-        };
         let only_theirs = &status.workspace.as_ref()?.service_volumes;
         let mut names = emptied.iter().map(|mount| &mount.volume.name);
-        if request.has_expired(replica.now()) {
+        if request.has_expired(self.context.replica.now()) {
             let why = "the request has reached the home too late; repeat it, and if that fails too, ask an admin to \
                        check the servers' clocks";
             Some(why.to_owned())
-        } else if let Some(why) = lost_right {
-            Some(format!("{why}; restart the space"))
         } else if let Some(volume) = used.iter().find(|one| status.files.missing.contains(*one)) {
             Some(format!(
                 "the volume {volume} has disappeared; restart the space, which restores it"
@@ -212,19 +209,11 @@ impl<'a> Restarter<'a> {
         if let Some((engine, startup, reached)) = self.load()
             && let Some(State::Started(mut service)) = reached.2.get(name).cloned()
         {
-            let (name, mut must_end, mut is_checked) = (name.to_owned(), false, false);
-            for (spec, dependencies) in &startup.services {
-                is_checked |= spec.name == name && startup.checks(spec);
-                is_checked |= dependencies.healthy.contains(&name);
-                must_end |= dependencies.completed.contains(&name);
-            }
-            is_checked |= startup.dependencies.healthy.contains(&name);
-            must_end |= startup.dependencies.completed.contains(&name);
-            if !is_checked {
+            if !startup.awaits_health(name) {
                 service.check.clear();
             }
             let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
-            starter.settle(&name, service, must_end).await;
+            starter.settle(name, service, startup.awaits_end(name)).await;
         } else {
             record_failure(&reporter, name, "could not be checked", None);
         }
@@ -242,28 +231,28 @@ impl<'a> Restarter<'a> {
 }
 
 impl Startup {
-    /// Checks the stored settings by today's rights. They can ask for more than the template does now.
-    fn authorise(
-        &mut self,
-        policy: &HostPolicy,
-        space: &Space,
-        template: &ResolvedTemplate,
-    ) -> Result<(), Failure> {
-        if let Some(why) = host_policy::withdrawn(policy, &self.powers) {
-            return Err(Failure(format!("{why}, or restart the space")));
-        }
-        if let Some(access) = &self.access
-            && !(grants_build(policy, template, access)
-                && space.repository.as_ref().is_none_or(|one| allows(template, one)))
-        {
-            let why = "the host policy or the template no longer allows the repository's images; restart the \
-                       space, which says what is missing";
-            return Err(Failure(why.to_owned()));
-        }
-        for (spec, _) in &mut self.services {
-            spec.container.registry.take_if(|login| template.registry.as_ref() != Some(&*login));
-        }
-        Ok(())
+    /// Returns the services that each container waits for.
+    fn all_dependencies(&self) -> impl Iterator<Item = &Dependencies> {
+        self.services.iter().map(|(_, dependencies)| dependencies).chain([&self.dependencies])
+    }
+
+    /// Returns whether a start waits for the health check of a service, if that has one.
+    fn awaits_health(&self, name: &str) -> bool {
+        self.services.iter().any(|(spec, _)| spec.name == name && self.checks(spec))
+            || self.all_dependencies().flat_map(|all| &all.healthy).any(|one| one == name)
+    }
+
+    /// Returns whether a start waits for the end of a service.
+    fn awaits_end(&self, name: &str) -> bool {
+        self.all_dependencies().flat_map(|all| &all.completed).any(|one| one == name)
+    }
+
+    /// Returns the phase of a service that has just been started again.
+    fn phase_of(&self, name: &str, state: Option<&State>) -> ServicePhase {
+        let Some(State::Started(service)) = state else { return ServicePhase::Settled };
+        let is_awaited =
+            self.awaits_end(name) || (self.awaits_health(name) && !service.check.is_empty());
+        if is_awaited { ServicePhase::Starting } else { ServicePhase::Settled }
     }
 
     /// Returns a service, those that have the volumes to empty, and those that would lose their network with any of
@@ -309,8 +298,7 @@ impl Starter<'_> {
             } else {
                 self.start(vec![spec]).await;
             }
-            let has_started = matches!(self.states.get(&spec.name), Some(State::Started(_)));
-            let phase = if has_started { ServicePhase::Starting } else { ServicePhase::Settled };
+            let phase = startup.phase_of(&spec.name, self.states.get(&spec.name));
             self.reporter.update_service(&spec.name, |own| own.phase = phase);
         }
         let ports = self.ports();
@@ -347,8 +335,7 @@ impl Starter<'_> {
 
 #[cfg(test)]
 mod tests {
-    use knot_core::model::{EngineAccess, HostAccess, Template};
-    use knot_engine::{RegistryAuth, VolumeSpec};
+    use knot_engine::{Service, VolumeSpec};
 
     use super::*;
 
@@ -387,28 +374,23 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_needs_the_rights_of_its_start_also_if_the_template_has_changed() {
-        let (space, mut startup) = (Space::default(), startup());
-        let then = Template { privileged: true, ..Template::default() };
-        let now = ResolvedTemplate::new(space.template, Template::default());
-        startup.powers = host_policy::elements(&then);
-        let login = RegistryAuth { user: "old".to_owned(), password: "hush".to_owned() };
-        startup.services[0].0.container.registry = Some(login);
-        let (none, mut all) = (HostPolicy::default(), HostPolicy::default());
-        all.allowed.insert(HostAccess::Any);
-        all.granted.insert(EngineAccess::Build);
-
-        let Failure(why) = startup.authorise(&none, &space, &now).unwrap_err();
-        assert!(why.contains("knot host-policy allow any"), "{why}");
-        assert!(startup.authorise(&all, &space, &now).is_ok());
-        assert!(startup.services[0].0.container.registry.is_none());
-
-        startup.powers.clear();
-        startup.access = Some([EngineAccess::Build.to_string()].into());
-        assert!(startup.authorise(&all, &space, &now).is_ok());
-        let unbuilt = Template { runtime: "runsc".to_owned(), ..Template::default() };
-        let unbuilt = ResolvedTemplate::new(space.template, unbuilt);
-        assert!(startup.authorise(&all, &space, &unbuilt).is_err());
+    fn a_restarted_service_is_starting_only_if_a_start_would_wait_for_it() {
+        use ServicePhase::{Settled, Starting};
+        let mut startup = startup();
+        startup.dependencies.healthy.push("db".to_owned());
+        startup.services[3].1.completed.push("dump".to_owned());
+        for (name, check, expected) in [
+            ("db", Some("true"), Starting),
+            ("db", None, Settled),
+            ("dump", None, Starting),
+            // Nothing waits for the check of its image.
+            ("web", Some("true"), Settled),
+        ] {
+            let check = Vec::from_iter(check.map(str::to_owned));
+            let state = State::Started(Service { id: String::new(), ports: Vec::new(), check });
+            assert_eq!(startup.phase_of(name, Some(&state)), expected, "{name}");
+        }
+        assert_eq!(startup.phase_of("dump", Some(&State::Failed)), Settled);
     }
 
     #[test]

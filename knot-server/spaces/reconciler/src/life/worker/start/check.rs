@@ -77,23 +77,6 @@ impl Worker {
         Some(line(&why, MAX_PROBLEM_LEN))
     }
 
-    /// Checks the rights that [`Worker::provision`] checks, for a service of the running generation. Returns the
-    /// template that a start would use.
-    pub(in crate::life::worker) async fn check_service_restart(
-        &self,
-        space: &Doc<Space>,
-        generation: Generation,
-    ) -> Result<ResolvedTemplate, Failure> {
-        let template = self.template(space).await?;
-        if given_secrets::has_withdrawn(&self.context, space, &template, generation) {
-            let why = "a secret of the space was deleted, changed or withheld since its start; restart the space";
-            return Err(Failure(why.to_owned()));
-        }
-        let template = self.fill_in(space, &template, generation)?;
-        check_limits(space, &template, &**self.driver(&template.platform)?)?;
-        Ok(template)
-    }
-
     /// Returns the verdict on the pending request, and ends the check of any other.
     pub(in crate::life::worker) fn verdict(
         &mut self,

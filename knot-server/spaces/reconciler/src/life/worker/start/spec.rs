@@ -52,8 +52,19 @@ impl Worker {
                 && platform(&template.platform).is_some_and(Platform::runs_containers),
             time_zone: zone,
         };
+        let desired_change = desired_changes::newest(&self.context.replica, self.space).await;
+        InstanceSpec { launch, desired_change, ..self.settings(space, template, generation).await }
+    }
+
+    /// Like [`Self::spec`], without what only a new instance needs.
+    pub(super) async fn settings(
+        &self,
+        space: &Doc<Space>,
+        template: &ResolvedTemplate,
+        generation: Generation,
+    ) -> InstanceSpec {
         InstanceSpec {
-            launch,
+            launch: Launch { generation, ..Launch::default() },
             config_hash: template.config_hash(),
             image: template.image.clone(),
             pull: template.pull,
@@ -82,7 +93,6 @@ impl Worker {
             devices: template.devices.iter().cloned().collect(),
             registry: template.registry.clone(),
             job: Some(template.job.clone()).filter(|job| !job.is_empty()),
-            desired_change: desired_changes::newest(&self.context.replica, self.space).await,
             user: Some(Principal::of(space).key()),
             home: None,
             hosts: BTreeMap::new(),

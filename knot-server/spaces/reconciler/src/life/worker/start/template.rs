@@ -68,6 +68,8 @@ impl Worker {
         }
         let Current { template: mut revision, invalid } =
             current(&self.context.replica, &template).await?;
+        let heads =
+            invalid.as_ref().map_or_else(|| template.heads().to_vec(), |one| vec![one.fallback]);
         if let Some(Invalid { violations: broken, fallback }) = invalid {
             let violation = broken.first().map(ToString::to_string);
             tracing::warn!(
@@ -81,7 +83,7 @@ impl Worker {
                 (revision.outgoing_limited, revision.outgoing) = (true, template.outgoing.clone());
             }
         }
-        Ok(ResolvedTemplate::new(template.id(), revision))
+        Ok(ResolvedTemplate { heads, ..ResolvedTemplate::new(template.id(), revision) })
     }
 
     /// Fills in a template, and checks the result against the host policy.
