@@ -93,6 +93,7 @@ pub struct Docker {
     client: Mutex<Option<Client>>,
     locks: Locks,
     shared_agent: SharedAgent,
+    editor_head_start: editor::HeadStart,
     scratches: scratch::InUse,
     remembered: Remembered,
     paused: pause::Paused,
@@ -142,6 +143,7 @@ impl Docker {
             client: Mutex::new(None),
             locks: Locks::default(),
             shared_agent: SharedAgent::default(),
+            editor_head_start: editor::HeadStart::default(),
             scratches: scratch::InUse::default(),
             remembered: Remembered::default(),
             paused: pause::Paused::default(),
@@ -303,6 +305,7 @@ impl Driver for Docker {
         spec: &'a InstanceSpec,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Instance, StartError>> {
+        self.editor_head_start.note(spec);
         Box::pin(self.bring_up(spec, progress))
     }
 

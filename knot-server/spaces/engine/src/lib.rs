@@ -162,7 +162,7 @@ pub trait Driver: Send + Sync {
     }
 
     /// Unpacks the editor's archive for the instances that [share it](InstanceSpec::shares_editor), unless the engine
-    /// has it already, has another architecture, or has no such instance. By default, instances share none.
+    /// has it already, has another architecture, or expects no such instance. By default, instances share none.
     fn share_editor<'a>(
         &'a self,
         _architecture: &'a str,

@@ -57,8 +57,9 @@ pub(crate) async fn spread(context: Arc<Context>) {
                 if has_failed {
                     return sleep(RETRY_DELAY).await;
                 }
-                timeout(INTERVAL, of_spaces.next()).await.ok();
+                // The watch keeps a change that comes during the pause. A later one need not wait.
                 sleep(PAUSE).await;
+                timeout(INTERVAL, of_spaces.next()).await.ok();
             };
             tokio::select! {
                 _ = of_editor.next() => {}
