@@ -51,13 +51,15 @@ const OVERLAY_VARIABLES: [&str; 2] = ["LAUNCH_EDITOR", "REACT_EDITOR"];
 const PRELOAD: &str = "run/environment.cjs";
 /// The place of the script that restores the [`withheld`] variables, below the scratch directory.
 const RESTORE: &str = "run/withheld.cjs";
-/// How long a request waits for the start. The browser then gets a page that asks again.
+/// How long a request waits for the files and the start. The browser then gets a page that asks again.
 const START_PATIENCE: Duration = Duration::from_secs(20);
 /// How long the editor may take to accept a connection. The agent then ends it.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(180);
 /// Maximum number of starts in a row. On a busy machine, code-server gives up waiting for its second process.
 const MAX_STARTS: u8 = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often to check whether the home has filled the shared volume.
+const COPY_INTERVAL: Duration = Duration::from_millis(50);
 /// knot checks the rights, and serves the space's other ports. The editor asks nothing of other hosts by itself.
 const FLAGS: &str = "--auth=none --socket-mode=600 --disable-proxy --disable-telemetry --disable-update-check \
     --disable-workspace-trust --disable-getting-started-override --ignore-last-opened";
@@ -170,7 +172,11 @@ impl Editor {
         let mut starts = 0;
         loop {
             let Some(run) = running.as_mut() else {
-                *running = Some(self.start(releases, &socket, starts + 1)?);
+                match self.start(releases, &socket, starts + 1) {
+                    // The browser would ask again only after seconds.
+                    Err(EditorState::Coming) if Instant::now() < end => sleep(COPY_INTERVAL).await,
+                    started => *running = Some(started?),
+                }
                 continue;
             };
             let since = *run.awaited_since.get_or_insert_with(Instant::now);

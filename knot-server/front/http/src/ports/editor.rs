@@ -76,6 +76,14 @@ pub(super) async fn check(app: &App, space: &Space) -> Result<(), String> {
 
 /// Connects to the editor. Its agent starts it, and may ask for its archive first.
 pub(super) async fn connect(app: &App, space: Id<Space>) -> Result<Session, Error> {
+    match attempt(app, space).await? {
+        Some(session) => Ok(session),
+        None => attempt(app, space).await?.ok_or(Error::Coming),
+    }
+}
+
+/// Returns `None` if the agent has asked for the archive, and the copy has ended.
+async fn attempt(app: &App, space: Id<Space>) -> Result<Option<Session>, Error> {
     let editor = app.replica.get(Editor::id());
     let releases = editor.iter().flat_map(|editor| editor.all());
     let releases = releases.map(|(architecture, release)| (architecture.clone(), release.checksum));
@@ -89,7 +97,7 @@ pub(super) async fn connect(app: &App, space: Id<Space>) -> Result<Session, Erro
         error => Error::Access(error),
     })?;
     match next_state(&mut session).await? {
-        EditorState::Connected => Ok(session),
+        EditorState::Connected => Ok(Some(session)),
         EditorState::Wanted(checksum) if releases.values().any(|known| *known == checksum) => {
             let path =
                 app.editors.get().map(|archives| archives.path(&checksum)).unwrap_or_default();
@@ -101,27 +109,24 @@ pub(super) async fn connect(app: &App, space: Id<Space>) -> Result<Session, Erro
             })?;
             // The copy continues if the browser gives up.
             let copy = app.sessions.spawn(send(archive, session, app.clone()));
-            Err(tokio::time::timeout(COPY_PATIENCE, copy)
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or(Error::Coming))
+            let copied = tokio::time::timeout(COPY_PATIENCE, copy).await.ok().and_then(Result::ok);
+            copied.unwrap_or(Err(Error::Coming)).map(|()| None)
         }
         _ => Err(Error::Coming),
     }
 }
 
-/// Sends the archive. Returns the response for the browser.
-async fn send(archive: tokio::fs::File, mut session: Session, app: App) -> Error {
+/// Sends the archive, and waits until the agent has unpacked it.
+async fn send(archive: tokio::fs::File, mut session: Session, app: App) -> Result<(), Error> {
     let sent = async {
         // If the agent has stopped reading, its state says why.
         let mut archive = BufReader::with_capacity(256 << 10, archive);
         tokio::io::copy_buf(&mut archive, &mut session.writer).await.ok();
         session.writer.shutdown().await.ok();
-        next_state(&mut session).await.err()
+        next_state(&mut session).await.map(drop)
     };
     let sent = app.drain.run_until_cancelled(tokio::time::timeout(COPY_LIMIT, sent)).await;
-    sent.and_then(Result::ok).flatten().unwrap_or(Error::Coming)
+    sent.and_then(Result::ok).unwrap_or(Err(Error::Coming))
 }
 
 async fn next_state(session: &mut Session) -> Result<EditorState, Error> {
