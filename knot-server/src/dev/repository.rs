@@ -91,9 +91,12 @@ impl Request<'_> {
         let releases: Editor = knot.json(&["editor", "ls"]).await.map_err(Error::Repository)?;
         let plan = Plan::choose(&releases, self.options, editor::ask).await;
         let further = Vec::from_iter(self.options.allow.iter().map(String::as_str));
-        template::allow(&knot, &further).await.map_err(Error::Repository)?;
+        let start = async {
+            template::allow(&knot, &further).await.map_err(Error::Repository)?;
+            self.start(&knot, platform).await
+        };
         let add_editor = async { Ok::<_, Error>(plan.carry_out(&knot).await.err()) };
-        let (no_editor, opened) = tokio::try_join!(add_editor, self.start(&knot, platform))?;
+        let (no_editor, opened) = tokio::try_join!(add_editor, start)?;
         Ok(Opened { no_editor, ..opened })
     }
 

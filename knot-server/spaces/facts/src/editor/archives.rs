@@ -119,15 +119,15 @@ impl Archives {
         let mut partial = Partial { path, size: 0, arriving: Arc::clone(&self.arriving) };
         let late =
             |_| Error::Source(format!("it took more than {} min", TRANSFER_LIMIT.as_secs() / 60));
-        let checksum =
+        let (file, checksum) =
             timeout(TRANSFER_LIMIT, write(source, &mut partial)).await.map_err(late)??;
         if expected.is_some_and(|expected| expected != checksum) {
             return Err(Error::Checksum(checksum));
         }
         let path = partial.path.clone();
-        let contents = spawn_blocking(move || inspect(std::fs::File::open(path)?))
-            .await
-            .map_err(io::Error::from)?;
+        let inspection = spawn_blocking(move || inspect(std::fs::File::open(path)?));
+        file.sync_all().await?;
+        let contents = inspection.await.map_err(io::Error::from)?;
         let contents = contents.map_err(|error| Error::Content(error.to_string()))?;
         fs::rename(&partial.path, self.path(&checksum)).await?;
         Ok((checksum, contents))
@@ -177,8 +177,8 @@ impl Archives {
     }
 }
 
-/// Writes a new file, and returns its checksum.
-async fn write(source: impl AsyncRead, partial: &mut Partial) -> Result<String, Error> {
+/// Writes a new file, and returns it with its checksum. It may not be on the disk yet.
+async fn write(source: impl AsyncRead, partial: &mut Partial) -> Result<(File, String), Error> {
     let mut file =
         File::options().write(true).create_new(true).mode(0o600).open(&partial.path).await?;
     let (mut source, mut hash) = (pin!(source), Sha256::new());
@@ -188,8 +188,8 @@ async fn write(source: impl AsyncRead, partial: &mut Partial) -> Result<String, 
         let read =
             timeout(READ_TIMEOUT, source.read_buf(&mut buffer)).await.map_err(io::Error::from);
         if read.flatten().map_err(|error| Error::Source(with_causes(&error)))? == 0 {
-            file.sync_all().await?;
-            return Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect());
+            file.flush().await?;
+            return Ok((file, hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()));
         }
         partial.size += buffer.len() as u64;
         partial.arriving.fetch_add(buffer.len() as u64, Ordering::Relaxed);
