@@ -47,6 +47,8 @@ pub(crate) const DATA: &str = ".local/share/code-server";
 pub(crate) const BROWSER_VARIABLE: &str = "KNOT_EDITOR_BROWSER";
 /// The variables that tell error overlays which editor to open. They do not find this one by themselves.
 const OVERLAY_VARIABLES: [&str; 2] = ["LAUNCH_EDITOR", "REACT_EDITOR"];
+/// The place of its socket, below the scratch directory.
+const SOCKET: &str = "run/socket";
 /// The place of the script that keeps the space's variables, below the scratch directory.
 const PRELOAD: &str = "run/environment.cjs";
 /// The place of the script that restores the [`withheld`] variables, below the scratch directory.
@@ -142,7 +144,8 @@ impl Editor {
         let name = format!("{}editor-{:08x}", temporary::PREFIX, Uuid::new_v4().as_fields().0);
         let scratch = temporary::create(|parent| {
             access(parent, Access::WRITE_OK)?;
-            Ok(parent.join(&name))
+            let scratch = parent.join(&name);
+            temporary::check_socket(&scratch.join(SOCKET)).map(|()| scratch)
         });
         let temporary = std::env::temp_dir().join(&name);
         let scratch = scratch.unwrap_or_else(|_| temporary.clone());
@@ -167,7 +170,7 @@ impl Editor {
         &self,
         releases: &BTreeMap<String, String>,
     ) -> Result<UnixStream, Unavailable> {
-        let (socket, end) = (self.scratch.join("run/socket"), Instant::now() + START_PATIENCE);
+        let (socket, end) = (self.scratch.join(SOCKET), Instant::now() + START_PATIENCE);
         let mut running = self.running.lock().await;
         let mut starts = 0;
         loop {

@@ -11,7 +11,7 @@ use std::{
 use knot_protocol::{
     agent::{
         ADDRESSES_VARIABLE, COMMAND_VARIABLE, Command, CommandSpec, LAUNCH_VARIABLE, Launch,
-        TREES_VARIABLE, workspace::SETTINGS_PATH,
+        RUNTIME_VARIABLE, TREES_VARIABLE, workspace::SETTINGS_PATH,
     },
     net::{KeyPair, keys},
 };
@@ -78,8 +78,9 @@ impl Settings {
         let paths = environment.remove(OsStr::new(TREES_VARIABLE));
         let paths = paths.map(|paths| parse(TREES_VARIABLE, &paths)).transpose()?;
         let trees = Trees::new(paths.unwrap_or_default(), launch.helper);
-        // The agent reads it from its own environment when it dials.
+        // The agent reads these from its own environment when it needs them.
         environment.remove(OsStr::new(ADDRESSES_VARIABLE));
+        environment.remove(OsStr::new(RUNTIME_VARIABLE));
         if let Some(further) = environment.remove(OsStr::new(ENVIRONMENT_VARIABLE)) {
             let further: BTreeMap<String, String> = parse(ENVIRONMENT_VARIABLE, &further)?;
             environment

@@ -15,9 +15,6 @@ use tokio::net::UnixListener;
 
 use crate::temporary;
 
-/// Maximum length of the path of a socket, in bytes.
-const MAX_SOCKET_PATH: usize = 107;
-
 /// A directory of the agent, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Directory {
@@ -47,7 +44,7 @@ impl Directory {
         owner: Option<(u32, u32)>,
     ) -> io::Result<(UnixListener, PathBuf)> {
         let mut path = self.path.join(name);
-        if path.as_os_str().len() > MAX_SOCKET_PATH {
+        if temporary::check_socket(&path).is_err() {
             path = own_process().join(format!("fd/{}/{name}", self.handle.as_raw_fd()));
         }
         let listener = UnixListener::bind(&path)?;

@@ -142,8 +142,9 @@ fn private_directory(usual: Option<PathBuf>) -> io::Result<PathBuf> {
         return Ok(usual);
     }
     crate::temporary::create(|parent| {
-        fs::create_dir_all(parent)?;
         let directory = parent.join(crate::temporary::unique_name());
+        crate::temporary::check_socket(&directory.join(NAME))?;
+        fs::create_dir_all(parent)?;
         create(&directory).map(|()| directory)
     })
 }

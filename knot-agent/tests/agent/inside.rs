@@ -2,7 +2,8 @@
 
 use knot_protocol::{
     agent::{
-        CommandSpec, Exit, FromAgent, Launch, MonitorConfig, PlannedStop, TerminalSize,
+        CommandSpec, Exit, FromAgent, Launch, MonitorConfig, PlannedStop, RUNTIME_VARIABLE,
+        TerminalSize,
         workspace::{DevContainer, Hook, Stage, Workspace},
     },
     clock::Timestamp,
@@ -119,6 +120,26 @@ async fn emptying_the_temporary_directory_leaves_the_commands() {
         test -S "$KNOT_SOCKET" && "${KNOT_SOCKET%/*}"/knot-space --version"#;
     let printed = output(&link, script).await;
     assert!(printed.starts_with("knot-agent "), "{printed}");
+}
+
+#[tokio::test]
+async fn with_a_directory_from_its_driver_the_agent_keeps_nothing_among_temporary_files() {
+    let [temporary, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    // The second path is too long for a socket.
+    for runtime in ["run".to_owned(), "long".repeat(30)].map(|name| own.path().join(name)) {
+        std::fs::create_dir(&runtime).unwrap();
+        let variables = [
+            ("TMPDIR", temporary.path().to_str().unwrap()),
+            (RUNTIME_VARIABLE, runtime.to_str().unwrap()),
+        ];
+        let mut server = Server::start(1, "a");
+        let _agent = Agent::with(vec![server.address.clone()], &variables);
+        let link = server.link().await;
+        let script = r#"ls -A "${TMPDIR:?}"; printenv KNOT_AGENT_RUNTIME
+            test -S "$KNOT_SOCKET" && "${KNOT_SOCKET%/*}"/knot-space --version"#;
+        let printed = output(&link, script).await;
+        assert!(printed.starts_with("knot-agent "), "{printed}");
+    }
 }
 
 #[tokio::test]

@@ -101,6 +101,10 @@ pub const ADDRESSES_PATH: &str = "/.knot-addresses";
 /// The directory for the agent's own files and sockets in a container. Drivers mount a `tmpfs` there if they can.
 pub const RUNTIME_PATH: &str = "/dev/knot";
 
+/// Environment variable with a directory for the agent's own files and sockets, if it cannot use [`RUNTIME_PATH`].
+/// The directory must not be one for temporary files, and must not outlast the instance.
+pub const RUNTIME_VARIABLE: &str = "KNOT_AGENT_RUNTIME";
+
 /// The argument with which the agent's program measures the directory that follows it. It prints a JSON array: the
 /// bytes of the files, the used and the free bytes of their file system, and its total and free inodes.
 #[doc(hidden)]

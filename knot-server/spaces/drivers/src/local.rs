@@ -14,6 +14,7 @@
 //! spaces/<id>/paused.json    the processes that stand still for a copy
 //! spaces/<id>/log            the last part of the agent's output
 //! spaces/<id>/home/          the home directory, kept until the space is deleted
+//! spaces/<id>/run/           the agent's own files and sockets, removed when the space stops
 //! spaces/<id>/tmp/           temporary files, removed when the space stops
 //! archive/<id>-<term>/       the home directory of a space that continued elsewhere without it
 //! reserve/inodes/            empty files, removed if a helper lacks inodes

@@ -33,7 +33,9 @@ fn access(path: &Path) -> Access {
     match parts.as_slice() {
         [] | ["agent" | "spaces" | "volumes"] | ["spaces" | "volumes", _] => Access::Pass,
         ["agent", _] => Access::Run,
-        ["spaces", _, "gate" | "home" | "tmp"] | ["volumes", _, "data"] => Access::Unchanged,
+        ["spaces", _, "gate" | "home" | "run" | "tmp"] | ["volumes", _, "data"] => {
+            Access::Unchanged
+        }
         _ => Access::None,
     }
 }
@@ -138,6 +140,8 @@ mod tests {
             ("spaces/x/log", 0o600),
             ("spaces/x/home/shared", 0o666),
             ("spaces/x/home", 0o777),
+            ("spaces/x/run/socket", 0o666),
+            ("spaces/x/run", 0o777),
             ("spaces/x", pass),
             ("volumes/x/labels.json", 0o600),
             ("volumes/x/data/shared", 0o666),

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use knot_core::agent::{ADDRESSES_VARIABLE, TREES_VARIABLE, files::HOME};
+use knot_core::agent::{ADDRESSES_VARIABLE, RUNTIME_VARIABLE, TREES_VARIABLE, files::HOME};
 use knot_engine::{InstanceSpec, Owner};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,10 @@ impl AgentCommand {
             environment.insert("TMPDIR".to_owned(), temporary);
         }
         environment.extend(spec.full_environment(owner)?);
+        if level != Some(Level::Full) {
+            let runtime = directory.runtime().to_string_lossy().into_owned();
+            environment.insert(RUNTIME_VARIABLE.to_owned(), runtime);
+        }
         let addresses = program.with_file_name(ADDRESSES).to_string_lossy().into_owned();
         environment.insert(ADDRESSES_VARIABLE.to_owned(), addresses);
         let (home, max_processes) = (directory.home(), spec.process_limit());

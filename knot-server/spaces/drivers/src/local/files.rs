@@ -46,12 +46,14 @@ impl SpaceDirectory {
         Self(data.join("spaces").join(space.to_string()))
     }
 
-    /// Creates the home, and an empty directory for temporary files.
+    /// Creates the home, and empty directories for temporary files and for those of the agent.
     pub(super) fn create(&self) -> io::Result<()> {
         create_private_dir(&self.home())?;
         // Whatever a killed server left must not decide where the launcher mounts something.
         remove_all(&self.temporary())?;
         remove_all(&self.gate())?;
+        remove_all(&self.runtime())?;
+        create_private_dir(&self.runtime())?;
         create_private_dir(&self.temporary())
     }
 
@@ -62,6 +64,11 @@ impl SpaceDirectory {
     /// Returns the directory for temporary files, which the space sees as `/tmp` if possible.
     pub(super) fn temporary(&self) -> PathBuf {
         self.0.join("tmp")
+    }
+
+    /// Returns the directory for the agent's own files and sockets, unless the space has its own `/dev`.
+    pub(super) fn runtime(&self) -> PathBuf {
+        self.0.join("run")
     }
 
     /// Returns the directory of the gate, which exists only if the instance has one.
@@ -100,6 +107,7 @@ impl SpaceDirectory {
     pub(super) fn clear(&self) -> io::Result<()> {
         remove_all(&self.temporary())?;
         remove_all(&self.gate())?;
+        remove_all(&self.runtime())?;
         for name in ["ended.json", "state.json"] {
             ignore_missing(fs::remove_file(self.0.join(name)))?;
         }

@@ -208,8 +208,8 @@ impl Isolation {
         role: users::Role,
     ) -> io::Result<Option<Sandbox>> {
         let Some(level) = self.level else { return Ok(None) };
-        let temporary = directory.temporary();
-        let mut paths = vec![&*temporary];
+        let (temporary, runtime) = (directory.temporary(), directory.runtime());
+        let mut paths = vec![&*temporary, &*runtime];
         paths.extend(volumes.iter().map(PathBuf::as_path));
         let assign = |users: &Arc<Users>| users.assign(data, space, &agent.home, &paths, role);
         let user = self.users.as_ref().map(assign).transpose()?;
@@ -219,7 +219,7 @@ impl Isolation {
             users::open_way(data, &paths)?;
         }
         let data = data.to_owned();
-        Ok(Some(Sandbox { level, user, data, temporary, volumes, agent, gate: None }))
+        Ok(Some(Sandbox { level, user, data, temporary, runtime, volumes, agent, gate: None }))
     }
 }
 

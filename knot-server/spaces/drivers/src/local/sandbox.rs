@@ -25,6 +25,9 @@ pub(super) struct Sandbox {
     pub(super) data: PathBuf,
     /// The directory for temporary files.
     pub(super) temporary: PathBuf,
+    /// The directory for the agent's own files, at level `files`.
+    #[serde(default)]
+    pub(super) runtime: PathBuf,
     /// The directories with the data of the space's volumes.
     pub(super) volumes: Vec<PathBuf>,
     /// The agent. Its home is in the sandbox too.
@@ -79,6 +82,7 @@ mod tests {
             user: Some(7),
             data: "/data".into(),
             temporary: "/temporary".into(),
+            runtime: "/runtime".into(),
             volumes: vec!["/volume".into()],
             agent,
         };

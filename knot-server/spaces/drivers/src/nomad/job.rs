@@ -35,7 +35,7 @@ mod ownership;
 use std::time::Duration;
 
 use knot_core::{
-    agent::{ADDRESSES_VARIABLE, COMMAND_VARIABLE},
+    agent::{ADDRESSES_VARIABLE, COMMAND_VARIABLE, RUNTIME_VARIABLE},
     generation::Generation,
 };
 use knot_engine::{InstanceSpec, Owner, StartError};
@@ -216,6 +216,8 @@ impl JobBuilder<'_> {
         let all = object(task.entry("Env").or_insert_with(|| json!({})))?;
         all.extend(values::environment(environment));
         all.insert(ADDRESSES_VARIABLE.to_owned(), json!("${NOMAD_TASK_DIR}/knot-addresses"));
+        // Every user of a task can write there, with each of Nomad's drivers.
+        all.insert(RUNTIME_VARIABLE.to_owned(), json!("${NOMAD_TASK_DIR}"));
         if self.spec.command.is_empty() {
             // The author of a job expects Nomad to fill in the variables in its command.
             all.insert(COMMAND_VARIABLE.to_owned(), json!(json!(command).to_string()));

@@ -125,6 +125,7 @@ async fn a_job_in_hcl_gets_the_agent(fixture: &Fixture) {
     let started = assert_starts(fixture, &spec).await;
     let environment = fixture.environment(&started).await;
     assert_eq!(environment["OWN"], "kept");
+    assert_eq!(environment["KNOT_AGENT_RUNTIME"], "/local");
     assert_eq!(environment["GREETING"], "good morning");
     assert_eq!(environment["KNOT_AGENT_COMMAND"], r#"["/bin/sleep","1000"]"#);
     let job = fixture.job().unwrap();

@@ -38,7 +38,9 @@ fn try_restrict(sandbox: &Sandbox) -> Result<(), RulesetError> {
         Some(_) => CompatLevel::BestEffort,
         None => CompatLevel::HardRequirement,
     };
-    let own = [&sandbox.agent.home, &sandbox.temporary].into_iter().chain(&sandbox.volumes);
+    let own = [&sandbox.agent.home, &sandbox.temporary, &sandbox.runtime]
+        .into_iter()
+        .chain(&sandbox.volumes);
     Ruleset::default()
         .set_compatibility(level)
         .scope(Scope::from_all(VERSION))?
