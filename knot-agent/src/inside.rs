@@ -9,6 +9,7 @@ mod command;
 mod delivery;
 mod link;
 mod messages;
+mod open;
 mod window;
 
 use std::{

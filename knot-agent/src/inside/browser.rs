@@ -1,4 +1,4 @@
-//! The commands `knot-browser` and `xdg-open`. They only offer a page: it opens when the user clicks.
+//! The command `knot-browser`, and the pages of `xdg-open`. A page is only offered: it opens when the user clicks.
 
 use std::{
     env,

@@ -13,6 +13,7 @@ use std::{
 use super::{
     SOCKET, browser, code, delivery,
     messages::{Outcome, Request},
+    open,
 };
 use crate::program::{
     is_executable,
@@ -33,6 +34,7 @@ For anything else, use the space's page.";
 /// The action that the arguments select.
 enum Call<'a> {
     Ask(Request),
+    Open(&'a str),
     Offer(&'a str),
     Deliver(&'a str),
 }
@@ -58,7 +60,8 @@ pub fn run() -> Option<ExitCode> {
         "code" | EDITOR => {
             (code::HELP, code::parse(&words, name == EDITOR).map(Request::Editor).map(Call::Ask))
         }
-        "xdg-open" | BROWSER => (browser::HELP, parse_browser(&words)),
+        "xdg-open" => (open::HELP, parse_open(&words)),
+        BROWSER => (browser::HELP, parse_browser(&words)),
         _ => (KNOT_HELP, parse_knot(&words).map(Call::Ask)),
     };
     let outcome = match (words.as_slice(), call) {
@@ -68,14 +71,13 @@ pub fn run() -> Option<ExitCode> {
         (["--version"], _) => Ok(format!("knot-agent {}", env!("CARGO_PKG_VERSION"))),
         (_, None) => return fail(&format!("invalid arguments\n\n{help}"), EXIT_USAGE),
         (_, Some(Call::Offer(address))) => {
-            browser::offer(address, |task| matches!(ask(&Request::Editor(task)), Ok(Ok(_))))
+            browser::offer(address, |task| ask(&Request::Editor(task)).is_ok())
         }
         (_, Some(Call::Deliver(address))) => delivery::deliver(address),
-        (_, Some(Call::Ask(request))) => ask(&request).unwrap_or_else(|error| {
-            Err(format!(
-                "cannot reach the agent: {error}; run this as the space's user, or restart the space"
-            ))
-        }),
+        (_, Some(Call::Open(file))) => {
+            open::task(file).and_then(|task| ask(&Request::Editor(task)))
+        }
+        (_, Some(Call::Ask(request))) => ask(&request),
     };
     match outcome {
         Ok(text) if text.is_empty() => {}
@@ -122,7 +124,22 @@ fn parse_browser<'a>(words: &[&'a str]) -> Option<Call<'a>> {
     }
 }
 
-fn ask(request: &Request) -> io::Result<Outcome> {
+fn parse_open<'a>(words: &[&'a str]) -> Option<Call<'a>> {
+    parse_browser(words).map(|call| match call {
+        Call::Offer(word) if open::is_file(word) => Call::Open(word),
+        other => other,
+    })
+}
+
+fn ask(request: &Request) -> Outcome {
+    exchange(request).unwrap_or_else(|error| {
+        Err(format!(
+            "cannot reach the agent: {error}; run this as the space's user, or restart the space"
+        ))
+    })
+}
+
+fn exchange(request: &Request) -> io::Result<Outcome> {
     let unset = || io::Error::other(format!("{SOCKET_VARIABLE} is not set"));
     let mut stream = UnixStream::connect(env::var_os(SOCKET_VARIABLE).ok_or_else(unset)?)?;
     writeln!(stream, "{}", serde_json::to_string(request)?)?;

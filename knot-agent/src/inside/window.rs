@@ -30,7 +30,9 @@ impl Inside {
                 return Err("the editor is not open".to_owned());
             }
             let page = self.page().await;
-            return Err(format!("the editor is not open: click Editor on {page}"));
+            return Err(format!(
+                "the editor is not open: click Editor on {page} and try again; if that button is missing, ask an admin to add the editor"
+            ));
         };
         let (done, result) = oneshot::channel();
         window.send(Order { task, done }).await.ok();

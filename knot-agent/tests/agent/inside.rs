@@ -65,6 +65,12 @@ async fn a_window_learns_of_a_stop_and_opens_files() {
     window.send(json!({"done": {"id": 1, "outcome": {"Ok": ""}}})).await;
     assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
 
+    let show = shell("PATH=${KNOT_SOCKET%/*}; xdg-open file:///dev/nul%6C");
+    let mut session = Session::open(&link.connection, &show).await;
+    assert_eq!(window.next("/order/task/open/places/0/path").await, json!("/dev/null"));
+    window.send(json!({"done": {"id": 2, "outcome": {"Ok": ""}}})).await;
+    assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
+
     // git must not commit a message that the user has not finished.
     let mut session = Session::open(&link.connection, &shell("knot-editor message")).await;
     assert_eq!(window.next("/order/task/open/wait").await, json!(true));
