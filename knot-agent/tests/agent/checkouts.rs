@@ -38,6 +38,13 @@ struct Space {
     settings: Workspace,
 }
 
+/// A space that is ready. Its agent ends on drop.
+struct Running {
+    report: WorkspaceReport,
+    link: Link,
+    _parts: (Agent, Server),
+}
+
 fn program(name: &str) -> Option<PathBuf> {
     let mut files =
         ["/usr/local/bin", "/usr/bin", "/bin"].iter().map(|at| PathBuf::from(at).join(name));
@@ -78,19 +85,21 @@ impl Space {
         Agent::with_settings(launch, &variables)
     }
 
-    /// Runs an agent until the space is ready, and returns its report.
-    async fn start(&self, image: Image) -> WorkspaceReport {
+    /// Runs an agent until the space is ready, and leaves it running.
+    async fn run(&self, image: Image) -> Running {
         let mut server = Server::start(1, "a");
         let workspace = Some(Box::new(self.settings.clone()));
         let launch =
             Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
-        let _agent = self.agent(launch, image);
+        let agent = self.agent(launch, image);
         let link = server.link().await;
-        *link
-            .report("the start", |report| report.startup != Startup::Running)
-            .await
-            .workspace
-            .unwrap()
+        let report = link.report("the start", |report| report.startup != Startup::Running).await;
+        Running { report: *report.workspace.unwrap(), link, _parts: (agent, server) }
+    }
+
+    /// Like [`Space::run`], but ends the agent, and returns its report.
+    async fn start(&self, image: Image) -> WorkspaceReport {
+        self.run(image).await.report
     }
 
     /// Starts the space, and returns its problems.
@@ -278,31 +287,26 @@ async fn the_work_in_all_worktrees_and_submodules_is_counted() {
     space.host.create("inner", "echo text >file");
     space.host.create("library", "submodule inner");
     space.host.create("app", "echo ignored >.gitignore; submodule library");
-    let mut server = Server::start(1, "a");
-    let workspace = Some(Box::new(space.settings.clone()));
-    let launch = Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
-    let _agent = space.agent(launch, Image::WithLfs);
-    let link = server.link().await;
-    link.report("the start", |report| report.startup != Startup::Running).await;
-    assert_eq!(work(&link).await, (0, 0, 0));
+    let running = space.run(Image::WithLfs).await;
+    assert_eq!(work(&running.link).await, (0, 0, 0));
     // As if it were pinned to a tag, or had a shallow history.
     space.sh("cd library/inner; git remote remove origin; rm -f \"$(git rev-parse --git-path FETCH_HEAD)\"");
-    assert_eq!(work(&link).await, (0, 0, 0));
+    assert_eq!(work(&running.link).await, (0, 0, 0));
     space.sh("for at in '../t wo' ignored/three ../gone; do
             git worktree add -q --detach \"$at\"; echo work >\"$at/new\"
         done
         rm -r ../gone; git -C ignored/three commit -q --allow-empty -m detached");
-    assert_eq!(work(&link).await, (2, 1, 0));
+    assert_eq!(work(&running.link).await, (2, 1, 0));
 
     space.sh("git commit -q --allow-empty -m local; git fetch -q . HEAD");
-    assert_eq!(work(&link).await, (2, 2, 0));
+    assert_eq!(work(&running.link).await, (2, 2, 0));
 
     space.sh("git config submodule.library.ignore all; cd library/inner
         git checkout -q -b side; git commit -q --allow-empty -m side; git checkout -q HEAD~
         echo more >>file; git stash -q; touch new");
-    assert_eq!(work(&link).await, (3, 3, 1));
+    assert_eq!(work(&running.link).await, (3, 3, 1));
     space.sh("git -C library/inner fetch -q . side");
-    assert_eq!(work(&link).await, (3, 3, 1));
+    assert_eq!(work(&running.link).await, (3, 3, 1));
 }
 
 /// Returns the numbers of uncommitted files, unpushed commits and stashes.

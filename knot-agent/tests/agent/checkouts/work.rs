@@ -1,9 +1,6 @@
 //! Work that `git status` and `git stash list` do not show.
 
-use knot_protocol::agent::{Launch, Startup};
-
 use super::{Image, Space, count};
-use crate::fixture::Server;
 
 /// The repository: three commits, and a branch that leaves before the last one.
 const APP: &str = r#"git checkout -qb main; ln -s file link; mkdir in; echo text >in/other
@@ -36,18 +33,17 @@ const STEPS: &[(&str, [u16; 4])] = &[
 async fn work_that_git_hides_is_counted_and_a_lost_repository_is_unknown() {
     let Some(space) = Space::new().await else { return };
     space.host.create("app", APP);
-    let mut server = Server::start(1, "a");
-    let workspace = Some(Box::new(space.settings.clone()));
-    let launch = Launch { servers: vec![server.address.clone()], workspace, ..Launch::default() };
-    let _agent = space.agent(launch, Image::WithLfs);
-    let link = server.link().await;
-    link.report("the start", |report| report.startup != Startup::Running).await;
+    let running = space.run(Image::WithLfs).await;
     for (script, expected) in STEPS {
         space.sh(script);
-        let work = count(&link).await.unwrap();
+        let work = count(&running.link).await.unwrap();
         let found = [work.uncommitted, work.unpushed, work.stashed, work.unfinished];
         assert_eq!(found, *expected, "{script}");
     }
     space.sh("rm -rf .git; git init ..; echo '*' >../.gitignore");
-    assert_eq!(count(&link).await, None, "the repository around it says nothing about these files");
+    assert_eq!(
+        count(&running.link).await,
+        None,
+        "the repository around it says nothing about these files"
+    );
 }
