@@ -16,6 +16,8 @@ use crate::{
 
 /// How long to wait for the offer, after a home has fallen silent. Servers notice a loss sooner.
 const MAX_WAIT: Duration = Duration::from_secs(15);
+/// The same if the space has a route, which rules out an offer. The route to a dead machine lasts for about 2 s.
+const MAX_WAIT_WITH_ROUTE: Duration = Duration::from_secs(3);
 /// How often to ask during that wait.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -53,7 +55,7 @@ pub(super) async fn run(context: &Context, change: &Change) -> Result<(), Failur
     wait_and_print(context, &client, expectation, space, &change.wait, progress).await
 }
 
-/// Returns the space once its home has answered, there is an offer, or the time is up.
+/// Returns the space once its home has answered, there is an offer, a route to the space has lasted, or the time is up.
 ///
 /// A home still counts as reachable just after its death.
 async fn answer_or_offer(
@@ -64,8 +66,9 @@ async fn answer_or_offer(
     let (target, query) = (routes::GET_SPACE.at([id]), [("files", "true"), ("ask_home", "true")]);
     loop {
         let space: ApiResponse<Space> = client.query(&target, &query).await?;
-        let Space { home, home_reachable, continuation, .. } = &space.value;
-        if *home_reachable || continuation.is_some() || progress.elapsed() >= MAX_WAIT {
+        let Space { home, home_reachable, continuation, route, .. } = &space.value;
+        let limit = if route.is_some() { MAX_WAIT_WITH_ROUTE } else { MAX_WAIT };
+        if *home_reachable || continuation.is_some() || progress.elapsed() >= limit {
             return Ok(space);
         }
         progress.report(&format!("{home} does not answer; waiting for an offer to continue"));
