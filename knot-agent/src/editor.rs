@@ -47,17 +47,21 @@ pub(crate) const DATA: &str = ".local/share/code-server";
 pub(crate) const BROWSER_VARIABLE: &str = "KNOT_EDITOR_BROWSER";
 /// The variables that tell error overlays which editor to open. They do not find this one by themselves.
 const OVERLAY_VARIABLES: [&str; 2] = ["LAUNCH_EDITOR", "REACT_EDITOR"];
+/// The place of its socket, below the scratch directory.
+const SOCKET: &str = "run/socket";
 /// The place of the script that keeps the space's variables, below the scratch directory.
 const PRELOAD: &str = "run/environment.cjs";
 /// The place of the script that restores the [`withheld`] variables, below the scratch directory.
 const RESTORE: &str = "run/withheld.cjs";
-/// How long a request waits for the start. The browser then gets a page that asks again.
+/// How long a request waits for the files and the start. The browser then gets a page that asks again.
 const START_PATIENCE: Duration = Duration::from_secs(20);
 /// How long the editor may take to accept a connection. The agent then ends it.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(180);
 /// Maximum number of starts in a row. On a busy machine, code-server gives up waiting for its second process.
 const MAX_STARTS: u8 = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often to check whether the home has filled the shared volume.
+const COPY_INTERVAL: Duration = Duration::from_millis(50);
 /// knot checks the rights, and serves the space's other ports. The editor asks nothing of other hosts by itself.
 const FLAGS: &str = "--auth=none --socket-mode=600 --disable-proxy --disable-telemetry --disable-update-check \
     --disable-workspace-trust --disable-getting-started-override --ignore-last-opened";
@@ -140,7 +144,8 @@ impl Editor {
         let name = format!("{}editor-{:08x}", temporary::PREFIX, Uuid::new_v4().as_fields().0);
         let scratch = temporary::create(|parent| {
             access(parent, Access::WRITE_OK)?;
-            Ok(parent.join(&name))
+            let scratch = parent.join(&name);
+            temporary::check_socket(&scratch.join(SOCKET)).map(|()| scratch)
         });
         let temporary = std::env::temp_dir().join(&name);
         let scratch = scratch.unwrap_or_else(|_| temporary.clone());
@@ -165,12 +170,16 @@ impl Editor {
         &self,
         releases: &BTreeMap<String, String>,
     ) -> Result<UnixStream, Unavailable> {
-        let (socket, end) = (self.scratch.join("run/socket"), Instant::now() + START_PATIENCE);
+        let (socket, end) = (self.scratch.join(SOCKET), Instant::now() + START_PATIENCE);
         let mut running = self.running.lock().await;
         let mut starts = 0;
         loop {
             let Some(run) = running.as_mut() else {
-                *running = Some(self.start(releases, &socket, starts + 1)?);
+                match self.start(releases, &socket, starts + 1) {
+                    // The browser would ask again only after seconds.
+                    Err(EditorState::Coming) if Instant::now() < end => sleep(COPY_INTERVAL).await,
+                    started => *running = Some(started?),
+                }
                 continue;
             };
             let since = *run.awaited_since.get_or_insert_with(Instant::now);
