@@ -38,6 +38,9 @@ ours() {
 
 note() { printf '#note %s\n' "$*"; }
 
+# Passes on the first notes, and says that there are more.
+few() { sed -n '1,20p; 21s/.*/#note More is left out for the same reason./p'; }
+
 fail() {
     printf '%s\n' "$*" >&2
     exit 1
@@ -162,6 +165,9 @@ newest_known() {
 # Names the commits that are in no known history, and not in that of HEAD. $1 is the prefix of the repository.
 name_other_work() {
     head=$(theirs rev-parse --quiet --verify 'HEAD^{commit}')
+    theirs for-each-ref --count=101 refs/heads refs/stash | sed -n 101p | while read -r _; do
+        note "Further branches${1:+ in $1} are left out: only the first 100 are checked for commits that are not pushed."
+    done
     theirs for-each-ref --count=100 --format='%(objectname) %(refname:short)' refs/heads refs/stash | while read -r tip name; do
         # shellcheck disable=SC2086 # Each commit is a word.
         [ "$(ours --shallow-file "$scratch/shallow" rev-list --count "$tip" --not $head $known --)" = 0 ] ||
@@ -171,10 +177,10 @@ name_other_work() {
 
 # Names the other work trees of the checkout, except those that count as nested repositories.
 name_work_trees() {
-    theirs worktree list --porcelain | sed -n 's/^worktree //p' | sed 1d | head -n 20 | while IFS= read -r path; do
+    theirs worktree list --porcelain | sed -n 's/^worktree //p' | sed 1d | while IFS= read -r path; do
         [ "$path" = "$top" ] || children | grep -qxF -e "${path#"$top"/}" ||
             note "The files in $path are left out: that is another work tree of the checkout."
-    done
+    done | few
 } 2>/dev/null
 
 # Writes the files of the repository in the current directory to a tree, and sets `tree`. $1 is their prefix.
@@ -182,9 +188,9 @@ snapshot() {
     prefix=$1
     rm -f "$scratch/index"
     cp -p "$(theirs rev-parse --git-path index)" "$scratch/index" 2>/dev/null
-    theirs ls-files -v | sed -n 's/^[a-zS] //p' | head -n 20 | while IFS= read -r path; do
+    theirs ls-files -v | sed -n 's/^[a-zS] //p' | while IFS= read -r path; do
         note "Uncommitted changes to $prefix$path are left out: git was told to ignore them."
-    done
+    done | few
     # shellcheck disable=SC2016 # The inner shell expands them.
     theirs ls-files --others --modified --exclude-standard 2>/dev/null | sed 's|^|./|' | tr '\n' '\0' |
         xargs -0 sh -c '[ $# = 0 ] || find "$@" -prune -type f -size "+$0"' $((MAX_MIB * 2048)) >"$scratch/large" 2>/dev/null
@@ -202,9 +208,9 @@ snapshot() {
         theirs add --all --ignore-errors -- . "$@" </dev/null >/dev/null 2>"$scratch/errors" || echo "fatal: adding files failed" >>"$scratch/errors"
         theirs write-tree 2>>"$scratch/errors"
     )
-    grep -E '^(error|fatal|warning: could not)' "$scratch/errors" | uniq | head -n 20 | while IFS= read -r line; do
+    grep -E '^(error|fatal|warning: could not)' "$scratch/errors" | uniq | while IFS= read -r line; do
         note "Files${prefix:+ in $prefix} are left out: $line"
-    done
+    done | few
     [ -n "$tree" ]
 }
 
