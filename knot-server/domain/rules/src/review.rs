@@ -3,19 +3,23 @@
 //! The unit of a review is a branch that the space has pushed through the git gate. The review of a
 //! copy, a restored backup or an undeleted space includes the original's entries, for as long as
 //! these exist. A take-over ends the journal, but the review still works.
+//!
+//! Only a running space can compute a diff, and a review starts none. So the server that has passed a push on asks for
+//! the diffs of the branches at once, and the journal keeps them. A stop then never waits for the space's programs.
 
 mod diff;
 mod entries;
 mod file_changes;
+mod kept;
 mod output;
 mod proposals;
 mod pushes;
 mod recorder;
 mod terminal_end;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use knot_api::review::{Review, ReviewChanges};
 use knot_backups::volumes::catalogue;
 use knot_core::{
@@ -27,7 +31,7 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_facts::{
-    journal::{Kind, Line, review_mask},
+    journal::{Journals, Kind, Line, review_mask},
     mask::Mask,
 };
 use knot_server_monitoring::activity::notes::note_entry;
@@ -44,12 +48,15 @@ use knot_server_state::{
 pub use self::recorder::Recorder;
 use self::{
     diff::Asker,
+    kept::Kept,
     proposals::{Plan, is_commit},
 };
 use crate::undo::bin::Bin;
 
 /// Maximum number of spaces in one review: the space itself, and those that it was copied, restored or undeleted from.
 const MAX_SOURCES: usize = 4;
+/// Maximum number of spaces that compute diffs at once for this server to keep.
+const MAX_KEEPING: usize = 8;
 
 /// Returns a space that the caller may review. It may be a deleted one.
 pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
@@ -69,24 +76,8 @@ pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem
 /// Collects the journal of a space from all servers, asks the git hosts for its branches, and the space for their diffs.
 /// [`find`] returns the space.
 pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: bool) -> Review {
-    let (sources, servers) = (sources(app, space), members(app));
-    let mut parts = Vec::new();
-    for server in &servers {
-        parts.push(part(app, ServerId(server.id().uuid()), &sources));
-    }
-    let parts = join_all(parts).await;
-    let (mut lines, mut unreachable) = (Vec::new(), Vec::new());
-    for (server, part) in servers.iter().zip(parts) {
-        match part {
-            Some(part) => lines.extend(part),
-            None => unreachable.push(server.name.clone()),
-        }
-    }
-    // A line arrives from the server that wrote it, and from each holder of a copy.
-    let mut seen = HashSet::new();
-    lines.retain(|line| seen.insert(line.clone()));
-    drop(seen);
-    lines.sort_by_key(|line| line.at);
+    let sources = sources(app, space);
+    let (mut lines, unreachable) = collect(app, &sources).await;
     // Guests and later owners get the files, but not what another user's token has sent.
     let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
     let count = lines.len();
@@ -102,6 +93,7 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     for line in &mut lines {
         line.detail = mask.text(&line.detail);
     }
+    let kept = Kept::of(&lines);
     let mut review = entries::arrange(lines);
     review.has_withheld = has_withheld;
     (review.name, review.unreachable) = (space.name.clone(), unreachable);
@@ -113,11 +105,75 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
         review.branches = plan.branches;
         return review;
     }
-    let asker = Asker::new(app, caller, space, &mask).await;
+    let asker = Asker::new(app, Some(caller), space, &mask).await;
+    // The right to a kept diff is that to a new one.
+    let kept = if asker.is_admitted() { kept } else { Kept::of(&[]) };
     let since = since_start(&asker, space, review.base.clone());
-    let (found, ()) = tokio::join!(since, plan.compare(&asker, &mut review));
+    let (found, ()) = tokio::join!(since, plan.compare(&asker, &kept, &mask, &mut review));
     (review.diff, review.diff_problem) = found;
     review
+}
+
+/// Keeps the diffs of a space's branches after each push through this server, until the future is dropped.
+#[doc(hidden)]
+pub async fn keep_diffs(app: App, journals: Journals) {
+    let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            space = journals.next_pushed(&busy), if busy.len() < MAX_KEEPING => {
+                busy.insert(space);
+                let (app, journals) = (&app, &journals);
+                running.push(async move {
+                    keep(app, journals, space).await;
+                    space
+                });
+            }
+            Some(space) = running.next() => {
+                busy.remove(&space);
+            }
+        }
+    }
+}
+
+/// Asks a confined space for the diffs that its owner's review would show, and adds them to its journal.
+async fn keep(app: &App, journals: &Journals, id: Id<Space>) {
+    let Some(space) = app.replica.get(id) else { return };
+    let Some(about) = Line::about(&app.replica, &space) else { return };
+    let (mut lines, _) = collect(app, &sources(app, &space)).await;
+    lines.retain(|line| line.owner == about.owner);
+    let mask = review_mask(app.keys.keyring(), &space).await;
+    for line in &mut lines {
+        line.text = mask.text(&line.text);
+    }
+    let (pushed, kept) = (pushes::by_repository(&lines), Kept::of(&lines));
+    drop(lines);
+    let plan = Plan::new(app, &space, &pushed, false, &mask).await;
+    let asker = Asker::new(app, None, &space, &mask).await;
+    let answers = plan.ask_for_branches(&asker).await;
+    journals.add(id, about.with_diffs(kept.renewed(&plan.branches, answers, Timestamp::now())));
+}
+
+/// Returns the lines of all servers by time, and the names of the servers that have not sent theirs.
+async fn collect(app: &App, sources: &[(Id<Space>, Timestamp)]) -> (Vec<Line>, Vec<String>) {
+    let servers = members(app);
+    let mut parts = Vec::new();
+    for server in &servers {
+        parts.push(part(app, ServerId(server.id().uuid()), sources));
+    }
+    let parts = join_all(parts).await;
+    let (mut lines, mut unreachable) = (Vec::new(), Vec::new());
+    for (server, part) in servers.iter().zip(parts) {
+        match part {
+            Some(part) => lines.extend(part),
+            None => unreachable.push(server.name.clone()),
+        }
+    }
+    // A line arrives from the server that wrote it, and from each holder of a copy.
+    let mut seen = HashSet::new();
+    lines.retain(|line| seen.insert(line.clone()));
+    drop(seen);
+    lines.sort_by_key(|line| line.at);
+    (lines, unreachable)
 }
 
 /// Returns the diff of the files against the starting commit, and the reason why it is missing or incomplete.

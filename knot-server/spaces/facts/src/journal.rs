@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use self::store::{Part, Store};
 pub use self::{
     copies::Holders,
-    line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
+    line::{Kind, Line, MAX_DIFFS, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
     mask::review_mask,
 };
 use crate::secrets::git::Recorder;
@@ -57,6 +57,9 @@ struct Inner {
     /// This server's parts with lines that [`Journals::spread`] has not seen yet.
     changed: Mutex<BTreeSet<Part>>,
     has_changed: Notify,
+    /// The spaces with pushes that [`Journals::next_pushed`] has not returned yet.
+    pushed: Mutex<BTreeSet<Id<Space>>>,
+    has_pushed: Notify,
 }
 
 impl Journals {
@@ -64,7 +67,8 @@ impl Journals {
     pub fn new(directory: PathBuf, keyring: Keyring) -> Self {
         let store = Mutex::new(Store::new(directory));
         let (queue, changed, has_changed) = (Mutex::default(), Mutex::default(), Notify::new());
-        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed }))
+        let (pushed, has_pushed) = (Mutex::default(), Notify::new());
+        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed, pushed, has_pushed }))
     }
 
     /// Queues a line, and returns at once. If the queue is full, the journal gets a [gap](Kind::Gap) instead.
@@ -88,7 +92,27 @@ impl Journals {
         let replica = self.0.keyring.replica();
         let found = replica.get(space).or_else(|| replica.deleted(space));
         if let Some(about) = found.and_then(|found| Line::about(replica, &found)) {
-            self.add(space, about.with_event(event));
+            let line = about.with_event(event);
+            let is_push = line.kind == Kind::Push;
+            self.add(space, line);
+            if is_push {
+                self.0.pushed.lock().insert(space);
+                self.0.has_pushed.notify_one();
+            }
+        }
+    }
+
+    /// Waits for a space that has pushed through this server since it was last returned, and that is not `busy`.
+    /// Only one task may call this. Cancelling it loses no push.
+    #[doc(hidden)]
+    pub async fn next_pushed(&self, busy: &BTreeSet<Id<Space>>) -> Id<Space> {
+        loop {
+            let next = self.0.pushed.lock().difference(busy).next().copied();
+            if let Some(space) = next {
+                self.0.pushed.lock().remove(&space);
+                return space;
+            }
+            self.0.has_pushed.notified().await;
         }
     }
 

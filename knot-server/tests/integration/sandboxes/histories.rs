@@ -181,7 +181,8 @@ impl Scene {
         let journals = self.home.lock().journals.clone();
         let written = journals.read(self.space).await.unwrap();
         let are_copied = async || {
-            let copies = self.journals.read_copies(self.space).await;
+            let mut copies = self.journals.read_copies(self.space).await;
+            copies.extend(self.journals.read(self.space).await.unwrap());
             let missing = written.iter().find(|line| !copies.contains(line));
             missing.map_or(Ok(()), |line| Err(format!("no copy of {line:?}")))
         };
@@ -306,6 +307,36 @@ async fn a_journal_outlives_one_holder_after_the_other() {
     // The lines still count as their writer's.
     holder.keep(writer, space, lines.clone()).await.unwrap();
     assert_eq!(holder.read_copies(space).await, lines);
+}
+
+#[tokio::test]
+async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
+    let Some(forge) = forge() else { return };
+    let scene = Scene::start(&forge, 0).await;
+    // The pushes go through the server that makes the review.
+    scene.home.lock().journals = scene.journals.clone();
+    for (verb, number) in [("begin", 12), ("submodule", 412)] {
+        scene.step(verb, number).await;
+    }
+    let keeping =
+        knot_server_rules::review::keep_diffs(scene.server.app.clone(), scene.journals.clone());
+    let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+    let are_kept = async || {
+        let lines = scene.journals.read(scene.space).await.unwrap();
+        lines.iter().find_map(Line::diffs).map(drop).ok_or_else(|| "no diffs".to_owned())
+    };
+    until(are_kept).await.unwrap();
+
+    scene.server.agents.fail_with(ReachError::NotRunning);
+    let review = scene.judge().await;
+    assert!(review.branches[0].changes.notes.concat().contains("was kept at"), "{review:?}");
+    assert!(review.commands.is_empty() && !review.has_gaps, "{review:?}");
+    assert!(review.unpushed.unwrap().problem.unwrap().contains("unpushed commits are left out"));
+
+    scene.step("main_moves", 513).await;
+    assert!(scene.judge().await.branches[0].changes.notes.concat().contains("was then at"));
+    scene.step("colleague_helps", 614).await;
+    assert_eq!(scene.review().await.branches[0].changes.diff, None);
 }
 
 #[tokio::test]

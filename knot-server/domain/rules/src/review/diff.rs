@@ -15,7 +15,7 @@ use knot_core::{
 use knot_facts::mask::Mask;
 use knot_server_state::{
     access::{self, Caller, Feature, Lookup},
-    app::{App, agent_stream},
+    app::{App, ReachError, agent_stream},
 };
 use tokio::time::timeout;
 
@@ -29,19 +29,25 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The way into a space.
 pub(super) struct Asker<'a> {
     app: &'a App,
-    /// The space, or why the caller may run nothing there.
-    space: Result<Id<Space>, String>,
+    space: Id<Space>,
+    /// Why the caller may run nothing there, if so.
+    admitted: Result<(), String>,
     mask: &'a Mask,
 }
 
 impl<'a> Asker<'a> {
+    /// Without a caller, the server asks for itself.
     pub(super) async fn new(
         app: &'a App,
-        caller: &Caller,
+        caller: Option<&Caller>,
         space: &Doc<Space>,
         mask: &'a Mask,
     ) -> Self {
-        Self { app, space: admit(app, caller, space).await, mask }
+        Self { app, space: space.id(), admitted: admit(app, caller, space).await, mask }
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.admitted.is_ok()
     }
 
     /// Runs the script with these arguments.
@@ -53,7 +59,10 @@ impl<'a> Asker<'a> {
     }
 
     async fn run(&self, arguments: Vec<String>, output: &mut Output<'_>) -> Result<(), String> {
-        let space = self.space.clone()?;
+        self.admitted.clone()?;
+        if self.app.replica.get(self.space).is_none() {
+            return Err("the space is deleted; undelete it and start it for a new diff".to_owned());
+        }
         let mut words = Vec::from(["sh", "-c", SCRIPT, "sh"].map(str::to_owned));
         words.extend(arguments);
         let open = Open::Exec(CommandSpec {
@@ -63,9 +72,14 @@ impl<'a> Asker<'a> {
             job: Some(Job::limited_to(TIME_LIMIT.as_secs())),
             ..CommandSpec::default()
         });
-        let opened = agent_stream::open(&*self.app.reach, space, &open).await;
-        let mut session = opened
-            .map_err(|error| format!("{error}; `knot space fetch` needs no running space"))?;
+        let opened = agent_stream::open(&*self.app.reach, self.space, &open).await;
+        let mut session = opened.map_err(|error| match error {
+            ReachError::NotRunning => {
+                "the space is not running; `knot space fetch` gets its commits without a start"
+                    .to_owned()
+            }
+            error => format!("{error}; `knot space fetch` needs no running space"),
+        })?;
         let mut errors = Vec::<u8>::new();
         loop {
             let frame: Option<FromAgent> =
@@ -89,12 +103,10 @@ impl<'a> Asker<'a> {
     }
 }
 
-async fn admit(app: &App, caller: &Caller, space: &Doc<Space>) -> Result<Id<Space>, String> {
-    if app.replica.get(space.id()).is_none() {
-        return Err("the space was deleted: undelete it and start it to see the diff".to_owned());
+async fn admit(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Result<(), String> {
+    if let Some(caller) = caller {
+        Lookup::new(app).check_entry(caller, space).map_err(|problem| problem.detail)?;
     }
-    Lookup::new(app).check_entry(caller, space).map_err(|problem| problem.detail)?;
     let allowed = access::check_feature(&app.replica, space, Feature::Exec).await;
-    allowed.map_err(|disabled| disabled.to_string())?;
-    Ok(space.id())
+    allowed.map_err(|disabled| disabled.to_string())
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use knot_api::review::{ProposedBranch, Review};
+use knot_api::review::{ProposedBranch, Review, ReviewChanges};
 use knot_core::{
     id::Id,
     model::{Space, User},
@@ -20,6 +20,7 @@ use knot_server_state::app::App;
 
 use super::{
     diff::Asker,
+    kept::Kept,
     pushes::{Repository, Span},
 };
 
@@ -139,8 +140,8 @@ impl Plan {
         }
     }
 
-    /// Adds the branches with their changes to a review, and the work that is not pushed.
-    pub(super) async fn compare(self, asker: &Asker<'_>, review: &mut Review) {
+    /// Returns the space's answers about the first branches.
+    pub(super) async fn ask_for_branches(&self, asker: &Asker<'_>) -> Vec<ReviewChanges> {
         let mut asked = Vec::new();
         for (branch, Target { commit, guess }) in self.branches.iter().zip(&self.targets) {
             if asked.len() < MAX_COMPARED {
@@ -150,17 +151,32 @@ impl Plan {
                 asked.push(asker.ask(words));
             }
         }
+        join_all(asked).await
+    }
+
+    /// Adds the branches with their changes to a review, and the work that is not pushed.
+    pub(super) async fn compare(
+        self,
+        asker: &Asker<'_>,
+        kept: &Kept,
+        mask: &Mask,
+        review: &mut Review,
+    ) {
         let words = self.unpushed(review);
         let unpushed = async move { Some(asker.ask(words?).await) };
-        let (answers, unpushed) = tokio::join!(join_all(asked), unpushed);
+        let (answers, mut unpushed) = tokio::join!(self.ask_for_branches(asker), unpushed);
+        if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
+            why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
+        }
         (review.branches, review.unpushed) = (self.branches, unpushed);
         let mut answers = answers.into_iter();
         for branch in &mut review.branches {
-            let Some(mut changes) = answers.next() else {
+            let Some(answer) = answers.next() else {
                 let why = "too many branches were pushed to compare all: use `knot space fetch`";
                 branch.changes.problem = Some(why.to_owned());
                 continue;
             };
+            let mut changes = kept.complete(branch, answer, mask);
             branch.changes.notes.append(&mut changes.notes);
             changes.notes = std::mem::take(&mut branch.changes.notes);
             branch.changes = changes;

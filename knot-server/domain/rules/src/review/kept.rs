@@ -1,0 +1,145 @@
+//! The diffs that a journal keeps, for a review while the space gives none. These are pure functions.
+//!
+//! A kept diff belongs to one commit of one branch, and never stands in for another.
+
+use knot_api::review::{ProposedBranch, ReviewChanges};
+use knot_core::clock::Timestamp;
+use knot_facts::{
+    journal::{Line, MAX_DIFFS},
+    mask::Mask,
+};
+use serde::{Deserialize, Serialize};
+
+/// A branch whose changes are an answer of the space, and the time of that answer.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Diff {
+    at: Timestamp,
+    branch: ProposedBranch,
+}
+
+/// The kept diffs of all servers.
+pub(super) struct Kept(Vec<Diff>);
+
+impl Kept {
+    pub(super) fn of(lines: &[Line]) -> Self {
+        let all = lines.iter().filter_map(Line::diffs).flat_map(str::lines);
+        Self(all.filter_map(|json| serde_json::from_str(json).ok()).collect())
+    }
+
+    fn find(&self, wanted: &ProposedBranch) -> Option<&Diff> {
+        let same = self.0.iter().filter(|Diff { branch, .. }| {
+            (&branch.repository, &branch.branch, &branch.commit)
+                == (&wanted.repository, &wanted.branch, &wanted.commit)
+        });
+        same.max_by_key(|diff| (diff.branch.target_commit == wanted.target_commit, diff.at))
+    }
+
+    /// Returns the text to keep from now on: a line of JSON for each branch that fits. An earlier diff replaces a
+    /// missing answer.
+    pub(super) fn renewed(
+        &self,
+        branches: &[ProposedBranch],
+        answers: Vec<ReviewChanges>,
+        at: Timestamp,
+    ) -> String {
+        let mut text = String::new();
+        for (branch, changes) in branches.iter().zip(answers) {
+            let mut new = Diff { at, branch: branch.clone() };
+            new.branch.changes = changes;
+            let diff = match self.find(branch) {
+                Some(earlier) if new.branch.changes.problem.is_some() => earlier,
+                _ if new.branch.changes.diff.is_none() => continue,
+                _ => &new,
+            };
+            if let Ok(json) = serde_json::to_string(diff)
+                && text.len() + json.len() < MAX_DIFFS
+            {
+                text.push_str(&json);
+                text.push('\n');
+            }
+        }
+        text
+    }
+
+    /// Returns the space's answer about a branch if that has a diff, and otherwise the kept one with its origin.
+    pub(super) fn complete(
+        &self,
+        branch: &ProposedBranch,
+        mut answer: ReviewChanges,
+        mask: &Mask,
+    ) -> ReviewChanges {
+        if answer.diff.is_some() {
+            return answer;
+        }
+        let why = answer.problem.take().unwrap_or_default();
+        let Some(Diff { at, branch: then }) = self.find(branch) else {
+            answer.problem = Some(format!("no diff of this commit was kept, and {why}"));
+            return answer;
+        };
+        let mut changes = then.changes.clone();
+        // The mask can have grown since.
+        let texts = changes.diff.iter_mut().chain(&mut changes.problem).chain(&mut changes.notes);
+        for text in texts.chain([&mut changes.submodule_diff]) {
+            *text = mask.text(text);
+        }
+        changes.notes.push(format!("This diff of the commit was kept at {at}. At present, {why}."));
+        if let Some(target) = &then.target_commit
+            && then.target_commit != branch.target_commit
+        {
+            changes.notes.push(format!(
+                "The target was then at {target}, which is not its confirmed commit now. If it was rewritten, or has \
+                 merged a part of the branch, a merge changes something else."
+            ));
+        }
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn branch(commit: &str, target: &str) -> ProposedBranch {
+        let mut branch = ProposedBranch::default();
+        (branch.commit, branch.target_commit) = (commit.to_owned(), Some(target.to_owned()));
+        branch
+    }
+
+    fn answer(diff: Option<&str>) -> ReviewChanges {
+        let mut changes = ReviewChanges::default();
+        changes.diff = diff.map(str::to_owned);
+        changes.problem = diff.is_none().then(|| "stopped".to_owned());
+        changes
+    }
+
+    fn renew(kept: &Kept, answers: &[(&str, Option<&str>)]) -> Kept {
+        let branches = Vec::from_iter(answers.iter().map(|(commit, _)| branch(commit, "0a")));
+        let answers = answers.iter().map(|(_, diff)| answer(*diff)).collect();
+        Kept::of(&[Line::default().with_diffs(kept.renewed(&branches, answers, Timestamp(1)))])
+    }
+
+    #[test]
+    fn a_kept_diff_serves_only_its_commit_and_names_a_moved_target() {
+        let kept = renew(&Kept::of(&[]), &[("1a", Some("+hidden\n"))]);
+        let mut mask = Mask::default();
+        mask.add_whole("hidden");
+        let shown =
+            |commit, target, diff| kept.complete(&branch(commit, target), answer(diff), &mask);
+        assert_eq!(shown("1a", "0a", Some("+new\n")), answer(Some("+new\n")));
+        let same = shown("1a", "0a", None);
+        assert_eq!((same.lines(), same.notes.len(), &same.problem), (vec!["+***"], 1, &None));
+        assert!(shown("1a", "0b", None).notes[1].contains("was then at 0a"));
+        let other = shown("1b", "0a", None);
+        assert!(other.diff.is_none() && other.problem.unwrap().contains("no diff of this commit"));
+    }
+
+    #[test]
+    fn neither_a_failure_nor_a_long_diff_displaces_another() {
+        let long = "x".repeat(MAX_DIFFS);
+        let first = renew(&Kept::of(&[]), &[("1a", Some("+a\n")), ("1b", Some("+b\n"))]);
+        let second = renew(&first, &[("1c", Some(long.as_str())), ("1d", None), ("1a", None)]);
+        let diffs = second.0.iter().map(|diff| diff.branch.changes.diff.as_deref());
+        assert_eq!(Vec::from_iter(diffs), [Some("+a\n")]);
+    }
+}
