@@ -406,8 +406,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
         Command::Postpone { name, by } => stops::postpone(context, &name, by).await,
         Command::Extend { name, by, for_ever: _ } => lifetime::extend(context, &name, by).await,
         Command::Review { name, no_diff } => review::show(context, &name, no_diff).await,
-        Command::Fetch { name, upload_pack: Some(_), .. } => {
-            fetch::upload_pack(context, &name).await
+        Command::Fetch { name, upload_pack: Some(path), .. } => {
+            fetch::upload_pack(context, &name, &path).await
         }
         Command::Fetch { name, branch, .. } => fetch::run(context, &name, branch.as_deref()).await,
         Command::TakeOver { name } => lifetime::take_over(context, &name).await,

@@ -7,11 +7,14 @@
 //! branch that the review lists for the space's repository, from the git host if necessary. If one of these commits is
 //! missing or incomplete, the command fails, and the ref stays as it was. It never starts the space.
 //!
-//! Submodules and the files of Git LFS are not fetched. Like any remote, the space learns the ids of the clone's recent
-//! commits. The confined token of the space needs no right to push.
+//! The same holds for the [submodules] that the clone has checked out. The files of Git LFS are not fetched.
+//!
+//! Like any remote, the space learns the ids of the clone's recent commits. The confined token of the space needs
+//! no right to push.
 
 mod clone;
 mod stopped;
+mod submodules;
 
 use std::{collections::BTreeMap, env};
 
@@ -27,6 +30,7 @@ use serde_json::json;
 use self::{
     clone::{Repository, Source, UPLOAD_PACK},
     stopped::Snapshot,
+    submodules::{Checkouts, Outcome},
 };
 use crate::client::{ApiResponse, Client};
 use crate::context::Context;
@@ -34,6 +38,7 @@ use crate::ensure_running::{Entry, ensure_running};
 use crate::exec;
 use crate::failure::Failure;
 use crate::ssh_config::started_path;
+use crate::text::clean;
 
 pub(super) async fn run(
     context: &Context,
@@ -47,24 +52,23 @@ pub(super) async fn run(
     clone.git(&["rev-parse", "--git-dir"]).await.map_err(failed)?;
     let mut pushed = pushed_branches(&client, &space).await?;
     pushed.retain(|one| branch.is_none_or(|branch| one.branch == branch));
+    let own = space.repository.as_ref().and_then(|own| Url::parse(&own.url).ok());
+    let (pushed, others): (Vec<_>, Vec<_>) = pushed.into_iter().partition(|one| {
+        let url = Url::parse(&one.repository).ok();
+        url.zip(own.as_ref()).is_some_and(|(url, own)| url.same_repository(own))
+    });
 
-    let snapshot = match (space.desired, space.observed) {
-        (Desired::Running, Observed::Failed) if space.enterable => None,
-        (Desired::Stopped, _) | (_, Observed::Failed) => {
-            Some(Snapshot::take(context, &clone, &space).await?)
-        }
+    let runs = match (space.desired, space.observed) {
+        (Desired::Running, Observed::Failed) if space.enterable => true,
+        (Desired::Stopped, _) | (_, Observed::Failed) => false,
         _ => {
             // In these states, this only waits for a start that is under way.
             ensure_running(context, &client, space.clone(), Entry::Program).await?;
-            None
+            true
         }
     };
-    let source = match &snapshot {
-        Some(snapshot) => snapshot.source(),
-        None => Source::served_by(&transport().ok_or_else(|| {
-            Failure::local("cannot pass this command to git: its path or the current directory is missing, or not UTF-8")
-        })?, "."),
-    };
+    let remote = Remote { context, space: &space, runs };
+    let (source, _snapshot) = remote.open(".", &clone).await?;
     let wanted = branch.map_or_else(|| "HEAD".to_owned(), |branch| format!("refs/heads/{branch}"));
     let found = clone.look_up(&source, &wanted).await.map_err(failed)?;
     // A continued space can lack a branch that it has pushed.
@@ -81,22 +85,67 @@ pub(super) async fn run(
     let obtained = clone.obtain(&commit, &[&source]).await;
     obtained
         .map_err(|cause| failed(visible(&format!("this clone has not got {commit}: {cause}"))))?;
+    let mut commits = vec![commit.as_str()];
+    commits.extend(pushed.iter().map(|one| one.commit.as_str()));
+    let outcome = Checkouts::of(&clone).await.fetch(&remote, &commits, &others).await;
+    let outcome = outcome.map_err(|cause| failed(visible(&cause)))?;
+    for warning in &outcome.left_out {
+        eprintln!("knot: warning: {}", clean(warning));
+    }
     let (target, reference) = (format!("knot/{}", space.name), format!("refs/knot/{}", space.name));
     clone.git(&["update-ref", &reference, &commit]).await.map_err(failed)?;
 
     let listed = pushed.iter().map(|one| json!({"branch": one.branch, "commit": one.commit}));
-    let result = json!({"ref": reference, "commit": commit, "pushed": Vec::from_iter(listed)});
-    context.output.show(&result, |_| visible(&text(&target, &commit, &pushed)))
+    let inner =
+        outcome.fetched.iter().map(|(path, commit)| json!({"path": path, "commit": commit}));
+    let result = json!({
+        "ref": reference, "commit": commit, "pushed": Vec::from_iter(listed),
+        "submodules": Vec::from_iter(inner), "left_out": outcome.left_out,
+    });
+    context.output.show(&result, |_| visible(&text(&target, &commit, &pushed, &outcome)))
 }
 
-/// Returns the branches that a space has pushed to its own repository, and warns about the others.
+/// The way to the repositories of a space.
+struct Remote<'a> {
+    context: &'a Context,
+    space: &'a Space,
+    runs: bool,
+}
+
+impl Remote<'_> {
+    /// Returns the source for a directory below `.git` in the space. Keep the snapshot while you use the source.
+    async fn open(
+        &self,
+        below: &str,
+        to: &Repository,
+    ) -> Result<(Source, Option<Snapshot>), Failure> {
+        if !self.runs {
+            let snapshot = Snapshot::take(self.context, to, self.space, below).await?;
+            return Ok((snapshot.source(), Some(snapshot)));
+        }
+        let command = transport().ok_or_else(|| {
+            Failure::local("cannot pass this command to git: its path or the current directory is missing, or not UTF-8")
+        })?;
+        Ok((Source::served_by(&command, below), None))
+    }
+}
+
+impl submodules::Space for Remote<'_> {
+    async fn send(&self, from: &str, commit: &str, to: &Repository) -> Result<(), String> {
+        let (source, _snapshot) =
+            self.open(from, to).await.map_err(|failure| failure.to_string())?;
+        to.obtain(commit, &[&source]).await
+    }
+}
+
+/// Returns the branches that a space has pushed through the git gate.
 async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedBranch>, Failure> {
-    let Some(own) = space.repository.as_ref().and_then(|own| Url::parse(&own.url).ok()) else {
+    if space.repository.is_none() && space.confined_to.is_none() {
         return Ok(Vec::new());
-    };
+    }
     let (target, query) = (routes::REVIEW_SPACE.at([&space.id]), [("no_diff", "true")]);
     let response: Result<ApiResponse<Review>, Failure> = client.query(&target, &query).await;
-    let mut review = match response {
+    let review = match response {
         // A confined token may read no review, and older servers have none.
         Err(failure) if failure.has_code("forbidden") || failure.has_code("not_found") => {
             return Ok(Vec::new());
@@ -109,27 +158,10 @@ async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedB
             .iter()
             .for_each(|warning| eprintln!("knot: warning: {}", visible(warning)));
     }
-    review.branches.retain(|ProposedBranch { repository, branch, commit, .. }| {
-        let is_own = Url::parse(repository).is_ok_and(|url| url.same_repository(&own));
-        if !is_own {
-            let warning = left_out(repository, branch, commit);
-            eprintln!("knot: warning: {}", visible(&warning));
-        }
-        is_own
-    });
     Ok(review.branches)
 }
 
-/// Returns the warning about a branch of another repository. The space chooses the names, so the command quotes them.
-fn left_out(repository: &str, branch: &str, commit: &str) -> String {
-    let warning = format!("{branch} is left out: it is pushed to {repository}, at {commit}");
-    match shlex::try_join(["git", "fetch", "--", repository, commit]) {
-        Ok(command) => format!("{warning}; in a clone of that repository, run `{command}`"),
-        Err(_) => warning,
-    }
-}
-
-fn text(target: &str, commit: &str, pushed: &[ProposedBranch]) -> String {
+fn text(target: &str, commit: &str, pushed: &[ProposedBranch], outcome: &Outcome) -> String {
     let mut text = format!(
         "Fetched {target} at {commit}; after `git pull`, read it with `git diff HEAD...{target}`\n"
     );
@@ -142,15 +174,18 @@ fn text(target: &str, commit: &str, pushed: &[ProposedBranch]) -> String {
             ),
         };
     }
+    for (path, commit) in &outcome.fetched {
+        text += &format!("{path} has {commit}; read it there with `git diff HEAD...{commit}`\n");
+    }
     text
 }
 
-/// Connects stdin and stdout to `git upload-pack` in the space.
-pub(super) async fn upload_pack(context: &Context, name: &str) -> Result<(), Failure> {
+/// Connects stdin and stdout to `git upload-pack` in the space, for a directory below its `.git`.
+pub(super) async fn upload_pack(context: &Context, name: &str, below: &str) -> Result<(), Failure> {
     let script =
-        format!(r#"directory=$(git rev-parse --git-dir) && exec {UPLOAD_PACK} "$directory""#);
+        format!(r#"directory=$(git rev-parse --git-dir) && exec {UPLOAD_PACK} "$directory/$1""#);
     let open = Open {
-        command: ["sh", "-c", script.as_str()].map(str::to_owned).into(),
+        command: ["sh", "-c", script.as_str(), "sh", below].map(str::to_owned).into(),
         environment: BTreeMap::new(),
         directory: None,
         terminal: None,
@@ -171,16 +206,4 @@ fn transport() -> Option<String> {
         line = format!("{line} {}", shlex::try_quote(word.to_str()?).ok()?);
     }
     Some(line + " --upload-pack")
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_branch_of_another_repository_comes_with_its_git_command() {
-        for url in ["https://git.example/lib.git", "https://git.example/a b;$(c)"] {
-            let warning = super::left_out(url, "knot/fix", "abc123");
-            let words = shlex::split(warning.split('`').nth(1).unwrap()).unwrap();
-            assert_eq!(words, ["git", "fetch", "--", url, "abc123"]);
-        }
-    }
 }

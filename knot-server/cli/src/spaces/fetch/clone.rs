@@ -78,6 +78,15 @@ impl Repository {
 
     /// Runs git. Returns its output, or the cause of its failure.
     pub(super) async fn git(&self, arguments: &[&str]) -> Result<String, String> {
+        self.git_within(MAX_OUTPUT, arguments).await
+    }
+
+    /// Like [`Self::git`], with another limit for the output, in bytes.
+    pub(super) async fn git_within(
+        &self,
+        limit: u64,
+        arguments: &[&str],
+    ) -> Result<String, String> {
         let failed = |error: std::io::Error| format!("cannot run git: {error}");
         let mut git = Command::new("git")
             .args(arguments)
@@ -87,7 +96,11 @@ impl Repository {
             .kill_on_drop(true)
             .spawn()
             .map_err(failed)?;
-        let (output, messages) = tokio::join!(text(git.stdout.take()), text(git.stderr.take()));
+        let (output, messages) =
+            tokio::join!(text(git.stdout.take(), limit), text(git.stderr.take(), MAX_OUTPUT));
+        if output.len() as u64 >= limit {
+            return Err(format!("git has printed more than {limit} bytes"));
+        }
         if git.wait().await.map_err(failed)?.success() {
             return Ok(output);
         }
@@ -98,10 +111,10 @@ impl Repository {
     }
 }
 
-async fn text(stream: Option<impl AsyncRead + Unpin>) -> String {
+async fn text(stream: Option<impl AsyncRead + Unpin>, limit: u64) -> String {
     let mut bytes = Vec::new();
     if let Some(stream) = stream {
-        stream.take(MAX_OUTPUT).read_to_end(&mut bytes).await.ok();
+        stream.take(limit).read_to_end(&mut bytes).await.ok();
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }

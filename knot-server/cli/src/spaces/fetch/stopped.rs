@@ -16,10 +16,12 @@ const PARTS: [&str; 5] = ["HEAD", "packed-refs", "shallow", "refs", "objects"];
 pub(super) struct Snapshot(PathBuf);
 
 impl Snapshot {
+    /// Copies the repository in a directory below the space's `.git`, which is `.` or begins with `./`.
     pub(super) async fn take(
         context: &Context,
         clone: &Repository,
         space: &Space,
+        below: &str,
     ) -> Result<Self, Failure> {
         let folder = space.repository.as_ref().and_then(|one| one.folder.as_deref());
         let folder = folder.ok_or_else(|| {
@@ -44,7 +46,8 @@ impl Snapshot {
             &path,
         ];
         clone.git(&init).await.map_err(Failure::local)?;
-        cp::from_nearest(context, &space.id, (folder, ".git"), &PARTS, &snapshot.0).await?;
+        let name = format!(".git{}", below.strip_prefix('.').unwrap_or(below));
+        cp::from_nearest(context, &space.id, (folder, name.as_str()), &PARTS, &snapshot.0).await?;
         // It can name other directories of this machine.
         let info = snapshot.0.join("objects/info");
         fs::remove_dir_all(&info).map_err(|error| {
