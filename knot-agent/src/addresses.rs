@@ -19,7 +19,7 @@ use tokio::{fs, io::AsyncReadExt as _};
 use crate::dns;
 
 /// The first argument of a second agent, which a home runs if the engine cannot write the file itself.
-/// The next argument is the file's content.
+/// The next arguments are the parts of the file's content.
 pub const STORE: &str = "--store-addresses";
 
 /// Maximum number of bytes to read from the file.
@@ -81,9 +81,9 @@ pub(crate) async fn from_home(server: &ServerAddress) -> Option<SocketAddr> {
     addresses.get(&server.id).copied().filter(|address| is_other(server, *address))
 }
 
-/// Writes the first argument into the home's file.
-pub fn store(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let (path, content) = (path(), arguments.next().unwrap_or_default());
+/// Writes the arguments into the home's file.
+pub fn store(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let (path, content) = (path(), arguments.collect::<OsString>());
     if let Err(error) = std::fs::write(&path, content.as_encoded_bytes()) {
         eprintln!("knot-agent: cannot write {}: {error}", path.display());
         return ExitCode::FAILURE;

@@ -2,7 +2,7 @@
 
 use std::{fs, sync::Arc};
 
-use knot_protocol::agent::workspace::{SERVICES_PATH, ServicePorts};
+use knot_protocol::agent::workspace::{ANNOUNCEMENT_PATH, SERVICES_PATH, ServicePorts};
 use parking_lot::Mutex;
 
 use super::{Neighbourhood, Neighbours};
@@ -28,9 +28,9 @@ impl Current {
     /// Takes up a new announcement, and returns the ports in it.
     pub(crate) fn read(&self) -> Option<ServicePorts> {
         let mut current = self.0.lock();
-        let json = fs::read(SERVICES_PATH).ok()?;
+        let json = fs::read(ANNOUNCEMENT_PATH).or_else(|_| fs::read(SERVICES_PATH)).ok()?;
         let (ports, apart) = announcement(&json).ok()?;
-        // An agent that is not root may not remove it, and its container is never saved.
+        // No saved image may have that file. An agent that is not root cannot remove it, but is never saved.
         let _ = fs::remove_file(SERVICES_PATH);
         if current.as_ref().is_some_and(|(last, _)| *last == json) {
             return None;

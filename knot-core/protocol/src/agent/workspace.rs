@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 /// File with the agent's variables, as a JSON object. It replaces the environment in a container that
 /// will be saved as an image. The agent removes it.
 pub const SETTINGS_PATH: &str = "/.knot-settings";
-/// File with [`ServicePorts`], which the home writes once the services have started. The agent removes it.
+/// File with [`ServicePorts`], which the home writes once the services have started, and after the restart of one.
+/// Engines keep `/dev` in memory, so no saved image has it. Only root can write there.
+pub const ANNOUNCEMENT_PATH: &str = "/dev/.knot-services";
+/// Replaces [`ANNOUNCEMENT_PATH`] in a container of an older release, or with the `/dev` of its host. The agent removes it.
 pub const SERVICES_PATH: &str = "/.knot-services";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
@@ -49,7 +52,7 @@ pub struct Workspace {
     pub dotfiles: Option<String>,
     /// The set-up of a development container. The agent then runs as root.
     pub container: Option<DevContainer>,
-    /// Whether to wait for [`SERVICES_PATH`] before the first command.
+    /// Whether to wait for [`ANNOUNCEMENT_PATH`] before the first command.
     pub has_services: bool,
     /// Problems that the home has met, for users who open a terminal.
     pub notices: Vec<String>,

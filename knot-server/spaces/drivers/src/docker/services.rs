@@ -8,9 +8,9 @@ use std::{
 use bollard::models::{ContainerSummaryStateEnum, ExecConfig};
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use knot_core::agent::{
-    ADDRESSES_VARIABLE,
+    ADDRESSES_VARIABLE, RUNTIME_PATH,
     system::MEASURE,
-    workspace::{DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts},
+    workspace::{ANNOUNCEMENT_PATH, DEPENDENCIES_PATH, SERVICES_PATH, ServicePorts},
 };
 use knot_engine::{
     Check, CommandStream, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount,
@@ -25,7 +25,10 @@ use super::{
     addresses::Place,
     agent::AGENT_PATH,
     authorities,
-    engine::{Client, EngineResult, Entry, exec, failure::is_timeout},
+    engine::{
+        Client, EngineResult, Entry, exec,
+        failure::{is_timeout, refusal},
+    },
     hosts::{HOSTS_TIMEOUT, hosts_command},
     image, images,
     labels::{SERVICE, SERVICE_CONTAINER, SUPERVISED, label},
@@ -35,8 +38,10 @@ use super::{
     stop, supervision, volume,
 };
 
-/// The argument with which the agent writes the next one to the file in [`ADDRESSES_VARIABLE`].
+/// The argument with which the agent writes the next ones to the file in [`ADDRESSES_VARIABLE`].
 const STORE: &str = "--store-addresses";
+/// Maximum length of one of those, in characters. Linux refuses an argument of 128 KiB.
+const MAX_PART_LEN: usize = 16 << 10;
 /// How long one health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long measuring the system of a service may take.
@@ -152,6 +157,19 @@ impl Docker {
         exec::as_root(client, id, command, limit).await
     }
 
+    /// Gives the agent of an instance the announcement of its services, outside the layer that a save reads.
+    async fn announce(&self, client: &Client, instance: &Instance, json: &str) -> EngineResult<()> {
+        let id = &instance.id.0;
+        // A container lacks this mount if it has the host's `/dev`, which other spaces share, or is of an older release.
+        let in_memory = client.inspect(id).await?.and_then(|found| found.host_config?.tmpfs);
+        if !in_memory.is_some_and(|all| all.contains_key(RUNTIME_PATH)) {
+            return tell(client, instance, SERVICES_PATH, json.as_bytes()).await;
+        }
+        // An upload would land below the mount.
+        let _running = self.paused.keep_running(id).await;
+        store(client, id, ANNOUNCEMENT_PATH, json).await
+    }
+
     async fn run_check(&self, client: &Client, service: &Service) -> Result<(), FailedCheck> {
         let like = self.systems.like_service(&service.id);
         let _running = self.paused.keep_running(&service.id).await;
@@ -241,8 +259,8 @@ impl Services for Docker {
         neighbourhood: &'a Neighbourhood,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("tell the space about its services", move |client| async move {
-            let json = serde_json::to_vec(&(ports, neighbourhood))?;
-            tell(&client, instance, SERVICES_PATH, &json).await
+            let json = serde_json::to_string(&(ports, neighbourhood))?;
+            self.announce(&client, instance, &json).await
         }))
     }
 
@@ -432,7 +450,7 @@ impl Services for Docker {
         ports: &'a ServicePorts,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("tell the space about its services", move |client| async move {
-            tell(&client, instance, SERVICES_PATH, &serde_json::to_vec(ports)?).await
+            self.announce(&client, instance, &serde_json::to_string(ports)?).await
         }))
     }
 
@@ -491,14 +509,22 @@ pub(super) async fn tell(
         // Docker copies no file once the instance has deleted the source of a bind.
         Err(failure) if client.about.mounts_parts() && !is_timeout(&failure) => {
             let content = String::from_utf8_lossy(content);
-            let command = [AGENT_PATH, STORE, &*content].map(str::to_owned);
-            let (user, env) =
-                (Some("0".to_owned()), Some(vec![format!("{ADDRESSES_VARIABLE}={path}")]));
-            let like = ExecConfig { user, env, ..ExecConfig::default() };
-            let stored = exec::run(client, &instance.id.0, &command, like, HOSTS_TIMEOUT).await;
-            if matches!(stored, Ok((0, _))) { Ok(()) } else { Err(failure) }
+            store(client, &instance.id.0, path, &content).await.or(Err(failure))
         }
         written => written,
+    }
+}
+
+/// Lets the agent's program write a file in a running container.
+async fn store(client: &Client, id: &str, path: &str, content: &str) -> EngineResult<()> {
+    let characters = Vec::from_iter(content.chars());
+    let mut command = vec![AGENT_PATH.to_owned(), STORE.to_owned()];
+    command.extend(characters.chunks(MAX_PART_LEN).map(|part| part.iter().collect::<String>()));
+    let (user, env) = (Some("0".to_owned()), Some(vec![format!("{ADDRESSES_VARIABLE}={path}")]));
+    let like = ExecConfig { user, env, ..ExecConfig::default() };
+    match exec::run(client, id, &command, like, HOSTS_TIMEOUT).await? {
+        (0, _) => Ok(()),
+        (_, output) => Err(refusal(output.trim())),
     }
 }
 

@@ -64,20 +64,6 @@ pub(crate) fn lost_a_process(failure: &Failure) -> bool {
     engine_message(failure).contains("/cgroup: no such process")
 }
 
-/// Returns whether a file vanished or changed its size while the engine was saving its container.
-pub(crate) fn met_a_changing_file(failure: &Failure) -> bool {
-    const CAUSES: [&str; 6] = [
-        "no such file or directory",
-        "not a directory",
-        "write too long",
-        "missed writing",
-        "short write",
-        "unexpected EOF",
-    ];
-    let message = engine_message(failure);
-    is_answer(failure) && CAUSES.iter().any(|words| message.contains(words))
-}
-
 /// Returns whether a network has no free address, in the words of Docker, netavark or CNI.
 fn is_network_full(cause: &str) -> bool {
     const CAUSES: [&str; 3] =
