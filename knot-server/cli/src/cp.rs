@@ -61,17 +61,29 @@ pub(crate) struct Cp {
     /// Do not start a space that is stopped or has failed; use the files that survive a stop
     #[arg(long)]
     no_start: bool,
+    /// Read a volume that nothing mounts, at SPACE:/.volumes/NAME; the space may run or not
+    #[arg(long)]
+    unused: bool,
     #[command(flatten)]
     reconnect: Reconnect,
 }
 
 /// Copies files between this machine and a space.
 pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
-    let Cp { source, target, recursive, no_start, reconnect } = options;
-    let reach = if no_start { Reach::AlsoStopped } else { Reach::Running };
+    let Cp { source, target, recursive, no_start, unused, reconnect } = options;
+    let reach = match (unused, no_start) {
+        (true, _) => Reach::Unused,
+        (false, true) => Reach::AlsoStopped,
+        (false, false) => Reach::Running,
+    };
     let progress = Progress::new("copying", context.shows_progress());
     let mut copied = Copied::new(progress);
     match (CopyPath::parse(&source), CopyPath::parse(&target)) {
+        (CopyPath::Local(_), CopyPath::Remote { .. }) if unused => {
+            return Err(Failure::usage(
+                "--unused only reads: attach the volume to change its files",
+            ));
+        }
         (CopyPath::Local(from), CopyPath::Remote { space, path }) => {
             let mut into = None;
             let copy = async |files: &mut Files, copied: &mut Copied| {

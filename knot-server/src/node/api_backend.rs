@@ -77,6 +77,29 @@ impl AsyncRead for LocalReply {
     }
 }
 
+impl Agents {
+    /// Opens a stream on which the home of a space serves its files through a helper.
+    async fn open_files(
+        &self,
+        home: ServerId,
+        space: Id<Space>,
+        user: Id<User>,
+        only_unused: bool,
+    ) -> Result<(AgentReader, AgentWriter), ReachError> {
+        if home != self.node.replica.me() {
+            let opened = ask_for_files(&self.node.net, home, space, user, only_unused).await;
+            return opened.map_err(|error| {
+                ReachError::Failed(format!("only its home has the files: {error}"))
+            });
+        }
+        let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
+        // It ends with the stream.
+        tokio::spawn(async move { answers.rescue(space, user, only_unused, theirs).await });
+        let (reader, writer) = tokio::io::split(ours);
+        Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
+    }
+}
+
 impl AgentConnector for Agents {
     fn open(
         &self,
@@ -139,19 +162,16 @@ impl AgentConnector for Agents {
         space: Id<Space>,
         user: Id<User>,
     ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
-        Box::pin(async move {
-            if home != self.node.replica.me() {
-                let opened = ask_for_files(&self.node.net, home, space, user).await;
-                return opened.map_err(|error| {
-                    ReachError::Failed(format!("only its home has the files: {error}"))
-                });
-            }
-            let ((ours, theirs), answers) = (tokio::io::duplex(BUFFER_SIZE), self.answers.clone());
-            // It ends with the stream.
-            tokio::spawn(async move { answers.rescue(space, user, theirs).await });
-            let (reader, writer) = tokio::io::split(ours);
-            Ok((Box::new(reader) as AgentReader, Box::new(writer) as AgentWriter))
-        })
+        Box::pin(self.open_files(home, space, user, false))
+    }
+
+    fn open_unused(
+        &self,
+        home: ServerId,
+        space: Id<Space>,
+        user: Id<User>,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
+        Box::pin(self.open_files(home, space, user, true))
     }
 
     fn open_service(

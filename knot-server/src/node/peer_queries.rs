@@ -79,7 +79,13 @@ enum PeerQuery {
     /// Answered with the reason why a space could not start again, if there is one.
     Obstacle { space: Id<Space> },
     /// Asks for the files of a space that does not run. Continues like an SFTP session with an agent.
-    Rescue { space: Id<Space>, user: Id<User> },
+    Rescue {
+        space: Id<Space>,
+        user: Id<User>,
+        /// Whether to serve only the unused volumes, also if the space runs. Older releases ignore this.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        only_unused: bool,
+    },
     /// Asks for a way into a service. After an `Answer`, it continues like a command session with an agent.
     ServiceCommand { space: Id<Space>, service: String },
     /// Continues with a request to this server's keeper. `lanes` is the id of the stream for its lanes.
@@ -135,8 +141,8 @@ async fn answer(stream: AppStream, node: Node, spaces: HomeQueryServer, keeper: 
     // These may leave their stream for others.
     match query {
         PeerQuery::Copy { request } => return spaces.send_files(request, (send, receive)).await,
-        PeerQuery::Rescue { space, user } => {
-            return spaces.rescue(space, user, tokio::io::join(receive, send)).await;
+        PeerQuery::Rescue { space, user, only_unused } => {
+            return spaces.rescue(space, user, only_unused, tokio::io::join(receive, send)).await;
         }
         PeerQuery::ServiceCommand { space, service } => {
             return spaces.enter_service(space, &service, tokio::io::join(receive, send)).await;
@@ -237,14 +243,15 @@ pub(super) async fn ask_for_service_log(
     ask(net, home, &PeerQuery::ServiceLog { query }).await
 }
 
-/// Asks the home of a space that does not run for its files.
+/// Asks the home of a space that does not run for its files, or that of any space for its unused volumes.
 pub(super) async fn ask_for_files(
     net: &Net,
     home: ServerId,
     space: Id<Space>,
     user: Id<User>,
+    only_unused: bool,
 ) -> Result<(AgentReader, AgentWriter), OpenStreamError> {
-    open_session(net, home, PeerQuery::Rescue { space, user }).await
+    open_session(net, home, PeerQuery::Rescue { space, user, only_unused }).await
 }
 
 /// Asks the home of a space for a way into a service. Releases up to 0.3 do not answer.

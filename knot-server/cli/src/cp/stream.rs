@@ -16,6 +16,8 @@ pub(super) enum Reach {
     Running,
     /// If the space does not run, its owner gets the files that survive a stop.
     AlsoStopped,
+    /// In any state, the owner reads only the volumes that nothing mounts.
+    Unused,
 }
 
 /// The state of a stream's connection.
@@ -58,6 +60,9 @@ pub(super) async fn open(
     space: &str,
     reach: Reach,
 ) -> Result<(ByteStream, Connection), Failure> {
+    if reach == Reach::Unused {
+        return open_plain(lasting.client(), space, reach).await;
+    }
     // Confined tokens and stopped spaces have only the plain route.
     let needs_plain = |failure: &Failure| {
         is_older_server(failure)
@@ -77,7 +82,12 @@ pub(super) async fn open_plain(
     reach: Reach,
 ) -> Result<(ByteStream, Connection), Failure> {
     let target = routes::OPEN_FILES.at([space]);
-    let query = (reach == Reach::AlsoStopped).then_some(("stopped", "true"));
-    let socket = websocket::open(client, &target, query.as_slice(), Liveness::Silent).await?;
+    let query: &[(&str, &str)] = match reach {
+        Reach::Running => &[],
+        Reach::AlsoStopped => &[("stopped", "true")],
+        // An older server has these volumes at the same paths, if the space is stopped.
+        Reach::Unused => &[("stopped", "true"), ("unused", "true")],
+    };
+    let socket = websocket::open(client, &target, query, Liveness::Silent).await?;
     Ok(Connection::of(ByteStream::plain(socket), client, reach))
 }

@@ -113,15 +113,19 @@ impl HomeQueryServer {
     }
 
     /// Serves the files of a space that does not run to its owner, as its agent would after [`agent::Open::Sftp`].
+    /// With `only_unused`, the owner reads the volumes that nothing mounts, and the space may run.
     #[doc(hidden)]
     pub async fn rescue(
         &self,
         space: Id<Space>,
         user: Id<User>,
+        only_unused: bool,
         client: impl AsyncRead + AsyncWrite + Unpin,
     ) {
         let note_edit = || backups::note_edit(&self.0, space);
-        if let Err(error) = rescue::serve(&self.0, space, user, client, note_edit).await {
+        if let Err(error) =
+            rescue::serve(&self.0, space, user, only_unused, client, note_edit).await
+        {
             tracing::debug!(%space, %error, "a session with the files of a stopped space broke");
         }
     }

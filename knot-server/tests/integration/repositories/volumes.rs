@@ -46,7 +46,13 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     scene.wait_until_saved(&space);
     assert_eq!(rows("postgres"), "postgres\n");
     let parts = ["service postgres has the new, empty volume", "the volume image-db-data-"];
-    assert_has(scene.knot(&format!("space show {space}")), &parts);
+    let shown = scene.knot(&format!("space show {space}"));
+    assert_has(&shown, &parts);
+    let mut words = shown.split_whitespace();
+    let unused = words.find(|word| word.contains(":/.volumes/image-db-data-")).expect(&shown);
+    let local = tempfile::tempdir().unwrap();
+    scene.knot(&format!("cp --unused {unused}/rows {}", local.path().display()));
+    assert_eq!(std::fs::read_to_string(local.path().join("rows")).unwrap(), "db\n");
     follow_notice();
     assert_eq!(rows("postgres"), "db\npostgres\n");
     // The replaced files are now the unused ones.

@@ -75,6 +75,17 @@ pub trait AgentConnector: Send + Sync {
         Box::pin(async { Err(ReachError::NotRunning) })
     }
 
+    /// Like [`Self::open_stopped`], to read the volumes that nothing mounts. The space may run.
+    #[doc(hidden)]
+    fn open_unused(
+        &self,
+        _home: ServerId,
+        _space: Id<Space>,
+        _user: Id<User>,
+    ) -> BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>> {
+        Box::pin(async { Err(ReachError::NotRunning) })
+    }
+
     /// Opens a stream to a service, through the home of its space. That sends an [`Answer`], and then expects
     /// [`Open::Exec`]. An error says why, and what to do.
     #[doc(hidden)]
@@ -236,10 +247,25 @@ pub async fn open_stopped(
     if space.owner() != user {
         return Err(ReachError::NotRunning.into());
     }
+    helper_session(reach.open_stopped(space.placement.server, space.id(), user)).await
+}
+
+/// Opens an SFTP session that reads the unused volumes of a space. Its home accepts only the owner.
+pub async fn open_unused(
+    reach: &dyn AgentConnector,
+    space: &Doc<Space>,
+    user: Id<User>,
+) -> Result<Session, Error> {
+    helper_session(reach.open_unused(space.placement.server, space.id(), user)).await
+}
+
+/// Waits until the home of a space has a helper for a stream.
+async fn helper_session(
+    stream: BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>>,
+) -> Result<Session, Error> {
     let failed = |why: &str| Error::Refused { refusal: Refusal::Failed, why: why.to_owned() };
     let opened = timeout(HELPER_TIMEOUT, async {
-        let (mut reader, writer) =
-            reach.open_stopped(space.placement.server, space.id(), user).await?;
+        let (mut reader, writer) = stream.await?;
         match wire::read_frame(&mut reader, MAX_AGENT_FRAME).await {
             Ok(Some(Answer::Ready)) => {
                 Ok(Session { reader, writer, bound: None, lost: CancellationToken::new() })

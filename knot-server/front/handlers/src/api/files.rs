@@ -9,7 +9,7 @@ use knot_server_rules::review::Recorder;
 use knot_server_state::{
     access::{Caller, Feature, lookup::find_with_feature},
     app::{App, ReachError, agent_stream},
-    problem::Problem,
+    problem::{Code, Problem},
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -35,24 +35,36 @@ struct FilesQuery {
     /// Whether the owner also gets a session if the space does not run. It has the files that survive a stop.
     #[serde(default)]
     stopped: bool,
+    /// Whether the owner gets only the volumes that nothing mounts, in `/.volumes`. The space may run. A request for a
+    /// change ends that session.
+    #[serde(default)]
+    unused: bool,
 }
 
 async fn files(
     State(app): State<App>,
     caller: Caller,
     PathParam(key): PathParam,
-    QueryParams(FilesQuery { stopped }): QueryParams<FilesQuery>,
+    QueryParams(FilesQuery { stopped, unused }): QueryParams<FilesQuery>,
     Upgrade(upgrade): Upgrade,
 ) -> Result<Response, Problem> {
     // This needs no feature of its own: a user who may run commands can read and write files
     // anyway.
     let space = find_with_feature(&app, &caller, &key, Feature::Exec).await?;
     app.refuse_if_draining()?;
-    let opened = match agent_stream::open_ready(&*app.reach, space.id(), &Open::Sftp).await {
-        Err(agent_stream::Error::Reach(ReachError::NotRunning)) if stopped => {
-            agent_stream::open_stopped(&*app.reach, &space, caller.user).await
+    let opened = if !unused {
+        match agent_stream::open_ready(&*app.reach, space.id(), &Open::Sftp).await {
+            Err(agent_stream::Error::Reach(ReachError::NotRunning)) if stopped => {
+                agent_stream::open_stopped(&*app.reach, &space, caller.user).await
+            }
+            opened => opened,
         }
-        opened => opened,
+    } else if space.owner() == caller.user {
+        agent_stream::open_unused(&*app.reach, &space, caller.user).await
+    } else {
+        let detail =
+            "only the owner of a space may read its unused volumes: ask the owner for the files";
+        return Err(Problem::new(Code::Forbidden, detail));
     };
     let agent_stream::Session { reader, writer, .. } = opened.map_err(access_problem)?;
     let (reader, writer) = Recorder::files(&app, &caller, &space, reader, writer);

@@ -10,10 +10,12 @@
 //!
 //! Until the first start after a move, a copy or a restore, a system has only its changes. Files named `.knot-deleted`
 //! then list its deletions.
+//!
+//! The owner can also read only the unused volumes. No program needs those, so the space may run.
 
 mod relay;
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::{collections::BTreeMap, future::pending, io, time::Duration};
 
 use knot_core::{
     agent::{
@@ -32,6 +34,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
@@ -39,9 +42,12 @@ use super::{
     storage::{Location, Storage},
     volumes::{HOME_VOLUME, OTHER_VOLUMES, PREVIOUS_PATH},
 };
-use crate::context::{
-    Context,
-    helpers::{Helper, Reservation},
+use crate::{
+    context::{
+        Context,
+        helpers::{Helper, Reservation},
+    },
+    record,
 };
 
 /// How long to wait until another session has ended.
@@ -53,31 +59,38 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends an [`Answer`], and serves the files until the client is done or the space needs them.
 ///
-/// `note_edit` runs before the first change, and returns whether it has worked.
+/// `note_edit` runs before the first change, and returns whether it has worked. With `only_unused`, a request for a
+/// change ends the session instead.
 pub(crate) async fn serve<F: Future<Output = bool>>(
     context: &Context,
     id: Id<Space>,
     user: Id<User>,
+    only_unused: bool,
     mut client: impl AsyncRead + AsyncWrite + Unpin,
     note_edit: impl Fn() -> F,
 ) -> io::Result<()> {
     let opened = tokio::select! {
-        opened = Box::pin(open(context, id, user)) => opened,
+        opened = Box::pin(open(context, id, user, only_unused)) => opened,
         // A client sends nothing before the answer, so it has left.
         _ = client.read_u8() => return Ok(()),
     };
     let (helper, layout) = match opened {
         Ok(opened) => opened,
         Err(Failure(why)) => {
-            let why = format!("cannot open the files without a start: {why}");
+            let what = if only_unused { "unused volumes" } else { "files without a start" };
+            let why = format!("cannot open the {what}: {why}");
             let refused = Answer::Refused { refusal: Refusal::Failed, why };
             return write_frame(&mut client, &refused, MAX_AGENT_FRAME)
                 .await
                 .map_err(io::Error::other);
         }
     };
-    let mut is_noted = true;
+    let (mut is_noted, wants_change) = (true, CancellationToken::new());
     let before_change = async {
+        if only_unused {
+            wants_change.cancel();
+            pending::<()>().await;
+        }
         context.helpers.mark_as_writer(id, helper.id).await;
         is_noted = note_edit().await;
     };
@@ -96,6 +109,7 @@ pub(crate) async fn serve<F: Future<Output = bool>>(
     let outcome = tokio::select! {
         biased;
         () = refused => Ok(()),
+        () = wants_change.cancelled() => Ok(()),
         () = context.stop.cancelled() => Ok(()),
         relayed = session => relayed,
     };
@@ -126,6 +140,7 @@ async fn open(
     context: &Context,
     id: Id<Space>,
     user: Id<User>,
+    only_unused: bool,
 ) -> Result<(Helper, Layout), Failure> {
     check(context, id, user)?;
     let storage = Storage::holding(context, id).await?;
@@ -134,6 +149,9 @@ async fn open(
         timeout(TURN_TIMEOUT, context.helpers.reserve_rescue(id)).await.map_err(|_| {
             Failure("another command is using them; try again when it has ended".to_owned())
         })?;
+    if only_unused {
+        return open_unused(&storage, &reservation).await;
+    }
     wait_until_idle(&storage).await?;
     let (mut trees, lost) = storage.current().await?;
     // No path of the space leads to the system of a service.
@@ -155,6 +173,37 @@ async fn open(
         }
         (started, _) => started,
     }
+}
+
+/// Starts a helper with the unused volumes, each in [`OTHER_VOLUMES`].
+async fn open_unused(
+    storage: &Storage<'_>,
+    reservation: &Reservation,
+) -> Result<(Helper, Layout), Failure> {
+    // Until it has mounted its volumes, a start may give an unused one to a service.
+    let mounted = async {
+        while record::read(storage.context, storage.space.id()).state == ObservedState::Provisioning
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let late = |_| Failure("the space is starting; try again when it runs".to_owned());
+    timeout(SETTLE_TIMEOUT, mounted).await.map_err(late)?;
+    let (mut trees, _) = storage.current().await?;
+    trees.retain(|tree, _| is_unused(storage, tree));
+    if trees.is_empty() {
+        return Err(Failure("the space has none; `knot volume ls` lists its volumes".to_owned()));
+    }
+    let helper = storage.start_helper(reservation, None, &Vec::from_iter(trees.values())).await?;
+    let trees = paths(storage, &trees, &BTreeMap::new());
+    Ok((helper, Layout { trees, home: None, rights: Rights::All, readable: [].into() }))
+}
+
+/// Returns whether nothing mounts a tree. No service is left to read it, and the owner can get the same files from
+/// a backup, so root reads it for the owner.
+fn is_unused(storage: &Storage<'_>, tree: &Tree) -> bool {
+    let volume = storage.context.replica.get(tree.volume(storage.space.id()));
+    as_system(tree).is_none() && volume.is_some_and(|one| one.dropped && one.path.is_empty())
 }
 
 async fn wait_until_idle(storage: &Storage<'_>) -> Result<(), Failure> {
@@ -226,12 +275,8 @@ async fn layout(
         Some(home) => fill(home),
         None => of_image.map_or_else(|| declared.remove(HOME_VOLUME), |user| user.home),
     };
-    // No service is left to read them. The owner can get the same files from a backup.
-    let is_unused = |tree: &Tree| {
-        let volume = replica.get(tree.volume(space.id()));
-        as_system(tree).is_none() && volume.is_some_and(|one| one.dropped && one.path.is_empty())
-    };
-    let readable = trees.iter().filter(|(tree, _)| is_unused(tree)).map(|(_, one)| one.id());
+    let readable =
+        trees.iter().filter(|(tree, _)| is_unused(storage, tree)).map(|(_, one)| one.id());
     Ok(Layout { trees: paths, home, rights, readable: readable.collect() })
 }
 

@@ -120,7 +120,8 @@ pub(crate) fn volume_restored(tree: &Tree, name: &str, time: Timestamp) -> Space
 pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     let message = format!(
         "the volume {name} is no longer mounted, so its files are hidden: run \
-         `knot volume attach {space}:{name} {space} PATH`, or `knot volume delete {space}:{name}`"
+         `knot volume attach {space}:{name} {space} PATH`, `knot cp --unused -r {space}:/.volumes/{name} .` \
+         or `knot volume delete {space}:{name}`"
     );
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
@@ -130,7 +131,7 @@ pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> Space
     let message = format!(
         "the volume {name} is no longer mounted, so its files are hidden: to have them instead of the current \
          ones, run `knot volume reattach {space}:{name} --to {successor}`, or else run \
-         `knot volume delete {space}:{name}`"
+         `knot cp --unused -r {space}:/.volumes/{name} .` or `knot volume delete {space}:{name}`"
     );
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }

@@ -123,3 +123,20 @@ fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
         world.until("the end of the notice", |world| has_ended(world).then_some(())).await;
     });
 }
+
+#[test]
+fn the_owner_reads_an_unused_volume_while_the_space_runs_and_changes_nothing() {
+    play(7, async |world| {
+        replace_files(world).await;
+        let advice = "`knot cp --unused -r dev:/.volumes/other-old-1 .`";
+        assert!(world.notice().contains(advice), "{}", world.notice());
+        for _ in 0..2 {
+            let mut session = world.open_unused().await;
+            assert!(session.has_path("/.volumes/other-old-1/work").await);
+            assert!(!session.has("work").await);
+            assert!(session.ends_at_removal("/.volumes/other-old-1/work").await);
+            session.close().await;
+        }
+        world.assert_files(&[("work", "thesis")]);
+    });
+}

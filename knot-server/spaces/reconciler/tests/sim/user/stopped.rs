@@ -25,10 +25,21 @@ impl World {
     /// Opens the files of the stopped space.
     pub(crate) async fn open_files(&self) -> Session {
         self.story.add("the user opens the files without a start");
+        self.open_session(false).await
+    }
+
+    /// Opens the volumes that nothing mounts.
+    pub(crate) async fn open_unused(&self) -> Session {
+        self.story.add("the user opens the unused volumes");
+        self.open_session(true).await
+    }
+
+    async fn open_session(&self, only_unused: bool) -> Session {
         let (home, space, owner) =
             (self.running(self.home()).queries.clone(), self.space, self.doc().owner());
         let (mut stream, theirs) = duplex(4_096);
-        let task = tokio::spawn(async move { home.rescue(space, owner, theirs).await });
+        let task =
+            tokio::spawn(async move { home.rescue(space, owner, only_unused, theirs).await });
         let answer = patiently(read_frame::<_, Answer>(&mut stream, MAX_AGENT_FRAME)).await;
         assert_eq!(answer.unwrap(), Some(Answer::Ready));
         Session { stream, task: AbortOnDropHandle::new(task) }
@@ -38,8 +49,19 @@ impl World {
 impl Session {
     /// Returns whether the volume `data` has a file.
     pub(crate) async fn has(&mut self, name: &str) -> bool {
-        let response = self.ask(Request::Stat { path: format!("{DATA}/{name}").into() }).await;
+        self.has_path(&format!("{DATA}/{name}")).await
+    }
+
+    pub(crate) async fn has_path(&mut self, path: &str) -> bool {
+        let response = self.ask(Request::Stat { path: path.to_owned().into() }).await;
         matches!(response, Response::Attributes { .. })
+    }
+
+    /// Returns whether a request to delete a file ends the session.
+    pub(crate) async fn ends_at_removal(&mut self, path: &str) -> bool {
+        let request = Request::Remove { path: path.to_owned().into() };
+        self.stream.write_all(&request.encode(1)).await.unwrap();
+        patiently(read_packet(&mut self.stream)).await.is_err()
     }
 
     /// Deletes a file in the volume `data`. The oracle does not learn of that.
