@@ -12,12 +12,13 @@ use std::{
     time::Duration,
 };
 
+use knot_protocol::agent::workspace::MAX_PORT_OWNERS;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    sync::{mpsc, oneshot},
+    sync::{Notify, mpsc, oneshot},
     task::spawn_blocking,
     time::{Instant, timeout, timeout_at},
 };
@@ -41,6 +42,8 @@ const MAX_REQUESTS: usize = 16;
 
 /// The neighbours of this space, once the home has announced them.
 pub(crate) static OF_SPACE: Current = Current::new();
+/// Signals that [`Neighbours::port_owners`] may have changed.
+pub(crate) static LOOKED: Notify = Notify::const_new();
 
 /// The inodes and ports of listening sockets.
 type Sockets = Vec<(u64, u16)>;
@@ -163,7 +166,15 @@ impl Neighbours {
                 found.extend(number.map(|number| Socket { inode, destination, number }));
             }
         }
+        LOOKED.notify_one();
         found
+    }
+
+    /// Returns the service to which this agent has given each undeclared port.
+    pub(crate) fn port_owners(&self) -> BTreeMap<u16, String> {
+        let numbers = self.numbers.lock();
+        let lowest = numbers.claimed.iter().take(MAX_PORT_OWNERS);
+        lowest.map(|(port, service)| (*port, service.clone())).collect()
     }
 
     /// Returns the ports that listen on the address of a service; `None` if no attendant runs there. It waits while

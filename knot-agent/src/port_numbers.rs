@@ -1,8 +1,9 @@
 //! Decides under which number the space offers each port of a service with its own address.
 //!
-//! A number keeps its destination, so that it never leads to another database while one restarts.
+//! A number keeps its destination, so that it never leads to another database while one restarts. The home learns
+//! which service has got each undeclared port, and announces that to later agents.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 /// The first spare number. Linux chooses lower ones for programs that ask for any port.
 const FIRST_SPARE: u16 = 61_000;
@@ -12,38 +13,45 @@ pub(crate) type Destination = (String, u16);
 
 /// The destination of each number that has one.
 #[derive(Clone)]
-pub(crate) struct PortNumbers(BTreeMap<u16, Destination>);
+pub(crate) struct PortNumbers {
+    all: BTreeMap<u16, Destination>,
+    /// The service that was the first to listen on each port that the home has not assigned.
+    pub(crate) claimed: BTreeMap<u16, String>,
+}
 
 impl PortNumbers {
     /// Begins with the home's decisions. An entry of `routes` overrides one of `owners`.
     pub(crate) fn new(owners: BTreeMap<u16, String>, routes: BTreeMap<u16, Destination>) -> Self {
         let own = owners.into_iter().map(|(port, service)| (port, (service, port)));
-        Self(own.chain(routes).collect())
+        Self { all: own.chain(routes).collect(), claimed: BTreeMap::new() }
     }
 
     pub(crate) fn destination(&self, number: u16) -> Option<Destination> {
-        self.0.get(&number).cloned()
+        self.all.get(&number).cloned()
     }
 
     /// Returns the number of a port that listens: its own, else one from the home, else a spare one. Programs at the
     /// address of the space hold the `taken` numbers.
     pub(crate) fn assign(&mut self, port: &Destination, taken: &BTreeSet<u16>) -> Option<u16> {
-        self.0.entry(port.1).or_insert_with(|| port.clone());
-        let known = self.0.iter().filter(|(number, to)| *to == port && !taken.contains(*number));
+        if let Entry::Vacant(free) = self.all.entry(port.1) {
+            free.insert(port.clone());
+            self.claimed.insert(port.1, port.0.clone());
+        }
+        let known = self.all.iter().filter(|(number, to)| *to == port && !taken.contains(*number));
         if let Some(number) = known.map(|(number, _)| *number).min_by_key(|one| *one != port.1) {
             return Some(number);
         }
         let first = spare(port);
         let mut spares = (first..=u16::MAX).chain(FIRST_SPARE..first);
-        let number = spares.find(|one| !self.0.contains_key(one) && !taken.contains(one))?;
-        self.0.insert(number, port.clone());
+        let number = spares.find(|one| !self.all.contains_key(one) && !taken.contains(one))?;
+        self.all.insert(number, port.clone());
         Some(number)
     }
 
     /// Lets an unused number lead to the port whose spare number it is. An earlier start may have given it out.
     pub(crate) fn recall(&mut self, number: u16, port: &Destination) {
         if spare(port) == number {
-            self.0.entry(number).or_insert_with(|| port.clone());
+            self.all.entry(number).or_insert_with(|| port.clone());
         }
     }
 }
@@ -82,6 +90,16 @@ mod tests {
             assert_eq!(all.assign(&one, &BTreeSet::new()), Some(expected));
             assert_eq!(all.destination(expected), Some(one));
         }
+    }
+
+    #[test]
+    fn an_undeclared_port_keeps_its_service_if_a_later_start_sees_another_one_first() {
+        let (web, docs, none) = (port("web", 3000), port("docs", 3000), BTreeSet::new());
+        let mut first = numbers();
+        let given = [&web, &docs].map(|one| first.assign(one, &none));
+        assert_eq!(given, [Some(3000), Some(spare(&docs))]);
+        let mut second = PortNumbers::new(first.claimed, BTreeMap::new());
+        assert_eq!([&docs, &web].map(|one| second.assign(one, &none)), [given[1], given[0]]);
     }
 
     #[test]

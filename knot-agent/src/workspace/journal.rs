@@ -1,6 +1,9 @@
 //! The report of a workspace: its steps with their times, and its problems.
 
-use std::{collections::HashMap, time::Instant};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Instant,
+};
 
 use knot_protocol::agent::workspace::{
     MAX_PROBLEM_LEN, MAX_PROBLEMS, MAX_STEPS, Step, WorkspaceReport, line,
@@ -32,6 +35,17 @@ impl Journal {
 
     pub(super) fn update(&self, change: impl FnOnce(&mut WorkspaceReport)) {
         self.report.send_modify(|report| change(report.get_or_insert_default()));
+    }
+
+    /// Returns a function that reports the services of undeclared ports, if they have changed.
+    pub(super) fn port_reporter(&self) -> impl Fn(BTreeMap<u16, String>) + Send + use<> {
+        let sender = self.report.clone();
+        move |owners| {
+            sender.send_if_modified(|report| {
+                let reported = &mut report.get_or_insert_default().port_owners;
+                std::mem::replace(reported, owners) != *reported
+            });
+        }
     }
 
     /// Begins a step, in place of an earlier one of that name. Returns what runs its commands.

@@ -186,7 +186,7 @@ impl Workspace {
 
     async fn wait_for_services(&self) -> ServicePorts {
         match self.settings.has_services {
-            true => self.as_use(services::started()).await,
+            true => self.as_use(services::started(self.journal.port_reporter())).await,
             false => ServicePorts::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! Waits for the services of a space, which its home starts after the space itself.
 
 use std::{
+    collections::BTreeMap,
     fs,
     net::{IpAddr, Ipv4Addr, UdpSocket},
     time::Duration,
@@ -36,12 +37,15 @@ pub(super) async fn dependencies() {
     }
 }
 
-/// Waits until the home has started the services, and returns their ports.
-pub(super) async fn started() -> ServicePorts {
-    let started = async {
+/// Waits until the home has started the services, and returns their ports. From then on, `report` gets the services
+/// of undeclared ports.
+pub(super) async fn started(
+    report: impl Fn(BTreeMap<u16, String>) + Send + 'static,
+) -> ServicePorts {
+    let started = async move {
         loop {
             if let Some(ports) = neighbours::OF_SPACE.read() {
-                tokio::spawn(follow_restarts());
+                tokio::spawn(follow(report));
                 return ports;
             }
             sleep(POLL_INTERVAL).await;
@@ -50,11 +54,13 @@ pub(super) async fn started() -> ServicePorts {
     timeout(HOME_LIMIT, started).await.unwrap_or_default()
 }
 
-/// Connects to the attendants of restarted services, also if nobody opens their ports.
-async fn follow_restarts() {
+/// Connects to the attendants of restarted services, also if nobody opens their ports, and reports undeclared ports.
+async fn follow(report: impl Fn(BTreeMap<u16, String>)) {
     loop {
-        sleep(RESTARTS_INTERVAL).await;
-        neighbours::OF_SPACE.read();
+        timeout(RESTARTS_INTERVAL, neighbours::LOOKED.notified()).await.ok();
+        if let Some(all) = neighbours::OF_SPACE.get() {
+            report(all.port_owners());
+        }
     }
 }
 

@@ -36,6 +36,9 @@ pub const FROM_IMAGE: &str = ".from-image";
 pub const MAX_STEPS: usize = 48;
 /// Maximum number of problems in a report.
 pub const MAX_PROBLEMS: usize = 8;
+/// Maximum number of undeclared ports whose services a home remembers. The lowest numbers stay, because Linux gives
+/// high ones to programs that ask for any port.
+pub const MAX_PORT_OWNERS: usize = 64;
 
 /// The TCP ports that the image of each service declares, by the name of the service.
 pub type ServicePorts = BTreeMap<String, Vec<u16>>;
@@ -202,6 +205,9 @@ pub struct WorkspaceReport {
     /// Whether steps remain whose end can be awaited. Agents up to 0.2 never say so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
+    /// The service to which the agent has given each undeclared port.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_owners: BTreeMap<u16, String>,
 }
 
 /// What a checkout is at.
@@ -236,6 +242,8 @@ impl WorkspaceReport {
     pub(super) fn bound(&mut self) {
         self.steps.truncate(MAX_STEPS);
         self.problems.truncate(MAX_PROBLEMS);
+        let owners = self.port_owners.iter().take(MAX_PORT_OWNERS);
+        self.port_owners = owners.map(|(port, name)| (*port, line(name, MAX_NAME_LEN))).collect();
         let head = self.head.iter_mut().flat_map(|head| [&mut head.branch, &mut head.commit]);
         let names = self.steps.iter_mut().map(|step| &mut step.name);
         for text in
@@ -322,7 +330,9 @@ mod tests {
     fn a_hostile_report_is_bounded() {
         let step = Step { name: "\x1b[2J\n".repeat(1_000), ..Step::default() };
         let mut report = WorkspaceReport { steps: vec![step; 1_000], ..Default::default() };
+        report.port_owners.extend((1..1_000).map(|port| (port, "web".to_owned())));
         report.bound();
+        assert_eq!(report.port_owners.len(), MAX_PORT_OWNERS);
         assert_eq!(report.steps.len(), MAX_STEPS);
         assert_eq!(report.steps[0].name, "[2J ".repeat(100)[..MAX_NAME_LEN]);
     }

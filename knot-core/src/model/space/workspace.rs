@@ -76,6 +76,9 @@ pub struct WorkspaceStatus {
     pub omissions: Vec<Omission>,
     /// The private ports that the repository names, with their labels.
     pub ports: BTreeMap<u16, String>,
+    /// The service that earlier generations have given each undeclared port to.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_owners: BTreeMap<u16, String>,
     /// The variables that the repository recommends, and that the space does not get.
     pub missing_secrets: Vec<String>,
     /// The names of the services.

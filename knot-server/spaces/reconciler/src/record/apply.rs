@@ -1,8 +1,9 @@
 //! Computes the record of a space after an event. This is a pure function.
 
-use std::mem::take;
+use std::{collections::BTreeMap, mem::take};
 
 use knot_core::{
+    agent::workspace::MAX_PORT_OWNERS,
     clock::Timestamp,
     model::{
         CauseKind, NoticeLifetime, NoticeTopic, ObservedState, SpaceHealth, SpaceNotice,
@@ -222,12 +223,30 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         before.files.empty_for = Some(start.generation);
     }
     let earlier_config_hash = super::ran_with(&before);
+    // Users keep links to ports, in any term.
+    let owners = before
+        .workspace
+        .iter()
+        .flat_map(|one| one.port_owners.iter().chain(&one.reported.port_owners));
+    let mut port_owners = BTreeMap::from_iter(owners.map(|(port, name)| (*port, name.clone())));
+    while port_owners.len() > MAX_PORT_OWNERS {
+        port_owners.pop_last();
+    }
     // Another term may have other files.
     let workspace = before.workspace.filter(|_| before.generation.term == start.generation.term);
+    let workspace = workspace.or_else(|| (!port_owners.is_empty()).then(Box::default));
     let workspace = workspace.map(|workspace| {
         let WorkspaceStatus { without_config, applied, head, image_size, volumes, .. } = *workspace;
-        WorkspaceStatus { without_config, applied, head, image_size, volumes, ..Default::default() }
-            .into()
+        WorkspaceStatus {
+            without_config,
+            applied,
+            head,
+            image_size,
+            volumes,
+            port_owners,
+            ..Default::default()
+        }
+        .into()
     });
     SpaceStatus {
         state: ObservedState::Provisioning,

@@ -148,6 +148,17 @@ fn each_generation_has_its_own_times() {
 }
 
 #[test]
+fn starts_keep_the_services_of_undeclared_ports_also_in_another_term() {
+    let mut workspace = WorkspaceStatus::default();
+    workspace.reported.port_owners.insert(3000, "web".to_owned());
+    let owners = workspace.reported.port_owners.clone();
+    let events = [begun(1), Event::SetUp(Some(workspace.into())), begun(2)];
+    let mut status = after(SpaceStatus::default(), &events);
+    status.generation.term = 0;
+    assert_eq!(after(status, &[begun(3)]).workspace.unwrap().port_owners, owners);
+}
+
+#[test]
 fn a_start_forgets_the_last_failure_but_not_the_files() {
     let workspace =
         WorkspaceStatus { steps: vec![Step::default()], image_size: 7, ..Default::default() };

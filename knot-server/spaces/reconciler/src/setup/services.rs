@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knot_core::{
     agent::{Probe, workspace::Restart},
-    model::{self, Omission, Persist, PullPolicy, WorkspaceStatus},
+    model::{self, Omission, Persist, PullPolicy, SpaceStatus, WorkspaceStatus},
 };
 use knot_devcontainer::{Conduct, Health, Networking};
 use knot_engine::{Check, InstanceSpec, Mount, ServiceSpec};
@@ -269,6 +269,8 @@ impl Setup<'_> {
         let mut addresses = Addresses::of(space, &members, has_network);
         let allowed = BTreeSet::from_iter(self.template.ports.values().map(|port| port.number));
         addresses.number_ports(self.space, &members, (!self.template.any_port).then_some(&allowed));
+        let records = self.context.replica.all_records::<SpaceStatus>(self.space.id());
+        addresses.recall_ports(records.into_iter().map(|(_, record)| record).collect());
         self.reporter.omit(addresses.omissions.iter().cloned());
         // A port must not have the name of a service that it does not lead to.
         self.reporter.update(|status| {

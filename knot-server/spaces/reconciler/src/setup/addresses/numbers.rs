@@ -1,12 +1,13 @@
 //! Gives a port of a service another number in the space if its own leads elsewhere.
 //!
 //! A shared number keeps its service. Otherwise a port gets its published number, and the agent finds one for the rest.
+//! An undeclared port stays with the first service that has listened on it, until that leaves or another declares it.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
-use knot_core::model::{PortAccess, Space};
+use knot_core::model::{PortAccess, Space, SpaceStatus};
 
-use super::{Addresses, Member};
+use super::{Addresses, Member, Place};
 
 impl Addresses {
     /// Completes the numbers of ports. `allowed` lists those that the template lets users open; `None` for all.
@@ -38,6 +39,21 @@ impl Addresses {
                 }
                 if !owner.is_empty() && !self.leads_to(port, name) {
                     self.renumber(service, port, allowed);
+                }
+            }
+        }
+    }
+
+    /// Leaves each undeclared port with the service that it has in the records of the space's homes. The newest wins.
+    pub(in crate::setup) fn recall_ports(&mut self, mut records: Vec<SpaceStatus>) {
+        records.sort_by_key(|record| Reverse(record.generation));
+        for workspace in records.into_iter().filter_map(|record| record.workspace) {
+            for (port, service) in
+                workspace.reported.port_owners.iter().chain(&workspace.port_owners)
+            {
+                if matches!(self.places.get(service), Some(Place::Own(_) | Place::Beside(_))) {
+                    let owner = self.address_owner(service);
+                    self.owners.entry(*port).or_insert(owner);
                 }
             }
         }

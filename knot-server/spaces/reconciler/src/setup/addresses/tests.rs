@@ -1,6 +1,6 @@
 //! Tests of the addresses of services.
 
-use knot_core::model::{PortAccess, PortGrant, Space};
+use knot_core::model::{PortAccess, PortGrant, Space, SpaceStatus};
 use knot_engine::ServiceSpec;
 
 use super::*;
@@ -88,6 +88,24 @@ fn a_port_whose_number_is_taken_gets_its_published_one_within_the_limits_of_the_
     let all = two_pages(&space, Some([80].as_slice()));
     let why = &all.omissions[0].why;
     assert!(why.contains("docs:80") && knot_devcontainer::as_harmless(why).is_none());
+}
+
+#[test]
+fn an_undeclared_port_keeps_its_service_unless_that_is_gone_or_another_declares_it() {
+    let record = |term: u64, owners: &[(u16, &str)]| {
+        let mut record = SpaceStatus::default();
+        record.generation.term = term;
+        let reported = &mut record.workspace.get_or_insert_default().reported;
+        reported.port_owners.extend(owners.iter().map(|(port, name)| (*port, (*name).to_owned())));
+        record
+    };
+    let mut all = two_pages(&Space::default(), None);
+    all.recall_ports(vec![
+        record(1, &[(3000, "adminer"), (4000, "docs")]),
+        record(2, &[(80, "docs"), (3000, "docs"), (5000, "removed")]),
+    ]);
+    let owners = [80, 3000, 4000, 5000].map(|port| all.owners.get(&port).map(String::as_str));
+    assert_eq!(owners, [Some("adminer"), Some("docs"), Some("docs"), None]);
 }
 
 #[test]
