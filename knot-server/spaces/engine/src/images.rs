@@ -132,6 +132,14 @@ pub trait Images: Send + Sync {
     /// The engine fails.
     fn keep<'a>(&'a self, image: &'a str, short: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 
+    /// Returns whether a volume is known to have no entry, not even a directory.
+    ///
+    /// # Errors
+    /// The engine fails, or lacks the volume.
+    fn is_volume_empty(&self, _volume: Uuid) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async { Ok(false) })
+    }
+
     /// Reads a text file at the top of a volume. Returns `None` if it is missing, or has more than about `max` bytes.
     ///
     /// # Errors

@@ -12,8 +12,11 @@ use super::{
 #[ignore = "slow"]
 fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     let Some(scene) = Scene::shared() else { return };
-    let image =
-        scene.registry.push_image("rows", &[Layer::Base], json!({"Volumes": {"/data": {}}}));
+    let image = scene.registry.push_image(
+        "rows",
+        &[Layer::Base],
+        json!({"Volumes": {"/data": {}, "/spare": {}}}),
+    );
     let compose = |service: &str| {
         format!(
             "services:
@@ -48,6 +51,7 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     let parts = ["service postgres has the new, empty volume", "the volume image-db-data-"];
     let shown = scene.knot(&format!("space show {space}"));
     assert_has(&shown, &parts);
+    assert!(!shown.contains("image-db-spare-"), "an empty volume is announced: {shown}");
     let mut words = shown.split_whitespace();
     let unused = words.find(|word| word.contains(":/.volumes/image-db-data-")).expect(&shown);
     let local = tempfile::tempdir().unwrap();

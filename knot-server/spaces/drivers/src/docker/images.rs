@@ -32,6 +32,8 @@ use super::{
 
 /// The variable that engines add if an image lacks it.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Maximum size of the archive of an empty volume, in bytes.
+const MAX_EMPTY_ARCHIVE: usize = 16 << 10;
 
 impl Docker {
     /// Splits the full name for a short one into repository and tag.
@@ -237,6 +239,15 @@ impl Images for Docker {
         }))
     }
 
+    fn is_volume_empty(&self, volume: Uuid) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(self.ask("read a volume", move |client| async move {
+            let (scratch, top) = self.open_volume(&client, volume).await?;
+            let archive = client.download(&scratch.name, &top, MAX_EMPTY_ARCHIVE).await;
+            scratch.remove(&client).await;
+            archive?.as_deref().map_or(Ok(false), is_empty_directory)
+        }))
+    }
+
     fn read_text<'a>(
         &'a self,
         volume: Uuid,
@@ -290,6 +301,15 @@ impl Images for Docker {
             }
         }))
     }
+}
+
+/// Returns whether the archive of a directory has only that directory.
+fn is_empty_directory(archive: &[u8]) -> EngineResult<bool> {
+    let (mut archive, mut kinds) = (tar::Archive::new(archive), Vec::new());
+    for entry in archive.entries()? {
+        kinds.push(entry?.header().entry_type());
+    }
+    Ok(kinds == [tar::EntryType::Directory])
 }
 
 /// Returns the content of the first entry of a tar archive.

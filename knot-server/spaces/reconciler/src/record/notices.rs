@@ -136,6 +136,13 @@ pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> Space
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 
+/// Like [`volume_replaced`], if only the owner can tell whether the files belong in one of `choices`.
+pub(crate) fn volume_displaced(space: &str, name: &str, choices: &[&str]) -> SpaceNotice {
+    let mut notice = volume_replaced(space, name, "VOLUME");
+    notice.message += &format!("; for VOLUME, services have {}", choices.join(", "));
+    notice
+}
+
 pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {
     let message = format!("service {service} has the new, empty volume {name} at {path}");
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)

@@ -149,7 +149,8 @@ impl Setup<'_> {
         volumes::mount(self.context, self.space, &template, &**self.driver, &mut spec).await?;
         let mut created = new.clone();
         created.retain(|name| !caches.contains(name));
-        let unused = self.review_volumes(&template, &services, &created, &checkout).boxed().await?;
+        let unused =
+            self.review_volumes(&template, &services, &created, &caches, &checkout).boxed().await?;
         if self.images().is_some() {
             spec.mounts.extend(unused);
         }

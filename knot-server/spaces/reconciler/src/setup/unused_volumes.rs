@@ -1,6 +1,6 @@
 //! Tells users which volumes a start no longer mounts, and which new ones can look like lost files.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 use knot_core::{
     generation::Generation,
@@ -9,12 +9,16 @@ use knot_core::{
 };
 use knot_engine::Mount;
 use knot_facts::failure::Failure;
+use uuid::Uuid;
 
 use super::{Setup, services::Wanted};
 use crate::{
     files::volumes::{self, OTHER_VOLUMES},
     record::{self, notices},
 };
+
+/// Maximum number of volumes that a notice offers as the place for the files of an unused one.
+const MAX_CHOICES: usize = 8;
 
 /// A volume at its mount point in a service.
 #[derive(Clone, Copy)]
@@ -26,12 +30,14 @@ struct Use<'a> {
 
 impl Setup<'_> {
     /// Drops the volumes that `template` no longer has, and renews the notices. `new` are those that this start has
-    /// created. Returns mounts in `/.volumes` for the dropped volumes that have files.
+    /// created. Deletes the dropped volumes of a repository that are empty, and returns mounts in `/.volumes` for those
+    /// that have files.
     pub(super) async fn review_volumes(
         &self,
         template: &Template,
         services: &[Wanted],
         new: &[String],
+        caches: &BTreeSet<String>,
         checkout: &str,
     ) -> Result<Vec<Mount>, Failure> {
         let (context, space) = (self.context, self.space);
@@ -39,7 +45,16 @@ impl Setup<'_> {
         for one in &uses {
             volumes::note_service(context, space.id(), one.volume, one.service, one.path).await?;
         }
-        let unused = volumes::mark_dropped(context, space, template).await?;
+        let mut unused = Vec::new();
+        for volume in volumes::mark_dropped(context, space, template).await? {
+            let engine = self.volume_named(&volume.name).id;
+            match self.is_worthless(&volume, engine).await {
+                true => volumes::discard_declared(context, volume.id(), engine).await?,
+                false => unused.push(volume),
+            }
+        }
+        let choices = uses.iter().map(|one| one.volume).filter(|name| !caches.contains(*name));
+        let choices = Vec::from_iter(choices.take(MAX_CHOICES));
         let is_new = |name: &str| new.iter().any(|one| one == name);
         uses.retain(|one| is_new(one.volume));
         let (mut all, mut mounts) = (Vec::new(), Vec::new());
@@ -69,8 +84,7 @@ impl Setup<'_> {
                 heir if template.volumes.contains_key(heir) => {
                     notices::volume_replaced(&space.name, name, heir)
                 }
-                _ if services.is_empty() => notices::volume_hidden(&space.name, name),
-                _ => notices::volume_replaced(&space.name, name, "VOLUME"),
+                _ => without_successor(&space.name, name, &choices),
             });
             if volume.platform == template.platform {
                 let path = format!("{OTHER_VOLUMES}/{name}");
@@ -81,10 +95,20 @@ impl Setup<'_> {
         Ok(mounts)
     }
 
-    /// Returns the volume with this name before the space was undeleted, or in the space that it is a copy of. Only
-    /// the files of a volume pass on, so only that document knows what they were for.
+    /// Returns whether this start has dropped a volume of a repository in which the engine sees nothing.
+    async fn is_worthless(&self, volume: &Volume, engine: Uuid) -> bool {
+        let is_due = !volume.dropped && !volume.keep && volume.platform == self.template.platform;
+        match self.images().filter(|_| is_due) {
+            Some(images) => images.is_volume_empty(engine).await.unwrap_or(false),
+            None => false,
+        }
+    }
+
+    /// Returns the volume with this name before the space was undeleted, or in the space whose files or backup it began
+    /// with. Only the files of a volume pass on, so only that document knows what they were for.
     fn earlier_volume(&self, name: &str) -> Option<Doc<Volume>> {
-        let id = Volume::id_of(self.space.predecessor().or(self.space.original)?, name);
+        let earlier = self.space.predecessor().or(self.space.original).or(self.space.restored_from);
+        let id = Volume::id_of(earlier?, name);
         self.context.replica.get(id).or_else(|| self.context.replica.deleted(id))
     }
 }
@@ -100,6 +124,14 @@ fn uses(services: &[Wanted]) -> Vec<Use<'_>> {
         }
     }
     all
+}
+
+/// Returns the notice for an unused volume without a known successor. `choices` are the volumes of services.
+fn without_successor(space: &str, name: &str, choices: &[&str]) -> SpaceNotice {
+    match choices {
+        [] => notices::volume_hidden(space, name),
+        some => notices::volume_displaced(space, name, some),
+    }
 }
 
 /// Returns the notice for a new volume, if its mount point is inside the checkout.
@@ -135,6 +167,13 @@ mod tests {
         assert_eq!(successor("cache", "/data", &new), None);
         assert_eq!(successor("mail", "/spool", &new[..1]), None);
         assert_eq!(successor("", "", &new[..1]), Some("a"));
+    }
+
+    #[test]
+    fn a_notice_offers_only_places_that_exist() {
+        let text = |choices: &[&str]| without_successor("shop", "old", choices).message;
+        assert!(!text(&[]).contains("--to"));
+        assert!(text(&["db", "mail"]).ends_with("for VOLUME, services have db, mail"));
     }
 
     #[test]
