@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 /// File with the agent's variables, as a JSON object. It replaces the environment in a container that
 /// will be saved as an image. The agent removes it.
 pub const SETTINGS_PATH: &str = "/.knot-settings";
-/// File with [`ServicePorts`], which the home writes once the services have started. The agent removes it.
+/// File with [`ServicePorts`], which the home writes once the services have started, and after the restart of one.
+/// Engines keep `/dev` in memory, so no saved image has it. Only root can write there.
+pub const ANNOUNCEMENT_PATH: &str = "/dev/.knot-services";
+/// Replaces [`ANNOUNCEMENT_PATH`] in a container of an older release, or with the `/dev` of its host. The agent removes it.
 pub const SERVICES_PATH: &str = "/.knot-services";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
@@ -33,6 +36,9 @@ pub const FROM_IMAGE: &str = ".from-image";
 pub const MAX_STEPS: usize = 48;
 /// Maximum number of problems in a report.
 pub const MAX_PROBLEMS: usize = 8;
+/// Maximum number of undeclared ports whose services a home remembers. The lowest numbers stay, because Linux gives
+/// high ones to programs that ask for any port.
+pub const MAX_PORT_OWNERS: usize = 64;
 
 /// The TCP ports that the image of each service declares, by the name of the service.
 pub type ServicePorts = BTreeMap<String, Vec<u16>>;
@@ -49,7 +55,7 @@ pub struct Workspace {
     pub dotfiles: Option<String>,
     /// The set-up of a development container. The agent then runs as root.
     pub container: Option<DevContainer>,
-    /// Whether to wait for [`SERVICES_PATH`] before the first command.
+    /// Whether to wait for [`ANNOUNCEMENT_PATH`] before the first command.
     pub has_services: bool,
     /// Problems that the home has met, for users who open a terminal.
     pub notices: Vec<String>,
@@ -199,6 +205,9 @@ pub struct WorkspaceReport {
     /// Whether steps remain whose end can be awaited. Agents up to 0.2 never say so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
+    /// The service to which the agent has given each undeclared port.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_owners: BTreeMap<u16, String>,
 }
 
 /// What a checkout is at.
@@ -233,6 +242,8 @@ impl WorkspaceReport {
     pub(super) fn bound(&mut self) {
         self.steps.truncate(MAX_STEPS);
         self.problems.truncate(MAX_PROBLEMS);
+        let owners = self.port_owners.iter().take(MAX_PORT_OWNERS);
+        self.port_owners = owners.map(|(port, name)| (*port, line(name, MAX_NAME_LEN))).collect();
         let head = self.head.iter_mut().flat_map(|head| [&mut head.branch, &mut head.commit]);
         let names = self.steps.iter_mut().map(|step| &mut step.name);
         for text in
@@ -319,7 +330,9 @@ mod tests {
     fn a_hostile_report_is_bounded() {
         let step = Step { name: "\x1b[2J\n".repeat(1_000), ..Step::default() };
         let mut report = WorkspaceReport { steps: vec![step; 1_000], ..Default::default() };
+        report.port_owners.extend((1..1_000).map(|port| (port, "web".to_owned())));
         report.bound();
+        assert_eq!(report.port_owners.len(), MAX_PORT_OWNERS);
         assert_eq!(report.steps.len(), MAX_STEPS);
         assert_eq!(report.steps[0].name, "[2J ".repeat(100)[..MAX_NAME_LEN]);
     }
