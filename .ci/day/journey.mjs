@@ -62,6 +62,7 @@ async function share({ space, colleague }) {
   await click(space, "mosaic", "#spaces .name a");
   const url = await (await see(space, "#port-5173 a")).evaluate((link) => `${link.getAttribute("href")}`);
   await picture(space, "overview");
+  assert.equal(await space.$eval("#notices", (all) => all.textContent.trim()), "", "the failed clone has left nothing to report");
   await join(colleague, "bert");
   await colleague.goto(url);
   await see(colleague, "small", "Status 404");

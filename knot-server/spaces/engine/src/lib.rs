@@ -56,7 +56,7 @@ pub use self::{
     },
     shared::{DesiredChanges, Inventory, Job},
     shipping::{Cargo, ImageArchive, Shipping},
-    systems::{Fit, Room, Systems},
+    systems::{Aside, Fit, Room, Systems},
     volumes::FoundVolume,
 };
 pub use knot_templates::{ParsePlatformError, Platform};

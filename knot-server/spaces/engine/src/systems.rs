@@ -27,8 +27,7 @@ pub trait Systems: Send + Sync {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Fit, StartError>>;
 
-    /// Writes the changes of a system into a volume, which it creates if necessary. Returns `false` if the system
-    /// is new or missing. `image` is not used.
+    /// Writes the changes of a system into a volume, which it creates if necessary. `image` is not used.
     ///
     /// # Errors
     /// The engine fails, or a file cannot be copied.
@@ -37,7 +36,7 @@ pub trait Systems: Send + Sync {
         system: Uuid,
         into: &'a VolumeSpec,
         image: &'a str,
-    ) -> BoxFuture<'a, Result<bool, StartError>>;
+    ) -> BoxFuture<'a, Result<Aside, StartError>>;
 
     /// Replaces a system by a new one.
     ///
@@ -93,6 +92,17 @@ pub struct Room {
     pub needed: u64,
     /// The free part of the engine's disk.
     pub free: u64,
+}
+
+/// The result of [`Systems::set_aside`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aside {
+    /// The system is new or missing, so it needs no reset.
+    NoSystem,
+    /// Only knot has changed files of the system. If the volume was new, it is gone again.
+    Untouched,
+    /// The volume has the changes.
+    Written,
 }
 
 /// How a system relates to the image of a specification.

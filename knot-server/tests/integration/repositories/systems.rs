@@ -199,6 +199,18 @@ fn new_image() {
     let printed = scene.knot(&format!("space restart {space}"));
     assert!(!printed.contains("hidden") && !printed.contains("reset"), "{printed}");
     scene.shell(&space, "test ! -e /.previous");
+
+    // Nobody changes this system, so its reset sets nothing aside.
+    let untouched = running(&scene);
+    scene.template_image = push(&scene, "last");
+    scene.apply(ALL).unwrap();
+    scene.knot(&format!("space restart {untouched}"));
+    assert_eq!(
+        scene.shell(&untouched, "test ! -e /.previous || find /.previous; echo $IMAGE"),
+        "last\n"
+    );
+    let shown = scene.knot(&format!("space show {untouched}"));
+    assert!(!shown.contains("was reset"), "{shown}");
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod link;
 mod provide;
 mod root;
 mod ship;
+mod untouched;
 mod visit;
 
 use std::{
@@ -31,7 +32,7 @@ use bollard::models::ExecConfig;
 use futures_util::future::BoxFuture;
 use knot_core::model::SystemVolume;
 use knot_engine::{
-    Error, Fit, FoundVolume, InstanceSpec, Progress, Room, StartError, Systems, VolumeError,
+    Aside, Error, Fit, FoundVolume, InstanceSpec, Progress, Room, StartError, Systems, VolumeError,
     VolumeSpec, instance::CLUSTER,
 };
 use parking_lot::Mutex;
@@ -180,7 +181,7 @@ impl Systems for Docker {
         system: Uuid,
         into: &'a VolumeSpec,
         _image: &'a str,
-    ) -> BoxFuture<'a, Result<bool, StartError>> {
+    ) -> BoxFuture<'a, Result<Aside, StartError>> {
         Box::pin(async move {
             let client = self.client().await.map_err(self.failed("look for a system"))?;
             self.write_aside(&client, system, into).await

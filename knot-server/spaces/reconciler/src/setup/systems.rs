@@ -1,7 +1,7 @@
 //! Gives a space and its services their systems, and resets those that cannot go with this start's images.
 //!
 //! A reset first writes the changes into a volume, which the space then mounts. For a service with other storage, each
-//! rebuild uses the same volume.
+//! rebuild uses the same volume. A system without a file of its users leaves neither a volume nor a notice.
 //!
 //! If a new name turns out to be the same image, the system stays. If the host policy denies an
 //! image of a repository, the space runs the template's image, and its systems wait unused. A
@@ -24,7 +24,9 @@ use knot_core::{
     },
     replica::Doc,
 };
-use knot_engine::{Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec};
+use knot_engine::{
+    Aside, Fit, InstanceSpec, Progress, StartError, SystemSpec, Systems, VolumeSpec,
+};
 use knot_facts::{
     failure::{Failure, StartFailure},
     indexes::volumes_of,
@@ -143,12 +145,14 @@ impl Setup<'_> {
             } else {
                 self.as_dormant(service, next).await?
             };
-            if let Some(name) =
-                self.set_aside(engine, (service, is_brief), &why, &helper_image, progress).await?
-            {
+            let (aside, name) =
+                self.set_aside(engine, (service, is_brief), &why, &helper_image, progress).await?;
+            if aside == Aside::Written {
                 record.previous.remove(&name);
                 record.dormant.extend(dormant.map(|dormant| (name, dormant)));
                 self.write_systems(&record).await?;
+            }
+            if aside != Aside::NoSystem {
                 engine.reset(&self.system_of(service)).await?;
             }
             record.keys.remove(service);
@@ -320,7 +324,7 @@ impl Setup<'_> {
         all
     }
 
-    /// Writes the changes of a system into a new volume, and returns its name; `None` if the system is new.
+    /// Writes the changes of a system into a new volume, if it has any. Returns the outcome and that volume's name.
     ///
     /// If `is_brief`, they replace the last such changes of their service, so that rebuilds pile up no volumes.
     async fn set_aside(
@@ -330,7 +334,7 @@ impl Setup<'_> {
         why: &str,
         image: &str,
         progress: &Progress,
-    ) -> Result<Option<String>, StartFailure> {
+    ) -> Result<(Aside, String), StartFailure> {
         let system = SystemVolume::Current(service);
         let all = volumes_of(&self.context.replica, self.space.id());
         let last = all.iter().filter_map(|one| number_of(&one.name)).max().unwrap_or(0);
@@ -339,8 +343,13 @@ impl Setup<'_> {
         let previous = SystemVolume::Previous(reused.unwrap_or(last.saturating_add(1)), service);
         let (current, aside) = (self.system_of(service), self.volume_named(&previous.to_string()));
         progress.line(format!("resetting {}, because {why}", system.describe()));
-        if !engine.set_aside(current.id, &aside, image).await? {
-            return Ok(None);
+        let outcome = engine.set_aside(current.id, &aside, image).await?;
+        if outcome == Aside::Untouched && reused.is_some() {
+            let id = Volume::id_of(self.space.id(), &aside.name);
+            volumes::discard_declared(self.context, id, aside.id).await?;
+        }
+        if outcome != Aside::Written {
+            return Ok((outcome, aside.name));
         }
         volumes::declare(self.context, self.space, self.template, &aside).await?;
         if is_brief {
@@ -353,7 +362,7 @@ impl Setup<'_> {
             false => notices::system_reset(system, why, previous, &path),
         };
         record::warn(self.context, self.space.id(), notice).await?;
-        Ok(Some(aside.name))
+        Ok((outcome, aside.name))
     }
 
     pub(super) async fn mark_rebuilt(&self) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! Resets systems, and keeps their previous changes together with their image.
 
-use knot_engine::{Fit, InstanceSpec, Progress, StartError, VolumeSpec};
+use knot_engine::{Aside, Fit, InstanceSpec, Progress, StartError, VolumeSpec};
 use uuid::Uuid;
 
 use super::{
@@ -11,17 +11,17 @@ use super::{
 use crate::docker::{Docker, engine::Client, image, volume};
 
 impl Docker {
-    /// Copies a system or previous changes into a volume. Returns `false` if there is nothing to copy.
+    /// Copies a system or previous changes into a volume.
     pub(super) async fn write_aside(
         &self,
         client: &Client,
         system: Uuid,
         into: &VolumeSpec,
-    ) -> Result<bool, StartError> {
+    ) -> Result<Aside, StartError> {
         let (failed, _guard) =
             (self.failed("set the system's changes aside"), self.systems.lock(system).await);
         let (form, origin) = self.form_of(client, system).await.map_err(failed)?;
-        let Some(source) = form.source(system) else { return Ok(false) };
+        let Some(source) = form.source(system) else { return Ok(Aside::NoSystem) };
         if let Form::Container(kept) = &form {
             halt(client, kept).await.map_err(failed)?;
         }
@@ -35,10 +35,16 @@ impl Docker {
             }
             return Err(failed(failure).into());
         }
+        // In doubt, the volume stays.
+        if Box::pin(self.is_untouched(client, into.id)).await.unwrap_or(false)
+            && (!is_new || volume::remove(client, self.owner, into.id).await.is_ok())
+        {
+            return Ok(Aside::Untouched);
+        }
         if let Some(image) = hold::find(client, system, &origin).await.map_err(failed)? {
             hold::hold(client, &image.id, into.id).await.map_err(failed)?;
         }
-        Ok(true)
+        Ok(Aside::Written)
     }
 
     /// Replaces a system by a new one.

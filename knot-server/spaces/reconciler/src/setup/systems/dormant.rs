@@ -117,7 +117,7 @@ impl Setup<'_> {
         // Also a system that the space did not keep until now needs a volume, or it would count as lost.
         engine.reset(&system.volume).await?;
         volumes::declare(self.context, self.space, self.template, &system.volume).await?;
-        tracing::info!(space = %self.space.id(), name, aside, "a system returns");
+        tracing::info!(space = %self.space.id(), name, ?aside, "a system returns");
         dormant.returning_to = Some(system.volume.id);
         record.dormant.retain(|other, one| !is_of(other, service) || one.key != system.key);
         record.dormant.insert(name.to_owned(), dormant);
