@@ -17,7 +17,7 @@ use knot_server_handlers::{
     scim,
 };
 use knot_server_http::{
-    http::{body, causality, compression, copies, etag, trace},
+    http::{body, causality, compression, controls, copies, etag, trace},
     steps::before,
 };
 use knot_server_pages::{self as pages, sign_in};
@@ -64,6 +64,7 @@ async fn handle(State(shared): State<Arc<Shared>>, mut request: Request, next: N
     request.extensions_mut().insert(feed.clone());
     DefaultBodyLimit::max(body::MAX_BODY_SIZE).apply(&mut request);
     let next = |request| next.run(request);
+    let next = |request| controls::translate(request, next);
     let next = |request| etag::check(app, request, next);
     let next = |request| causality::track(app, request, next);
     let next = |request| compression::compress(compressor, request, next);

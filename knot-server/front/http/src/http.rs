@@ -3,6 +3,7 @@
 pub mod body;
 pub mod causality;
 pub mod compression;
+pub mod controls;
 pub mod copies;
 pub mod erased;
 pub mod etag;

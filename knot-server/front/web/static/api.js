@@ -16,7 +16,8 @@ export class Problem extends Error {
 
 // Lets a server that lacks the user's latest changes respond with older data. The page then shows a banner.
 // Pages repeat no change that may have been made, so their names never mean deleted resources.
-export const AVAILABLE = { prefer: "knot-available, knot-current-names" };
+// Messages name the controls of the pages instead of commands.
+export const AVAILABLE = { prefer: "knot-available, knot-current-names, knot-controls" };
 // How often to repeat a request that needs these changes. A load balancer may pass it to the server that has them.
 const MAX_REPEATS = 2;
 

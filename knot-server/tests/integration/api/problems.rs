@@ -12,15 +12,17 @@ use knot_core::{
 };
 use knot_facts::notices::{self, compat::derive_texts};
 use knot_server::app::PortSettings;
+use knot_server_http::html::advice::with_controls;
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{
-    fixture::{Client, Server, start_server},
+    fixture::{Client, Server, fetch, start_server},
     repositories::{APP, allow, page},
 };
 
 /// The first words of the commands that no page can replace for a plain user.
-const NEEDS_COMMAND: [&str; 16] = [
+const NEEDS_COMMAND: [&str; 20] = [
     // They work on the user's computer.
     "cp",
     "login",
@@ -32,13 +34,17 @@ const NEEDS_COMMAND: [&str; 16] = [
     // git prints it in a confined space, for the program that has the token.
     "token create",
     // Only admins may do these.
+    "authority",
     "editor",
+    "group",
     "host-policy",
     "keepers",
+    "provider",
     "space recover --node",
     "template allow",
     "template apply",
     "template starter",
+    "user enable",
     "variable",
 ];
 
@@ -50,6 +56,16 @@ const SOURCES: [&str; 6] = [
     "knot-server/formats/devcontainer/src",
     "knot-server/front/views/src",
     "knot-server/front/http/src/ports",
+];
+
+/// The code whose refusals and notes the scripts of pages show, in addition to those of [`SOURCES`].
+const REFUSING: [&str; 6] = [
+    "knot-core/input/src",
+    "knot-core/rights/src",
+    "knot-server/domain/rules/src",
+    "knot-server/domain/state/src",
+    "knot-server/formats/api/src",
+    "knot-server/front/handlers/src/api",
 ];
 
 /// A plain user with a space of a repository, in a cluster that has an editor.
@@ -155,6 +171,28 @@ fn collect_commands(path: &Path, found: &mut BTreeSet<String>) {
         let code: String = code.map(|line| line.trim_end_matches('\\')).collect();
         let code = code.replace("{retry}", "restart");
         found.extend(commands(&code).into_iter().map(str::to_owned));
+    }
+}
+
+/// Returns one message that advises each command which the code in these directories names.
+fn all_advice(sources: &[&str]) -> String {
+    let (root, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), BTreeSet::new());
+    for source in sources {
+        assert!(root.join(source).is_dir(), "{source}");
+        collect_commands(&root.join(source), &mut found);
+    }
+    assert!(found.iter().any(|command| command.starts_with("secret add")), "{found:?}");
+    found.iter().map(|command| format!("; run `knot {command}`")).collect()
+}
+
+#[track_caller]
+fn assert_only_needed_commands(place: &str, text: &str) {
+    for command in commands(text) {
+        let is_needed = |words: &&str| format!("{command} ").starts_with(&format!("{words} "));
+        assert!(
+            NEEDS_COMMAND.iter().any(is_needed),
+            "{place} names `knot {command}`: offer a control, and add it to html/advice.rs"
+        );
     }
 }
 
@@ -264,14 +302,7 @@ async fn the_editor_is_the_main_action_of_a_row_and_waits_for_the_start() {
 
 #[tokio::test]
 async fn no_page_tells_a_plain_user_to_run_a_command_that_a_route_can_do() {
-    let (root, mut found) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), BTreeSet::new());
-    for source in SOURCES {
-        assert!(root.join(source).is_dir(), "{source}");
-        collect_commands(&root.join(source), &mut found);
-    }
-    assert!(found.iter().any(|command| command.starts_with("secret add")), "{found:?}");
-    let advice: String = found.iter().map(|command| format!("; run `knot {command}`")).collect();
-
+    let advice = all_advice(&SOURCES);
     let scene = Scene::start().await;
     let mut workspace = with_problem(SetupProblemKind::NoImage, "", &format!("no image{advice}"));
     let why = format!("left out{advice}");
@@ -286,15 +317,32 @@ async fn no_page_tells_a_plain_user_to_run_a_command_that_a_route_can_do() {
     for status in [warned, failed(CauseKind::Start, &format!("no start{advice}"))] {
         assert!(scene.show(status).await.contains("use the button Rebuild"));
         for path in &paths {
-            let text = with_backticks(&page(&scene.browser, path).await);
-            for command in commands(&text) {
-                let is_needed =
-                    |words: &&str| format!("{command} ").starts_with(&format!("{words} "));
-                assert!(
-                    NEEDS_COMMAND.iter().any(is_needed),
-                    "{path} names `knot {command}`: offer a control, and add it to html/advice.rs"
-                );
-            }
+            assert_only_needed_commands(path, &with_backticks(&page(&scene.browser, path).await));
         }
+    }
+}
+
+#[tokio::test]
+async fn no_refusal_tells_a_plain_user_to_run_a_command_that_a_route_can_do() {
+    let advice = all_advice(&[&SOURCES[..], &REFUSING[..]].concat());
+    assert_only_needed_commands("a refusal", &with_controls(&advice));
+
+    let scene = Scene::start().await;
+    scene.show(failed(CauseKind::Start, "no start; run `knot space rebuild app`")).await;
+    scene.server.root().await.create_template("plain").await;
+    scene.anna.create_space("bare", "plain").await;
+    let preferences = between(include_str!("../../../front/web/static/api.js"), "prefer: \"", "\"");
+    for (method, path, field, control) in [
+        (Method::POST, "/spaces/bare/rebuild", "detail", "restart it with the button Restart"),
+        (Method::GET, "/spaces/app", "cause", "use the button Rebuild"),
+    ] {
+        let request = || scene.anna.request(method.clone(), path);
+        let for_program = fetch(request()).await;
+        let for_page = fetch(request().header("prefer", preferences)).await;
+        assert_eq!(for_page.status, for_program.status);
+        let [for_program, for_page] =
+            [for_program, for_page].map(|one| one.json()[field].to_string());
+        assert!(!commands(&for_program).is_empty(), "{path}: {for_program}");
+        assert!(for_page.contains(control) && commands(&for_page).is_empty(), "{path}: {for_page}");
     }
 }

@@ -1,16 +1,21 @@
 //! Rewrites advice for users who have only a browser.
 //!
-//! Homes and agents of every version write their messages for the `knot` command, so pages translate them.
+//! Homes and agents of every version write their messages for the `knot` command, so pages translate them. So do the
+//! API's responses to the scripts of pages: see [`controls`](crate::http::controls).
 
 /// The first words of a command, an option that it must have, and the control that does the same. The first match
 /// counts. Commands for admins, and those that work on the user's computer, have no entry.
 const CONTROLS: &[(&str, &str, &str)] = &[
+    ("space restart", "--empty-volumes", "the button Empty volumes of the service"),
     ("space restart", "--service", "the button Restart of the service"),
     ("space restart", "", "the button Restart"),
     ("space rebuild", "", "the button Rebuild"),
     ("space start", "--with-empty-volumes", "the button Start with empty volumes"),
     ("space start", "", "the button Start"),
     ("space stop", "", "the button Stop"),
+    ("space continue", "", "the button Continue on the space's page"),
+    ("space extend", "", "the button Extend on the space's page"),
+    ("space show", "", "the space's page"),
     ("space consent", "", "the button Allow secrets"),
     ("space take-over", "", "the button Take over"),
     ("space fetch-copy", "", "the button Fetch into a new space"),
@@ -24,11 +29,14 @@ const CONTROLS: &[(&str, &str, &str)] = &[
     ("logs", "", "the tab Logs"),
     ("port list", "", "the tab Overview"),
     ("backup ls", "", "the tab Backups"),
+    ("backup files", "", "the tab Backups"),
+    ("backup now", "", "the button Back up now"),
     ("backup get", "", "the tab Backups"),
     ("backup restore", "", "the tab Backups"),
     ("volume attach", "", "Attach on the page Volumes"),
     ("volume reattach", "", "the button Reattach volume"),
     ("volume delete", "", "Delete on the page Volumes"),
+    ("undelete", "", "the page Recently deleted"),
     ("secret", "", "the page Git and secrets"),
 ];
 
