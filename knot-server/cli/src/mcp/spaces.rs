@@ -76,6 +76,7 @@ pub(super) async fn create(call: &Call<'_>) -> Answer {
             ..NewRepository::default()
         }),
         ttl: ttl(call)?,
+        time_zone: None,
     };
     create_and_wait(call, &routes::CREATE_SPACE.at([]), &request, &key).await
 }

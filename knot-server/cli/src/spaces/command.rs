@@ -363,6 +363,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<u8, Failu
                 parameters: parameters.into_iter().collect(),
                 repository,
                 ttl,
+                time_zone: None,
             };
             create(context, request, key, &wait).await
         }

@@ -32,6 +32,7 @@ pub mod resolve;
 pub mod service_commands;
 pub mod services;
 pub mod start;
+mod time_zone;
 pub mod volumes;
 
 use knot_api::EditBasis;

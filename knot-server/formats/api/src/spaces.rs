@@ -382,6 +382,10 @@ pub struct CreateSpace {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::spelling::seconds")]
     pub ttl: Option<u64>,
+    /// The IANA time zone of the client. It becomes that of a caller who has chosen none, unless one of the
+    /// caller's spaces has a schedule. An unknown one is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
 }
 
 /// The header that makes it safe to retry the creation of a space, through any server.

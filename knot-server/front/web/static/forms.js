@@ -123,6 +123,7 @@ function collectBody(form) {
     else if (as === "bool") body[name] = control.checked;
     else if (as === "json") body[name] = JSON.parse(value);
     else if (as === "merge") Object.assign(body, JSON.parse(value));
+    else if (as === "time-zone") body[name] = Intl.DateTimeFormat().resolvedOptions().timeZone;
     else if (as === "words") body[name] = value.split(/[\s,]+/).filter(Boolean);
     else if (as === "each") (body[name] ??= []).push(value);
     else if (as === "optional" && value) body[name] = value;

@@ -35,6 +35,31 @@ async fn a_password_creates_a_session_or_an_api_token() {
 }
 
 #[tokio::test]
+async fn a_new_space_brings_the_time_zone_unless_one_is_chosen_or_a_schedule_would_move() {
+    let server = start_server().await;
+    let root = server.root().await;
+    root.create_template("plain").await;
+    root.apply("name: office\nplatform: docker\nimage: busybox\nschedule: {fri: 08:00-14:00}\n")
+        .await
+        .ok();
+    let (anna, bert) = (server.create_user("anna").await, server.create_user("bert").await);
+    bert.create_space("scheduled", "office").await;
+    root.patch("/me", json!({"time_zone": "UTC"})).await.ok();
+    for (client, name, zone, expected) in [
+        (&anna, "unknown", "Europe/Nowhere", "UTC"),
+        (&anna, "hidden", "UTC", "UTC"),
+        (&anna, "first", "Asia/Tokyo", "Asia/Tokyo"),
+        (&anna, "abroad", "Europe/Athens", "Asia/Tokyo"),
+        (&bert, "second", "Asia/Tokyo", "UTC"),
+        (&root, "chosen", "Asia/Tokyo", "UTC"),
+    ] {
+        let space = json!({"name": name, "template": "plain", "time_zone": zone});
+        client.post("/spaces", space).await.ok();
+        assert_eq!(client.get("/me").await.ok()["time_zone"], expected, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn the_session_cookie_is_hidden_from_scripts_and_other_sites() {
     let server = start_server().await;
     let client = server.anonymous();

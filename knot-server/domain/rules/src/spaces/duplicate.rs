@@ -95,7 +95,16 @@ pub(super) async fn request_like(
         space.repository.clone().map(|model::Repository { url, reference, config }| {
             NewRepository { url, reference, config, ..NewRepository::default() }
         });
-    Ok(CreateSpace { name, template, start: true, server: None, parameters, repository, ttl: None })
+    Ok(CreateSpace {
+        name,
+        template,
+        start: true,
+        server: None,
+        parameters,
+        repository,
+        ttl: None,
+        time_zone: None,
+    })
 }
 
 /// Returns the parameter values for a copy of a space. Only the owner's copy gets the secret ones.

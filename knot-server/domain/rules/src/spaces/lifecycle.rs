@@ -35,7 +35,7 @@ use super::{
     quota::{self, Change},
     repository::{self, Source},
     start::template_heads,
-    to_change,
+    time_zone, to_change,
 };
 use crate::{repeated, secrets};
 
@@ -187,6 +187,9 @@ pub(super) async fn create_with(
         }
         let user = token_user.as_deref().or(source.url.http_user()).unwrap_or_default();
         secrets::add_token(app, caller, &source.url, user, token, &mut batch)?;
+    }
+    if let Some(zone) = &wanted.time_zone {
+        time_zone::adopt(app, caller, zone, &mut batch);
     }
     let (repository, origin) = (source.as_ref().map(Source::stored), origin.map(Doc::id));
     batch.put::<Space, _>(id, move |edit| {
