@@ -22,7 +22,6 @@ async function openRepository(page) {
   await click(page, "Open…");
   const create = await see(page, "button", "Create and open editor");
   await until("the button in view", () => create.isIntersectingViewport({ threshold: 0.9 }));
-  await click(page, "For a private repository", "summary");
   await picture(page, "repository");
   await click(page, "Create and open editor");
   await see(page, ".view-line", "# Mosaic");
@@ -125,7 +124,7 @@ async function breakSetup(page) {
 /** As in the tour. @param {Page} page */
 async function loseServer(page) {
   const list = await open(page.browser(), KNOT);
-  await sh("knot space delete mosaic; knot editor remove");
+  await sh("knot space delete mosaic --yes; knot editor remove");
   const second = await addServer();
   await sh("knot space exec try -- sh -c 'echo unpushed >notes'; knot space stop try");
   await until("a copy", () => sh("knot backup now try; knot space show try | grep 'also on knot-2'"));

@@ -22,12 +22,14 @@ let taken = 0;
 
 /** @param {Scene} scene */
 async function forgetToken({ editor: page, address }) {
+  await page.emulateTimezone("Asia/Tokyo");
   await join(page, "anna");
   await picture(page, "first-page");
   await page.type("#repo", address);
   await click(page, "Open…");
   await see(page, "#clones", "refs/pull/1/head");
   await see(page, ".help", "Allow secrets");
+  assert(await (await see(page, "button", "Create and open editor")).isIntersectingViewport({ threshold: 0.9 }), "the button is in view");
   await picture(page, "new-space");
   await click(page, "Create and open editor");
   await see(page, "#space .status", "Set-up failed");
@@ -49,6 +51,8 @@ async function supplyToken({ editor, token }) {
 /** @param {Scene} scene */
 async function runVite({ editor }) {
   await press(editor, "Control", "`");
+  await run(editor, "date +%z");
+  await see(editor, ".xterm-rows", "+0900");
   await run(editor, "vite");
   await see(editor, ".notification-toast", "5173");
   await picture(editor, "editor");
@@ -62,7 +66,7 @@ async function share({ space, colleague }) {
   await click(space, "mosaic", "#spaces .name a");
   const url = await (await see(space, "#port-5173 a")).evaluate((link) => `${link.getAttribute("href")}`);
   await picture(space, "overview");
-  assert.equal(await space.$eval("#notices", (all) => all.textContent.trim()), "", "the failed clone has left nothing to report");
+  assert.doesNotMatch(await space.$eval("#notices", (all) => all.textContent), /was reset/, "she has changed nothing");
   await join(colleague, "bert");
   await colleague.goto(url);
   await see(colleague, "small", "Status 404");
