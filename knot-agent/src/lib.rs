@@ -69,6 +69,8 @@ pub mod forwards;
 #[doc(hidden)]
 pub mod gate;
 pub mod git_credential;
+#[doc(hidden)]
+pub mod git_ssh;
 pub mod helper;
 #[doc(hidden)]
 pub mod hosts;

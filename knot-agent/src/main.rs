@@ -8,9 +8,9 @@ use std::{
 };
 
 use knot_agent::{
-    addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, hosts, image_files,
-    inside, launch, launch::Settings, ownership, probe, session_leader, sessions, supervisor,
-    system, trial,
+    addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_ssh, hosts,
+    image_files, inside, launch, launch::Settings, ownership, probe, session_leader, sessions,
+    supervisor, system, trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         Some(first) if first == sessions::SFTP_ARGUMENT => return sessions::serve_sftp(),
         Some(first) if first == system::SERVE_COMMAND => return sessions::serve_command(arguments),
         Some(first) if first == git_credential::ARGUMENT => return git_credential::run(arguments),
+        Some(first) if first == git_ssh::ARGUMENT => return git_ssh::run(arguments),
         Some(first) if first == addresses::STORE => return addresses::store(arguments),
         Some(first) if first == disk_usage::ARGUMENT => return disk_usage::run(arguments),
         Some(first) if first == trial::ARGUMENT => return trial::run(arguments),

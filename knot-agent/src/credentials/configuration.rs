@@ -5,7 +5,6 @@
 //! entries of a user's own helpers need the repository's path.
 
 use std::{
-    collections::BTreeSet,
     env,
     ffi::OsStr,
     fs, io,
@@ -14,7 +13,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_input::repository::Url;
 use knot_protocol::agent::{gate, workspace::GitSettings};
 use rustix::process::getuid;
 
@@ -25,7 +23,7 @@ use super::{
 use crate::{
     account::Account,
     gate::TUNNEL,
-    git_credential,
+    git_credential, git_ssh,
     program::{self, Environment},
 };
 
@@ -33,6 +31,10 @@ use crate::{
 const SYSTEM_VARIABLE: &str = "GIT_CONFIG_SYSTEM";
 /// Environment variable with settings that override all files, for all versions of git.
 const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
+/// Environment variable with the command that git runs for SSH. It overrides all settings.
+const SSH_VARIABLE: &str = "GIT_SSH_COMMAND";
+/// Environment variable that makes cargo run git. Its own client ignores [`SYSTEM_VARIABLE`].
+const CARGO_VARIABLE: &str = "CARGO_NET_GIT_FETCH_WITH_CLI";
 /// The system configuration of `ssh`.
 const SYSTEM_SSH_CONFIG: &str = "/etc/ssh/ssh_config";
 /// Maximum size of a git program that is searched for [`SYSTEM_VARIABLE`], in bytes.
@@ -63,13 +65,14 @@ impl Settings<'_> {
         let system = match self.socket {
             None => identity + &include,
             Some(socket) => {
-                let advice = self.advice(directory)?;
+                let ssh = self.ssh(directory)?;
                 // The image's own settings win over these.
-                let defaults =
-                    self.ssh(directory, advice.as_deref())? + &self.template(directory)?;
+                let mut defaults = self.template(directory)?;
+                defaults.extend(ssh.as_ref().map(|ssh| setting("core", "sshCommand", ssh)));
+                variables.extend(self.gate_variables(directory, ssh)?);
                 let mut own = identity + &self.credentials(socket) + &self.rewrites();
                 // Without the gate, git reaches the host, and the credential program names the address.
-                if let Some(advice) = advice.filter(|_| self.has_gate()) {
+                if let Some(advice) = self.advice(directory)?.filter(|_| self.has_gate()) {
                     own += &http_advice(&self.git.gated, &gate::proxy(), &advice);
                 }
                 if self.has_old_git() {
@@ -113,7 +116,33 @@ impl Settings<'_> {
         text
     }
 
-    /// Returns the settings that send repositories through the git gate. A checkout stores only their real
+    /// Returns the variables that send SSH addresses and cargo through the git gate. `ssh` is git's default command.
+    fn gate_variables(
+        &self,
+        directory: &Directory,
+        ssh: Option<String>,
+    ) -> io::Result<Environment> {
+        let mut variables = Environment::new();
+        let Some(gate) = self.gate else { return Ok(variables) };
+        let settings = git_ssh::Settings {
+            gate,
+            urls: self.git.gated.clone(),
+            command: self.variable(SSH_VARIABLE).map(|own| own.to_string_lossy().into_owned()),
+            default: ssh.unwrap_or_else(|| r#""$GIT_SSH""#.to_owned()),
+        };
+        let file = directory.write("git-ssh.json", &serde_json::to_string(&settings)?)?;
+        // git passes the options of OpenSSH only to a program with this name. `ssh` is the socket of the SSH agent.
+        directory.add("bin")?;
+        let program = for_shell(&directory.link_agent("bin/ssh")?);
+        let command = format!("{program} {} {}", git_ssh::ARGUMENT, for_shell(&file));
+        variables.insert(SSH_VARIABLE.into(), command.into());
+        if self.variable(CARGO_VARIABLE).is_none() {
+            variables.insert(CARGO_VARIABLE.into(), "true".into());
+        }
+        Ok(variables)
+    }
+
+    /// Returns the settings that send HTTP addresses through the git gate. A checkout stores only their real
     /// addresses, so it still works after a take-over.
     fn rewrites(&self) -> String {
         let Some(address) = self.gate else { return String::new() };
@@ -127,7 +156,7 @@ impl Settings<'_> {
     }
 
     /// Returns a shell command that prints the addresses of the git gate, if the space uses it. git runs the command
-    /// before it contacts one of their hosts directly, because no setting can rewrite every spelling.
+    /// before it contacts one of their hosts over HTTP, because no setting can rewrite every spelling.
     fn advice(&self, directory: &Directory) -> io::Result<Option<String>> {
         if self.gate.is_none() {
             return Ok(None);
@@ -147,11 +176,11 @@ impl Settings<'_> {
         Ok(setting("init", "templateDir", &git_gate::template(directory)?.to_string_lossy()))
     }
 
-    /// Writes the configuration of `ssh`, and returns the setting that makes git use it.
-    fn ssh(&self, directory: &Directory, advice: Option<&str>) -> io::Result<String> {
+    /// Writes the configuration of `ssh`, and returns the command that uses it.
+    fn ssh(&self, directory: &Directory) -> io::Result<Option<String>> {
         // The setting would override this variable.
         if self.variable("GIT_SSH").is_some() {
-            return Ok(String::new());
+            return Ok(None);
         }
         let pinned = directory.write("known_hosts", &format!("{}\n", self.git.known_hosts))?;
         // The first value of each option applies.
@@ -175,9 +204,8 @@ impl Settings<'_> {
             let command = for_shell(Path::new(&command)).replace('%', "%%");
             text += &format!("Host !localhost !127.* *\nProxyCommand sh -c {command} sh %h %p\n");
         }
-        text.extend(advice.map(|advice| ssh_advice(&self.git.gated, advice)));
         let file = directory.write("ssh_config", &text)?;
-        Ok(setting("core", "sshCommand", &format!("ssh -F {}", for_shell(&file))))
+        Ok(Some(format!("ssh -F {}", for_shell(&file))))
     }
 
     /// Creates the directory `.ssh` of a space whose home directory is not that of its account. `ssh`
@@ -207,14 +235,6 @@ impl Settings<'_> {
             program.starts_with(b"\x7fELF") && !names(SYSTEM_VARIABLE) && names(PARAMETERS_VARIABLE)
         })
     }
-}
-
-/// Returns the lines with which `ssh` runs a command before it connects to a host of these addresses.
-fn ssh_advice(urls: &[String], command: &str) -> String {
-    let hosts = urls.iter().filter_map(|url| Some(Url::parse(url).ok()?.host().to_owned()));
-    let command = quoted(&command.replace('%', "%%"));
-    let line = |host: String| format!("Match originalhost {} exec {command}\n", quoted(&host));
-    BTreeSet::from_iter(hosts).into_iter().map(line).collect()
 }
 
 /// Returns the settings with which git runs a command before it asks a proxy for a host of these addresses.
@@ -288,10 +308,6 @@ mod tests {
                 "{output:?}"
             );
         }
-        assert_eq!(
-            ssh_advice(&urls, "cat 1%"),
-            "Match originalhost \"git.example\" exec \"cat 1%%\"\n"
-        );
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! A directory of the agent, for sockets and for the configuration of programs such as git and `ssh`.
 
 use std::{
+    env,
     fs::{self, File, Permissions},
     io,
     os::{
         fd::AsRawFd as _,
-        unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown},
+        unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink},
     },
     path::{Path, PathBuf},
 };
@@ -13,7 +14,7 @@ use std::{
 use rustix::process::getuid;
 use tokio::net::UnixListener;
 
-use crate::temporary;
+use crate::{program::is_executable, temporary};
 
 /// Maximum length of the path of a socket, in bytes.
 const MAX_SOCKET_PATH: usize = 107;
@@ -69,6 +70,14 @@ impl Directory {
     /// Like [`Directory::write`], for a file that all users can run.
     pub(crate) fn write_program(&self, name: &str, content: &str) -> io::Result<()> {
         fs::set_permissions(self.write(name, content)?, Permissions::from_mode(0o755))
+    }
+
+    /// Creates a link to the agent's program, and returns its path. Links also work on a file system with `noexec`.
+    pub(crate) fn link_agent(&self, name: &str) -> io::Result<PathBuf> {
+        let path = self.path.join(name);
+        let file = env::current_exe().ok().filter(|file| is_executable(file));
+        symlink(file.unwrap_or_else(|| own_process().join("exe")), &path)?;
+        Ok(path)
     }
 
     /// Creates a directory that all users can list, and returns its path.

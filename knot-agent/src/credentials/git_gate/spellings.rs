@@ -1,7 +1,8 @@
 //! Finds the addresses that mean a repository of the git gate. These are pure functions.
 //!
-//! git replaces addresses by their beginnings, so its configuration can list only the usual spellings. One with another
-//! user, port or case must first be replaced with the [`named`] address. Otherwise git only prints advice.
+//! git replaces addresses by their beginnings, so its configuration can list only the usual HTTP spellings. One with a
+//! user or another case must first be replaced with the [`named`] address. Otherwise git only prints advice. SSH
+//! addresses need no list: [`crate::git_ssh`] serves them.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -13,34 +14,17 @@ pub(crate) fn named<'a>(urls: &'a [String], spelling: &str) -> Option<&'a String
     Url::parse(spelling).ok().filter(|_| spelling.contains(':'))?.find_among(urls)
 }
 
-/// Splits an address with a scheme. The host has neither a user nor a port.
-fn host_and_path(url: &str) -> Option<(&str, &str)> {
-    let (authority, path) = url.split_once("://")?.1.split_once('/')?;
-    let host = authority.rsplit('@').next()?;
-    let before_port = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
-    Some((before_port.map_or(host, |(host, _)| host), path))
-}
-
-/// Returns the usual spellings of an address without `.git`: over HTTP and over SSH, also in lower case.
-fn usual(stem: &str) -> Vec<String> {
-    let mut all = vec![stem.to_owned()];
-    if let Some((host, path)) = host_and_path(stem) {
-        all.extend([format!("git@{host}:{path}"), format!("ssh://git@{host}/{path}")]);
-    }
-    all.into_iter().flat_map(|one| [one.to_ascii_lowercase(), one]).collect()
-}
-
 /// Returns beginnings of addresses, each with its replacement.
 ///
 /// git applies the longest one that matches, and cannot match the end of an address. So the beginnings of longer
-/// names, such as `app-` for `app`, replace themselves.
+/// names, such as `app-` for `app`, replace themselves. Keep the list short: Git LFS searches it for each file.
 pub(crate) fn rewrites(urls: &[String], gate: SocketAddr) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     for url in urls {
         let stem = url.strip_suffix(".git").unwrap_or(url);
         let gated = format!("http://{gate}/{}", stem.replacen("://", "/", 1));
         let is_own = |one: &String| one == stem || named(urls, one) == Some(url);
-        for spelling in usual(stem).into_iter().filter(is_own) {
+        for spelling in [stem.to_ascii_lowercase(), stem.to_owned()].into_iter().filter(is_own) {
             let letters = ('0'..='z').filter(char::is_ascii_alphanumeric).map(String::from);
             for next in letters.chain(["-", "_", ".", ".github", ".gitlab"].map(String::from)) {
                 let other = format!("{spelling}{next}");
@@ -67,15 +51,13 @@ mod tests {
     #[test]
     fn only_the_named_repositories_lead_to_the_gate() {
         let urls = ["app2", "app.git", "app-ui"].map(|name| format!("https://git.example/{name}"));
-        for start in ["https://git.example/", "git@git.example:", "ssh://git@git.example/"] {
-            for name in ["app", "app/", "app.git", "app.git/info/lfs", "app2", "app-ui.git"] {
-                let expected = format!("http://127.0.0.1:7/https/git.example/{name}");
-                assert_eq!(used(&urls, &format!("{start}{name}")), expected);
-            }
-            for name in ["app-docs", "apps.git", "app.wiki.git", "app.github.io", "app23"] {
-                let url = format!("{start}{name}");
-                assert_eq!(used(&urls, &url), url);
-            }
+        for name in ["app", "app/", "app.git", "app.git/info/lfs", "app2", "app-ui.git"] {
+            let expected = format!("http://127.0.0.1:7/https/git.example/{name}");
+            assert_eq!(used(&urls, &format!("https://git.example/{name}")), expected);
+        }
+        for name in ["app-docs", "apps.git", "app.wiki.git", "app.github.io", "app23"] {
+            let url = format!("https://git.example/{name}");
+            assert_eq!(used(&urls, &url), url);
         }
     }
 
@@ -84,8 +66,8 @@ mod tests {
         let urls =
             ["https://github.com/Team/App", "https://git.example/Team/App"].map(String::from);
         let gated = "http://127.0.0.1:7/https/github.com/Team/App.git";
-        assert_eq!(used(&urls, "git@github.com:team/app.git"), gated);
-        assert_eq!(used(&urls, "git@git.example:team/app"), "git@git.example:team/app");
+        assert_eq!(used(&urls, "https://github.com/team/app.git"), gated);
+        assert_eq!(used(&urls, "https://git.example/team/app"), "https://git.example/team/app");
     }
 
     #[test]

@@ -302,4 +302,14 @@ fn a_space_without_a_network_clones_and_pushes() {
     let refused = describe(&world.output(&exec("work", "git push origin HEAD:other")));
     assert!(refused.contains("only to the branches bot/*"), "{refused}");
     assert!(world.knot("space review work").contains("bot/fix"));
+
+    // Nothing listens on this port, and the space has no key.
+    let over_ssh = format!("ssh://anna@git.example:1/{APP}.git");
+    let script = format!(
+        "git clone -q {over_ssh} copy && cd copy && git push -q origin HEAD:bot/ssh && git remote -v"
+    );
+    assert!(world.shell("work", &script).contains(&over_ssh));
+    world.forge.git(APP, &["rev-parse", "bot/ssh"]);
+    let other = world.output(&exec("work", "git ls-remote ssh://127.0.0.1:1/other"));
+    assert!(describe(&other).contains("Connection refused"), "{}", describe(&other));
 }
