@@ -1,5 +1,5 @@
 //! The commands of a push, as a space sends them to the git gate, and the two inputs of its review: the git host's list
-//! of refs, and the space's diff.
+//! of refs, and the space's diff. Also the git host's redirects, and its replies to batches of Git LFS.
 
 #[allow(dead_code)]
 #[path = "../../../../knot-server/spaces/facts/src/secrets/git/commands.rs"]
@@ -7,12 +7,20 @@ mod commands;
 #[allow(dead_code)]
 #[path = "../../../../knot-server/spaces/facts/src/mask.rs"]
 mod mask;
+#[allow(dead_code)]
+#[path = "../../../../knot-server/spaces/facts/src/secrets/git/offers.rs"]
+mod offers;
 #[path = "../../../../knot-server/domain/rules/src/review/output.rs"]
 mod output;
+#[allow(dead_code)]
+#[path = "../../../../knot-server/spaces/facts/src/secrets/git/redirects.rs"]
+mod redirects;
 #[path = "../../../../knot-server/spaces/facts/src/secrets/git/refs.rs"]
 mod refs;
 
-use self::{commands::Push, mask::Mask, output::Output, refs::Reader};
+use knot_input::repository::Url;
+
+use self::{commands::Push, mask::Mask, offers::Object, output::Output, refs::Reader};
 
 /// The type of `knot-api`, which this crate does not compile.
 #[derive(Debug, Default, PartialEq)]
@@ -39,7 +47,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let list = [b"001e# service=git-upload-pack\n0000".to_vec(), encode(list)].concat();
     let diff =
         "#base 0a\n#guessed\ndiff --git a/a b/a\n+hidden\n#note hidden\n#submodules\n+1\n+hid";
-    pushes.map(encode).into_iter().chain([list, diff.as_bytes().to_vec()]).collect()
+    let batch = r#"{"objects": [{"oid": "0b", "error": {"code": 410, "message": "hidden"}},
+        {"oid": "0a", "authenticated": true, "actions": {"download": {"href": "https://cdn.example/hidden",
+        "header": {"Authorization": "hidden"}, "expires_in": 60, "expires_at": "12:00 hidden"}}}]}"#;
+    let redirect = "https://anna@Git.Example:443/team/%61pp.git/info/refs";
+    let texts = [diff, batch, redirect].map(|text| text.as_bytes().to_vec());
+    pushes.map(encode).into_iter().chain([list]).chain(texts).collect()
 }
 
 /// Returns the refs that a lenient git host would change.
@@ -61,6 +74,33 @@ pub fn check(data: &[u8]) {
     check_push(data);
     check_refs(data);
     check_diff(data);
+    check_offers(data);
+    check_redirect(data);
+}
+
+/// No text of the host reaches the space, and each offer can be read again after it was sealed.
+fn check_offers(data: &[u8]) {
+    let Some(offered) = offers::parse(data) else { return };
+    for oid in ["0a", "0b"] {
+        let object = Object { oid: oid.to_owned(), size: 7 };
+        let answer = offers::answer(&offered, "download", &object, "gate", |offer| {
+            let sealed = serde_json::to_vec(offer).unwrap();
+            assert_eq!(serde_json::from_slice::<offers::Offer>(&sealed).unwrap().oid, oid);
+            String::new()
+        });
+        assert!(!answer.to_string().contains("hidden"), "{answer}");
+    }
+}
+
+/// The token follows a redirect only to the same host and path.
+fn check_redirect(data: &[u8]) {
+    let named = Url::parse("https://git.example/team/app").unwrap();
+    let to = String::from_utf8_lossy(data);
+    let Some(address) = redirects::new_address(&named, &to, "/info/refs") else { return };
+    assert!(Url::parse(&address).unwrap().same_repository(&named), "{address}");
+    if let Some(rest) = address.strip_prefix("https://").or(address.strip_prefix("http://")) {
+        assert!(rest.starts_with("git.example/"), "{address}");
+    }
 }
 
 fn check_refs(data: &[u8]) {

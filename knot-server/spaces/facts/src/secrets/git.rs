@@ -8,6 +8,7 @@ mod branches;
 mod commands;
 mod host;
 mod lfs;
+mod offers;
 mod push;
 mod record;
 mod redirects;

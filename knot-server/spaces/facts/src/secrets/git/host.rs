@@ -137,7 +137,9 @@ impl Hosts {
             };
             let response =
                 request.headers(headers.clone()).send().await.map_err(unreachable_host)?;
-            match target(&response).and_then(|to| redirects::new_address(&access.url, &to, path)) {
+            match target(&response)
+                .and_then(|to| redirects::new_address(&access.url, to.as_str(), path))
+            {
                 Some(new) => address = new,
                 None => return Ok((address, response)),
             }
@@ -216,7 +218,8 @@ fn is_own(access: &Access, url: &Url) -> bool {
 fn target(response: &Response) -> Option<Url> {
     let location = response.headers().get(LOCATION)?.to_str().ok()?;
     let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
-    redirects::target(response.url(), location).filter(|_| is_redirect)
+    let to = response.url().join(location).ok()?;
+    (is_redirect && redirects::is_allowed(response.url().scheme(), to.scheme())).then_some(to)
 }
 
 fn too_many_redirects() -> Refusal {

@@ -4,7 +4,7 @@
 //! addresses of the gate. Each has a header with the host's offer, sealed for this space and this transfer. So any
 //! server can serve the transfer, without a second batch, and without memory for offers.
 
-use std::{collections::BTreeMap, slice};
+use std::slice;
 
 use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};
@@ -20,25 +20,21 @@ use reqwest::{
         HeaderValue, TRANSFER_ENCODING,
     },
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     access::Access,
     commands::is_id,
     host::{Hosts, Refusal, check, read, send, with_body},
+    offers::{self, Action, MISSING, OFFER, Object, Offer},
     record::Subject,
-    route::Object,
 };
 
 /// The content type of messages.
 pub(super) const JSON: &str = "application/vnd.git-lfs+json";
 /// The content type of files.
 pub(super) const BINARY: &str = "application/octet-stream";
-/// The header of a transfer that has its sealed [`Offer`].
-const OFFER: &str = "knot-offer";
-/// The message that replaces a host's own error about a file.
-const MISSING: &str = "the git host lacks or refuses this file";
 /// Maximum number of files in a batch. Git LFS sends 100 by default.
 const MAX_OBJECTS: usize = 1_000;
 
@@ -46,33 +42,6 @@ const MAX_OBJECTS: usize = 1_000;
 struct Batch {
     operation: String,
     objects: Vec<Object>,
-}
-
-#[derive(Deserialize)]
-struct Offers {
-    objects: Vec<Offer>,
-}
-
-/// A host's answer about one file. An upload has no actions if the host has the file.
-#[derive(Serialize, Deserialize)]
-struct Offer {
-    oid: String,
-    authenticated: Option<bool>,
-    actions: Option<BTreeMap<String, Action>>,
-    error: Option<Failure>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Action {
-    href: String,
-    header: Option<BTreeMap<String, String>>,
-    expires_in: Option<i64>,
-    expires_at: Option<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Failure {
-    code: u16,
 }
 
 /// One request for the files of a repository.
@@ -98,29 +67,12 @@ impl Lfs<'_> {
         {
             return Err(unknown());
         }
-        let offers = self.ask(operation, &objects).await?;
+        let offered = self.ask(operation, &objects).await?;
         let base =
             format!("http://{gate}/{}/info/lfs/objects", self.address().replacen("://", "/", 1));
         let answer = |object: &Object| {
-            let Object { oid, size } = object;
-            let code = match offers.iter().find(|offer| offer.oid == *oid) {
-                None => 404,
-                Some(Offer { error: Some(Failure { code }), .. }) => *code,
-                Some(offer) => {
-                    let Some(action) = offer.action(operation) else {
-                        return json!({"oid": oid, "size": size});
-                    };
-                    // Git LFS replaces an expired offer with its next batch.
-                    let actions = json!({operation: {
-                        "href": format!("{base}/{oid}/{size}"),
-                        "header": {OFFER: self.seal(operation, object, offer).unwrap_or_default()},
-                        "expires_in": action.expires_in,
-                        "expires_at": action.expires_at.as_deref().filter(|text| is_date(text)),
-                    }});
-                    return json!({"oid": oid, "size": size, "authenticated": true, "actions": actions});
-                }
-            };
-            json!({"oid": oid, "size": size, "error": {"code": code, "message": MISSING}})
+            let seal = |offer: &Offer| self.seal(operation, object, offer).unwrap_or_default();
+            offers::answer(&offered, operation, object, &base, seal)
         };
         let objects: Vec<Value> = objects.iter().map(answer).collect();
         Ok(json!({"transfer": "basic", "objects": objects}).to_string().into())
@@ -200,12 +152,9 @@ impl Lfs<'_> {
         let (_, response) =
             self.hosts.follow(self.access, self.address(), path, headers_for(JSON), body).await?;
         let response = check(response, "")?;
-        // The parser's error could quote the token.
-        let offers =
-            serde_json::from_slice::<Offers>(&read(response.into()).await?).map_err(|_| {
-                Refusal::failed("the git host does not speak Git LFS: check its settings")
-            })?;
-        Ok(offers.objects)
+        offers::parse(&read(response.into()).await?).ok_or_else(|| {
+            Refusal::failed("the git host does not speak Git LFS: check its settings")
+        })
     }
 
     /// Begins the request that a host has asked for. `kind` is the default type of its content.
@@ -223,12 +172,6 @@ impl Lfs<'_> {
             false => self.hosts.signed(self.access, method, &action.href).await?,
         };
         Ok(request.headers(headers))
-    }
-}
-
-impl Offer {
-    fn action(&self, name: &str) -> Option<&Action> {
-        self.actions.as_ref()?.get(name)
     }
 }
 
@@ -253,9 +196,4 @@ fn headers_for(kind: &'static str) -> HeaderMap {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(ACCEPT, HeaderValue::from_static(JSON));
     headers
-}
-
-/// Returns whether a text has only the characters of a time in RFC 3339, and so cannot repeat a token.
-fn is_date(text: &str) -> bool {
-    text.contains(':') && text.bytes().all(|byte| b"0123456789-:.+TZ".contains(&byte))
 }

@@ -8,7 +8,7 @@ use std::{collections::HashSet, mem};
 use knot_core::agent::gate_events::{Event, PushOutcome};
 use parking_lot::Mutex;
 
-use super::{Recorder, commands::Command, route::Object};
+use super::{Recorder, commands::Command, offers::Object};
 
 /// Maximum number of events that one connection remembers.
 const MAX_SEEN: usize = 16;

@@ -1,23 +1,23 @@
 //! Decides which redirects the git gate follows. These are pure functions.
 
 use knot_input::repository;
-use reqwest::Url;
 
-/// Returns the target of a redirect, unless it leaves HTTPS, or is not HTTP.
-pub(super) fn target(from: &Url, location: &str) -> Option<Url> {
-    let to = from.join(location).ok()?;
-    (to.scheme() == "https" || (to.scheme(), from.scheme()) == ("http", "http")).then_some(to)
+/// Returns whether a redirect may lead from one scheme to another. It must not leave HTTPS, and must be HTTP.
+pub(super) fn is_allowed(from: &str, to: &str) -> bool {
+    to == "https" || (from, to) == ("http", "http")
 }
 
 /// Returns the new address of a repository, if `to` is the same request for the same repository. `path` is the part of
 /// the request below the repository, with its query.
-pub(super) fn new_address(named: &repository::Url, to: &Url, path: &str) -> Option<String> {
-    let address = repository::Url::parse(to.as_str().strip_suffix(path)?).ok()?;
+pub(super) fn new_address(named: &repository::Url, to: &str, path: &str) -> Option<String> {
+    let address = repository::Url::parse(to.strip_suffix(path)?).ok()?;
     address.same_repository(named).then(|| address.to_string())
 }
 
 #[cfg(test)]
 mod tests {
+    use reqwest::Url;
+
     use super::*;
 
     #[test]
@@ -37,8 +37,9 @@ mod tests {
         ] {
             let named = repository::Url::parse(from).unwrap();
             let from = Url::parse(&format!("{from}{path}")).unwrap();
-            let to = target(&from, &format!("{location}{path}"));
-            let address = to.and_then(|to| new_address(&named, &to, path));
+            let to = from.join(&format!("{location}{path}")).unwrap();
+            let address = new_address(&named, to.as_str(), path)
+                .filter(|_| is_allowed(from.scheme(), to.scheme()));
             assert_eq!(address.as_deref(), expected, "{location}");
         }
     }

@@ -2,9 +2,8 @@
 
 use hyper::{Method, Uri};
 use knot_input::repository::Url;
-use serde::{Deserialize, Serialize};
 
-use super::commands::is_id;
+use super::{commands::is_id, offers::Object};
 
 pub(super) const UPLOAD_PACK: &str = "git-upload-pack";
 pub(super) const RECEIVE_PACK: &str = "git-receive-pack";
@@ -21,13 +20,6 @@ pub(super) enum Route {
     Upload(Object),
     /// Git LFS asks for locks before each push.
     Locks,
-}
-
-/// A file in Git LFS.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Object {
-    pub(super) oid: String,
-    pub(super) size: u64,
 }
 
 /// Returns the repository of a request, and its route. No other part of its address reaches a git host.
