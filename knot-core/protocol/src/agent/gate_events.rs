@@ -74,6 +74,13 @@ pub enum Event {
         /// Whether the git host has confirmed the upload.
         is_confirmed: bool,
     },
+    /// The gate has passed on downloads from Git LFS. Each one counts in exactly one event.
+    Downloaded {
+        /// The repository's URL.
+        repository: String,
+        /// The number of files.
+        files: u64,
+    },
 }
 
 /// The outcome of a push to one reference.

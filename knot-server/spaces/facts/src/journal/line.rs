@@ -150,6 +150,12 @@ impl Line {
                 let detail = format!("{repository}, upload of {size} bytes to Git LFS");
                 self.with(Kind::Upload, oid, detail, if is_confirmed { "accepted" } else { "sent" })
             }
+            Event::Downloaded { repository, files } => self.with(
+                Kind::Host,
+                repository,
+                format!("files in Git LFS: {files}"),
+                "downloaded",
+            ),
             Event::GitRefused { repository, why } => {
                 self.with(Kind::RefusedHost, repository, why, "refused")
             }

@@ -136,7 +136,8 @@ impl Gate {
         entry.subject = match route {
             Route::Refs(RECEIVE_PACK) | Route::Push | Route::Upload(_) => Subject::Write,
             Route::Refs(_) | Route::Fetch => Subject::Read,
-            Route::Batch | Route::Download(_) | Route::Locks => Subject::LargeFiles,
+            Route::Batch | Route::Locks => Subject::LargeFiles,
+            Route::Download(_) => Subject::Download,
         };
         let access = &Access::of(&self.keyring, self.space, &url).map_err(Refusal::denied)?;
         entry.repository = access.url.to_string();
@@ -166,7 +167,6 @@ impl Gate {
             }
             // Git LFS then continues without locks.
             Route::Locks => {
-                entry.subject = Subject::Local;
                 return Err(Refusal(Cause::Unsupported, "the git gate has no locks".to_owned()));
             }
         })

@@ -142,6 +142,8 @@ async fn an_upload_is_recorded_although_its_push_is_refused() {
     let [oid] = <[String; 1]>::try_from(forge.large_files()).unwrap();
     let upload = Event::Uploaded { repository: forge.url(APP), oid, size: 7, is_confirmed: true };
     assert!(scene.events.lock().contains(&upload));
+    let why = "the git gate has no locks".to_owned();
+    assert!(scene.events.lock().contains(&Event::GitRefused { repository: forge.url(APP), why }));
 }
 
 #[tokio::test]

@@ -32,7 +32,6 @@ pub(super) async fn serve(
         )
     })?;
     if push.commands.is_empty() {
-        *subject = Subject::Local;
         return Ok(Body::from(""));
     }
     if let Some(why) = push.obstacle(&branches) {

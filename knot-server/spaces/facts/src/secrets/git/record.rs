@@ -2,6 +2,9 @@
 //!
 //! Each request has one [`Entry`], which becomes events when it is dropped. So no route can forget its record, and a
 //! space cannot hide a request by closing its connection.
+//!
+//! Each change of a ref and each upload is an event. Downloads are summed. A connection records any other read, and any
+//! other refusal, only once.
 
 use std::{collections::HashSet, mem};
 
@@ -12,35 +15,51 @@ use super::{Recorder, commands::Command, offers::Object};
 
 /// Maximum number of events that one connection remembers.
 const MAX_SEEN: usize = 16;
+/// The number of downloads whose sum is recorded before their connection ends.
+const MAX_SUM: u64 = 1_000;
 
 /// What a request does, as far as the gate has read it.
 pub(super) enum Subject {
     /// Reads refs or commits, or has no route.
     Read,
-    /// Asks for files in Git LFS, or downloads one.
+    /// Asks for files in Git LFS, or for its locks.
     LargeFiles,
+    /// Downloads a file from Git LFS.
+    Download,
     /// Begins a push or an upload. Nothing that could change the repository has left the gate.
     Write,
     /// Changes these refs.
     Push(Vec<(Command, PushOutcome)>),
     /// Sends this file to the git host.
     Upload(Object),
-    /// Needs no git host: the gate answers by itself.
-    Local,
 }
 
 /// The record of one connection.
 pub(super) struct Log {
     recorder: Recorder,
     seen: Mutex<HashSet<Event>>,
+    /// The repository and the number of the downloads that are not recorded yet.
+    downloads: Mutex<Option<(String, u64)>>,
 }
 
 impl Log {
     pub(super) fn new(recorder: Recorder) -> Self {
-        Self { recorder, seen: Mutex::default() }
+        Self { recorder, seen: Mutex::default(), downloads: Mutex::default() }
     }
 
-    /// Records an event, unless it repeats an earlier one. Thousands of downloads would fill a journal.
+    fn count_download(&self, repository: &str) {
+        let mut downloads = self.downloads.lock();
+        self.note_sum(downloads.take_if(|sum| sum.0 != repository || sum.1 == MAX_SUM));
+        downloads.get_or_insert_with(|| (repository.to_owned(), 0)).1 += 1;
+    }
+
+    fn note_sum(&self, downloads: Option<(String, u64)>) {
+        if let Some((repository, files)) = downloads {
+            self.recorder.note(Event::Downloaded { repository, files });
+        }
+    }
+
+    /// Records an event, unless it repeats an earlier one.
     fn note_once(&self, event: Event) {
         let mut seen = self.seen.lock();
         if !seen.contains(&event) {
@@ -50,6 +69,13 @@ impl Log {
             seen.insert(event.clone());
             self.recorder.note(event);
         }
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        let downloads = self.downloads.get_mut().take();
+        self.note_sum(downloads);
     }
 }
 
@@ -78,9 +104,9 @@ impl Drop for Entry<'_> {
             let repository = repository.clone();
             log.recorder.note(Event::Push { repository, reference: name, old, new, outcome });
         };
-        match mem::replace(&mut self.subject, Subject::Local) {
-            Subject::Local => return,
-            Subject::Read | Subject::LargeFiles if failure.is_some() => {}
+        match mem::replace(&mut self.subject, Subject::Read) {
+            Subject::Read | Subject::LargeFiles | Subject::Download if failure.is_some() => {}
+            Subject::Download => log.count_download(&repository),
             Subject::Read => log.note_once(Event::Fetched(repository.clone())),
             Subject::LargeFiles => log.note_once(Event::Fetched(format!("{repository} (Git LFS)"))),
             Subject::Write => match failure.take() {
@@ -121,6 +147,7 @@ mod tests {
         for (subject, result) in requests {
             drop(Entry { log: &log, repository: "app".to_owned(), subject, result });
         }
+        drop(log);
         events.lock().clone()
     }
 
@@ -140,8 +167,17 @@ mod tests {
     }
 
     #[test]
+    fn each_download_counts_once() {
+        let results = (0..2_001).map(|_| Some(Ok(()))).chain([None, Some(Err("lost".to_owned()))]);
+        let sum = |files| Event::Downloaded { repository: "app".to_owned(), files };
+        let refused = Event::GitRefused { repository: "app".to_owned(), why: "lost".to_owned() };
+        let events = recorded(results.map(|result| (Subject::Download, result)).collect());
+        assert_eq!(events, [sum(1_000), sum(1_000), refused, sum(2)]);
+    }
+
+    #[test]
     fn a_connection_records_each_kind_of_read_once() {
-        let reads = (0..100).flat_map(|_| [Subject::Read, Subject::LargeFiles, Subject::Local]);
+        let reads = (0..100).flat_map(|_| [Subject::Read, Subject::LargeFiles]);
         let expected = ["app", "app (Git LFS)"].map(|text| Event::Fetched(text.to_owned()));
         assert_eq!(recorded(reads.map(|subject| (subject, None)).collect()), expected);
     }
