@@ -167,6 +167,9 @@ async fn main() -> BenchResult<()> {
             table::print();
             return Ok(());
         }
+        [part, row] if part == "sandboxes" && row == "lfs" => {
+            return sandboxes::measure(sandboxes::Rows::LargeFiles).await;
+        }
         [part] if part == "restores" => return restores::measure(restores::FILES),
         [part, files] if part == "restores" => return restores::measure(files.parse()?),
         [part, size, files] if part == "systems" => {
@@ -219,7 +222,7 @@ async fn run(parts: &[&str]) -> BenchResult<()> {
             "repositories" => repositories::measure(repositories::FULL)?,
             "editor" => editor::measure().await?,
             "one-command" => repositories::one_command::measure().await?,
-            "sandboxes" => sandboxes::measure().await?,
+            "sandboxes" => sandboxes::measure(sandboxes::Rows::All).await?,
             "move" => moves::measure(moves::MEGABYTES).await?,
             "api" => api::measure(api::Sizes::FULL).await?,
             "writes" => machines::on_switch(async |switch| {

@@ -44,6 +44,16 @@ const FILES: usize = 4_096;
 /// The number of files in Git LFS, and the size of each in bytes.
 const LARGE_FILES: usize = 2_000;
 const LARGE_FILE_SIZE: usize = 64 << 10;
+/// How often each space downloads these files. Git LFS itself needs several seconds each time.
+const PULLS: usize = 5;
+
+/// The rows to measure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rows {
+    All,
+    /// Only those of Git LFS.
+    LargeFiles,
+}
 
 /// A running `knot mcp`.
 struct Mcp {
@@ -93,7 +103,7 @@ impl Mcp {
     }
 }
 
-pub(crate) async fn measure() -> BenchResult<()> {
+pub(crate) async fn measure(rows: Rows) -> BenchResult<()> {
     println!("Spaces of a confined token on Docker, through `knot mcp` and three servers");
     if !have_docker() {
         return Ok(());
@@ -112,14 +122,16 @@ pub(crate) async fn measure() -> BenchResult<()> {
     );
     cluster.apply("open", &common)?;
     cluster.apply("limited", &format!("{common}outgoing: ['{address}']\n"))?;
-    let token = confined_token(&cluster, "bot -t open -t limited")?;
-    let mut mcp = Mcp::start(&cluster, 0, &token)?;
-    starts(&mut mcp)?;
-    crowd(&cluster, &token)?;
-    commands(&mut mcp)?;
-    downloads(&mut mcp, address)?;
-    clones(&cluster, bridge.address, &common)?;
-    drop((mcp, cluster));
+    if rows == Rows::All {
+        let token = confined_token(&cluster, "bot -t open -t limited")?;
+        let mut mcp = Mcp::start(&cluster, 0, &token)?;
+        starts(&mut mcp)?;
+        crowd(&cluster, &token)?;
+        commands(&mut mcp)?;
+        downloads(&mut mcp, address)?;
+    }
+    git_gate(&cluster, bridge.address, &common, rows)?;
+    drop(cluster);
     try_docker(None, &["rmi", IMAGE])?;
     Ok(())
 }
@@ -216,14 +228,8 @@ fn downloads(mcp: &mut Mcp, address: SocketAddr) -> BenchResult<()> {
 }
 
 /// `common` has the fields of both templates.
-fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
+fn git_gate(cluster: &Cluster, host: IpAddr, common: &str, rows: Rows) -> BenchResult<()> {
     let Some(forge) = Forge::start_like_gitlab(host) else { return Ok(()) };
-    let noise = || STANDARD.encode(Vec::from_iter((0..16_384).map(|_| rand::random::<u8>())));
-    let files = Vec::from_iter((0..FILES).map(|n| (n.to_string(), noise())));
-    forge.commit(
-        "team/app.git",
-        &Vec::from_iter(files.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
-    );
     let (url, secret) = (forge.url("team"), "hush-0123456789");
     forge.protect("team", secret);
     let add = ["secret", "add", "forge", "--kind", "token", "--scope", &url];
@@ -243,8 +249,24 @@ fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
         side("direct", "", url.replace("://", &format!("://bot:{secret}@")))?,
         side("gated", &format!(" --repo {url}/app.git --repo {url}/assets.git"), url)?,
     ];
+    if rows == Rows::All {
+        clones(&forge, &mut sides)?;
+    }
+    if have_programs(&["git-lfs"]) {
+        large_files(cluster, &forge, &mut sides)?;
+    }
+    sides.iter_mut().try_for_each(|(name, mcp, ..)| mcp.delete(name))
+}
+
+fn clones(forge: &Forge, sides: &mut [Side; 2]) -> BenchResult<()> {
+    let noise = || STANDARD.encode(Vec::from_iter((0..16_384).map(|_| rand::random::<u8>())));
+    let files = Vec::from_iter((0..FILES).map(|n| (n.to_string(), noise())));
+    forge.commit(
+        "team/app.git",
+        &Vec::from_iter(files.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
+    );
     for _ in 0..CLONES {
-        for (name, mcp, url, times) in &mut sides {
+        for (name, mcp, url, times) in &mut *sides {
             let began = Instant::now();
             mcp.run(name, &format!("git clone --quiet {url}/app.git /tmp/clone"))?;
             times.add(began);
@@ -258,10 +280,7 @@ fn clones(cluster: &Cluster, host: IpAddr, common: &str) -> BenchResult<()> {
         ("A direct clone", direct),
         Aim::AtMost(1.2),
     );
-    if have_programs(&["git-lfs"]) {
-        large_files(cluster, &forge, &mut sides)?;
-    }
-    sides.iter_mut().try_for_each(|(name, mcp, ..)| mcp.delete(name))
+    Ok(())
 }
 
 /// A space's name, its client, the address of its repositories, and its times.
@@ -282,13 +301,14 @@ fn large_files(cluster: &Cluster, forge: &Forge, sides: &mut [Side; 2]) -> Bench
     };
     let before = memory()?;
     let (mut most, mut times) = (before, <[Times; 2]>::default());
-    for _ in 0..CLONES {
+    for _ in 0..PULLS {
         for ((name, mcp, url, _), times) in sides.iter_mut().zip(&mut times) {
             mcp.run(name, &format!("git clone --quiet {url}/assets.git /tmp/clone"))?;
             mcp.run(name, "git -C /tmp/clone lfs install --local")?;
             let began = Instant::now();
             mcp.run(name, "git -C /tmp/clone lfs pull")?;
             times.add(began);
+            eprintln!("  {name}: {:.1?}", began.elapsed());
             most = most.max(memory()?);
             let size = LARGE_FILES * LARGE_FILE_SIZE;
             mcp.run(

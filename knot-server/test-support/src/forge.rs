@@ -15,6 +15,7 @@ use std::{
     thread::JoinHandle,
 };
 
+use axum::serve::ListenerExt as _;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
@@ -58,6 +59,8 @@ impl Forge {
                 listener.set_nonblocking(true).unwrap();
                 tokio::net::TcpListener::from_std(listener).unwrap()
             });
+            // Nagle's algorithm would add a delay that real hosts lack.
+            let http = http.tap_io(|stream| drop(stream.set_nodelay(true)));
             tokio::spawn(axum::serve(http, router).into_future());
             tokio::spawn(ssh::serve(ssh, configuration));
             stopped.await.ok();

@@ -156,6 +156,8 @@ impl Hosts {
         for _ in 0..=MAX_REDIRECTS {
             let response = request.send().await.map_err(unreachable_host)?;
             let Some(to) = target(&response) else { return check(response, "") };
+            // An unread body can close its connection, and the next file would need a new one.
+            let _ = read(response.into()).await;
             request = self.unsigned(access, Method::GET, to.as_str()).await?;
         }
         Err(too_many_redirects())
