@@ -13,12 +13,11 @@ mod window;
 
 use std::{
     convert::Infallible,
-    env,
     ffi::OsStr,
     fs::{self, Permissions},
     future::pending,
     io,
-    os::unix::fs::{PermissionsExt as _, symlink},
+    os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     sync::Arc,
     time::Duration,
@@ -32,12 +31,9 @@ use self::messages::{Peer, Request};
 use crate::{
     accepting,
     activity::Activity,
-    credentials::{
-        Contact,
-        directory::{Directory, own_process},
-    },
+    credentials::{Contact, directory::Directory},
     processes,
-    program::{CommandContext, Environment, is_executable, own_commands::SOCKET_VARIABLE},
+    program::{CommandContext, Environment, own_commands::SOCKET_VARIABLE},
     reception::Reception,
     sessions::queries::Sources,
     temporary::PREFIX,
@@ -70,11 +66,8 @@ impl Socket {
             false => Directory::create()?,
         };
         let (listener, path) = directory.listen(SOCKET, None)?;
-        let file = env::current_exe().ok().filter(|file| is_executable(file));
-        let file = file.unwrap_or_else(|| own_process().join("exe"));
-        // Links also work on a file system with `noexec`.
         for name in command::NAMES {
-            symlink(&file, path.with_file_name(name))?;
+            directory.link_agent(name)?;
         }
         // Shells list the directory for completion.
         fs::set_permissions(path.with_file_name("."), Permissions::from_mode(0o755))?;
