@@ -12,6 +12,7 @@ use knot_core::{
     id::Id,
     model::{Server, Space},
 };
+use knot_facts::disk::blocking;
 use knot_server_monitoring::{health, metrics::METRICS};
 use knot_server_operations::control::Handover;
 use tokio::{
@@ -80,7 +81,7 @@ impl Drain {
 
     fn begin(&self, phase: Phase) {
         // A full disk must not keep a server from draining.
-        if let Err(error) = file::replace(&self.marker, &[]) {
+        if let Err(error) = blocking(|| file::replace(&self.marker, &[])) {
             tracing::warn!(%error, "cannot write the drain marker: after a crash, the server is ready");
         }
         self.change(phase);
@@ -104,7 +105,8 @@ impl Drain {
             );
         }
         let path = self.marker.display();
-        file::remove(&self.marker).map_err(|error| format!("cannot delete {path}: {error}"))
+        blocking(|| file::remove(&self.marker))
+            .map_err(|error| format!("cannot delete {path}: {error}"))
     }
 
     /// Changes the phase, unless the end has begun.
@@ -178,7 +180,7 @@ impl Node {
         let unreachable = agents.linked_only_here().into_iter().filter_map(name).collect();
         let handover = Handover { held_by, unreachable };
         tracing::info!("{handover}");
-        if by_operator && let Err(error) = file::remove(&self.drain.marker) {
+        if by_operator && let Err(error) = blocking(|| file::remove(&self.drain.marker)) {
             tracing::warn!(%error, "cannot delete the drain marker");
         }
         self.drain.phase.send_replace(Phase::Ended(handover));

@@ -11,7 +11,7 @@ use knot_core::{
     replica::{Doc, Replica},
     secrets::{Removal, remove_server},
 };
-use knot_facts::backups::set_draining;
+use knot_facts::{backups::set_draining, disk::blocking};
 use knot_server_monitoring::{
     activity::notes::object,
     health::{SetUp, Step},
@@ -29,6 +29,7 @@ use knot_server_state::{
     names::users,
 };
 use rand::distr::{Alphanumeric, SampleString as _};
+use tokio::runtime::Handle;
 
 use super::{Node, api_backend::REMOVED};
 
@@ -91,7 +92,9 @@ impl Node {
             }
             Request::RotateKey => self.rotate_key().await.map(Reply::KeyRotated),
             Request::FinishKeyRotation { force } => {
-                let finished = self.net.finish_rotation(&self.config.data, force).await;
+                // It writes the identity between two edits.
+                let finish = self.net.finish_rotation(&self.config.data, force);
+                let finished = blocking(|| Handle::current().block_on(finish));
                 finished.map(|key| Reply::KeyRotated(key.to_string())).map_err(
                     |error| match error {
                         RotationError::NoRotation => {
@@ -186,7 +189,7 @@ impl Node {
 
     /// Adds a new key to the data directory and starts using it.
     async fn rotate_key(&self) -> Result<String, String> {
-        let key = Identity::rotate_key(&self.config.data)
+        let key = blocking(|| Identity::rotate_key(&self.config.data))
             .map_err(|error| data::members::advise(&error))?;
         self.net.rotate_key(&self.config.data).await.map_err(|error| error.to_string())?;
         tracing::info!(%key, "server key added");

@@ -140,6 +140,12 @@ impl Local {
             .unwrap_or_else(|failure| Err(Platform::Local.unknown(action, failure).into()))
     }
 
+    /// Runs [`Inner::refresh`] on a thread that may block.
+    async fn refresh(&self, directory: &SpaceDirectory) -> Result<Option<Record>, Error> {
+        let (action, directory) = ("look for the space", directory.clone());
+        self.blocking(action, move |inner| inner.refresh(&directory).map_err(failed(action))).await
+    }
+
     /// Stops and removes an instance. Also returns the last `bytes` of its output.
     async fn bring_down(
         &self,
@@ -150,13 +156,7 @@ impl Local {
         let expected = instance.labels.clone();
         let guard = self.inner.locks.lock(expected.space).await;
         let directory = self.inner.space(expected.space);
-        let target = directory.clone();
-        let action = "look for the space";
-        let found = self
-            .blocking(action, move |inner| {
-                inner.refresh(&target).map_err(|error| StopError::from(failed(action)(error)))
-            })
-            .await?;
+        let found = self.refresh(&directory).await?;
         let Some(found) = found else { return Ok((Stopped::Gone, Vec::new())) };
         instance.expect(Some(&found.labels))?;
         let traits = Traits { mark: &mark(&expected), user: found.user };
@@ -203,8 +203,7 @@ impl Local {
         let labels = spec.labels(self.inner.owner);
         let guard = self.inner.locks.lock(labels.space).await;
         let directory = self.inner.space(labels.space);
-        let failed = failed("look for the space");
-        let present = match self.inner.refresh(&directory).map_err(failed)? {
+        let present = match self.refresh(&directory).await? {
             Some(record) => vec![self.inner.instance(&directory, record).await?],
             None => Vec::new(),
         };
@@ -358,7 +357,8 @@ impl Driver for Local {
                 let paused = paused.map_err(failed(ACTION))?;
                 tokio::spawn(async move {
                     let _ = tokio::time::timeout(MAX_PAUSE, thaw.cancelled()).await;
-                    drop((paused, guard));
+                    // That also deletes a file.
+                    tokio::task::spawn_blocking(move || drop((paused, guard))).await.ok();
                 });
                 Ok(())
             };

@@ -7,6 +7,7 @@ use knot_core::{
     file,
     net::{ClusterStatus, Net},
 };
+use knot_facts::disk::blocking;
 use tokio::task::JoinHandle;
 
 use super::OpenError;
@@ -41,7 +42,8 @@ pub fn mark_replaced(dir: &Path) -> Result<(), OpenError> {
 }
 
 fn write(path: &Path, status: ClusterStatus) -> io::Result<()> {
-    file::replace(path, &serde_json::to_vec(&status)?)
+    let bytes = serde_json::to_vec(&status)?;
+    blocking(|| file::replace(path, &bytes))
 }
 
 /// Whether the server of this data directory knows that it was removed from its cluster.

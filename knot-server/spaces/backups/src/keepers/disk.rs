@@ -15,9 +15,11 @@ use std::{
 use bytes::Bytes;
 use knot_core::{agent::Inodes, model::KeeperStatus};
 use object_store::{ObjectStore as _, ObjectStoreExt as _, PutMode, local::LocalFileSystem};
-use parking_lot::Mutex;
 use rustix::fs::{StatVfs, statvfs};
-use tokio::{sync::OnceCell, task::spawn_blocking};
+use tokio::{
+    sync::{Mutex, OnceCell},
+    task::spawn_blocking,
+};
 use uuid::Uuid;
 
 use super::{
@@ -98,13 +100,13 @@ impl Disk {
         purpose: Purpose,
     ) -> Result<(), Fault> {
         self.tidy().await?;
-        self.check_inodes()?;
+        self.check_inodes().await?;
         let size = content.len() as u64;
-        if !self.with_account(|account, disk| account.promise(disk, purpose, size))? {
+        if !self.with_account(|account, disk| account.promise(disk, purpose, size)).await? {
             return Err(Fault::Full);
         }
         let written = self.put(format!("{VOLUMES}/{repository}/{path}"), content).await;
-        self.account.lock().settle(size, written.is_ok());
+        self.account.lock().await.settle(size, written.is_ok());
         self.is_failing.fetch_or(matches!(written, Err(Fault::Disk { .. })), Relaxed);
         written
     }
@@ -119,7 +121,7 @@ impl Disk {
         let Some(size) = self.size(repository, path).await? else { return Ok(()) };
         let name = format!("{VOLUMES}/{repository}/{path}");
         self.store().await?.delete(&name.into()).await.map_err(fault)?;
-        self.account.lock().release(size);
+        self.account.lock().await.release(size);
         Ok(())
     }
 
@@ -136,7 +138,7 @@ impl Disk {
             fs::remove_dir_all(target).map(|()| size)
         });
         let size = size.await?;
-        self.account.lock().release(size);
+        self.account.lock().await.release(size);
         Ok(())
     }
 
@@ -162,18 +164,20 @@ impl Disk {
     /// Counts the stored bytes again. An operator may have deleted files.
     pub(super) async fn measure(&self) -> Result<(), Fault> {
         let stored = self.in_root(files::measure).await?;
-        self.account.lock().stored = stored;
+        self.account.lock().await.stored = stored;
         Ok(())
     }
 
-    fn file_system(&self) -> Result<StatVfs, Fault> {
-        let disk = statvfs(&self.root).or_else(|_| statvfs(&self.data));
+    /// This hangs if the directory is a network mount whose server is gone.
+    async fn file_system(&self) -> Result<StatVfs, Fault> {
+        let data = self.data.clone();
+        let disk = self.in_root(move |root| Ok(statvfs(root).or_else(|_| statvfs(&data)))).await?;
         disk.map_err(|error| Fault::Disk { cause: error.to_string() })
     }
 
     /// A lack of inodes is a failure, not a lack of room: homes would give up older backups to free bytes.
-    fn check_inodes(&self) -> Result<(), Fault> {
-        let disk = self.file_system()?;
+    async fn check_inodes(&self) -> Result<(), Fault> {
+        let disk = self.file_system().await?;
         let has_bytes = disk.f_bavail.saturating_mul(disk.f_frsize) >= UNTOUCHABLE;
         if has_bytes && Inodes::new(disk.f_files, disk.f_favail).are_exhausted() {
             return Err(Fault::Disk {
@@ -184,9 +188,12 @@ impl Disk {
     }
 
     /// Reads the free space under the lock, so that each write counts there or as promised.
-    fn with_account<T>(&self, work: impl FnOnce(&mut Account, Capacity) -> T) -> Result<T, Fault> {
-        let mut account = self.account.lock();
-        let disk = self.file_system()?;
+    async fn with_account<T>(
+        &self,
+        work: impl FnOnce(&mut Account, Capacity) -> T,
+    ) -> Result<T, Fault> {
+        let mut account = self.account.lock().await;
+        let disk = self.file_system().await?;
         let [total, free] =
             [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
         Ok(work(&mut account, Capacity { total, free }))
@@ -198,6 +205,7 @@ impl Disk {
         self.with_account(|account, disk| {
             (account.room(disk, Purpose::Backup), account.excess(disk), account.is_full(disk))
         })
+        .await
     }
 
     pub(super) async fn status(&self) -> KeeperStatus {
@@ -207,6 +215,7 @@ impl Disk {
             status.room = account.room(disk, Purpose::Backup);
             status.is_full = account.is_full(disk);
         });
+        let read = read.await;
         status.failure = tested.and(read).err().map(|fault| match fault {
             Fault::Disk { cause } => cause,
             _ => "the data directory is missing".to_owned(),
@@ -217,7 +226,7 @@ impl Disk {
     /// Tries a write after one has failed. Homes avoid a failing keeper, so nothing else would.
     async fn test(&self) -> Result<(), Fault> {
         self.tidy().await?;
-        self.check_inodes()?;
+        self.check_inodes().await?;
         if !self.is_failing.load(Relaxed) {
             return Ok(());
         }

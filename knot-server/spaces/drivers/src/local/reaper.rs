@@ -10,7 +10,10 @@ use std::{
 
 use knot_engine::{Ended, Labels};
 use parking_lot::Mutex;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::watch,
+    task::{JoinSet, spawn_blocking},
+};
 use tracing::{error, warn};
 
 use super::{files::SpaceDirectory, process::Process};
@@ -55,8 +58,10 @@ impl Reaper {
                     Ended::default()
                 }
             };
-            if let Err(failure) = directory.write_ended(&labels, ended.clone()) {
-                warn!(space = %labels.space, %failure, "recording the agent's exit failed");
+            let (space, exit) = (labels.space, ended.clone());
+            let written = spawn_blocking(move || directory.write_ended(&labels, exit)).await;
+            if let Ok(Err(failure)) = written {
+                warn!(%space, %failure, "recording the agent's exit failed");
             }
             sender.send_replace(Some(ended));
         };

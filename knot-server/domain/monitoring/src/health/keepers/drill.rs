@@ -17,6 +17,7 @@ use knot_core::{
 };
 use knot_facts::{
     backups::{SecondCopy, request_audit, second_copy},
+    disk::blocking,
     indexes::Among,
 };
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
@@ -144,10 +145,11 @@ impl Home<'_> {
     async fn read(&self, snapshot: &Snapshot) -> Result<Result<(), volumes::Error>, TooSlow> {
         let scratch = self.data.join(SCRATCH);
         let read = async {
-            if Disk::of(self.data).is_none_or(|disk| snapshot.bytes() > disk.free / 2) {
+            let disk = blocking(|| Disk::of(self.data));
+            if disk.is_none_or(|disk| snapshot.bytes() > disk.free / 2) {
                 return self.discard(&snapshot.reference).await;
             }
-            std::fs::create_dir_all(&scratch).map_err(volumes::Error::Scratch)?;
+            blocking(|| std::fs::create_dir_all(&scratch)).map_err(volumes::Error::Scratch)?;
             self.backups.verify(&snapshot.reference, &scratch).await.map(drop)
         };
         let read = timeout(READ_TIMEOUT, read).await;

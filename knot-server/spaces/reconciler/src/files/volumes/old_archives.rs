@@ -16,6 +16,7 @@ use knot_core::{
 };
 use knot_engine::{HomeDirectory, Platform};
 use knot_facts::{
+    disk::blocking,
     failure::Failure,
     old_archives::{KIND, OldArchives, REQUEST, SUMMARY},
     volumes::engine_id,
@@ -83,7 +84,7 @@ impl Custodian {
         }
         if self.request.exists() {
             replica.publish_record(SUMMARY, &OldArchives::default()).await?;
-            if let Err(error) = fs::remove_file(&self.request) {
+            if let Err(error) = blocking(|| fs::remove_file(&self.request)) {
                 tracing::warn!(%error, "removing the request to delete old archives failed");
             }
         }
