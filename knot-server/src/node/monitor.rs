@@ -7,7 +7,8 @@ use knot_facts::{freshness::Freshness, servers::set_stalled};
 use knot_server_http::html::assets;
 use knot_server_monitoring::health::{
     Contact, CpuHistory, Debounce, Disk, Fault, Overview, Probes, Pulse, Pulses, Readiness,
-    ServerOverview, Vitals, publish_faults, publish_second_runs, publish_unknown_callers,
+    ServerOverview, Vitals, lack_of_inodes, publish_faults, publish_second_runs,
+    publish_unknown_callers,
 };
 use knot_server_operations::data::StoreState;
 use tokio::time::{Instant, timeout};
@@ -71,12 +72,16 @@ pub(super) async fn start(node: Node) -> AbortOnDropHandle<()> {
 
 impl Monitor {
     async fn check(&mut self) {
-        let disk = self.stalls.disk();
+        let (disk, name) = (self.stalls.disk(), &self.node.config.name);
+        self.node.probes.report("inodes", disk.and_then(|disk| lack_of_inodes(name, disk)));
+        let disk = disk.map(Disk::of_capacity);
         let vitals = self.take_pulse(disk);
         let Node { replica, net, health, .. } = &self.node;
+        let pulses = Pulses::of(replica);
         // Servers notice a common stall at different moments.
-        let (peers, pulses) = (self.node.healthy_peers(), Pulses::of(replica));
-        let is_last = peers.into_iter().all(|peer| pulses.lock().is_waiting(peer));
+        let is_waiting = |peer: ServerId| pulses.lock().is_waiting(peer);
+        // Only a fault makes this matter, and it decodes the vitals of each peer.
+        let is_last = !vitals.is_healthy() && self.node.healthy_peers().into_iter().all(is_waiting);
         let stall = self.stalled_since.map(|since| self.began.elapsed().saturating_sub(since));
         health.set_refuses_writes(refuses_writes(stall, is_last));
         let stalled = pulses.lock().stalled();

@@ -2,7 +2,6 @@
 
 mod certificates;
 mod dns;
-mod inodes;
 mod open_files;
 mod paths;
 
@@ -18,7 +17,6 @@ pub(super) fn start(node: &Node, https: Option<Arc<Certificate>>) -> JoinSet<()>
     let mut tasks = JoinSet::new();
     tasks.spawn(certificates::run(node.clone(), https));
     tasks.spawn(dns::run(node.replica.clone(), node.probes.clone()));
-    tasks.spawn(inodes::run(node.clone()));
     tasks.spawn(open_files::run(node.clone()));
     tasks.spawn(paths::run(node.clone()));
     tasks

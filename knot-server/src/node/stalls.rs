@@ -7,8 +7,9 @@ use std::{
     time::Duration,
 };
 
+use knot_engine::Capacity;
 use knot_server_monitoring::{
-    health::{Awaited, Disk},
+    health::Awaited,
     stalls::{Calls, PATIENCE, Wait},
     telemetry::log_call,
 };
@@ -32,17 +33,17 @@ pub(super) struct Stalls {
     directory: (Calls, Wait),
     keeper: (Calls, Wait),
     log: Wait,
-    disk: Arc<Mutex<Option<Disk>>>,
+    disk: Arc<Mutex<Option<Capacity>>>,
     _probes: JoinSet<()>,
 }
 
 impl Stalls {
     pub(super) fn watch(data: &Path, database: Calls) -> Self {
         let (directory, keeper) = (Calls::default(), Calls::default());
-        let (disk, mut probes) = (Arc::new(Mutex::new(Disk::of(data))), JoinSet::new());
+        let (disk, mut probes) = (Arc::new(Mutex::new(Capacity::of(data))), JoinSet::new());
         let shared = Arc::clone(&disk);
         let measure = move |data: &Path| {
-            let measured = Disk::of(data);
+            let measured = Capacity::of(data);
             *shared.lock() = measured;
         };
         probes.spawn(probe(data.to_owned(), DIRECTORY_INTERVAL, directory.clone(), measure));
@@ -58,7 +59,7 @@ impl Stalls {
     }
 
     /// Returns the last measurement of the data directory's disk.
-    pub(super) fn disk(&self) -> Option<Disk> {
+    pub(super) fn disk(&self) -> Option<Capacity> {
         *self.disk.lock()
     }
 

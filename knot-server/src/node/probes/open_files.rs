@@ -31,8 +31,11 @@ pub(super) async fn run(node: Node) {
 
 /// Returns the error if the process or the machine has no spare file descriptors.
 fn failure() -> Option<String> {
-    let spare: io::Result<Vec<_>> = (0..SPARE).map(|_| UnixDatagram::unbound()).collect();
-    let error = spare.err()?;
+    // Only a new file counts for the machine's limit. Copies are cheaper, and count for that of the process.
+    let copies = |first: UnixDatagram| -> io::Result<Vec<UnixDatagram>> {
+        (1..SPARE).map(|_| first.try_clone()).collect()
+    };
+    let error = UnixDatagram::unbound().and_then(copies).err()?;
     matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE))
         .then(|| error.to_string())
 }

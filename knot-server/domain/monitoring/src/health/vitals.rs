@@ -74,7 +74,12 @@ pub struct Disk {
 impl Disk {
     #[doc(hidden)]
     pub fn of(dir: &Path) -> Option<Self> {
-        Capacity::of(dir).map(|disk| Self { used: disk.used, free: disk.room() })
+        Capacity::of(dir).map(Self::of_capacity)
+    }
+
+    #[doc(hidden)]
+    pub fn of_capacity(disk: Capacity) -> Self {
+        Self { used: disk.used, free: disk.room() }
     }
 
     /// Returns the share that is in use, from 0 to 100.
