@@ -17,6 +17,7 @@ mod files;
 mod frozen;
 mod gossip;
 mod history;
+mod idle;
 mod indexes;
 mod keepers;
 mod keys;
@@ -129,6 +130,7 @@ async fn main() -> BenchResult<()> {
     match named.as_slice() {
         [part, path] if part == "start" => return many::start(path.as_ref()).await,
         [part, arguments @ ..] if part == "keepers" => return keepers::measure(arguments).await,
+        [part, other] if part == "idle" => return idle::measure(other.as_ref()).await,
         [part, servers] if part == "gossip" => return gossip::measure(servers.parse()?, 199),
         [part, quick] if quick == "quick" => {
             return match part.as_str() {

@@ -1,6 +1,6 @@
 //! Resource usage of processes, as Linux reports it.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
 use crate::BenchResult;
 
@@ -57,6 +57,45 @@ pub(crate) fn cpu_time_of(pid: &str) -> BenchResult<Duration> {
     let ticks = fields.split_whitespace().skip(11).take(2);
     let ticks = ticks.map(str::parse::<u64>).sum::<Result<u64, _>>()?;
     Ok(Duration::from_millis(ticks * 10))
+}
+
+/// The CPU time of a process to the nanosecond. Linux forgets that of a thread which ends, so this takes samples.
+pub(crate) struct ThreadTimes {
+    directory: PathBuf,
+    /// The last time of each thread, by its directory.
+    last: BTreeMap<PathBuf, Duration>,
+    before: Duration,
+}
+
+impl ThreadTimes {
+    /// Begins to count.
+    pub(crate) fn of(pid: &str) -> BenchResult<Self> {
+        let directory = PathBuf::from(format!("/proc/{pid}/task"));
+        let mut times = Self { directory, last: BTreeMap::new(), before: Duration::ZERO };
+        times.sample()?;
+        times.before = times.used();
+        if times.before.is_zero() {
+            return Err("cannot measure threads: this kernel has no `schedstat`".into());
+        }
+        Ok(times)
+    }
+
+    pub(crate) fn sample(&mut self) -> BenchResult<()> {
+        for thread in std::fs::read_dir(&self.directory)? {
+            let thread = thread?.path();
+            // The thread may have ended by now.
+            let text = std::fs::read_to_string(thread.join("schedstat")).unwrap_or_default();
+            if let Some(nanoseconds) = text.split_whitespace().next() {
+                self.last.insert(thread, Duration::from_nanos(nanoseconds.parse()?));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the time of all threads, from the first sample to the last.
+    pub(crate) fn used(&self) -> Duration {
+        self.last.values().sum::<Duration>().saturating_sub(self.before)
+    }
 }
 
 pub(crate) fn megabytes(bytes: u64) -> String {
