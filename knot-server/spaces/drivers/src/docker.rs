@@ -97,6 +97,7 @@ pub struct Docker {
     remembered: Remembered,
     paused: pause::Paused,
     gauge: disk::LastGauge,
+    freeze: disk::FreezeProbe,
     systems: system::Memory,
     machine: OnceCell<Machine>,
     loopback: loopback::Ipv6Loopback,
@@ -146,6 +147,7 @@ impl Docker {
             remembered: Remembered::default(),
             paused: pause::Paused::default(),
             gauge: disk::LastGauge::default(),
+            freeze: disk::FreezeProbe::default(),
             systems: system::Memory::default(),
             machine: OnceCell::new(),
             loopback: loopback::Ipv6Loopback::new(flavour),
@@ -325,6 +327,7 @@ impl Driver for Docker {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>, Error>> {
         Box::pin(async {
+            self.freeze.wait(self.flavour.platform()).await?;
             let found = async {
                 let client = self.client().await?;
                 let found = find::find(&client, Labels::filters_by_owner(self.owner)).await?;

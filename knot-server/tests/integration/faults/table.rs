@@ -342,6 +342,11 @@ const ENGINE: &[Fault] = &[
         Named("server/alpha/engine/docker", "respond"),
     ),
     fault(
+        "engine-disk-hung",
+        Scripts("freeze $ENGINE", "thaw $ENGINE"),
+        Named("server/alpha/engine/docker", "frozen"),
+    ),
+    fault(
         "engine-full",
         Scripts("fill $ENGINE", "make_room $ENGINE"),
         Named("server/alpha/engine-disk/docker", "full disk"),

@@ -1,16 +1,24 @@
-//! Measures volumes, systems and the free room of the engine.
+//! Measures volumes, systems and the free room of the engine, and notices if its disk is frozen.
 //!
 //! Engines count the holes of sparse files, and do not reveal their free room. So the agent's program measures, in a
 //! scratch container.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use bollard::models::{ContainerSummary, Mount, MountType};
 use futures_util::future::BoxFuture;
 use knot_core::agent::{DISK_USAGE, Inodes, excerpt};
-use knot_engine::{Capacity, Disk, Error, instance::CLUSTER};
+use knot_engine::{Capacity, Disk, Error, Platform, instance::CLUSTER};
 use parking_lot::Mutex;
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
 use uuid::Uuid;
 
 use super::{
@@ -30,6 +38,10 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// How long any other gauge is valid.
 const GAUGE_LIFETIME: Duration = Duration::from_secs(60 * 60);
+/// How long to wait for a frozen disk. Servers report an engine that takes this long, even if no setting names it.
+const FREEZE_PATIENCE: Duration = Duration::from_secs(20);
+/// An extended attribute that no directory has.
+const ABSENT: &str = "user.knot.absent";
 /// The file systems that can hold an engine's snapshots. Asking others, such as NFS, could hang.
 const LOCAL: [&str; 7] = ["ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs"];
 /// How much of a measurement's output is read, in bytes.
@@ -62,6 +74,48 @@ impl Gauge {
 #[derive(Default)]
 pub(super) struct LastGauge(Mutex<Option<(Gauge, Instant)>>);
 
+/// Notices a frozen disk of the engine, which then still lists its containers, but starts and stops none.
+#[derive(Default)]
+pub(super) struct FreezeProbe {
+    /// Held while a probe runs, so that a frozen disk takes one thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    /// The directory that the probe has tried last.
+    tried: Arc<Mutex<PathBuf>>,
+}
+
+impl FreezeProbe {
+    /// Begins to `touch` these directories, unless the last probe still waits.
+    fn begin(&self, directories: Vec<PathBuf>, touch: impl Fn(&Path) + Send + 'static) {
+        let Ok(turn) = Arc::clone(&self.turn).try_lock_owned() else { return };
+        let tried = Arc::clone(&self.tried);
+        spawn_blocking(move || {
+            let _turn = turn;
+            for directory in directories {
+                tried.lock().clone_from(&directory);
+                touch(&directory);
+            }
+        });
+    }
+
+    /// Waits for the probe that is running.
+    pub(super) async fn wait(&self, platform: Platform) -> Result<(), Error> {
+        if timeout(FREEZE_PATIENCE, self.turn.lock()).await.is_ok() {
+            return Ok(());
+        }
+        let (directory, seconds) = (self.tried.lock().clone(), FREEZE_PATIENCE.as_secs());
+        let cause = format!(
+            "this server has waited {seconds} s for the disk of {}, which may be frozen",
+            directory.display()
+        );
+        Err(Error::Unreachable { platform, cause })
+    }
+}
+
+/// Makes a write that changes nothing. Linux waits for a frozen file system before it checks the caller's rights.
+fn write_nothing(directory: &Path) {
+    rustix::fs::removexattr(directory, ABSENT).ok();
+}
+
 impl Disk for Docker {
     fn capacity(&self) -> BoxFuture<'_, Result<Option<Capacity>, Error>> {
         Box::pin(self.ask("measure its disk", move |client| async move {
@@ -72,6 +126,7 @@ impl Disk for Docker {
                 None => (self.find_gauge(&client).await?, Instant::now()),
             };
             *self.gauge.0.lock() = Some((gauge.clone(), time));
+            self.freeze.begin(gauge.directories.clone(), write_nothing);
             Ok(spawn_blocking(move || gauge.read()).await.ok().flatten())
         }))
     }
@@ -225,6 +280,25 @@ mod tests {
 
     fn disk(used: u64, free: u64) -> Capacity {
         Capacity::new(used << 30, free << 30)
+    }
+
+    #[tokio::test]
+    async fn an_engine_fails_only_while_its_disk_is_frozen() {
+        let (probe, (thaw, thawed)) = (FreezeProbe::default(), std::sync::mpsc::channel::<()>());
+        let (enter, mut entered) = tokio::sync::mpsc::channel(1);
+        probe.begin(vec!["/engine".into()], move |_| {
+            enter.try_send(()).unwrap();
+            thawed.recv().ok();
+        });
+        entered.recv().await.unwrap();
+        tokio::time::pause();
+        let (waited, ()) =
+            tokio::join!(probe.wait(Platform::Docker), tokio::time::advance(2 * FREEZE_PATIENCE));
+        let error = waited.unwrap_err().to_string();
+        assert!(error.contains("the disk of /engine"), "{error}");
+        tokio::time::resume();
+        drop(thaw);
+        probe.wait(Platform::Docker).await.unwrap();
     }
 
     #[test]
