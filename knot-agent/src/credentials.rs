@@ -31,8 +31,11 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::asking::{Asker, Contact, Servers};
 use self::directory::Directory;
+pub(crate) use self::{
+    asking::{Asker, Contact, Servers},
+    configuration::{PARAMETERS_VARIABLE, for_shell},
+};
 use crate::{accepting, program::Environment};
 
 /// Maximum number of connections that are served at once, apart from those of the git gate. Further ones wait to be accepted.

@@ -70,6 +70,8 @@ pub mod forwards;
 pub mod gate;
 pub mod git_credential;
 #[doc(hidden)]
+pub mod git_http;
+#[doc(hidden)]
 pub mod git_ssh;
 pub mod helper;
 #[doc(hidden)]

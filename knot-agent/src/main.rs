@@ -8,9 +8,9 @@ use std::{
 };
 
 use knot_agent::{
-    addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_ssh, hosts,
-    image_files, inside, launch, launch::Settings, ownership, probe, session_leader, sessions,
-    supervisor, system, trial,
+    addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_http, git_ssh,
+    hosts, image_files, inside, launch, launch::Settings, ownership, probe, session_leader,
+    sessions, supervisor, system, trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -33,7 +33,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(300);
 
 fn main() -> ExitCode {
-    if let Some(status) = inside::run() {
+    if let Some(status) = inside::run().or_else(git_http::run) {
         return status;
     }
     let mut arguments = env::args_os().skip(1);

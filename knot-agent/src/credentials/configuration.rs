@@ -23,14 +23,14 @@ use super::{
 use crate::{
     account::Account,
     gate::TUNNEL,
-    git_credential, git_ssh,
+    git_credential, git_http, git_ssh,
     program::{self, Environment},
 };
 
 /// Environment variable with the path of git's system configuration, since git 2.32.
 const SYSTEM_VARIABLE: &str = "GIT_CONFIG_SYSTEM";
 /// Environment variable with settings that override all files, for all versions of git.
-const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
+pub(crate) const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
 /// Environment variable with the command that git runs for SSH. It overrides all settings.
 const SSH_VARIABLE: &str = "GIT_SSH_COMMAND";
 /// Environment variable that makes cargo run git. Its own client ignores [`SYSTEM_VARIABLE`].
@@ -70,11 +70,7 @@ impl Settings<'_> {
                 let mut defaults = self.template(directory)?;
                 defaults.extend(ssh.as_ref().map(|ssh| setting("core", "sshCommand", ssh)));
                 variables.extend(self.gate_variables(directory, ssh)?);
-                let mut own = identity + &self.credentials(socket) + &self.rewrites();
-                // Without the gate, git reaches the host, and the credential program names the address.
-                if let Some(advice) = self.advice(directory)?.filter(|_| self.has_gate()) {
-                    own += &http_advice(&self.git.gated, &gate::proxy(), &advice);
-                }
+                let own = identity + &self.credentials(socket) + &self.rewrites();
                 if self.has_old_git() {
                     let file = directory.write("gitconfig-old", &format!("{defaults}{own}"))?;
                     let parameter =
@@ -97,6 +93,12 @@ impl Settings<'_> {
             .filter(|value| !value.is_empty())
     }
 
+    /// Returns the directories of the space's `PATH`.
+    fn path(&self) -> Vec<PathBuf> {
+        let path = self.variable("PATH").unwrap_or(OsStr::new("/usr/local/bin:/usr/bin:/bin"));
+        env::split_paths(path).collect()
+    }
+
     /// Returns whether the space's outgoing traffic passes through a gate.
     fn has_gate(&self) -> bool {
         self.variable("https_proxy").is_some_and(|proxy| proxy == gate::proxy().as_str())
@@ -116,7 +118,8 @@ impl Settings<'_> {
         text
     }
 
-    /// Returns the variables that send SSH addresses and cargo through the git gate. `ssh` is git's default command.
+    /// Returns the variables that send SSH addresses, unlisted HTTP addresses and cargo through the git gate.
+    /// `ssh` is git's default command.
     fn gate_variables(
         &self,
         directory: &Directory,
@@ -136,36 +139,25 @@ impl Settings<'_> {
         let program = for_shell(&directory.link_agent("bin/ssh")?);
         let command = format!("{program} {} {}", git_ssh::ARGUMENT, for_shell(&file));
         variables.insert(SSH_VARIABLE.into(), command.into());
+        if self.variable(git_http::VARIABLE).is_none() {
+            let programs = git_http::install(directory, &self.path(), gate, &self.git.gated)?;
+            variables.extend(programs.map(|path| (git_http::VARIABLE.into(), path.into())));
+        }
         if self.variable(CARGO_VARIABLE).is_none() {
             variables.insert(CARGO_VARIABLE.into(), "true".into());
         }
         Ok(variables)
     }
 
-    /// Returns the settings that send HTTP addresses through the git gate. A checkout stores only their real
-    /// addresses, so it still works after a take-over.
+    /// Returns the settings that send the usual HTTP addresses through the git gate. A checkout stores only their
+    /// real addresses, so it still works after a take-over.
     fn rewrites(&self) -> String {
         let Some(address) = self.gate else { return String::new() };
         let mut text = setting(&format!("http \"http://{address}\""), "proxy", "");
         for (from, to) in git_gate::rewrites(&self.git.gated, address) {
             text += &setting(&format!("url {}", quoted(&to)), "insteadOf", &from);
         }
-        let (section, key) = git_gate::SETTING;
-        text.extend(self.git.gated.iter().map(|url| setting(section, key, url)));
         text
-    }
-
-    /// Returns a shell command that prints the addresses of the git gate, if the space uses it. git runs the command
-    /// before it contacts one of their hosts over HTTP, because no setting can rewrite every spelling.
-    fn advice(&self, directory: &Directory) -> io::Result<Option<String>> {
-        if self.gate.is_none() {
-            return Ok(None);
-        }
-        let text = format!(
-            "knot: this address does not use the git gate; for a repository of the token, write exactly {}\n",
-            self.git.gated.join(" or ")
-        );
-        Ok(Some(format!("cat {} >&2", for_shell(&directory.write("advice", &text)?))))
     }
 
     /// Writes the template for new repositories if the space uses the git gate, and returns its setting.
@@ -223,8 +215,7 @@ impl Settings<'_> {
 
     /// Returns whether the space's git ignores [`SYSTEM_VARIABLE`]. Running git to ask could hang.
     fn has_old_git(&self) -> bool {
-        let path = self.variable("PATH").unwrap_or(OsStr::new("/usr/local/bin:/usr/bin:/bin"));
-        let mut files = env::split_paths(path).map(|directory| directory.join("git"));
+        let mut files = self.path().into_iter().map(|directory| directory.join("git"));
         let git = files.find(|file| program::is_executable(file));
         let git =
             git.filter(|file| fs::metadata(file).is_ok_and(|file| file.len() <= MAX_PROGRAM_SIZE));
@@ -235,23 +226,6 @@ impl Settings<'_> {
             program.starts_with(b"\x7fELF") && !names(SYSTEM_VARIABLE) && names(PARAMETERS_VARIABLE)
         })
     }
-}
-
-/// Returns the settings with which git runs a command before it asks a proxy for a host of these addresses.
-///
-/// git shows no message of a proxy. But it asks a credential program for the password of the proxy's user, which the
-/// gate ignores.
-fn http_advice(urls: &[String], proxy: &str, command: &str) -> String {
-    let proxy = proxy.replacen("://", "://advice@", 1);
-    let section = format!("credential {}", quoted(&proxy));
-    let helper =
-        format!("!f() {{ [ \"$1\" != get ] || {{ {command}; echo password=none; }}; }}; f");
-    let mut text = setting(&section, "helper", "") + &setting(&section, "helper", &helper);
-    for url in urls {
-        let origin = Vec::from_iter(url.split('/').take(3)).join("/");
-        text += &setting(&format!("http {}", quoted(&origin)), "proxy", &proxy);
-    }
-    text
 }
 
 /// Returns shell commands that set `p` to the agent's program.
@@ -276,39 +250,13 @@ fn quoted(value: &str) -> String {
 }
 
 /// Quotes a path as one word of a shell.
-fn for_shell(path: &Path) -> String {
+pub(crate) fn for_shell(path: &Path) -> String {
     format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn git_prints_advice_for_a_host_of_the_git_gate() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let proxy = format!("http://{}", listener.local_addr().unwrap());
-        std::thread::spawn(move || listener.incoming().for_each(drop));
-        let urls = ["app", "lib"].map(|name| format!("https://git.example:3000/team/{name}"));
-        let home = tempfile::tempdir().unwrap();
-        fs::write(home.path().join(".gitconfig"), http_advice(&urls, &proxy, "echo hint >&2"))
-            .unwrap();
-        for (url, expected) in [
-            ("https://anna@Git.Example:3000/Team/app", true),
-            ("https://other.example/team/app", false),
-        ] {
-            let mut git = std::process::Command::new("git");
-            git.args(["ls-remote", url]).current_dir(home.path()).env_clear();
-            git.env("PATH", env::var_os("PATH").unwrap()).env("HOME", home.path());
-            git.env("https_proxy", &proxy).env("GIT_CONFIG_NOSYSTEM", "1");
-            let output = git.env("GIT_TERMINAL_PROMPT", "0").output().unwrap();
-            assert_eq!(
-                output.stderr.starts_with(b"hint\nfatal: unable to access"),
-                expected,
-                "{output:?}"
-            );
-        }
-    }
 
     #[test]
     fn a_name_cannot_add_a_setting() {

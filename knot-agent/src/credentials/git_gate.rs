@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::spellings::{named, rewrites};
+pub(crate) use self::spellings::{further_rewrites, gated, rewrites};
 use super::{
     asking::{Asker, Granted},
     directory::Directory,
@@ -22,8 +22,6 @@ use super::{
 
 /// Environment variable that is 1 in a space whose git uses the gate.
 pub(crate) const VARIABLE: &str = "KNOT_GIT_GATE";
-/// The setting of git that lists the repositories of the gate, as a section and a key.
-pub(crate) const SETTING: (&str, &str) = ("knot", "gated");
 /// Size of the buffer for each direction, in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
 /// How long git may take to read a refusal.

@@ -76,8 +76,13 @@ impl Forge {
     /// Git LFS needs a [token](Forge::protect).
     pub fn start_like_gitlab(ip: IpAddr) -> Option<Self> {
         let forge = Self::start(ip)?;
-        *forge.rules.gitlab.lock() = Some(GitLab::default());
+        forge.imitate_gitlab();
         Some(forge)
+    }
+
+    /// Gives a running host the habits of [`Forge::start_like_gitlab`].
+    pub fn imitate_gitlab(&self) {
+        *self.rules.gitlab.lock() = Some(GitLab::default());
     }
 
     fn gitlab<T>(&self, action: impl FnOnce(&mut GitLab) -> T) -> T {

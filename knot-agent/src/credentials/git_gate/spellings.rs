@@ -1,17 +1,31 @@
 //! Finds the addresses that mean a repository of the git gate. These are pure functions.
 //!
-//! git replaces addresses by their beginnings, so its configuration can list only the usual HTTP spellings. One with a
-//! user or another case must first be replaced with the [`named`] address. Otherwise git only prints advice. SSH
-//! addresses need no list: [`crate::git_ssh`] serves them.
+//! git replaces addresses by their beginnings, so its configuration can list only the usual HTTP spellings.
+//! [`crate::git_http`] serves the other ones, and [`crate::git_ssh`] all SSH addresses. The list serves the programs that
+//! bypass `git_http`: a git that was installed after the start or has its own `GIT_EXEC_PATH`, and `git-lfs` without `git`.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use knot_input::repository::Url;
 
-/// Returns the one address among `urls` that means the same repository as `spelling`.
-pub(crate) fn named<'a>(urls: &'a [String], spelling: &str) -> Option<&'a String> {
-    // git takes `HOST/PATH` for a directory.
-    Url::parse(spelling).ok().filter(|_| spelling.contains(':'))?.find_among(urls)
+/// Returns the one address among `urls` that means the same repository as an HTTP address.
+fn named<'a>(urls: &'a [String], spelling: &str) -> Option<&'a String> {
+    let (scheme, rest) = spelling.split_once("://")?;
+    let (authority, path) = rest.split_once('/')?;
+    // The gate needs neither a user nor a password, and `Url` refuses the latter.
+    let host = authority.rsplit('@').next()?;
+    let url = Url::parse(&format!("{scheme}://{host}/{path}")).ok()?;
+    if url.is_ssh() { None } else { url.find_among(urls) }
+}
+
+/// Returns the gate's address for a named one.
+fn at_gate(gate: SocketAddr, url: &str) -> String {
+    format!("http://{gate}/{}", url.replacen("://", "/", 1))
+}
+
+/// Returns the gate's address for an HTTP address, if that means one of `urls`.
+pub(crate) fn gated(urls: &[String], gate: SocketAddr, spelling: &str) -> Option<String> {
+    Some(at_gate(gate, named(urls, spelling)?))
 }
 
 /// Returns beginnings of addresses, each with its replacement.
@@ -22,7 +36,7 @@ pub(crate) fn rewrites(urls: &[String], gate: SocketAddr) -> BTreeMap<String, St
     let mut all = BTreeMap::new();
     for url in urls {
         let stem = url.strip_suffix(".git").unwrap_or(url);
-        let gated = format!("http://{gate}/{}", stem.replacen("://", "/", 1));
+        let gated = at_gate(gate, stem);
         let is_own = |one: &String| one == stem || named(urls, one) == Some(url);
         for spelling in [stem.to_ascii_lowercase(), stem.to_owned()].into_iter().filter(is_own) {
             let letters = ('0'..='z').filter(char::is_ascii_alphanumeric).map(String::from);
@@ -33,6 +47,26 @@ pub(crate) fn rewrites(urls: &[String], gate: SocketAddr) -> BTreeMap<String, St
             all.insert(format!("{spelling}.git"), format!("{gated}.git"));
             all.insert(spelling, gated.clone());
         }
+    }
+    all
+}
+
+/// Like [`rewrites`], for those of `addresses` that it lacks. An address that only begins like one of them replaces itself.
+pub(crate) fn further_rewrites(
+    urls: &[String],
+    gate: SocketAddr,
+    addresses: &[&str],
+) -> BTreeMap<String, String> {
+    let listed = rewrites(urls, gate);
+    let unlisted =
+        Vec::from_iter(addresses.iter().copied().filter(|one| !listed.contains_key(*one)));
+    let mut all = BTreeMap::new();
+    for &address in &unlisted {
+        let Some(to) = gated(urls, gate, address) else { continue };
+        for &longer in unlisted.iter().filter(|one| one.starts_with(address)) {
+            all.entry(longer.to_owned()).or_insert_with(|| longer.to_owned());
+        }
+        all.insert(address.to_owned(), to);
     }
     all
 }
@@ -71,6 +105,18 @@ mod tests {
     }
 
     #[test]
+    fn git_lfs_gets_the_spellings_that_the_list_lacks() {
+        let urls = ["https://git.example/app".to_owned()];
+        let (app, docs) = ("https://anna@git.example/app", "https://anna@git.example/app-docs");
+        let addresses = ["origin", docs, app, urls[0].as_str(), "https://anna@git.example/lib"];
+        let expected = [(app, "http://127.0.0.1:7/https/git.example/app"), (docs, docs)];
+        assert_eq!(
+            further_rewrites(&urls, ([127, 0, 0, 1], 7).into(), &addresses),
+            BTreeMap::from(expected.map(|(from, to)| (from.to_owned(), to.to_owned())))
+        );
+    }
+
+    #[test]
     fn each_spelling_has_at_most_one_named_address() {
         let urls = [
             "https://git.example:3000/team/money",
@@ -81,15 +127,14 @@ mod tests {
         ]
         .map(String::from);
         for (spelling, expected) in [
-            ("ssh://git@git.example:2222/team/money.git", Some(0)),
-            ("gitea@git.example:team/money", Some(0)),
+            ("https://oauth2:a@b@Git.Example:3000/team/money", Some(0)),
             ("https://anna@git.example:3000/team/money.git", Some(0)),
             ("https://GitHub.com:443/TEAM/App/", Some(1)),
-            ("ssh://git@[::1]/app", Some(2)),
+            ("http://:@[::1]:3000/app", Some(2)),
             ("https://git.example:2/twice.git", Some(4)),
-            ("git@git.example:twice", None),
+            ("ssh://git@git.example:3000/team/money", None),
             ("https://git.example/team/money", None),
-            ("git@other.example:team/money", None),
+            ("https://git.example:3000@other.example/team/money", None),
             ("github.com/team/app", None),
             ("../money", None),
         ] {

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::joined;
 use crate::{
-    credentials::git_gate,
     script::Error,
     workspace::{checkout, git::Git},
 };
@@ -68,34 +67,12 @@ impl Submodule {
         if self.failure.is_none() {
             git.run(&parent, &command("init")).await?;
         }
-        if git.is_switched_on(git_gate::VARIABLE) {
-            use_named_addresses(git, &parent).await?;
-        }
         git.run(&parent, &command("update")).await
     }
 
     pub(super) fn failed(self, error: &Error) -> Self {
         Self { failure: Some(line(&error.to_string(), MAX_FAILURE_LEN)), ..self }
     }
-}
-
-/// Gives each initialised submodule of the git gate the address that the token names, however `.gitmodules` spells it.
-async fn use_named_addresses(git: &Git, repository: &Path) -> Result<(), Error> {
-    let (section, key) = git_gate::SETTING;
-    let gated = format!("{section}.{key}");
-    let urls = git.query(repository, &["config", "--get-all", &gated]).await.unwrap_or_default();
-    let urls = Vec::from_iter(urls.lines().map(str::to_owned));
-    let list = ["config", "--local", "--null", "--get-regexp", r"^submodule\..*\.url$"];
-    let settings = git.query(repository, &list).await.unwrap_or_default();
-    for setting in settings.split('\0') {
-        if let Some((name, spelling)) = setting.split_once('\n')
-            && let Some(url) = git_gate::named(&urls, spelling)
-            && url != spelling
-        {
-            git.run(repository, &["config", name, url.as_str()]).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Returns the problem about those of the submodules that are still empty.

@@ -24,6 +24,7 @@ use super::world::{ENTRANCE, World};
 use crate::api::fixture::{Client, Server, fetch, http, start_server};
 
 const APP: &str = "team/app";
+const ASSETS: &str = "team/assets.git";
 const SECRET: &str = "hush-0123456789";
 
 /// A confined space whose token names [`APP`]. A listener takes the place of its agent.
@@ -283,14 +284,15 @@ fn a_space_without_a_network_clones_and_pushes() {
     world.apply("closed", json!("none"));
     world.forge.commit(APP, &[("README", "hello\n")]);
     world.forge.protect("team", SECRET);
-    let url = world.repository(APP);
-    let secret = json!({"name": "forge", "kind": "token", "value": SECRET, "scope": [url]});
+    let (url, assets) = (world.repository(APP), world.repository(ASSETS));
+    let secret = json!({"name": "forge", "kind": "token", "value": SECRET, "scope": [url, assets]});
     world
         .cluster
         .try_request(ENTRANCE, reqwest::Method::POST, "/me/secrets", Some(secret))
         .unwrap()
         .ok();
-    let bot = world.confined_token("bot", &format!("--template closed --repo {url} --push bot/*"));
+    let limits = format!("--template closed --repo {url} --repo {assets} --push bot/*");
+    let bot = world.confined_token("bot", &limits);
     world
         .with_token(&bot)
         .knot(&format!("space create work --template closed --repo {url} --start"));
@@ -312,4 +314,27 @@ fn a_space_without_a_network_clones_and_pushes() {
     world.forge.git(APP, &["rev-parse", "bot/ssh"]);
     let other = world.output(&exec("work", "git ls-remote ssh://127.0.0.1:1/other"));
     assert!(describe(&other).contains("Connection refused"), "{}", describe(&other));
+
+    // git's configuration lists none of these spellings.
+    let with_user = url.replace("git.example", "anna@git.example");
+    assert!(world.shell("work", &format!("git ls-remote {with_user}")).contains("bot/ssh"));
+    let other = describe(&world.output(&exec("work", &format!("git ls-remote {with_user}2"))));
+    assert!(other.contains("unable to access 'http://git.example"), "{other}");
+    if !have_programs(&["git-lfs"]) {
+        return;
+    }
+    world.forge.imitate_gitlab();
+    let pointer = world.forge.store_large_file(b"large\n");
+    let files = [(".gitattributes", "*.bin filter=lfs -text\n"), ("a.bin", pointer.as_str())];
+    world.forge.commit(ASSETS, &files);
+    let with_password = assets.replace("git.example", "oauth2:x@Git.Example");
+    let script = format!(
+        "git lfs install --skip-repo >&2; git clone -q {with_password} assets; cd assets
+        cat a.bin; git remote get-url origin; echo new >b.bin; git add b.bin
+        git -c user.name=bot -c user.email=bot@git.example commit -qm new
+        git push -q origin HEAD:bot/files >&2"
+    );
+    assert_eq!(world.shell("work", &script).trim(), format!("large\n{with_password}"));
+    world.forge.git(ASSETS, &["rev-parse", "bot/files"]);
+    assert_eq!(world.forge.large_files().len(), 2);
 }

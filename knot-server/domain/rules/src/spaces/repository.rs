@@ -47,7 +47,8 @@ impl Source {
         })
     }
 
-    /// Takes the address with which a confined caller's token names the repository. Other spellings can miss the git gate.
+    /// Takes the address with which a confined caller's token names the repository.
+    /// A template that allows this address need not allow the host's port for SSH.
     pub(super) fn for_gate(mut self, caller: &Caller) -> Self {
         let stem = |text: &str| text.strip_suffix(".git").unwrap_or(text).to_owned();
         if let Some(confinement) = &caller.confinement
