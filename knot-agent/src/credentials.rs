@@ -7,6 +7,7 @@ mod asking;
 mod configuration;
 pub(crate) mod directory;
 pub(crate) mod git_gate;
+pub mod git_http;
 mod ssh_agent;
 
 use std::{
@@ -31,11 +32,8 @@ use tokio::{
     time::timeout,
 };
 
+pub(crate) use self::asking::{Asker, Contact, Servers};
 use self::directory::Directory;
-pub(crate) use self::{
-    asking::{Asker, Contact, Servers},
-    configuration::{PARAMETERS_VARIABLE, for_shell},
-};
 use crate::{accepting, program::Environment};
 
 /// Maximum number of connections that are served at once, apart from those of the git gate. Further ones wait to be accepted.

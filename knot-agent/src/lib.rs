@@ -70,8 +70,6 @@ pub mod forwards;
 pub mod gate;
 pub mod git_credential;
 #[doc(hidden)]
-pub mod git_http;
-#[doc(hidden)]
 pub mod git_ssh;
 pub mod helper;
 #[doc(hidden)]
@@ -124,3 +122,6 @@ pub mod trial;
 pub mod usage;
 mod user;
 mod workspace;
+
+#[doc(hidden)]
+pub use credentials::git_http;

@@ -17,20 +17,19 @@ use knot_protocol::agent::{gate, workspace::GitSettings};
 use rustix::process::getuid;
 
 use super::{
-    directory::{Directory, own_process},
+    directory::{Directory, for_shell, own_process},
     git_gate,
+    git_http::{self, PARAMETERS_VARIABLE},
 };
 use crate::{
     account::Account,
     gate::TUNNEL,
-    git_credential, git_http, git_ssh,
+    git_credential, git_ssh,
     program::{self, Environment},
 };
 
 /// Environment variable with the path of git's system configuration, since git 2.32.
 const SYSTEM_VARIABLE: &str = "GIT_CONFIG_SYSTEM";
-/// Environment variable with settings that override all files, for all versions of git.
-pub(crate) const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
 /// Environment variable with the command that git runs for SSH. It overrides all settings.
 const SSH_VARIABLE: &str = "GIT_SSH_COMMAND";
 /// Environment variable that makes cargo run git. Its own client ignores [`SYSTEM_VARIABLE`].
@@ -247,11 +246,6 @@ fn quoted(value: &str) -> String {
         "\"{}\"",
         value.replace(char::is_control, "").replace('\\', "\\\\").replace('"', "\\\"")
     )
-}
-
-/// Quotes a path as one word of a shell.
-pub(crate) fn for_shell(path: &Path) -> String {
-    format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"))
 }
 
 #[cfg(test)]

@@ -102,3 +102,8 @@ pub(crate) fn own_process() -> PathBuf {
     let id = fs::read_link("/proc/self").unwrap_or_else(|_| std::process::id().to_string().into());
     Path::new("/proc").join(id)
 }
+
+/// Quotes a path as one word of a shell.
+pub(super) fn for_shell(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', "'\\''"))
+}

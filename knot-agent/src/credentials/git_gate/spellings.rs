@@ -1,7 +1,7 @@
 //! Finds the addresses that mean a repository of the git gate. These are pure functions.
 //!
 //! git replaces addresses by their beginnings, so its configuration can list only the usual HTTP spellings.
-//! [`crate::git_http`] serves the other ones, and [`crate::git_ssh`] all SSH addresses. The list serves the programs that
+//! [`git_http`](crate::git_http) serves the other ones, and [`crate::git_ssh`] all SSH addresses. The list serves the programs that
 //! bypass `git_http`: a git that was installed after the start or has its own `GIT_EXEC_PATH`, and `git-lfs` without `git`.
 
 use std::{collections::BTreeMap, net::SocketAddr};

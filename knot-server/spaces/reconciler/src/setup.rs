@@ -24,6 +24,7 @@ pub(crate) mod features;
 mod image_files;
 mod image_volumes;
 mod initialize;
+mod inputs;
 mod install;
 mod layout;
 mod limits;
@@ -71,9 +72,9 @@ use self::{
     saved::Saved,
 };
 pub(crate) use self::{
+    inputs::Revision,
     layout::Layout,
     old_services::find_old_services,
-    renewal::Revision,
     saving::save,
     service_reports::{ServiceNews, report_services, with_news},
     starter::Restarter,

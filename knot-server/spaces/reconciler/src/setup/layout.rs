@@ -20,8 +20,9 @@ use knot_facts::{
 use super::{
     Origin, Setup, Watched,
     addresses::{NOWHERE, PENDING},
-    image_volumes, limits, old_services,
-    renewal::{Inputs, Revision},
+    image_volumes,
+    inputs::{Inputs, Revision},
+    limits, old_services,
     saved::Saved,
     services::{self, Wanted},
     starter::{Dependencies, Startup},

@@ -3,39 +3,13 @@
 //! The steps are those of a start, on the recipe and the template revision that the space runs, with today's rights and
 //! secrets. Images, volumes, limits and addresses stay, because the other containers depend on them.
 
-use knot_core::{
-    id::{ChangeHash, Id},
-    model::Template,
-};
 use knot_engine::ServiceSpec;
 use knot_facts::failure::Failure;
-use serde::{Deserialize, Serialize};
 
 use super::{
     Setup, allows, layout::missing_secrets, reporter::Reporter, saved::Saved, services::Wanted,
     starter::Startup,
 };
-
-/// The revision of the template that a generation has started from.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Revision {
-    pub(crate) template: Id<Template>,
-    pub(crate) heads: Vec<ChangeHash>,
-    /// Whether the space has a gate. A newer revision that is invalid can have asked for it.
-    pub(crate) has_gate: bool,
-}
-
-/// The inputs from which a start has built its services, apart from rights and secrets.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Inputs {
-    pub(super) revision: Revision,
-    /// The recipe, if the space runs the images of its repository.
-    pub(super) saved: Option<Box<Saved>>,
-    /// The names that services reach without the proxy.
-    pub(super) local: Vec<String>,
-}
 
 impl Setup<'_> {
     /// Gives the services of a `group` the programs that a start would give them now. Fails if that start would leave

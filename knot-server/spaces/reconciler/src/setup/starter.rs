@@ -30,8 +30,8 @@ use super::{
     Setup,
     addresses::{Addresses, NOWHERE},
     directory::Directory,
+    inputs::Inputs,
     limits::memory_advice,
-    renewal::Inputs,
     reporter::Reporter,
     service_reports::{
         STEP, log_output, names_of, record_failure, record_restarts, withdraw_names,

@@ -17,13 +17,16 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    credentials::{PARAMETERS_VARIABLE, directory::Directory, for_shell, git_gate},
-    program::is_executable,
+use super::{
+    directory::{Directory, for_shell},
+    git_gate,
 };
+use crate::program::is_executable;
 
 /// Environment variable with the directory of git's programs. git puts it first in the `PATH` of its children.
-pub(crate) const VARIABLE: &str = "GIT_EXEC_PATH";
+pub(super) const VARIABLE: &str = "GIT_EXEC_PATH";
+/// Environment variable with settings that override all files, for all versions of git.
+pub(super) const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
 const GIT: &str = "git";
 const LFS: &str = "git-lfs";
 const HELPER: &str = "git-remote-http";
@@ -50,7 +53,7 @@ struct Settings {
 /// Creates the directory for [`VARIABLE`], and returns its path; `None` if no directory of `path` has git.
 ///
 /// It runs no program: the agent may be root, and the space's user may own these directories.
-pub(crate) fn install(
+pub(super) fn install(
     directory: &Directory,
     path: &[PathBuf],
     gate: SocketAddr,
