@@ -243,7 +243,9 @@ async fn an_address_with_two_readings_is_a_page_only_if_the_form_says_so() {
         let workspace = status.workspace.as_mut().unwrap();
         workspace.steps = vec![Step { name: "clone".to_owned(), millis: Some(1), failed: true }];
         workspace.reported = WorkspaceReport::default();
+        workspace.reported.problems.push(format!("cloning {url} failed: not found"));
         let id = text(&space["id"]);
+        root.post(&format!("/spaces/{id}/start"), json!({})).await.ok();
         server.publish_status(id, status).await;
         let failed = page(&browser, &format!("/spaces/{id}")).await;
         for (name, value) in [("repository_url", app), ("repository_ref", reference)] {

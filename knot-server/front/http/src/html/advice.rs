@@ -33,6 +33,7 @@ const CONTROLS: &[(&str, &str, &str)] = &[
     ("backup now", "", "the button Back up now"),
     ("backup get", "", "the tab Backups"),
     ("backup restore", "", "the tab Backups"),
+    ("volume ls", "", "the page Volumes"),
     ("volume attach", "", "Attach on the page Volumes"),
     ("volume reattach", "", "the button Reattach volume"),
     ("volume delete", "", "Delete on the page Volumes"),
