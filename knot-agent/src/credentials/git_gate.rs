@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::spellings::{further_rewrites, gated, rewrites};
+pub(crate) use self::spellings::{further_rewrites, gated, rewrites, without_slash};
 use super::{
     asking::{Asker, Granted},
     directory::Directory,

@@ -5,6 +5,7 @@
 //! address for a repository of the token, and unchanged for any other one. git stores and shows only the real address.
 
 use std::{
+    collections::BTreeMap,
     env,
     ffi::OsString,
     fs,
@@ -113,8 +114,8 @@ fn command(name: &str, called: &Path, mut arguments: Vec<OsString>) -> io::Resul
             let others = path.iter().filter(|at| !at.join(SETTINGS).exists());
             let real = others.map(|at| at.join(LFS)).find(|file| is_executable(file));
             let mut lfs = Command::new(real.ok_or_else(|| missing(LFS))?);
-            let parameters = lfs_parameters(&git, gate, &urls, &arguments)?;
-            lfs.envs(parameters.map(|all| (PARAMETERS_VARIABLE, all)));
+            let settings = lfs_settings(gate, &urls, &remotes(&git)?, &mut arguments);
+            lfs.envs(parameters(&settings).map(|all| (PARAMETERS_VARIABLE, all)));
             lfs
         }
         _ => {
@@ -151,31 +152,81 @@ fn exec_path(git: &Path) -> io::Result<PathBuf> {
     path.is_absolute().then_some(path).ok_or_else(failed)
 }
 
-/// Returns a new value of [`PARAMETERS_VARIABLE`], if Git LFS needs rewrites for a remote or an argument.
-fn lfs_parameters(
-    git: &Path,
+/// Returns the addresses of the current repository's remotes, in the format of `git config --null`.
+fn remotes(git: &Path) -> io::Result<String> {
+    let list = ["config", "--null", "--get-regexp", r"^remote\..*\.(push)?url$"];
+    Ok(String::from_utf8_lossy(&Command::new(git).args(list).output()?.stdout).into_owned())
+}
+
+/// Returns the settings that lead Git LFS to the gate for `remotes` and `arguments`, and adapts the latter.
+fn lfs_settings(
     gate: SocketAddr,
     urls: &[String],
-    arguments: &[OsString],
-) -> io::Result<Option<OsString>> {
-    let list = ["config", "--null", "--get-regexp", r"^remote\..*\.(push)?url$"];
-    let output = Command::new(git).args(list).output()?;
-    let remotes = String::from_utf8_lossy(&output.stdout);
-    let remotes = remotes.split('\0').filter_map(|setting| Some(setting.split_once('\n')?.1));
-    let addresses = Vec::from_iter(remotes.chain(arguments.iter().filter_map(|one| one.to_str())));
+    remotes: &str,
+    arguments: &mut [OsString],
+) -> Vec<(String, String)> {
+    // Git LFS uses the last value of a key.
+    let mut remotes =
+        BTreeMap::from_iter(remotes.split('\0').filter_map(|setting| setting.split_once('\n')));
+    // A new clone must not inherit the remotes of the repository around it.
+    if arguments.first().is_some_and(|command| command == "clone") {
+        remotes.clear();
+    }
+    let mut settings = Vec::new();
+    let mut addresses = Vec::new();
+    for (key, address) in remotes {
+        let bare = git_gate::without_slash(urls, address);
+        settings.extend(bare.map(|bare| (key.to_owned(), bare.to_owned())));
+        addresses.push(bare.unwrap_or(address));
+    }
+    for argument in arguments.iter_mut() {
+        if let Some(bare) = argument.to_str().and_then(|text| git_gate::without_slash(urls, text)) {
+            *argument = OsString::from(bare);
+        }
+    }
+    addresses.extend(arguments.iter().filter_map(|one| one.to_str()));
     let rewrites = git_gate::further_rewrites(urls, gate, &addresses);
+    settings.extend(rewrites.into_iter().map(|(from, to)| (format!("url.{to}.insteadOf"), from)));
+    settings
+}
+
+/// Returns a new value of [`PARAMETERS_VARIABLE`] that adds `settings`; `None` if there are none.
+fn parameters(settings: &[(String, String)]) -> Option<OsString> {
     let mut all = env::var_os(PARAMETERS_VARIABLE).unwrap_or_default();
     // In the syntax that all versions of git read, a key ends at the first `=`.
-    for (from, to) in rewrites.iter().filter(|(_, to)| !to.contains('=')) {
+    for (key, value) in settings.iter().filter(|(key, _)| !key.contains('=')) {
         all.push(if all.is_empty() { "" } else { " " });
-        all.push(for_shell(Path::new(&format!("url.{to}.insteadOf={from}"))));
+        all.push(for_shell(Path::new(&format!("{key}={value}"))));
     }
-    Ok((!rewrites.is_empty()).then_some(all))
+    (!settings.is_empty()).then_some(all)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn git_lfs_sees_no_slash_after_a_named_repository() {
+        let (gate, urls) = (([127, 0, 0, 1], 7).into(), ["https://git.example/app".to_owned()]);
+        let remotes = "remote.origin.url\nhttps://git.example/app/\0\
+            remote.origin.pushurl\nhttps://me@git.example/app.git//\0\
+            remote.lib.url\nhttps://git.example/lib/\0";
+        let mut arguments = ["push", "https://git.example/app.git/", "app/"].map(OsString::from);
+        let expected = [
+            ("remote.origin.pushurl", "https://me@git.example/app.git"),
+            ("remote.origin.url", "https://git.example/app"),
+            (
+                "url.http://127.0.0.1:7/https/git.example/app.insteadOf",
+                "https://me@git.example/app.git",
+            ),
+        ];
+        assert_eq!(
+            lfs_settings(gate, &urls, remotes, &mut arguments),
+            expected.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        );
+        assert_eq!(arguments, ["push", "https://git.example/app.git", "app/"].map(OsString::from));
+        assert!(lfs_settings(gate, &urls, remotes, &mut [OsString::from("clone")]).is_empty());
+    }
 
     #[test]
     fn the_directory_has_only_programs_that_the_image_has() {

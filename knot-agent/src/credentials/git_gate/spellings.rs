@@ -28,6 +28,14 @@ pub(crate) fn gated(urls: &[String], gate: SocketAddr, spelling: &str) -> Option
     Some(at_gate(gate, named(urls, spelling)?))
 }
 
+/// Returns an HTTP address of one of `urls` without its final slashes; `None` if it has none, or is any other text.
+///
+/// Git LFS discards the result of `insteadOf` for an address that ends with a slash.
+pub(crate) fn without_slash<'a>(urls: &[String], address: &'a str) -> Option<&'a str> {
+    let bare = address.strip_suffix('/')?.trim_end_matches('/');
+    named(urls, bare).map(|_| bare)
+}
+
 /// Returns beginnings of addresses, each with its replacement.
 ///
 /// git applies the longest one that matches, and cannot match the end of an address. So the beginnings of longer

@@ -327,7 +327,7 @@ fn a_space_without_a_network_clones_and_pushes() {
     let pointer = world.forge.store_large_file(b"large\n");
     let files = [(".gitattributes", "*.bin filter=lfs -text\n"), ("a.bin", pointer.as_str())];
     world.forge.commit(ASSETS, &files);
-    let with_password = assets.replace("git.example", "oauth2:x@Git.Example");
+    let with_password = assets.replace("git.example", "oauth2:x@Git.Example") + "/";
     let script = format!(
         "git lfs install --skip-repo >&2; git clone -q {with_password} assets; cd assets
         cat a.bin; git remote get-url origin; echo new >b.bin; git add b.bin
