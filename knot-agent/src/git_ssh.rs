@@ -87,7 +87,7 @@ fn find<'a>(urls: &'a [String], arguments: &[OsString]) -> Option<(Service, &'a 
         host if host.contains(':') => format!("ssh://[{host}]/{path}"),
         host => format!("ssh://{host}/{path}"),
     };
-    Some((service, Url::parse(&spelling).ok()?.find_among(urls)?))
+    Some((service, Url::parse(&spelling).ok()?.find_in_any_case(urls)?))
 }
 
 fn serve(service: Service, gate: SocketAddr, url: &str) -> io::Result<ExitCode> {
@@ -141,7 +141,7 @@ mod tests {
             ("github.com|git-lfs-authenticate tEAM/app upload", Some((Service::LfsAddress, 1))),
             ("git@::1|git-lfs-transfer /app.git download", Some((Service::LfsOverSsh, 2))),
             ("git@git.example|git-upload-pack 'team/app-docs'", None),
-            ("git@git.example|git-upload-pack 'Team/App'", None),
+            ("git@git.example|git-upload-pack 'Team/App/'", Some((Service::Fetch, 0))),
             ("git@other.example|git-upload-pack 'team/app'", None),
             ("git@git.example|git-upload-archive 'team/app'", None),
             ("-G|git@git.example", None),

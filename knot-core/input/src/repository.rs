@@ -124,6 +124,23 @@ impl Url {
         first.filter(|_| found.next().is_none())
     }
 
+    /// Like [`Url::find_among`], but otherwise returns the only address that differs just in case.
+    ///
+    /// The host may have another repository with this spelling. So use the result in place of this address, and never
+    /// to give this address a credential.
+    pub fn find_in_any_case<'a>(
+        &self,
+        addresses: impl IntoIterator<Item = &'a String>,
+    ) -> Option<&'a String> {
+        let addresses = Vec::from_iter(addresses);
+        self.find_among(addresses.iter().copied()).or_else(|| {
+            let lower = Vec::from_iter(addresses.iter().map(|text| text.to_ascii_lowercase()));
+            let own = Self::parse(&self.to_string().to_ascii_lowercase()).ok()?;
+            let found = own.find_among(&lower)?;
+            addresses.iter().copied().find(|text| text.eq_ignore_ascii_case(found))
+        })
+    }
+
     /// Returns the prefix that covers this repository and the others in its directory.
     pub fn parent(&self) -> Prefix {
         Prefix(Some(self.0.parent()))

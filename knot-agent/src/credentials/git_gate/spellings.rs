@@ -15,7 +15,7 @@ fn named<'a>(urls: &'a [String], spelling: &str) -> Option<&'a String> {
     // The gate needs neither a user nor a password, and `Url` refuses the latter.
     let host = authority.rsplit('@').next()?;
     let url = Url::parse(&format!("{scheme}://{host}/{path}")).ok()?;
-    if url.is_ssh() { None } else { url.find_among(urls) }
+    if url.is_ssh() { None } else { url.find_in_any_case(urls) }
 }
 
 /// Returns the gate's address for a named one.
@@ -104,12 +104,20 @@ mod tests {
     }
 
     #[test]
-    fn case_counts_where_the_host_may_count_it() {
+    fn case_counts_only_between_named_repositories() {
         let urls =
-            ["https://github.com/Team/App", "https://git.example/Team/App"].map(String::from);
-        let gated = "http://127.0.0.1:7/https/github.com/Team/App.git";
-        assert_eq!(used(&urls, "https://github.com/team/app.git"), gated);
-        assert_eq!(used(&urls, "https://git.example/team/app"), "https://git.example/team/app");
+            ["Team/App", "team/lib", "team/Lib"].map(|path| format!("https://git.example/{path}"));
+        let gated = "http://127.0.0.1:7/https/git.example/Team/App.git";
+        assert_eq!(used(&urls, "https://git.example/team/app.git"), gated);
+        for (path, expected) in [
+            ("tEAM/aPP", Some(0)),
+            ("team/lib", Some(1)),
+            ("team/Lib", Some(2)),
+            ("team/LIB", None),
+        ] {
+            let spelling = format!("https://git.example/{path}");
+            assert_eq!(named(&urls, &spelling), expected.map(|n: usize| &urls[n]), "{path}");
+        }
     }
 
     #[test]

@@ -135,6 +135,7 @@ async fn a_new_space_gets_the_address_that_its_token_names() {
     for (name, url, expected) in [
         ("port", "ssh://git@git.example:2222/team/app.git", named),
         ("account", "gitea@git.example:team/app", named),
+        ("case", "https://git.example:3000/Team/App", named),
         ("suffix", with_suffix, with_suffix),
     ] {
         let wanted = json!({"name": name, "template": "box", "repository": {"url": url}});
@@ -316,7 +317,7 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert!(describe(&other).contains("Connection refused"), "{}", describe(&other));
 
     // git's configuration lists none of these spellings.
-    let with_user = url.replace("git.example", "anna@git.example");
+    let with_user = url.replace("git.example", "anna@git.example").replace(APP, "Team/App");
     assert!(world.shell("work", &format!("git ls-remote {with_user}")).contains("bot/ssh"));
     let other = describe(&world.output(&exec("work", &format!("git ls-remote {with_user}2"))));
     assert!(other.contains("unable to access 'http://git.example"), "{other}");

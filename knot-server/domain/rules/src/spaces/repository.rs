@@ -52,7 +52,7 @@ impl Source {
     pub(super) fn for_gate(mut self, caller: &Caller) -> Self {
         let stem = |text: &str| text.strip_suffix(".git").unwrap_or(text).to_owned();
         if let Some(confinement) = &caller.confinement
-            && let Some(named) = self.url.find_among(confinement.token.repositories.keys())
+            && let Some(named) = self.url.find_in_any_case(confinement.token.repositories.keys())
             && stem(named) != stem(&self.url.to_string())
             && let Ok(url) = Url::parse(named)
         {
