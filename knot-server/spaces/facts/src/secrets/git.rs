@@ -136,7 +136,7 @@ impl Gate {
         entry.subject = match route {
             Route::Refs(RECEIVE_PACK) | Route::Push | Route::Upload(_) => Subject::Write,
             Route::Refs(_) | Route::Fetch => Subject::Read,
-            Route::Batch | Route::Locks => Subject::LargeFiles,
+            Route::Batch | Route::ListLocks | Route::ChangeLock => Subject::LargeFiles,
             Route::Download(_) => Subject::Download,
         };
         let access = &Access::of(&self.keyring, self.space, &url).map_err(Refusal::denied)?;
@@ -165,10 +165,9 @@ impl Gate {
             Route::Upload(object) => {
                 response(lfs::BINARY, files.upload(&object, body, &mut entry.subject).await?)
             }
-            // Git LFS then continues without locks.
-            Route::Locks => {
-                return Err(Refusal(Cause::Unsupported, "the git gate has no locks".to_owned()));
-            }
+            // Git LFS then continues without locks, so the record shows no refusal.
+            Route::ListLocks => refuse(no_locks(), true),
+            Route::ChangeLock => return Err(no_locks()),
         })
     }
 
@@ -193,6 +192,10 @@ fn options(headers: &HeaderMap) -> HeaderMap {
         }
     }
     options
+}
+
+fn no_locks() -> Refusal {
+    Refusal(Cause::Unsupported, "the git gate has no locks".to_owned())
 }
 
 fn refuse(Refusal(cause, why): Refusal, is_lfs: bool) -> Response<Body> {

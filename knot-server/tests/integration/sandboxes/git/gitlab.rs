@@ -143,7 +143,11 @@ async fn an_upload_is_recorded_although_its_push_is_refused() {
     let upload = Event::Uploaded { repository: forge.url(APP), oid, size: 7, is_confirmed: true };
     assert!(scene.events.lock().contains(&upload));
     let why = "the git gate has no locks".to_owned();
-    assert!(scene.events.lock().contains(&Event::GitRefused { repository: forge.url(APP), why }));
+    let refused = Event::GitRefused { repository: forge.url(APP), why };
+    scene.refuses("cd work; git lfs locks", "has no locks").await;
+    assert!(!scene.events.lock().contains(&refused));
+    scene.refuses("cd work; git lfs lock a.bin", "has no locks").await;
+    assert!(scene.events.lock().contains(&refused));
 }
 
 #[tokio::test]

@@ -18,8 +18,10 @@ pub(super) enum Route {
     Batch,
     Download(Object),
     Upload(Object),
-    /// Git LFS asks for locks before each push.
-    Locks,
+    /// Asks which locks exist, as Git LFS does before each push.
+    ListLocks,
+    /// Takes or releases a lock.
+    ChangeLock,
 }
 
 /// Returns the repository of a request, and its route. No other part of its address reaches a git host.
@@ -52,7 +54,8 @@ fn of_lfs(method: &Method, path: &str) -> Option<Route> {
         ("POST", ["objects", "batch"]) => Some(Route::Batch),
         ("GET", ["objects", oid, size]) => object(oid, size).map(Route::Download),
         ("PUT", ["objects", oid, size]) => object(oid, size).map(Route::Upload),
-        (_, ["locks", ..]) => Some(Route::Locks),
+        ("GET", ["locks"]) | ("POST", ["locks", "verify"]) => Some(Route::ListLocks),
+        (_, ["locks", ..]) => Some(Route::ChangeLock),
         _ => None,
     }
 }
