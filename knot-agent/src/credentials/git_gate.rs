@@ -8,6 +8,7 @@ use std::{io, net::Ipv4Addr, path::PathBuf, time::Duration};
 
 use knot_admission::Admission;
 use knot_protocol::agent::credentials::Wanted;
+use serde_json::json;
 use tokio::{
     io::{AsyncWriteExt as _, BufReader, copy, copy_buf, sink},
     net::{TcpListener, TcpStream},
@@ -24,6 +25,8 @@ use super::{
 pub(crate) const VARIABLE: &str = "KNOT_GIT_GATE";
 /// Size of the buffer for each direction, in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
+/// The number of bytes at the start of a refused request that are searched for its path.
+const MAX_REQUEST_LINE: usize = 1_024;
 /// How long git may take to read a refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of connections that are passed on at once. A server accepts more, because it sees their ends later.
@@ -103,9 +106,16 @@ pub(super) async fn serve(
 }
 
 async fn refuse(mut git: TcpStream, why: &str) -> io::Result<()> {
-    let head = "HTTP/1.1 403 Forbidden\r\nContent-Type: text/plain\r\nConnection: close";
-    git.readable().await?;
-    git.write_all(format!("{head}\r\n\r\nknot: {why}\n").as_bytes()).await?;
+    let mut start = vec![0; MAX_REQUEST_LINE];
+    git.peek(&mut start).await?;
+    let message = format!("knot: {why}");
+    // Git LFS shows only a reason in JSON.
+    let (kind, body) = match String::from_utf8_lossy(&start).contains("/info/lfs/") {
+        true => ("application/vnd.git-lfs+json", json!({"message": message}).to_string()),
+        false => ("text/plain", message),
+    };
+    let head = format!("HTTP/1.1 403 Forbidden\r\nContent-Type: {kind}\r\nConnection: close");
+    git.write_all(format!("{head}\r\n\r\n{body}\n").as_bytes()).await?;
     git.shutdown().await?;
     // Closing with unread data would reset the connection, and the message could be lost.
     copy(&mut git, &mut sink()).await.map(drop)
@@ -135,6 +145,26 @@ mod tests {
         let output = shell.output().unwrap();
         let expected = b"Merge branch 'fix' of https://git.example/app";
         assert!(output.stdout.starts_with(expected), "{output:?}");
+    }
+
+    #[tokio::test]
+    async fn git_and_git_lfs_can_each_read_a_refusal() {
+        for (path, end) in [
+            ("info/refs", "text/plain\r\nConnection: close\r\n\r\nknot: why\n"),
+            (
+                "info/lfs/objects/batch",
+                "+json\r\nConnection: close\r\n\r\n{\"message\":\"knot: why\"}\n",
+            ),
+        ] {
+            let listener = listen().unwrap();
+            let mut git = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            git.write_all(format!("GET /app/{path} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+            git.shutdown().await.unwrap();
+            refuse(listener.accept().await.unwrap().0, "why").await.unwrap();
+            let mut response = String::new();
+            git.read_to_string(&mut response).await.unwrap();
+            assert!(response.ends_with(end), "{response}");
+        }
     }
 
     #[tokio::test]

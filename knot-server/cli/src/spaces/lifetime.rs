@@ -1,6 +1,6 @@
 //! When knot deletes a space by itself, and how to keep it.
 
-use knot_api::{Deadline, ExtendSpace, Space, routes};
+use knot_api::{Deadline, Desired, ExtendSpace, Space, routes};
 
 use crate::client::{ApiResponse, Body, EMPTY};
 use crate::context::Context;
@@ -23,7 +23,15 @@ pub(super) async fn extend(
 
 pub(super) async fn take_over(context: &Context, name: &str) -> Result<(), Failure> {
     let response = context.client()?.send(&routes::TAKE_OVER_SPACE.at([name]), EMPTY).await?;
-    show(context, &response, "is an ordinary space now, and ")
+    show(context, &response, "is an ordinary space now, and ")?;
+    if response.value.desired == Desired::Running {
+        let name = clean(&response.value.name);
+        eprintln!(
+            "knot: git in {name} cannot reach the token's repositories until you run `knot space restart {name}`; \
+             it gets your git token only after `knot space consent {name}`"
+        );
+    }
+    Ok(())
 }
 
 fn show(context: &Context, response: &ApiResponse<Space>, first: &str) -> Result<(), Failure> {

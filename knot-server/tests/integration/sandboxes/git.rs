@@ -213,7 +213,7 @@ async fn the_access_ends_with_the_secret_the_token_or_the_confinement() {
     assert!(scene.anna.delete(&format!("/me/tokens/{}", scene.token)).await.status.is_success());
     scene.refuses("git fetch", "no longer valid").await;
     scene.anna.post("/spaces/work/take-over", json!({})).await.ok();
-    scene.refuses("git fetch", "restart it").await;
+    scene.refuses("git fetch", "restart it with `knot space restart`").await;
 
     let app = forge.url(APP);
     for (mut limits, why) in [
@@ -338,4 +338,7 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert_eq!(world.shell("work", &script).trim(), format!("large\n{with_password}"));
     world.forge.git(ASSETS, &["rev-parse", "bot/files"]);
     assert_eq!(world.forge.large_files().len(), 2);
+
+    let taken = describe(&world.output("space take-over work"));
+    assert!(taken.contains("until you run `knot space restart work`"), "{taken}");
 }

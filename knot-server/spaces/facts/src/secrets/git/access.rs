@@ -56,7 +56,7 @@ pub(crate) fn admit(
     let space = replica.get(space).ok_or("this space was deleted")?;
     if space.confined_to.is_none() {
         return Err(
-            "this space is no longer confined: restart it, so that git leaves the git gate",
+            "this space was taken over, so the git gate no longer serves it: restart it with `knot space restart`; git gets the owner's token only after `knot space consent`",
         );
     }
     let may_lend = grants_hold(replica, &space) && space.shared_with().next().is_none();
