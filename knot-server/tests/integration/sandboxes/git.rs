@@ -135,6 +135,7 @@ async fn a_new_space_gets_the_address_that_its_token_names() {
     for (name, url, expected) in [
         ("port", "ssh://git@git.example:2222/team/app.git", named),
         ("account", "gitea@git.example:team/app", named),
+        ("case", "https://git.example:3000/Team/App", named),
         ("suffix", with_suffix, with_suffix),
     ] {
         let wanted = json!({"name": name, "template": "box", "repository": {"url": url}});
@@ -212,7 +213,7 @@ async fn the_access_ends_with_the_secret_the_token_or_the_confinement() {
     assert!(scene.anna.delete(&format!("/me/tokens/{}", scene.token)).await.status.is_success());
     scene.refuses("git fetch", "no longer valid").await;
     scene.anna.post("/spaces/work/take-over", json!({})).await.ok();
-    scene.refuses("git fetch", "restart it").await;
+    scene.refuses("git fetch", "restart it with `knot space restart`").await;
 
     let app = forge.url(APP);
     for (mut limits, why) in [
@@ -316,7 +317,7 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert!(describe(&other).contains("Connection refused"), "{}", describe(&other));
 
     // git's configuration lists none of these spellings.
-    let with_user = url.replace("git.example", "anna@git.example");
+    let with_user = url.replace("git.example", "anna@git.example").replace(APP, "Team/App");
     assert!(world.shell("work", &format!("git ls-remote {with_user}")).contains("bot/ssh"));
     let other = describe(&world.output(&exec("work", &format!("git ls-remote {with_user}2"))));
     assert!(other.contains("unable to access 'http://git.example"), "{other}");
@@ -327,7 +328,7 @@ fn a_space_without_a_network_clones_and_pushes() {
     let pointer = world.forge.store_large_file(b"large\n");
     let files = [(".gitattributes", "*.bin filter=lfs -text\n"), ("a.bin", pointer.as_str())];
     world.forge.commit(ASSETS, &files);
-    let with_password = assets.replace("git.example", "oauth2:x@Git.Example");
+    let with_password = assets.replace("git.example", "oauth2:x@Git.Example") + "/";
     let script = format!(
         "git lfs install --skip-repo >&2; git clone -q {with_password} assets; cd assets
         cat a.bin; git remote get-url origin; echo new >b.bin; git add b.bin
@@ -337,4 +338,7 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert_eq!(world.shell("work", &script).trim(), format!("large\n{with_password}"));
     world.forge.git(ASSETS, &["rev-parse", "bot/files"]);
     assert_eq!(world.forge.large_files().len(), 2);
+
+    let taken = describe(&world.output("space take-over work"));
+    assert!(taken.contains("until you run `knot space restart work`"), "{taken}");
 }
