@@ -101,6 +101,26 @@ async fn a_new_server_changes_spaces_by_name_and_undeletes_earlier_ones() {
 }
 
 #[tokio::test]
+async fn a_space_that_was_undeleted_and_given_away_no_longer_answers_its_former_owner() {
+    let server = start_server().await;
+    server.root().await.create_template("rust").await;
+    let (anna, bert) = (server.create_user("anna").await, server.create_user("bert").await);
+    let old = anna.create_space("box", "rust").await;
+    anna.delete("/spaces/box").await.ok();
+    anna.get("/spaces/box/review").await.ok();
+    let new = anna.post("/spaces/box/undelete", json!({})).await.ok()["id"].take();
+    assert_eq!(anna.post("/spaces/box/undelete", json!({})).await.ok()["id"], new);
+    let path = format!("/spaces/{}", new.as_str().unwrap());
+    anna.post(&format!("{path}/transfer"), json!({"user": "bert"})).await.ok();
+    bert.post(&format!("{path}/accept"), json!({})).await.ok();
+    for key in ["box", old.as_str()] {
+        anna.get(&format!("/spaces/{key}/review")).await.problem("not_found");
+        let refusal = anna.post(&format!("/spaces/{key}/undelete"), json!({})).await;
+        assert!(refusal.text.contains("now has another owner"), "{}", refusal.text);
+    }
+}
+
+#[tokio::test]
 async fn an_undelete_by_name_says_how_to_get_the_other_space_of_that_name() {
     let cluster = Cluster::start().await;
     let root = cluster.a.root().await;

@@ -257,9 +257,10 @@ impl<'a> Bin<'a> {
         last.filter(|doc| E::may_undelete(self, doc)).ok_or_else(|| not_found::<E>(key))
     }
 
-    /// Returns the deleted space that a key means, if the caller could undelete it.
+    /// Returns the deleted space that a key means, if the caller could still undelete it.
     pub(crate) fn space(&self, key: &str) -> Result<Doc<Space>, Problem> {
-        self.find(key)
+        let space = self.find::<Space>(key)?;
+        if self.offers(&space) { Ok(space) } else { Err(not_found::<Space>(key)) }
     }
 
     /// Returns the deleted user that a key means, if the caller could undelete the user.
@@ -365,6 +366,14 @@ impl<'a> Bin<'a> {
             None => {
                 let new = replica.get(self.successors.latest(old.id()));
                 let new = new.ok_or_else(|| not_found::<E>(&old.id().to_string()))?;
+                let owner = |doc: &Doc<E>| doc.name_scope().map(|id| self.successors.latest(id));
+                if owner(&new) != owner(old) {
+                    let detail = format!(
+                        "cannot undelete `{key:.80}`: it is already undeleted, and now has another owner; \
+                         `knot undelete` lists what you can undelete"
+                    );
+                    return Err(Problem::new(Code::NotFound, detail));
+                }
                 (new.id(), vec!["An earlier request had already done that.".to_owned()])
             }
         };
