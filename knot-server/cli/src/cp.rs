@@ -25,6 +25,7 @@ mod stream;
 mod upload;
 
 use std::ffi::{OsStr, OsString};
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use clap::Args;
@@ -117,7 +118,9 @@ pub(crate) async fn from_nearest(
     entries: &[&str],
     to: &Path,
 ) -> Result<(), Failure> {
-    let mut copied = Copied::new(Progress::new("copying", context.shows_progress()));
+    // The user has not named these files, so no line about them should stay.
+    let is_shown = context.shows_progress() && io::stderr().is_terminal();
+    let mut copied = Copied::new(Progress::new("copying", is_shown));
     let copy = async |files: &mut Files, copied: &mut Copied| {
         for above in Path::new(folder).ancestors() {
             let directory = RemotePath::new(above.join(name).into_os_string().into_encoded_bytes());

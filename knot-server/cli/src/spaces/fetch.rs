@@ -9,16 +9,18 @@
 //!
 //! It starts a space only if that has no known checkout to read, and never a confined one.
 //!
-//! The same holds for the [submodules] that the clone has checked out. The files of Git LFS are not fetched.
+//! The same holds for the [submodules] that the clone has checked out. Their commits and the pushed ones get refs in
+//! `refs/knot-held/NAME`. The [files of Git LFS](large_files) come from the space, or a warning names them.
 //!
 //! Like any remote, the space learns the ids of the clone's recent commits. The confined token of the space needs
 //! no right to push.
 
 mod clone;
+mod large_files;
 mod stopped;
 mod submodules;
 
-use std::{collections::BTreeMap, env};
+use std::{collections::BTreeMap, env, path::Path};
 
 use knot_api::{
     Desired, Observed, Space,
@@ -31,11 +33,12 @@ use serde_json::json;
 
 use self::{
     clone::{Repository, Source, UPLOAD_PACK},
-    stopped::Snapshot,
+    stopped::{Snapshot, git_directory},
     submodules::{Checkouts, Outcome},
 };
 use crate::client::{ApiResponse, Client};
 use crate::context::Context;
+use crate::cp;
 use crate::ensure_running::{Entry, ensure_running};
 use crate::exec;
 use crate::failure::Failure;
@@ -93,11 +96,13 @@ pub(super) async fn run(
         .map_err(|cause| failed(visible(&format!("this clone has not got {commit}: {cause}"))))?;
     let mut commits = vec![commit.as_str()];
     commits.extend(pushed.iter().map(|one| one.commit.as_str()));
-    let outcome = Checkouts::of(&clone).await.fetch(&remote, &commits, &others).await;
+    let checkouts = Checkouts::of(&clone).await;
+    let outcome = checkouts.fetch(&remote, &commits, &others).await;
     let outcome = outcome.map_err(|cause| failed(visible(&cause)))?;
     for warning in &outcome.left_out {
         eprintln!("knot: warning: {}", clean(warning));
     }
+    checkouts.hold(&space.name, &commits, &outcome).await.map_err(failed)?;
     let (target, reference) = (format!("knot/{}", space.name), format!("refs/knot/{}", space.name));
     clone.git(&["update-ref", &reference, &commit]).await.map_err(failed)?;
 
@@ -141,6 +146,17 @@ impl submodules::Space for Remote<'_> {
         let (source, _snapshot) =
             self.open(from, to).await.map_err(|failure| failure.to_string())?;
         to.obtain(commit, &[&source]).await
+    }
+
+    async fn copy(&self, from: &str, entries: &[String], to: &Path) -> Result<(), String> {
+        let folder = self.space.repository.as_ref().and_then(|one| one.folder.as_deref());
+        let name = git_directory(from);
+        let (place, entries) = (
+            (folder.unwrap_or("."), name.as_str()),
+            Vec::from_iter(entries.iter().map(String::as_str)),
+        );
+        let copied = cp::from_nearest(self.context, &self.space.id, place, &entries, to).await;
+        copied.map_err(|failure| failure.to_string())
     }
 }
 

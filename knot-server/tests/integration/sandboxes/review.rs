@@ -106,6 +106,7 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     assert!(page.contains(&path) && !page.contains(&format!("{plain}/review")), "{page}");
     root.post("/spaces/box/undelete", json!({})).await.ok();
     assert_eq!(commands_of("box").await[0]["exit_code"], 3);
+    root.get(&path).await.problem("not_found");
 }
 
 #[tokio::test]
@@ -219,7 +220,9 @@ fn the_owner_reviews_and_fetches_the_work() {
     world.shell("box", "echo 43 >answer; git commit -qam Again");
     let commit = world.shell("box", "git rev-parse HEAD");
     world.knot("space stop box");
-    let fetched = stdout(world.command("space fetch box").current_dir(clone.path()));
+    let fetched = output(world.command("space fetch box").current_dir(clone.path()));
+    assert!(!String::from_utf8_lossy(&fetched.stderr).contains("copying"), "{fetched:?}");
+    let fetched = String::from_utf8(fetched.stdout).unwrap();
     assert!(fetched.starts_with("Fetched knot/box; read it with `git diff HEAD...knot/box`\n"));
     assert!(fetched.contains(commit.trim()), "{fetched}");
     assert_eq!(git(&["show", "knot/box:answer"]).stdout, b"43\n");

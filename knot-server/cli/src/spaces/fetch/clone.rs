@@ -10,6 +10,8 @@ use tokio::{
 
 /// Maximum size of git's output and of its messages, in bytes. A space can add to both.
 const MAX_OUTPUT: u64 = 64 << 10;
+/// Maximum size of a list of directories or objects, in bytes.
+pub(super) const MAX_LISTING: u64 = 64 << 20;
 /// The command that serves a repository, including the commits that no ref names.
 pub(super) const UPLOAD_PACK: &str = "git -c uploadpack.allowAnySHA1InWant=true upload-pack";
 
@@ -72,6 +74,21 @@ impl Repository {
                 Ok(_) => "its history is incomplete, as in a shallow clone; run `git fetch` here, and try again".to_owned(),
                 Err(cause) => cause,
             });
+        }
+        Ok(())
+    }
+
+    /// Gives each of these commits a ref, so that `git gc` spares it. Removes the refs of the space's last fetch.
+    pub(super) async fn hold(&self, space: &str, commits: &[&str]) -> Result<(), String> {
+        let prefix = format!("refs/knot-held/{space}/");
+        for &commit in commits {
+            self.git(&["update-ref", &format!("{prefix}{commit}"), commit]).await?;
+        }
+        let list = ["for-each-ref", "--format=%(refname)", prefix.as_str()];
+        for name in self.git_within(MAX_LISTING, &list).await?.lines() {
+            if name.strip_prefix(prefix.as_str()).is_some_and(|id| !commits.contains(&id)) {
+                self.git(&["update-ref", "-d", name]).await?;
+            }
         }
         Ok(())
     }

@@ -12,6 +12,11 @@ use crate::{context::Context, cp, failure::Failure};
 
 const PARTS: [&str; 5] = ["HEAD", "packed-refs", "shallow", "refs", "objects"];
 
+/// Returns the path in the checkout of a directory below `.git`, which is `.` or begins with `./`.
+pub(super) fn git_directory(below: &str) -> String {
+    format!(".git{}", below.strip_prefix('.').unwrap_or(below))
+}
+
 /// A copy of a space's repository, inside the directory `.git` of the clone. It is removed on drop.
 pub(super) struct Snapshot(PathBuf);
 
@@ -46,7 +51,7 @@ impl Snapshot {
             &path,
         ];
         clone.git(&init).await.map_err(Failure::local)?;
-        let name = format!(".git{}", below.strip_prefix('.').unwrap_or(below));
+        let name = git_directory(below);
         cp::from_nearest(context, &space.id, (folder, name.as_str()), &PARTS, &snapshot.0).await?;
         // It can name other directories of this machine.
         let info = snapshot.0.join("objects/info");

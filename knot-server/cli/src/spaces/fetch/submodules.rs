@@ -1,6 +1,6 @@
 //! Fetches the commits of submodules into those that the clone has checked out, and names the others.
 //!
-//! Only the clone's own `.gitmodules` chooses a directory. A submodule gets objects, and no ref.
+//! Only the clone's own `.gitmodules` chooses a directory. The [large files](large_files) of each commit come with it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,17 +10,21 @@ use std::{
 use knot_api::review::ProposedBranch;
 use knot_input::repository::Url;
 
-use super::clone::{Repository, Source};
+use super::{
+    clone::{MAX_LISTING, Repository, Source},
+    large_files,
+};
 
 /// Maximum depth of submodules.
 const MAX_DEPTH: usize = 8;
-/// Maximum size of a commit's list of directories, in bytes.
-const MAX_LISTING: u64 = 64 << 20;
 
 /// The space, as a source of commits.
 pub(super) trait Space {
     /// Makes sure that a repository has a commit, from this directory below `.git` in the space.
     async fn send(&self, from: &str, commit: &str, to: &Repository) -> Result<(), String>;
+
+    /// Copies entries of that directory into a local one. Skips those that do not exist.
+    async fn copy(&self, from: &str, entries: &[String], to: &Path) -> Result<(), String>;
 }
 
 /// The clone, or one of its submodules that is checked out.
@@ -43,7 +47,7 @@ pub(super) struct Checkouts(Vec<Checkout>);
 pub(super) struct Outcome {
     /// The verified commits, each after the path of its checkout.
     pub(super) fetched: BTreeSet<(String, String)>,
-    /// A sentence for each commit that is left out.
+    /// A sentence for each commit or set of large files that is left out.
     pub(super) left_out: BTreeSet<String>,
 }
 
@@ -105,6 +109,12 @@ impl Checkouts {
             open.push((checkout, commit.clone()));
         }
         while let Some((parent, commit)) = open.pop() {
+            let copy = async |entries: &[String], to: &Path| {
+                space.copy(&parent.git_directory, entries, to).await
+            };
+            if let Err(warning) = large_files::fetch(&parent.repository, &commit, copy).await {
+                outcome.left_out.insert(warning);
+            }
             for (path, link) in parent.changed_links(&commit).await? {
                 let prefix = format!("{}{path}/", parent.prefix);
                 let Some(checkout) = self.0.iter().find(|checkout| checkout.prefix == prefix)
@@ -120,9 +130,32 @@ impl Checkouts {
         }
         Ok(outcome)
     }
+
+    /// [Holds](Repository::hold) these commits in the clone, and the fetched ones in their checkouts.
+    pub(super) async fn hold(
+        &self,
+        space: &str,
+        commits: &[&str],
+        outcome: &Outcome,
+    ) -> Result<(), String> {
+        for checkout in &self.0 {
+            let own = outcome.fetched.iter().filter(|(path, _)| path == checkout.path());
+            let mut held = Vec::from_iter(own.map(|(_, commit)| commit.as_str()));
+            if checkout.prefix.is_empty() {
+                held.extend_from_slice(commits);
+            }
+            checkout.repository.hold(space, &held).await?;
+        }
+        Ok(())
+    }
 }
 
 impl Checkout {
+    /// Returns its path in the clone.
+    fn path(&self) -> &str {
+        self.prefix.strip_suffix('/').unwrap_or(".")
+    }
+
     /// Gets a commit from the space, or else from the checkout's own remote.
     async fn obtain(
         &self,
@@ -131,7 +164,7 @@ impl Checkout {
         outcome: &mut Outcome,
     ) -> Result<(), String> {
         let (to, origin) = (&self.repository, Source::host("origin"));
-        let path = self.prefix.strip_suffix('/').unwrap_or(".");
+        let path = self.path();
         if to.obtain(commit, &[]).await.is_err()
             && let Err(first) = space.send(&self.git_directory, commit, to).await
             && let Err(second) = to.obtain(commit, &[&origin]).await
@@ -215,6 +248,10 @@ mod tests {
             let source = Source::served_by(UPLOAD_PACK, &self.join(from).to_string_lossy());
             to.obtain(commit, &[&source]).await
         }
+
+        async fn copy(&self, _: &str, entries: &[String], _: &Path) -> Result<(), String> {
+            panic!("the scene has no large files, but the fetch asks for {entries:?}")
+        }
     }
 
     const SCENE: &str = r#"for name in deep lib app; do git init -q $name; git -C $name commit -q --allow-empty -m $name; done
@@ -257,7 +294,12 @@ mod tests {
         let expected = [("a lib", &heads[1]), ("a lib/deep", &heads[2])];
         let expected = BTreeSet::from(expected.map(|(path, id)| (path.to_owned(), id.clone())));
         assert!(outcome.fetched == expected && outcome.left_out.is_empty(), "{outcome:?}");
-        at("owner/a lib/deep").git(&["cat-file", "-e", &heads[2]]).await.unwrap();
+        owner.hold("box", &[], &outcome).await.unwrap();
+        let deep = at("owner/a lib/deep");
+        deep.git(&["gc", "--quiet", "--prune=now"]).await.unwrap();
+        deep.git(&["cat-file", "-e", &heads[2]]).await.unwrap();
+        owner.hold("box", &[], &Outcome::default()).await.unwrap();
+        assert_eq!(deep.git(&["for-each-ref", "refs/knot-held"]).await.unwrap(), "");
         assert_eq!(owner.fetch(&space, &commits, &[]).await.unwrap().fetched, expected);
 
         at("plain").git(&["clone", "-q", "../lib", "a lib"]).await.unwrap();
