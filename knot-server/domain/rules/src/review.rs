@@ -5,7 +5,8 @@
 //! these exist. A take-over ends the journal, but the review still works.
 //!
 //! Only a running space can compute a diff, and a review starts none. So the server that has passed a push on asks for
-//! the diffs of the branches at once, and the journal keeps them. A stop then never waits for the space's programs.
+//! the diffs of the branches at once, and the journal keeps them before git gets its response. A stop then never waits
+//! for the space's programs. The journal also keeps the newer diffs that a review gets.
 
 mod diff;
 mod entries;
@@ -17,7 +18,7 @@ mod pushes;
 mod recorder;
 mod terminal_end;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use knot_api::review::{Review, ReviewChanges};
@@ -44,6 +45,7 @@ use knot_server_state::{
     auth::roles::Permission,
     problem::{Code, Problem},
 };
+use uuid::Uuid;
 
 pub use self::recorder::Recorder;
 use self::{
@@ -76,7 +78,7 @@ pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem
 /// Collects the journal of a space from all servers, asks the git hosts for its branches, and the space for their diffs.
 /// [`find`] returns the space.
 pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: bool) -> Review {
-    let sources = sources(app, space);
+    let (began, sources) = (Timestamp::now(), sources(app, space));
     let (mut lines, unreachable) = collect(app, &sources).await;
     // Guests and later owners get the files, but not what another user's token has sent.
     let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
@@ -109,28 +111,31 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     // The right to a kept diff is that to a new one.
     let kept = if asker.is_admitted() { kept } else { Kept::of(&[]) };
     let since = since_start(&asker, space, review.base.clone());
-    let (found, ()) = tokio::join!(since, plan.compare(&asker, &kept, &mask, &mut review));
+    let (found, renewed) = tokio::join!(since, plan.compare(&asker, &kept, &mask, &mut review));
     (review.diff, review.diff_problem) = found;
+    // Any other caller sees only a part of the owner's branches.
+    if let Some((journals, diffs)) = app.journals.get().zip(renewed)
+        && (reads_all || caller.user == space.owner())
+    {
+        store(journals, space, began, diffs);
+    }
     review
 }
 
 /// Keeps the diffs of a space's branches after each push through this server, until the future is dropped.
 #[doc(hidden)]
 pub async fn keep_diffs(app: App, journals: Journals) {
-    let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
-            space = journals.next_pushed(&busy), if busy.len() < MAX_KEEPING => {
-                busy.insert(space);
+            space = journals.pushes().take(), if running.len() < MAX_KEEPING => {
                 let (app, journals) = (&app, &journals);
                 running.push(async move {
                     keep(app, journals, space).await;
                     space
                 });
             }
-            Some(space) = running.next() => {
-                busy.remove(&space);
-            }
+            Some(space) = running.next() => journals.pushes().finish(space),
         }
     }
 }
@@ -138,9 +143,9 @@ pub async fn keep_diffs(app: App, journals: Journals) {
 /// Asks a confined space for the diffs that its owner's review would show, and adds them to its journal.
 async fn keep(app: &App, journals: &Journals, id: Id<Space>) {
     let Some(space) = app.replica.get(id) else { return };
-    let Some(about) = Line::about(&app.replica, &space) else { return };
+    let began = Timestamp::now();
     let (mut lines, _) = collect(app, &sources(app, &space)).await;
-    lines.retain(|line| line.owner == about.owner);
+    lines.retain(|line| line.owner == space.owner());
     let mask = review_mask(app.keys.keyring(), &space).await;
     for line in &mut lines {
         line.text = mask.text(&line.text);
@@ -150,7 +155,15 @@ async fn keep(app: &App, journals: &Journals, id: Id<Space>) {
     let plan = Plan::new(app, &space, &pushed, false, &mask).await;
     let asker = Asker::new(app, None, &space, &mask).await;
     let answers = plan.ask_for_branches(&asker).await;
-    journals.add(id, about.with_diffs(kept.renewed(&plan.branches, answers, Timestamp::now())));
+    store(journals, &space, began, kept.renewed(&plan.branches, answers, Timestamp::now()));
+}
+
+/// Replaces the diffs that this server keeps. If their computation `began` before that of the stored ones, it may
+/// have missed a push, and the stored ones stay.
+fn store(journals: &Journals, space: &Doc<Space>, began: Timestamp, diffs: String) {
+    let mut line = Line::default().with_diffs(diffs);
+    (line.id, line.at, line.owner) = (Uuid::new_v4(), began, space.owner());
+    journals.add(space.id(), line);
 }
 
 /// Returns the lines of all servers by time, and the names of the servers that have not sent theirs.

@@ -9,6 +9,7 @@
 mod copies;
 mod line;
 mod mask;
+mod pushes;
 mod store;
 
 use std::{
@@ -29,6 +30,8 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
+#[doc(hidden)]
+pub use self::pushes::Pushes;
 use self::store::{Part, Store};
 pub use self::{
     copies::Holders,
@@ -57,9 +60,7 @@ struct Inner {
     /// This server's parts with lines that [`Journals::spread`] has not seen yet.
     changed: Mutex<BTreeSet<Part>>,
     has_changed: Notify,
-    /// The spaces with pushes that [`Journals::next_pushed`] has not returned yet.
-    pushed: Mutex<BTreeSet<Id<Space>>>,
-    has_pushed: Notify,
+    pushes: Pushes,
 }
 
 impl Journals {
@@ -67,8 +68,8 @@ impl Journals {
     pub fn new(directory: PathBuf, keyring: Keyring) -> Self {
         let store = Mutex::new(Store::new(directory));
         let (queue, changed, has_changed) = (Mutex::default(), Mutex::default(), Notify::new());
-        let (pushed, has_pushed) = (Mutex::default(), Notify::new());
-        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed, pushed, has_pushed }))
+        let pushes = Pushes::new();
+        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed, pushes }))
     }
 
     /// Queues a line, and returns at once. If the queue is full, the journal gets a [gap](Kind::Gap) instead.
@@ -96,30 +97,24 @@ impl Journals {
             let is_push = line.kind == Kind::Push;
             self.add(space, line);
             if is_push {
-                self.0.pushed.lock().insert(space);
-                self.0.has_pushed.notify_one();
+                self.0.pushes.add(space);
             }
         }
     }
 
-    /// Waits for a space that has pushed through this server since it was last returned, and that is not `busy`.
-    /// Only one task may call this. Cancelling it loses no push.
+    /// Returns the pushes through this server whose diffs are not kept yet.
     #[doc(hidden)]
-    pub async fn next_pushed(&self, busy: &BTreeSet<Id<Space>>) -> Id<Space> {
-        loop {
-            let next = self.0.pushed.lock().difference(busy).next().copied();
-            if let Some(space) = next {
-                self.0.pushed.lock().remove(&space);
-                return space;
-            }
-            self.0.has_pushed.notified().await;
-        }
+    pub fn pushes(&self) -> &Pushes {
+        &self.0.pushes
     }
 
     /// Returns the recorder for a space's connections to the git gate.
     pub fn for_git(&self, space: Id<Space>) -> Recorder {
-        let journals = self.clone();
-        Recorder::new(move |event| journals.add_event(space, event))
+        let (journals, waiting) = (self.clone(), self.clone());
+        Recorder::new(move |event| journals.add_event(space, event)).after_push(move || {
+            let journals = waiting.clone();
+            Box::pin(async move { journals.0.pushes.settled(space).await })
+        })
     }
 
     /// Returns this server's lines about a space, including those that were queued.

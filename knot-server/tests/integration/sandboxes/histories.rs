@@ -13,7 +13,7 @@ use knot_api::review::Review;
 use knot_core::{
     agent::{Command, Exit, FromAgent, MAX_CHUNK, Open},
     id::{Id, ServerId},
-    model::Space,
+    model::{Space, SpaceStatus, WorkspaceStatus},
     secrets::Keyring,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
@@ -315,26 +315,40 @@ async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
     let scene = Scene::start(&forge, 0).await;
     // The pushes go through the server that makes the review.
     scene.home.lock().journals = scene.journals.clone();
-    for (verb, number) in [("begin", 12), ("submodule", 412)] {
-        scene.step(verb, number).await;
-    }
     let keeping =
         knot_server_rules::review::keep_diffs(scene.server.app.clone(), scene.journals.clone());
     let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
-    let are_kept = async || {
-        let lines = scene.journals.read(scene.space).await.unwrap();
-        lines.iter().find_map(Line::diffs).map(drop).ok_or_else(|| "no diffs".to_owned())
-    };
-    until(are_kept).await.unwrap();
+    for (verb, number) in [("begin", 12), ("submodule", 412)] {
+        scene.step(verb, number).await;
+    }
 
+    // The space stops as soon as git has ended.
     scene.server.agents.fail_with(ReachError::NotRunning);
     let review = scene.judge().await;
     assert!(review.branches[0].changes.notes.concat().contains("was kept at"), "{review:?}");
     assert!(review.commands.is_empty() && !review.has_gaps, "{review:?}");
-    assert!(review.unpushed.unwrap().problem.unwrap().contains("unpushed commits are left out"));
+    let problem = review.unpushed.unwrap().problem.unwrap();
+    assert!(
+        problem.contains("commits are left out") && problem.contains("start it before"),
+        "{problem}"
+    );
+    // Only now does the home know a checkout that a fetch can read.
+    let mut workspace = WorkspaceStatus::default();
+    workspace.reported.folder = "/workspaces/app".to_owned();
+    let status = SpaceStatus { workspace: Some(Box::new(workspace)), ..SpaceStatus::default() };
+    scene.server.replica.publish_record(scene.space, &status).await.unwrap();
+    assert!(scene.review().await.unpushed.unwrap().problem.unwrap().contains("without a start"));
 
     scene.step("main_moves", 513).await;
     assert!(scene.judge().await.branches[0].changes.notes.concat().contains("was then at"));
+
+    // A review of the running space replaces the kept diff.
+    scene.step("main_merges", 514).await;
+    scene.server.agents.recover();
+    scene.judge().await;
+    scene.server.agents.fail_with(ReachError::NotRunning);
+    assert!(!scene.judge().await.branches[0].changes.notes.concat().contains("was then at"));
+
     scene.step("colleague_helps", 614).await;
     assert_eq!(scene.review().await.branches[0].changes.diff, None);
 }
@@ -420,6 +434,6 @@ async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     assert_eq!(stopped.branches.len(), review.branches.len());
     for (now, before) in stopped.branches.iter().zip(&review.branches) {
         assert_eq!((&now.commit, &now.target_commit), (&before.commit, &before.target_commit));
-        assert!(now.changes.diff.is_none() && now.changes.problem.is_some(), "{now:?}");
+        assert_eq!((&now.changes.diff, &now.changes.problem), (&before.changes.diff, &None));
     }
 }

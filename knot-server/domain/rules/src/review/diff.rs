@@ -8,7 +8,7 @@ use knot_api::review::ReviewChanges;
 use knot_core::{
     agent::{Command, CommandSpec, Exit, FromAgent, Job, Open},
     id::Id,
-    model::Space,
+    model::{Space, SpaceStatus},
     replica::Doc,
     wire::{MAX_AGENT_FRAME, read_frame},
 };
@@ -32,6 +32,8 @@ pub(super) struct Asker<'a> {
     space: Id<Space>,
     /// Why the caller may run nothing there, if so.
     admitted: Result<(), String>,
+    /// The caller's way to the commits while the space does not run.
+    remedy: &'static str,
     mask: &'a Mask,
 }
 
@@ -43,7 +45,12 @@ impl<'a> Asker<'a> {
         space: &Doc<Space>,
         mask: &'a Mask,
     ) -> Self {
-        Self { app, space: space.id(), admitted: admit(app, caller, space).await, mask }
+        let is_owner = caller.is_some_and(|caller| caller.user == space.owner());
+        let remedy = match is_owner && has_checkout(app, space) {
+            true => "`knot space fetch` gets its commits without a start",
+            false => "start it before you use `knot space fetch`",
+        };
+        Self { app, space: space.id(), admitted: admit(app, caller, space).await, remedy, mask }
     }
 
     pub(super) fn is_admitted(&self) -> bool {
@@ -74,11 +81,8 @@ impl<'a> Asker<'a> {
         });
         let opened = agent_stream::open(&*self.app.reach, self.space, &open).await;
         let mut session = opened.map_err(|error| match error {
-            ReachError::NotRunning => {
-                "the space is not running; `knot space fetch` gets its commits without a start"
-                    .to_owned()
-            }
-            error => format!("{error}; `knot space fetch` needs no running space"),
+            ReachError::NotRunning => format!("the space is not running; {}", self.remedy),
+            error => error.to_string(),
         })?;
         let mut errors = Vec::<u8>::new();
         loop {
@@ -101,6 +105,16 @@ impl<'a> Asker<'a> {
             }
         }
     }
+}
+
+/// Returns whether the home has the files of a space, and knows its checkout among them. After an undelete, a copy or a
+/// restore, that takes a start.
+fn has_checkout(app: &App, space: &Doc<Space>) -> bool {
+    let status = app.replica.record::<SpaceStatus>(space.id(), space.placement.server);
+    let workspace = status.and_then(|status| status.workspace);
+    space.repository.is_some()
+        && space.pending_fill().is_none()
+        && workspace.is_some_and(|workspace| workspace.reported.folder.starts_with('/'))
 }
 
 async fn admit(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Result<(), String> {

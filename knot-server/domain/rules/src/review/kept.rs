@@ -35,6 +35,16 @@ impl Kept {
         same.max_by_key(|diff| (diff.branch.target_commit == wanted.target_commit, diff.at))
     }
 
+    /// Returns whether an answer has a diff that differs from the kept one, or is for another commit of the target.
+    pub(super) fn lacks(&self, branches: &[ProposedBranch], answers: &[ReviewChanges]) -> bool {
+        branches.iter().zip(answers).any(|(branch, answer)| {
+            answer.diff.is_some()
+                && self.find(branch).is_none_or(|Diff { branch: then, .. }| {
+                    then.changes != *answer || then.target_commit != branch.target_commit
+                })
+        })
+    }
+
     /// Returns the text to keep from now on: a line of JSON for each branch that fits. An earlier diff replaces a
     /// missing answer.
     pub(super) fn renewed(
@@ -132,6 +142,15 @@ mod tests {
         assert!(shown("1a", "0b", None).notes[1].contains("was then at 0a"));
         let other = shown("1b", "0a", None);
         assert!(other.diff.is_none() && other.problem.unwrap().contains("no diff of this commit"));
+    }
+
+    #[test]
+    fn a_review_renews_the_diffs_only_if_it_has_a_new_one() {
+        let kept = renew(&Kept::of(&[]), &[("1a", Some("+a\n"))]);
+        let lacks = |commit, target, diff| kept.lacks(&[branch(commit, target)], &[answer(diff)]);
+        assert!(!lacks("1a", "0a", Some("+a\n")) && !lacks("1b", "0b", None));
+        assert!(lacks("1a", "0a", Some("+b\n")) && lacks("1a", "0b", Some("+a\n")));
+        assert!(lacks("1b", "0a", Some("+a\n")));
     }
 
     #[test]

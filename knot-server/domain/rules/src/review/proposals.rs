@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use knot_api::review::{ProposedBranch, Review, ReviewChanges};
 use knot_core::{
+    clock::Timestamp,
     id::Id,
     model::{Space, User},
     replica::Doc,
@@ -154,20 +155,24 @@ impl Plan {
         join_all(asked).await
     }
 
-    /// Adds the branches with their changes to a review, and the work that is not pushed.
+    /// Adds the branches with their changes to a review, and the work that is not pushed. Returns the diffs to keep
+    /// from now on, if the space has sent a new one.
     pub(super) async fn compare(
         self,
         asker: &Asker<'_>,
         kept: &Kept,
         mask: &Mask,
         review: &mut Review,
-    ) {
+    ) -> Option<String> {
         let words = self.unpushed(review);
         let unpushed = async move { Some(asker.ask(words?).await) };
         let (answers, mut unpushed) = tokio::join!(self.ask_for_branches(asker), unpushed);
         if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
             why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
         }
+        let renewed = kept
+            .lacks(&self.branches, &answers)
+            .then(|| kept.renewed(&self.branches, answers.clone(), Timestamp::now()));
         (review.branches, review.unpushed) = (self.branches, unpushed);
         let mut answers = answers.into_iter();
         for branch in &mut review.branches {
@@ -181,6 +186,7 @@ impl Plan {
             changes.notes = std::mem::take(&mut branch.changes.notes);
             branch.changes = changes;
         }
+        renewed
     }
 
     /// Returns the arguments that ask for the work that is not pushed, if the space has a checkout.

@@ -61,16 +61,29 @@ const MAX_BUFFER: usize = 128 << 10;
 
 /// Receives the fetches, pushes, uploads and refusals of one space.
 #[derive(Clone)]
-pub struct Recorder(Arc<dyn Fn(Event) + Send + Sync>);
+pub struct Recorder {
+    record: Arc<dyn Fn(Event) + Send + Sync>,
+    after_push: Option<Arc<Wait>>,
+}
+
+type Wait = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
 
 impl Recorder {
     /// Passes each event to a function, which must not block.
     pub fn new(record: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(record))
+        Self { record: Arc::new(record), after_push: None }
+    }
+
+    /// Holds the response to each recorded push until a future ends. That future must limit its own time.
+    pub(crate) fn after_push(
+        self,
+        wait: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) -> Self {
+        Self { after_push: Some(Arc::new(wait)), ..self }
     }
 
     fn note(&self, event: Event) {
-        (self.0)(event);
+        (self.record)(event);
     }
 }
 
@@ -119,6 +132,7 @@ impl Gate {
             let mut entry = Entry::new(&self.log, request.uri().path().to_owned());
             let result = self.pass_on(request, &mut entry).await;
             entry.result = Some(result.as_ref().map(|_| ()).map_err(|refusal| refusal.1.clone()));
+            entry.finish().await;
             Ok(result.unwrap_or_else(|refusal| refuse(refusal, is_lfs)))
         })
     }

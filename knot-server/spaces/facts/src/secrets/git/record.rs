@@ -93,6 +93,15 @@ impl<'a> Entry<'a> {
     pub(super) fn new(log: &'a Log, repository: String) -> Self {
         Self { log, repository, subject: Subject::Read, result: None }
     }
+
+    /// Records the request. After a push, waits for the [recorder](Recorder::after_push()).
+    pub(super) async fn finish(self) {
+        let (log, is_push) = (self.log, matches!(self.subject, Subject::Push(_)));
+        drop(self);
+        if is_push && let Some(wait) = &log.recorder.after_push {
+            wait().await;
+        }
+    }
 }
 
 impl Drop for Entry<'_> {

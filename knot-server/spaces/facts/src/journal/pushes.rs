@@ -1,0 +1,98 @@
+//! Tracks the pushes through this server whose diffs are not kept yet.
+//!
+//! A job often stops its space right after a push, and a stopped space computes no diff. So the git gate holds the
+//! response to a push until the diffs are in the journal.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use knot_core::{id::Id, model::Space};
+use tokio::{sync::watch, time::timeout};
+
+/// How long the response to a push waits for the diffs. Their computation continues after that.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+
+/// The spaces with pushes whose diffs are not kept yet.
+pub struct Pushes(watch::Sender<State>);
+
+#[derive(Default)]
+struct State {
+    /// Whether a task keeps diffs. Until then, no push waits.
+    is_served: bool,
+    waiting: BTreeSet<Id<Space>>,
+    busy: BTreeSet<Id<Space>>,
+}
+
+impl State {
+    fn next(&self) -> Option<Id<Space>> {
+        self.waiting.difference(&self.busy).next().copied()
+    }
+
+    fn is_settled(&self, space: Id<Space>) -> bool {
+        !(self.is_served && (self.waiting.contains(&space) || self.busy.contains(&space)))
+    }
+}
+
+impl Pushes {
+    pub(super) fn new() -> Self {
+        Self(watch::Sender::new(State::default()))
+    }
+
+    pub(super) fn add(&self, space: Id<Space>) {
+        self.0.send_if_modified(|state| state.waiting.insert(space));
+    }
+
+    /// Waits for a space that has pushed since it was last returned. It is not returned again before [`Self::finish`].
+    /// Only one task may call this. Cancelling it loses no push.
+    pub async fn take(&self) -> Id<Space> {
+        self.0.send_if_modified(|state| !std::mem::replace(&mut state.is_served, true));
+        let mut changes = self.0.subscribe();
+        loop {
+            let next = changes.borrow_and_update().next();
+            if let Some(space) = next {
+                self.0.send_modify(|state| {
+                    state.waiting.remove(&space);
+                    state.busy.insert(space);
+                });
+                return space;
+            }
+            changes.changed().await.ok();
+        }
+    }
+
+    /// Notes that the journal has the diffs of a space from [`Self::take`], or that the space has sent none.
+    pub fn finish(&self, space: Id<Space>) {
+        self.0.send_if_modified(|state| state.busy.remove(&space));
+    }
+
+    /// Waits until the diffs of a space's pushes are kept, for at most [`MAX_WAIT`].
+    pub(super) async fn settled(&self, space: Id<Space>) {
+        let mut changes = self.0.subscribe();
+        let settled = async { changes.wait_for(|state| state.is_settled(space)).await.is_ok() };
+        timeout(MAX_WAIT, settled).await.ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_push_waits_for_a_computation_that_began_after_it_but_not_for_ever() {
+        let (pushes, space) = (Pushes::new(), Id::<Space>::default());
+        let is_settled = || pushes.settled(space).now_or_never().is_some();
+        pushes.add(space);
+        assert!(is_settled());
+        assert_eq!(pushes.take().await, space);
+        pushes.add(space);
+        assert!(pushes.take().now_or_never().is_none());
+        pushes.finish(space);
+        assert!(!is_settled());
+        assert_eq!(pushes.take().await, space);
+        pushes.settled(space).await;
+        assert!(!is_settled());
+        pushes.finish(space);
+        assert!(is_settled());
+    }
+}
