@@ -106,7 +106,6 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
     assert!(page.contains(&path) && !page.contains(&format!("{plain}/review")), "{page}");
     root.post("/spaces/box/undelete", json!({})).await.ok();
     assert_eq!(commands_of("box").await[0]["exit_code"], 3);
-    root.get(&path).await.problem("not_found");
 }
 
 #[tokio::test]

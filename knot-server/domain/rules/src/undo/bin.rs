@@ -257,10 +257,13 @@ impl<'a> Bin<'a> {
         last.filter(|doc| E::may_undelete(self, doc)).ok_or_else(|| not_found::<E>(key))
     }
 
-    /// Returns the deleted space that a key means, if the caller could still undelete it.
+    /// Returns the deleted space that a key means, if the caller could undelete it. Once it is undeleted, only its id
+    /// means it.
     pub(crate) fn space(&self, key: &str) -> Result<Doc<Space>, Problem> {
         let space = self.find::<Space>(key)?;
-        if self.offers(&space) { Ok(space) } else { Err(not_found::<Space>(key)) }
+        let is_meant =
+            self.offers(&space) || key.parse().is_ok_and(|id: Id<Space>| id == space.id());
+        if is_meant { Ok(space) } else { Err(not_found::<Space>(key)) }
     }
 
     /// Returns the deleted user that a key means, if the caller could undelete the user.
