@@ -62,7 +62,7 @@ pub(crate) struct Cp {
     /// Do not start a space that is stopped or has failed; use the files that survive a stop
     #[arg(long)]
     no_start: bool,
-    /// Read a volume that nothing mounts, at SPACE:/.volumes/NAME; the space may run or not
+    /// Read a volume that no service uses, at SPACE:/.volumes/NAME; the space may run or not
     #[arg(long)]
     unused: bool,
     #[command(flatten)]
@@ -82,7 +82,7 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
     match (CopyPath::parse(&source), CopyPath::parse(&target)) {
         (CopyPath::Local(_), CopyPath::Remote { .. }) if unused => {
             return Err(Failure::usage(
-                "--unused only reads: attach the volume to change its files",
+                "--unused only reads: to change the files, attach or reattach the volume, and copy without --unused",
             ));
         }
         (CopyPath::Local(from), CopyPath::Remote { space, path }) => {

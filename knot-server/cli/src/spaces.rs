@@ -149,7 +149,7 @@ pub(crate) async fn wait_and_print(
     let elapsed = format_duration(progress.elapsed());
     drop(progress);
     let runs = end.value.observed == Observed::Running;
-    let withheld = if runs { repository::withheld(client, &end.value).await } else { None };
+    let withheld = if runs { repository::withheld(client, &end.value).await } else { Vec::new() };
     context.output.show(&end.raw, |_| {
         let space = &end.value;
         let generation = space.generation.as_ref().filter(|_| runs && !output::is_terminal());
@@ -162,7 +162,7 @@ pub(crate) async fn wait_and_print(
             "{} is {} on {}{generation} (after {elapsed}){remark}",
             space.name, space.observed, space.home
         ));
-        let more = runs.then(|| repository::remarks(space, withheld));
+        let more = runs.then(|| repository::remarks(space, &withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
     })?;
     expectation.check_setup(&end.value)
@@ -298,10 +298,12 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Name", space.name.clone().into()),
             ("State", state(&space)),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
-            (
-                "Cause",
-                Cell::coloured(space.cause.clone().unwrap_or_default(), cause_colour(&space)),
-            ),
+        ];
+        let causes = cause_lines(space.cause.as_deref().unwrap_or_default(), output::is_terminal());
+        pairs.extend(
+            causes.into_iter().map(|line| ("Cause", Cell::coloured(line, cause_colour(&space)))),
+        );
+        pairs.extend([
             ("Delayed", space.setback.clone().unwrap_or_default().into()),
             ("Health", health(&space)),
             ("Desired state", space.desired.to_string().into()),
@@ -328,7 +330,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Driver", space.driver.clone().unwrap_or_default().into()),
             ("Created", ago(&space.created).into()),
             ("Id", space.id.clone().into()),
-        ];
+        ]);
         pairs.extend(
             space
                 .parameters
@@ -340,7 +342,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         );
         pairs.extend(continuation::lines(&space));
         pairs.extend(lifetime::lines(&space, response.now));
-        pairs.extend(repository::lines(&space, withheld));
+        pairs.extend(repository::lines(&space, &withheld));
         pairs.push(("Unsaved work", stops::work_cell(&space, &work)));
         pairs.push(("Editor", ports.editor_url.clone().unwrap_or_default().into()));
         pairs.extend(ports::lines(ports).into_iter().map(|line| ("Port", line.into())));
@@ -395,6 +397,19 @@ fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
 }
 
+/// Returns the lines of a cause. On a terminal, each notice about a volume begins one. Scripts get a single line.
+fn cause_lines(cause: &str, is_terminal: bool) -> Vec<String> {
+    let mut lines = Vec::<String>::new();
+    for part in cause.split("; ") {
+        let is_volume = part.starts_with("the volume ") || part.starts_with("the new volume ");
+        match lines.last_mut().filter(|_| !(is_terminal && is_volume)) {
+            Some(line) => line.extend(["; ", part]),
+            None => lines.push(part.to_owned()),
+        }
+    }
+    lines
+}
+
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
 /// conflicts.
 fn notes(space: &Space, now: Option<i64>) -> String {
@@ -426,4 +441,18 @@ fn notes(space: &Space, now: Option<i64>) -> String {
         notes.push(format!("conflict in {}", fields.join(", ")));
     }
     notes.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_terminal_gets_a_line_for_each_volume() {
+        let lines =
+            ["it failed; try again", "the volume a is unused", "the new volume b covers /w"];
+        let cause = lines.join("; ");
+        assert_eq!(cause_lines(&cause, true), lines);
+        assert_eq!(cause_lines(&cause, false), [cause.as_str()]);
+    }
 }

@@ -148,7 +148,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             (response, "will be deleted from the archive")
         }
         Command::Delete { name, archived: None } => {
+            let space = running_space(&client, &name).await;
             client.delete(&routes::DELETE_VOLUME.at([&name])).await?;
+            if let Some(space) = space {
+                Progress::new(&name, false).note(&format!(
+                    "knot: the files can stay in {space} and in its new backups until it stops: \
+                     run `knot space stop {space}` to delete them now"
+                ));
+            }
             let result = json!({ "name": name, "state": "deleting" });
             return context.output.show(&result, |_| format!("{} will be deleted\n", clean(&name)));
         }
@@ -160,6 +167,21 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             clean(&response.value.server)
         )
     })
+}
+
+/// Returns the name of a volume's space, if that is known to run.
+async fn running_space(client: &Client, volume: &str) -> Option<String> {
+    let key = match volume.split_once(':') {
+        Some((space, _)) => space.to_owned(),
+        None => {
+            let all: ApiResponse<Volumes> = client.get(&routes::LIST_VOLUMES.at([])).await.ok()?;
+            let mut of_spaces =
+                all.value.volumes.into_iter().filter(|one| !one.space_id.is_empty());
+            of_spaces.find(|one| one.id == volume || one.engine_id == volume)?.space_id
+        }
+    };
+    let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&key])).await.ok()?;
+    (space.value.desired == Desired::Running).then_some(space.value.name)
 }
 
 /// Reattaches an unused volume. If `name` has its space and that should run, waits for the restart.

@@ -16,7 +16,7 @@ pub(super) enum Reach {
     Running,
     /// If the space does not run, its owner gets the files that survive a stop.
     AlsoStopped,
-    /// In any state, the owner reads only the volumes that nothing mounts.
+    /// In any state, the owner reads only the volumes that no service uses.
     Unused,
 }
 

@@ -88,7 +88,7 @@ pub(super) fn check_created(
 
 /// Returns the lines that follow the outcome of a start: what still runs, what has failed, and what was
 /// left out. The outcome has the space's `cause` already.
-pub(super) fn remarks(space: &Space, withheld: Option<String>) -> String {
+pub(super) fn remarks(space: &Space, withheld: &[String]) -> String {
     let Some(setup) = &space.setup else { return String::new() };
     let (name, step) = (&space.name, setup.current_step().map(|step| step.name.as_str()));
     let running = if setup.unfinished {
@@ -105,7 +105,7 @@ pub(super) fn remarks(space: &Space, withheld: Option<String>) -> String {
 }
 
 /// Returns the lines of `knot space show`.
-pub(super) fn lines(space: &Space, withheld: Option<String>) -> Vec<(&'static str, Cell)> {
+pub(super) fn lines(space: &Space, withheld: &[String]) -> Vec<(&'static str, Cell)> {
     let mut lines = Vec::new();
     if let Some(repository) = &space.repository {
         let optional = [
@@ -148,7 +148,7 @@ fn step(step: &SetupStep) -> Cell {
 }
 
 /// Returns what needs the user's attention, each with its label and colour.
-fn findings(space: &Space, withheld: Option<String>) -> Vec<(&'static str, String, Colour)> {
+fn findings(space: &Space, withheld: &[String]) -> Vec<(&'static str, String, Colour)> {
     let mut all = Vec::new();
     if let Some(setup) = &space.setup {
         let cause = space.cause.as_deref().unwrap_or_default();
@@ -166,11 +166,19 @@ fn findings(space: &Space, withheld: Option<String>) -> Vec<(&'static str, Strin
     if repository.commit.is_none() && steps.any(|step| step.name == "clone" && step.failed) {
         all.push(("Address", correction(&space.name, repository), Colour::Busy));
     }
-    if !repository.missing_secrets.is_empty() {
-        let text = format!("{}; see `knot secret --help`", repository.missing_secrets.join(", "));
+    let mut missing = repository.missing_secrets.clone();
+    if crate::output::is_terminal() {
+        missing.retain(|name| !withheld.contains(name));
+    }
+    if !missing.is_empty() {
+        let text = format!("{}; see `knot secret --help`", missing.join(", "));
         all.push(("Missing secrets", text, Colour::Busy));
     }
-    all.extend(withheld.map(|text| ("Secrets", text, Colour::Busy)));
+    if !withheld.is_empty() {
+        let names = withheld.join(", ");
+        let text = format!("{names} withheld until you agree; see `knot space consent --help`");
+        all.push(("Secrets", text, Colour::Busy));
+    }
     all
 }
 
@@ -189,15 +197,13 @@ fn correction(name: &str, repository: &SpaceRepository) -> String {
     }
 }
 
-/// Returns a message if a space lacks the consent to secrets that the user has for it.
-pub(super) async fn withheld(client: &Client, space: &Space) -> Option<String> {
-    if space.repository.as_ref()?.consent || space.confined_to.is_some() {
-        return None;
+/// Returns the names of the secrets that the user has for a space, if it lacks the consent to them.
+pub(super) async fn withheld(client: &Client, space: &Space) -> Vec<String> {
+    if space.repository.as_ref().is_none_or(|one| one.consent) || space.confined_to.is_some() {
+        return Vec::new();
     }
-    let consent = client.get::<SpaceConsent>(&routes::GET_CONSENT.at([&space.id])).await.ok()?;
-    let names = consent.value.secrets.join(", ");
-    (!names.is_empty())
-        .then(|| format!("{names} withheld until you agree; see `knot space consent --help`"))
+    let consent = client.get::<SpaceConsent>(&routes::GET_CONSENT.at([&space.id])).await;
+    consent.map(|consent| consent.value.secrets).unwrap_or_default()
 }
 
 /// Returns the repository and its branch, for a list.

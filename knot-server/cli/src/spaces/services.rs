@@ -118,7 +118,8 @@ pub(crate) fn undoing(space: &Space, service: &str) -> Vec<String> {
         (&space.name, service_of(space, service).into_iter().flat_map(|one| &one.emptied));
     let advice = |(volume, aside): (&String, &String)| {
         format!(
-            "{volume} was emptied; to undo that, run `knot volume reattach {name}:{aside} --to {volume}`"
+            "{volume} was emptied; to undo that, run `knot volume reattach {name}:{aside} --to {volume}`, \
+             which restarts the whole space and applies any change of its template"
         )
     };
     emptied.map(advice).collect()

@@ -106,7 +106,7 @@ pub fn show(app: &App, lookup: &Lookup<'_>, volume: &Doc<model::Volume>) -> Volu
     };
     let cause = cause
         .or_else(|| unreachable.then(|| "its server is unreachable from this server".to_owned()));
-    let cause = cause.or_else(|| is_unused(app, volume).then(|| "nothing mounts it".to_owned()));
+    let cause = cause.or_else(|| is_unused(app, volume).then(|| "no service uses it".to_owned()));
     let template = owner_space.and_then(|space| app.replica.get(space.template));
     let path = owner_space.zip(template).and_then(|(space, template)| {
         let implied = implied_volumes(app, space, &template).remove(&volume.name);

@@ -19,7 +19,7 @@ pub enum NotEntered {
     #[error("the space's platform cannot do that; use Docker or Podman")]
     Unsupported,
     /// No such service runs. Contains the names of those that do.
-    #[error("{}; `knot space services` shows the state of each", absence(.0))]
+    #[error("{}; `knot space services` shows the state of each; for the space's own container, name no service", absence(.0))]
     Absent(Vec<String>),
     /// The agent's program is missing, too old, or has refused.
     #[error("{0}; restart the service, or try again if it is starting")]

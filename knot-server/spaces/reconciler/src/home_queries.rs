@@ -113,7 +113,7 @@ impl HomeQueryServer {
     }
 
     /// Serves the files of a space that does not run to its owner, as its agent would after [`agent::Open::Sftp`].
-    /// With `only_unused`, the owner reads the volumes that nothing mounts, and the space may run.
+    /// With `only_unused`, the owner reads the volumes that no service uses, and the space may run.
     #[doc(hidden)]
     pub async fn rescue(
         &self,

@@ -24,6 +24,7 @@ async fn the_restart_of_a_service_names_its_start_and_only_owners_empty_volumes(
     root.post(RESTART, json!({})).await.problem("not_supported");
     let unknown = root.post("/spaces/web/services/x/restart", json!({})).await.problem("not_found");
     assert!(unknown.to_string().contains("expected one of db"), "{unknown}");
+    assert!(unknown.to_string().contains("`knot space restart web`"), "{unknown}");
 
     let mut db = ServiceStatus::default();
     db.volumes.push("db-data".to_owned());

@@ -339,7 +339,7 @@ async fn only_an_unused_volume_takes_the_place_of_one_in_use() {
     for name in ["old", "", "none"] {
         anna.post(&path, to(name)).await.problem("invalid_value");
     }
-    assert_eq!(anna.post(&path, to("web:data")).await.ok()["cause"], "nothing mounts it");
+    assert_eq!(anna.post(&path, to("web:data")).await.ok()["cause"], "no service uses it");
     assert_eq!(server.replica.get(old).unwrap().replaces, "data");
     assert_eq!(anna.delete("/volumes/web:old").await.status, StatusCode::NO_CONTENT);
     assert_eq!(server.replica.get(old).unwrap().replaces, "");

@@ -134,7 +134,7 @@ services:
     let shown = scene.knot(&format!("space show {space}"));
     assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
-    assert_has(emptied, &["knot volume reattach"]);
+    assert_has(emptied, &["knot volume reattach", "restarts the whole space"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 

@@ -1,4 +1,4 @@
-//! Volumes that a rebuild no longer mounts.
+//! Volumes that a rebuild leaves unused.
 
 use knot_test_support::{images::Layer, wait::eventually};
 use serde_json::json;
@@ -48,7 +48,7 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     scene.rebuild(&space);
     scene.wait_until_saved(&space);
     assert_eq!(rows("postgres"), "postgres\n");
-    let parts = ["service postgres has the new, empty volume", "the volume image-db-data-"];
+    let parts = ["was created for service postgres", "the volume image-db-data-"];
     let shown = scene.knot(&format!("space show {space}"));
     assert_has(&shown, &parts);
     assert!(!shown.contains("image-db-spare-"), "an empty volume is announced: {shown}");

@@ -27,14 +27,17 @@ pub fn check_name(app: &App, space: &Doc<Space>, service: &str) -> Result<(), Pr
         return Ok(());
     }
     names.sort_unstable();
+    let name = Lookup::new(app).space_name(space);
     let remedy = match (names.is_empty(), status.state) {
-        (false, _) => format!("expected one of {}", names.join(", ")),
+        (false, _) => format!(
+            "expected one of {}; for the space's own container, run `knot space restart {name}`",
+            names.join(", ")
+        ),
         (true, ObservedState::Created | ObservedState::Provisioning) => {
             "a space gets its services when it starts; try again once it runs".to_owned()
         }
         (true, _) => "it has none; a template or a Compose file can declare them".to_owned(),
     };
-    let name = Lookup::new(app).space_name(space);
     let service: String = service.chars().take(80).collect();
     Err(Problem::new(Code::NotFound, format!("{name} has no service `{service}`: {remedy}")))
 }

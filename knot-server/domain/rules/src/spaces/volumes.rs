@@ -145,14 +145,15 @@ pub async fn delete(app: &App, caller: &Caller, key: &str) -> Result<CausalityTo
         tracing::info!(volume = %volume.id(), user = %caller.user, "dropped volume deleted");
         return Ok(discard.token());
     }
-    if app.replica.get(volume.space).is_some() {
+    if let Some(space) = app.replica.get(volume.space) {
         let reason = match !volume.is_attached(volume.id()) {
             true if SystemVolume::parse(&volume.name).is_some() => {
                 "is a system of its space: `knot space rebuild` resets it".to_owned()
             }
             true if !volume.service.is_empty() => format!(
-                "is in use by its space: `knot space restart SPACE --service {} --empty-volumes` empties it; \
+                "is in use by its space: `knot space restart {} --service {} --empty-volumes` empties it; \
                  {ONCE_DROPPED}",
+                Lookup::new(app).space_name(&space),
                 volume.service
             ),
             true => format!("is in use by its space: {ONCE_DROPPED}"),

@@ -98,8 +98,8 @@ async fn on_starts(app: &App, before: &Doc<Template>, after: &Template) -> Vec<S
         .map(|(why, spaces)| format!("{} can no longer start: {why}.", some_of(spaces)));
     let dropped = dropped.iter().map(|(name, spaces)| {
         format!(
-            "The volume {name} is dropped from {}. Its files are hidden from the next start on, until \
-             the owner attaches it.",
+            "The volume {name} is dropped from {}. From the next start on, its files are not at their \
+             path, until the owner attaches it.",
             some_of(spaces)
         )
     });

@@ -75,7 +75,7 @@ pub trait AgentConnector: Send + Sync {
         Box::pin(async { Err(ReachError::NotRunning) })
     }
 
-    /// Like [`Self::open_stopped`], to read the volumes that nothing mounts. The space may run.
+    /// Like [`Self::open_stopped`], to read the volumes that no service uses. The space may run.
     #[doc(hidden)]
     fn open_unused(
         &self,

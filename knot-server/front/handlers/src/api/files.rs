@@ -35,7 +35,7 @@ struct FilesQuery {
     /// Whether the owner also gets a session if the space does not run. It has the files that survive a stop.
     #[serde(default)]
     stopped: bool,
-    /// Whether the owner gets only the volumes that nothing mounts, in `/.volumes`. The space may run. A request for a
+    /// Whether the owner gets only the volumes that no service uses, in `/.volumes`. The space may run. A request for a
     /// change ends that session.
     #[serde(default)]
     unused: bool,

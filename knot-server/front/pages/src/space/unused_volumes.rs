@@ -1,4 +1,4 @@
-//! The banners about the volumes of a space that nothing mounts, on the tab *Overview*.
+//! The banners about the volumes of a space that no service uses, on the tab *Overview*.
 
 use askama::Template;
 use knot_core::{

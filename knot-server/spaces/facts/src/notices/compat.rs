@@ -9,10 +9,11 @@ use knot_core::model::{
 
 use super::SEPARATOR;
 
-/// The released phrases of the outcomes that can end before a stop.
-const PHRASES: [(&str, NoticeTopic); 4] = [
+/// The phrases of the outcomes that can end before a stop.
+const PHRASES: [(&str, NoticeTopic); 5] = [
     ("was reset, because", NoticeTopic::SystemReset),
     ("is no longer mounted, so its files are hidden", NoticeTopic::VolumeHidden),
+    ("has files, but no service uses it", NoticeTopic::VolumeHidden),
     ("so these secret variables are empty", NoticeTopic::SecretsWithheld),
     ("volumes, so a stop empties some of them", NoticeTopic::TooManyVolumes),
 ];

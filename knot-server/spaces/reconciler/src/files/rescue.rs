@@ -199,7 +199,7 @@ async fn open_unused(
     Ok((helper, Layout { trees, home: None, rights: Rights::All, readable: [].into() }))
 }
 
-/// Returns whether nothing mounts a tree. No service is left to read it, and the owner can get the same files from
+/// Returns whether a tree is an unused volume. No service is left to read it, and the owner can get the same files from
 /// a backup, so root reads it for the owner.
 fn is_unused(storage: &Storage<'_>, tree: &Tree) -> bool {
     let volume = storage.context.replica.get(tree.volume(storage.space.id()));

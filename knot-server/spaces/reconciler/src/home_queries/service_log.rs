@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use knot_core::generation::Generation;
+use knot_core::{generation::Generation, id::Id, model::Space};
 use knot_engine::{Instance, service_logs::ServiceLogs};
 use knot_facts::home_queries::{HomeReply, ServiceLogQuery};
 use tokio::{
@@ -53,7 +53,7 @@ impl HomeQueryServer {
             None if is_declared => Err(format!(
                 "service `{name}` has not started: try again, or see the provisioning log"
             )),
-            None => Err(unknown(name, &containers)),
+            None => Err(self.unknown(space, name, &containers)),
         };
         match log {
             Ok(log) => self.write_log(generation, &log, to).await?,
@@ -113,7 +113,7 @@ impl HomeQueryServer {
         let platform = name.parse().ok();
         let driver = platform.and_then(|platform| self.0.engines.driver(platform));
         let why = if !stored.is_empty() {
-            unknown(service, &stored)
+            self.unknown(*space, service, &stored)
         } else if generation.n == 0 {
             "the space has no logs yet: it was never started".to_owned()
         } else if driver.is_some_and(|driver| driver.services().is_none()) {
@@ -128,6 +128,19 @@ impl HomeQueryServer {
             )
         };
         self.refuse(why, to).await
+    }
+
+    /// Returns the message for a service that is not among those with logs. It may be the space's own Compose service.
+    fn unknown(&self, space: Uuid, name: &str, with_logs: &BTreeMap<String, String>) -> String {
+        let why = match Vec::from_iter(with_logs.keys().map(String::as_str)).join(", ") {
+            others if others.is_empty() => "no service of the space has started".to_owned(),
+            others => format!("expected one of {others}"),
+        };
+        let found = self.0.replica.get(Id::<Space>::from_uuid(space));
+        let space = found.map_or_else(|| space.to_string(), |one| one.name.clone());
+        format!(
+            "service `{name}` has no log: {why}; for the space's own container, run `knot logs {space}`"
+        )
     }
 
     async fn write_log(
@@ -150,14 +163,4 @@ async fn latest(reader: &mut Reader<'_>) -> Result<Vec<u8>, String> {
     let late = |_| "cannot read the service's log: the engine is too slow; try again".to_owned();
     let read = timeout(READ_TIMEOUT, reader.latest(MAX_FETCHED_OUTPUT)).await.map_err(late)?;
     read.map_err(|error| error.to_string())
-}
-
-/// Returns the message for a service that is not among those with logs.
-fn unknown(name: &str, with_logs: &BTreeMap<String, String>) -> String {
-    match Vec::from_iter(with_logs.keys().map(String::as_str)).join(", ") {
-        others if others.is_empty() => {
-            format!("service `{name}` has no log: no service of the space has started")
-        }
-        others => format!("service `{name}` has no log: expected one of {others}"),
-    }
 }

@@ -119,7 +119,7 @@ pub(crate) fn volume_restored(tree: &Tree, name: &str, time: Timestamp) -> Space
 
 pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
     let message = format!(
-        "the volume {name} is no longer mounted, so its files are hidden: run \
+        "the volume {name} has files, but no service uses it: run \
          `knot volume attach {space}:{name} {space} PATH`, `knot cp --unused -r {space}:/.volumes/{name} .` \
          or `knot volume delete {space}:{name}`"
     );
@@ -129,8 +129,8 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
 /// Like [`volume_hidden`], if the files may belong in the volume `successor`.
 pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> SpaceNotice {
     let message = format!(
-        "the volume {name} is no longer mounted, so its files are hidden: to have them instead of the current \
-         ones, run `knot volume reattach {space}:{name} --to {successor}`, or else run \
+        "the volume {name} has files, but no service uses it: to use them instead, run \
+         `knot volume reattach {space}:{name} --to {successor}` (restarts the space), or else run \
          `knot cp --unused -r {space}:/.volumes/{name} .` or `knot volume delete {space}:{name}`"
     );
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
@@ -139,12 +139,12 @@ pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> Space
 /// Like [`volume_replaced`], if only the owner can tell whether the files belong in one of `choices`.
 pub(crate) fn volume_displaced(space: &str, name: &str, choices: &[&str]) -> SpaceNotice {
     let mut notice = volume_replaced(space, name, "VOLUME");
-    notice.message += &format!("; for VOLUME, services have {}", choices.join(", "));
+    notice.message += &format!(", where VOLUME is {}", choices.join(" or "));
     notice
 }
 
 pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {
-    let message = format!("service {service} has the new, empty volume {name} at {path}");
+    let message = format!("the volume {name} was created for service {service} at {path}");
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)
 }
 

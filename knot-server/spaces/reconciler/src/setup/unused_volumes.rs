@@ -1,4 +1,4 @@
-//! Tells users which volumes a start no longer mounts, and which new ones can look like lost files.
+//! Tells users which volumes a start leaves unused, and which new ones can look like lost files.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -31,7 +31,7 @@ struct Use<'a> {
 impl Setup<'_> {
     /// Drops the volumes that `template` no longer has, and renews the notices. `new` are those that this start has
     /// created. Deletes the dropped volumes of a repository that are empty, and returns mounts in `/.volumes` for those
-    /// that have files.
+    /// that have files: there, the space's agent reads them for backups.
     pub(super) async fn review_volumes(
         &self,
         template: &Template,
@@ -130,6 +130,7 @@ fn uses(services: &[Wanted]) -> Vec<Use<'_>> {
 fn without_successor(space: &str, name: &str, choices: &[&str]) -> SpaceNotice {
     match choices {
         [] => notices::volume_hidden(space, name),
+        [only] => notices::volume_replaced(space, name, only),
         some => notices::volume_displaced(space, name, some),
     }
 }
@@ -173,7 +174,8 @@ mod tests {
     fn a_notice_offers_only_places_that_exist() {
         let text = |choices: &[&str]| without_successor("shop", "old", choices).message;
         assert!(!text(&[]).contains("--to"));
-        assert!(text(&["db", "mail"]).ends_with("for VOLUME, services have db, mail"));
+        assert!(text(&["db"]).contains("--to db`") && !text(&["db"]).contains("VOLUME"));
+        assert!(text(&["db", "mail"]).ends_with("where VOLUME is db or mail"));
     }
 
     #[test]

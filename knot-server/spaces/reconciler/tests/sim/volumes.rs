@@ -116,7 +116,7 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
 fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
     play(6, async |world| {
         replace_files(world).await;
-        let advice = "instead of the current ones, run `knot volume reattach dev:other-old-1 ";
+        let advice = "to use them instead, run `knot volume reattach dev:other-old-1 ";
         assert!(world.notice().contains(advice), "{}", world.notice());
         world.discard("other-old-1").await;
         let has_ended = |world: &World| !world.notice().contains("other-old-1");

@@ -17,7 +17,7 @@ from runs import Failure, Site, run, write
 
 SERVERS = ["alpha", "beta"]
 # The cause of an unused volume.
-UNUSED = "nothing mounts it"
+UNUSED = "no service uses it"
 # A script that writes pairs of a path and a text until `--`, and then runs the rest of its arguments.
 WRITE_FILES = 'while [ "$1" != -- ]; do printf %s "$2" >"$1"; shift 2; done; shift; exec "$@"'
 

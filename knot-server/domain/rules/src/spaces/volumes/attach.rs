@@ -127,7 +127,7 @@ pub async fn detach(app: &App, caller: &Caller, key: &str) -> Result<Committed<V
         return change(app, caller, &volume, |edit| edit.set(Volume::path, String::new())).await;
     } else if is_declared(&volume) {
         return Err(in_use(format!(
-            "{} belongs to its space's template or repository: you can delete it once nothing mounts it",
+            "{} belongs to its space's template or repository: you can delete it once they no longer declare it",
             volume.name
         )));
     }

@@ -1,4 +1,4 @@
-//! Unused volumes: those of a space that nothing mounts. Their files can take the place of another volume's.
+//! Unused volumes: those of a space that no service uses. Their files can take the place of another volume's.
 
 use knot_core::{
     model::{DesiredState, Repository, ServerStatus, SystemVolume, Volume, VolumeStatus},
@@ -17,7 +17,7 @@ use knot_server_state::{
 use super::{change, expected_engine_id, find, in_use, is_declared};
 use crate::spaces::start;
 
-/// Returns whether nothing mounts a volume of a space, and it still has its files.
+/// Returns whether no service uses a volume of a space, and it still has its files.
 pub fn is_unused(app: &App, volume: &Doc<Volume>) -> bool {
     if !volume.dropped || !volume.path.is_empty() || !is_plain(volume) {
         return false;
@@ -49,7 +49,7 @@ pub async fn reattach(
     super::refuse_if_retained(app, &volume)?;
     let Some(space) = app.replica.get(volume.space).filter(|_| is_unused(app, &volume)) else {
         return Err(in_use(format!(
-            "{} is in use, or has no files: name a volume that its space reports as no longer mounted",
+            "{} is in use, or has no files: name a volume that no service uses, as `knot volume ls` shows",
             volume.name
         )));
     };

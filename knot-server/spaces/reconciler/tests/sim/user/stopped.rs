@@ -28,7 +28,7 @@ impl World {
         self.open_session(false).await
     }
 
-    /// Opens the volumes that nothing mounts.
+    /// Opens the volumes that no service uses.
     pub(crate) async fn open_unused(&self) -> Session {
         self.story.add("the user opens the unused volumes");
         self.open_session(true).await
