@@ -272,7 +272,8 @@ impl Images for Docker {
             let (scratch, top) = self.open_volume(&client, volume).await?;
             let entries = [Entry::file(name, 0o644, text.as_bytes())];
             let written = client.overwrite(&scratch.name, &top, &entries).await;
-            scratch.remove(&client).await;
+            // A start waits for the file, and removing a container takes longer than writing it.
+            tokio::spawn(async move { scratch.remove(&client).await });
             written
         }))
     }
