@@ -1,4 +1,4 @@
-//! What the restart of a service must remember of the space's start.
+//! The inputs of a start that the restart of a service needs again.
 
 use knot_core::{
     id::{ChangeHash, Id},

@@ -53,7 +53,7 @@ impl Offer {
     }
 }
 
-/// Parses the reply to a batch. There is no error, because that of the parser could quote the token.
+/// Parses the reply to a batch. It drops the parser's error, which could quote the token.
 pub(super) fn parse(reply: &[u8]) -> Option<Vec<Offer>> {
     serde_json::from_slice::<Offers>(reply).ok().map(|offers| offers.objects)
 }
