@@ -49,8 +49,11 @@ pub fn with_controls(message: &str) -> String {
         .split_once("`knot ")
         .and_then(|(before, quoted)| Some((before, quoted.split_once('`')?)))
     {
-        let (as_alternative, as_order) =
-            (before.strip_suffix(", or with "), before.strip_suffix("run "));
+        let as_alternative = before
+            .strip_suffix(", or with ")
+            .or(before.strip_suffix(", or run "))
+            .filter(|before| names_page(before));
+        let as_order = before.strip_suffix("run ");
         match (control_for(command), as_alternative, as_order) {
             (None, _, _) => rewritten.extend([before, "`knot ", command, "`"]),
             (Some(_), Some(before), _) => rewritten += before,
@@ -60,6 +63,11 @@ pub fn with_controls(message: &str) -> String {
         rest = after;
     }
     rewritten + rest
+}
+
+/// Returns whether the last clause of a message names a page.
+fn names_page(message: &str) -> bool {
+    message.rsplit("; ").next().is_some_and(|clause| clause.split(' ').any(|word| word == "page"))
 }
 
 fn control_for(command: &str) -> Option<&'static str> {
@@ -81,6 +89,8 @@ mod tests {
         for (message, expected) in [
             ("`make` failed; run `knot space rebuild a`", "`make` failed; use the button Rebuild"),
             ("add one on the page, or with `knot secret add X`; go", "add one on the page; go"),
+            ("agree on its page, or run `knot space consent a`", "agree on its page"),
+            ("no page; wait, or run `knot space stop a`", "no page; wait, or use the button Stop"),
             (
                 "try again with `knot space restart a --service db`",
                 "try again with the button Restart of the service",
