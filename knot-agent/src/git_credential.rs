@@ -17,6 +17,8 @@ use knot_protocol::{
 /// The first argument that selects this mode. The agent's socket and git's operation follow.
 pub const ARGUMENT: &str = "git-credential";
 
+/// The beginning of the message about a token that the host has rejected.
+pub(crate) const REJECTED: &str = "the git host has rejected the token";
 /// How long the agent may take to reply. It waits for a server first.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum size of git's description of a credential, in bytes.
@@ -48,7 +50,7 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
             ask(&socket, &url).ok().filter(is_rejected).map(|token| {
                 let (user, name) = (user_name(&input, &token), &token.name);
                 format!(
-                    "the git host has rejected the token {name} with the user name `{user}` for {url}: \
+                    "{REJECTED} {name} with the user name `{user}` for {url}; \
                      correct them on the page Git and secrets"
                 )
             })

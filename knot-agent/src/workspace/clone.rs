@@ -17,12 +17,15 @@ use super::{
     git::{Git, LIMIT},
     runner::Runner,
 };
-use crate::{process, program::CommandContext, script::Error};
+use crate::{git_credential::REJECTED, process, program::CommandContext, script::Error};
 
 /// The clone in [`UNFINISHED`], while git runs.
 const PARTIAL: &str = "partial";
 /// How deep to look for files in a directory that may hold only mount points.
 const MAX_DEPTH: usize = 8;
+/// What git says if the host has answered with the status 401, 403 or 404.
+const REFUSALS: [&str; 4] =
+    ["Authentication failed", "could not read Username", "returned error: 403", "' not found"];
 
 /// Clones into a directory without a checkout. `privilege` lasts for the repository itself, and not for
 /// all its [extras](Extras::fetch).
@@ -54,8 +57,9 @@ pub(super) async fn clone_with(
     if !complete.is_dir() {
         create(&git.runner.shell.context, path, &unfinished).map_err(failed)?;
         if let Err(error) = clone_into(git, wanted, &partial).await {
+            let host = Host::ask(git, wanted, &unfinished, &error).await;
             let _ = fs::remove_dir_all(&unfinished);
-            return Err(explain(url, &error));
+            return Err(explain(url, &error, host));
         }
         Extras::fetch(git, &partial, privilege).await;
         fs::rename(&partial, &complete).map_err(failed)?;
@@ -63,19 +67,66 @@ pub(super) async fn clone_with(
     move_up(&complete, path).and_then(|()| fs::remove_dir_all(&unfinished)).map_err(failed)
 }
 
-/// Returns the failure of a clone with its remedy.
-fn explain(url: &str, error: &Error) -> String {
-    let cause = cause(url, error);
+/// What is known about the git host after a failed clone.
+#[derive(Clone, Copy)]
+enum Host<'a> {
+    /// It may be out of reach.
+    Unknown,
+    /// It has answered, so neither a proxy nor a CA is the cause.
+    Answers,
+    /// It lists its refs, and this is not among them.
+    Lacks(&'a str),
+}
+
+impl<'a> Host<'a> {
+    /// Asks the host for the wanted ref, unless the failure already tells enough.
+    async fn ask(git: &Git, wanted: &'a Checkout, directory: &Path, error: &Error) -> Self {
+        let Error::Exit(_, output) = error else { return Self::Unknown };
+        if REFUSALS.iter().any(|refusal| output.contains(refusal)) {
+            return Self::Answers;
+        }
+        // A second attempt would only repeat the wait, or the rejected sign-in.
+        if is_advice(output) || output.contains("unable to access") {
+            return Self::Unknown;
+        }
+        let (name, refs) = match Reference::of(wanted.reference.as_deref()) {
+            Reference::Default => return Self::Unknown,
+            Reference::Named(name) => {
+                (Some(name), vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")])
+            }
+            // A host lists no commits.
+            Reference::Other(name) => {
+                (name.starts_with("refs/").then_some(name), vec![name.to_owned()])
+            }
+        };
+        let mut arguments = vec!["ls-remote", "--", wanted.url.as_str()];
+        arguments.extend(refs.iter().map(String::as_str));
+        match (git.query(directory, &arguments).await, name) {
+            (None, _) => Self::Unknown,
+            (Some(listed), Some(name)) if listed.is_empty() => Self::Lacks(name),
+            (Some(_), _) => Self::Answers,
+        }
+    }
+}
+
+/// Returns whether the output of git is a message of knot, which has its own remedy.
+fn is_advice(output: &str) -> bool {
+    output.starts_with(REJECTED) || output.contains("`knot ") || output.contains("`outgoing`")
+}
+
+/// Returns the failure of a clone with its remedy. The cause comes first: pages and commands show it alone.
+fn explain(url: &str, error: &Error, host: Host<'_>) -> String {
+    let cause = cause(url, error, host);
     let Some(page) = Address::of_page(url) else { return cause };
-    let reference = page.reference.map(|name| format!(", and name {name} as the ref"));
+    let reference = page.reference.map(|name| format!(" and the ref {name}"));
     format!(
-        "if {url} is a page, create a space from {}{}; {cause}",
+        "{cause}; as a page, the address would mean the repository {}{}",
         page.url,
         reference.unwrap_or_default()
     )
 }
 
-fn cause(url: &str, error: &Error) -> String {
+fn cause(url: &str, error: &Error, host: Host<'_>) -> String {
     match error {
         Error::Start(process::Error::Program(_)) => {
             format!(
@@ -86,19 +137,27 @@ fn cause(url: &str, error: &Error) -> String {
             "cloning {url} failed: git {error}; create a key with `knot secret add NAME --kind ssh-key \
              --scope HOST`, give it to the host, and restart the space"
         ),
-        Error::Exit(_, advice) if advice.contains("`knot ") || advice.contains("`outgoing`") => {
+        Error::Exit(_, advice) if is_advice(advice) => {
             // git's credential helper has named the address too.
             let advice = advice.replacen(&format!(" for {url}:"), ":", 1);
+            let advice = advice.replacen(&format!(" for {url};"), ";", 1);
             format!("cloning {url} failed: {advice}; then restart the space")
         }
-        _ if url.starts_with("http") => format!(
-            "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
-             and restart the space; {ADVICE}"
-        ),
-        _ => format!(
-            "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
-             and restart the space; behind a proxy, use an https:// address"
-        ),
+        _ => {
+            let check = format!(
+                "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
+                 and restart the space"
+            );
+            match host {
+                Host::Lacks(name) => format!(
+                    "cloning {url} failed: the repository has no ref {name}; correct the ref, and \
+                     restart the space; git {error}"
+                ),
+                Host::Answers => check,
+                Host::Unknown if url.starts_with("http") => format!("{check}; {ADVICE}"),
+                Host::Unknown => format!("{check}; behind a proxy, use an https:// address"),
+            }
+        }
     }
 }
 
@@ -214,11 +273,28 @@ mod tests {
         let repository = "https://git.example/src/app";
         let error = Error::Exit(knot_protocol::agent::Exit::Code(128), "not found".to_owned());
         for (page, name) in [("src/branch/main", "main"), ("pulls/1", "refs/pull/1/head")] {
-            let message = explain(&format!("{repository}/{page}"), &error);
-            let advice = format!("from {repository}, and name {name} as the ref; cloning");
-            assert!(message.contains(&advice), "{message}");
+            let message = explain(&format!("{repository}/{page}"), &error, Host::Answers);
+            let meaning = format!("would mean the repository {repository} and the ref {name}");
+            assert!(message.starts_with("cloning ") && message.ends_with(&meaning), "{message}");
         }
-        assert_eq!(explain(repository, &error), cause(repository, &error));
+        assert!(!explain(repository, &error, Host::Answers).contains("page"));
+    }
+
+    #[test]
+    fn only_a_host_that_may_be_out_of_reach_suggests_a_proxy() {
+        let url = "https://git.example/team/app";
+        let rejected = format!("{REJECTED} work for {url}; correct it");
+        for (output, host, why, suggests_proxy) in [
+            (rejected.as_str(), Host::Unknown, "the git host has rejected the token work;", false),
+            ("fatal", Host::Lacks("nope"), "the repository has no ref nope;", false),
+            ("fatal", Host::Answers, "git exited", false),
+            ("fatal", Host::Unknown, "git exited", true),
+        ] {
+            let error = Error::Exit(knot_protocol::agent::Exit::Code(128), output.to_owned());
+            let message = cause(url, &error, host);
+            assert!(message.starts_with(&format!("cloning {url} failed: {why}")), "{message}");
+            assert_eq!(message.contains("proxy"), suggests_proxy, "{message}");
+        }
     }
 
     #[test]
@@ -226,7 +302,7 @@ mod tests {
         let url = "https://git.example/team/app";
         let advice = format!("no token for {url}: add one with `knot secret add`");
         let error = Error::Exit(knot_protocol::agent::Exit::Code(128), advice);
-        let message = cause(url, &error);
+        let message = cause(url, &error, Host::Unknown);
         assert!(message.starts_with(&format!("cloning {url} failed: no token: add")), "{message}");
     }
 

@@ -41,8 +41,27 @@ pub(crate) fn check_setup(space: &Space) -> Result<(), Failure> {
     let Some(problem) = problem.filter(|_| space.observed == Observed::Running) else {
         return Ok(());
     };
-    let (name, problem) = (&space.name, shorten(problem));
+    let (name, problem) = (&space.name, summary(problem));
     Err(Failure::operation(format!(
         "{name} runs, but its set-up has failed: {problem}; see `knot space show {name}`"
     )))
+}
+
+/// Returns the beginning of a problem. That of a clone reaches to its cause, which follows a long address.
+fn summary(problem: &str) -> String {
+    match problem.split_once("; ") {
+        Some((cause, _)) if cause.starts_with("cloning ") => cause.to_owned(),
+        _ => shorten(problem),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_of_a_failed_clone_has_its_cause_and_no_advice() {
+        let cause = "cloning https://git.example/team/app failed: the repository has no ref nope";
+        assert_eq!(summary(&format!("{cause}; correct the ref")), cause);
+    }
 }
