@@ -1,6 +1,7 @@
 //! `knot-server dev`: a complete cluster on this machine. Each server is a process with its own
 //! database, and they talk QUIC over loopback, as they would over a network.
 
+mod advice;
 mod command_link;
 mod editor;
 mod knot;

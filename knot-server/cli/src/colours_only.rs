@@ -31,6 +31,13 @@ enum State {
     String,
 }
 
+/// Returns a whole text with no escape sequences but those of colours, which end with it.
+#[doc(hidden)]
+pub fn with_colours_only(text: &[u8]) -> String {
+    let mut filter = ColoursOnly::default();
+    filter.feed(text) + &filter.finish()
+}
+
 impl ColoursOnly {
     /// Returns the text to print for a chunk.
     pub(crate) fn feed(&mut self, chunk: &[u8]) -> String {

@@ -106,6 +106,8 @@ mod write_policy;
 
 #[doc(hidden)]
 pub use arguments::{HELP, definition};
+#[doc(hidden)]
+pub use colours_only::with_colours_only;
 pub use text::plain_table;
 
 /// Runs the command that the program's arguments name, and returns its exit code.

@@ -2,14 +2,14 @@
 
 use std::{io, path::PathBuf, process::Stdio};
 
-use knot_cli::eprintln;
+use knot_cli::{eprintln, println, with_colours_only};
 use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     process::{Child, Command},
 };
 
-use super::{Up, UpServer};
+use super::{Up, UpServer, advice::Advice};
 
 /// The beginning of the line with which `knot` reports a failure.
 const FAILURE: &str = "knot: ";
@@ -21,6 +21,7 @@ pub(super) struct Knot<'a> {
     /// The admin's name.
     pub(super) user: &'a str,
     token: &'a str,
+    advice: Advice,
 }
 
 impl<'a> Knot<'a> {
@@ -28,7 +29,8 @@ impl<'a> Knot<'a> {
         let (Some(bin), Some(server)) = (&up.bin, up.servers.first()) else {
             return Err(io::Error::other("the `knot` command is missing"));
         };
-        Ok(Self { program: bin.join("knot"), server, user: &up.admin.user, token: &up.admin.token })
+        let (program, advice) = (bin.join("knot"), Advice::default());
+        Ok(Self { program, server, user: &up.admin.user, token: &up.admin.token, advice })
     }
 
     /// Returns a command that is killed on drop.
@@ -72,12 +74,25 @@ impl<'a> Knot<'a> {
         if let Some(errors) = child.stderr.take() {
             let mut lines = BufReader::new(errors).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                eprintln!("{line}");
+                eprintln!("{}", self.advice.once(&line));
                 why = line.strip_prefix(FAILURE).map(str::to_owned).or(why);
             }
         }
         let status = child.wait().await.map_err(cannot_run)?;
         if status.success() { Ok(()) } else { Err(why.unwrap_or_else(|| cannot_run(status))) }
+    }
+
+    /// Shows the log that a command prints, until it ends or fails.
+    pub(super) async fn show_log(&self, arguments: &[&str]) {
+        let mut command = self.command(arguments);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let Ok(mut child) = command.spawn() else { return };
+        let Some(output) = child.stdout.take() else { return };
+        let mut lines = BufReader::new(output).split(b'\n');
+        while let Ok(Some(line)) = lines.next_segment().await {
+            let line = with_colours_only(line.strip_suffix(b"\r").unwrap_or(&line));
+            println!("{}", self.advice.once(&line));
+        }
     }
 
     /// Starts a command in a process group of its own. Otherwise Ctrl-C would look like its failure.

@@ -1,6 +1,6 @@
 //! `knot-server dev --repo`: from the address of a repository to a link that opens its space.
 
-use std::{future::pending, process::Stdio, time::Duration};
+use std::{future::pending, time::Duration};
 
 use knot_api::{Editor, Observed};
 use knot_cli::println;
@@ -167,9 +167,8 @@ async fn start_with_log(knot: &Knot<'_>, space: &Space) -> Result<(), String> {
                 break;
             }
         }
-        let mut follow = knot.command(&["space", "logs", id, "--provision", "--follow"]);
         // The start succeeds without its log.
-        follow.stdin(Stdio::null()).stderr(Stdio::null()).status().await.ok();
+        knot.show_log(&["space", "logs", id, "--provision", "--follow"]).await;
         pending::<Result<(), String>>().await
     };
     let start = ["space", "start", id];
