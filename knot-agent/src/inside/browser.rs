@@ -1,4 +1,4 @@
-//! The command `knot-browser`, and the pages of `xdg-open`. A page is only offered: it opens when the user clicks.
+//! The pages of `knot-browser` and `xdg-open`. A page is only offered: it opens when the user clicks.
 
 use std::{
     env,
@@ -19,9 +19,11 @@ use crate::{
     stop_warning::terminal_of,
 };
 
-pub(super) const HELP: &str = "Usage: knot-browser [--deliver] ADDRESS
+pub(super) const HELP: &str = "Usage: knot-browser [--deliver] ADDRESS|FILE
+       xdg-open ADDRESS|FILE
 
 Offers to open an http or https address in your browser.
+Opens a file, a directory or a file:// address in the editor.
 
   --deliver  Pass an address on localhost, at which a sign-in has ended, to the program that waits for it";
 /// The number of the control sequence (OSC) with which the web terminal gets an address. Other terminals ignore it.

@@ -48,23 +48,28 @@ struct Arguments<'a> {
     uninstall: Vec<String>,
 }
 
-/// Returns `None` if the arguments are invalid.
-pub(super) fn parse(words: &[&str], wait: bool) -> Option<Task> {
+/// Returns the task, or what is wrong with the arguments.
+pub(super) fn parse(words: &[&str], wait: bool) -> Result<Task, String> {
     let mut all = Arguments { wait, ..Arguments::default() };
     let mut words = words.iter().copied();
     while let Some(word) = words.next() {
         if word == "--" {
             all.files.extend(words.by_ref());
+        } else if word == "-" {
+            return Err("`-` is not supported: save the input in a file, and open it".to_owned());
         } else if let Some(long) = word.strip_prefix("--") {
-            match long.split_once('=') {
-                Some((name, value)) => all.set_value(name, value)?,
-                None => all.set(long).or_else(|| all.set_value(long, words.next()?))?,
+            let (name, value) = long.split_once('=').unzip();
+            match name.unwrap_or(long) {
+                name @ ("install-extension" | "uninstall-extension") => {
+                    let missing = || format!("`--{name}` needs a value");
+                    all.change(name, value.or_else(|| words.next()).ok_or_else(missing)?)?;
+                }
+                _ => all.set(long)?,
             }
         } else if let Some(letters) = word.strip_prefix('-') {
-            // Alone, the dash stands for the input, which this command does not read.
-            letters.chars().next()?;
             for letter in letters.chars() {
-                all.set(SHORT.iter().find(|(short, _)| *short == letter)?.1)?;
+                let found = SHORT.iter().find(|(short, _)| *short == letter);
+                all.set(found.ok_or_else(|| unsupported(&format!("-{letter}")))?.1)?;
             }
         } else {
             all.files.push(word);
@@ -73,8 +78,12 @@ pub(super) fn parse(words: &[&str], wait: bool) -> Option<Task> {
     all.into_task()
 }
 
+fn unsupported(option: &str) -> String {
+    format!("the option `{}` is not supported: leave it out", option.escape_debug())
+}
+
 impl Arguments<'_> {
-    fn set(&mut self, option: &str) -> Option<()> {
+    fn set(&mut self, option: &str) -> Result<(), String> {
         match option {
             "wait" => self.wait = true,
             "show-versions" => self.with_versions = true,
@@ -83,48 +92,51 @@ impl Arguments<'_> {
             "merge" => self.choose(Mode::Merge)?,
             "list-extensions" => self.choose(Mode::List)?,
             "reuse-window" | "new-window" | "force" => {}
-            _ => return None,
+            _ => return Err(unsupported(&format!("--{option}"))),
         }
-        Some(())
+        Ok(())
     }
 
-    fn set_value(&mut self, option: &str, value: &str) -> Option<()> {
+    fn change(&mut self, option: &str, value: &str) -> Result<(), String> {
         match option {
-            "install-extension" if value.ends_with(".vsix") => self.install.push(resolve(value)?),
-            "install-extension" => self.install.push(value.to_owned()),
             "uninstall-extension" => self.uninstall.push(value.to_owned()),
-            _ => return None,
+            _ if value.ends_with(".vsix") => self.install.push(resolve(value)?),
+            _ => self.install.push(value.to_owned()),
         }
         self.choose(Mode::Change)
     }
 
     /// Fails if another option has chosen another mode.
-    fn choose(&mut self, mode: Mode) -> Option<()> {
-        [Mode::Open, mode].contains(&self.mode).then(|| self.mode = mode)
+    fn choose(&mut self, mode: Mode) -> Result<(), String> {
+        if ![Mode::Open, mode].contains(&self.mode) {
+            return Err("these options cannot be combined: use one at a time".to_owned());
+        }
+        self.mode = mode;
+        Ok(())
     }
 
-    fn into_task(self) -> Option<Task> {
+    fn into_task(self) -> Result<Task, String> {
         let Self { mode, wait, with_versions, files, install, uninstall } = self;
         let place = |word: &&str| {
             let (file, position) = if mode == Mode::Goto { split(word) } else { (*word, None) };
-            Some(Place { path: resolve(file)?, position })
+            resolve(file).map(|path| Place { path, position })
         };
         match (mode, files.as_slice()) {
             (Mode::Open | Mode::Goto, [_, ..]) => {
-                Some(Task::Open { places: files.iter().map(place).collect::<Option<_>>()?, wait })
+                Ok(Task::Open { places: files.iter().map(place).collect::<Result<_, _>>()?, wait })
             }
             (Mode::Diff, [old, new]) => {
-                Some(Task::Diff { old: resolve(old)?, new: resolve(new)?, wait })
+                Ok(Task::Diff { old: resolve(old)?, new: resolve(new)?, wait })
             }
-            (Mode::Merge, [one, other, base, result]) => Some(Task::Merge {
+            (Mode::Merge, [one, other, base, result]) => Ok(Task::Merge {
                 inputs: [resolve(one)?, resolve(other)?],
                 base: resolve(base)?,
                 result: resolve(result)?,
                 wait,
             }),
-            (Mode::List, []) => Some(Task::ListExtensions { with_versions }),
-            (Mode::Change, []) => Some(Task::ChangeExtensions { install, uninstall }),
-            _ => None,
+            (Mode::List, []) => Ok(Task::ListExtensions { with_versions }),
+            (Mode::Change, []) => Ok(Task::ChangeExtensions { install, uninstall }),
+            _ => Err("wrong number of files".to_owned()),
         }
     }
 }
@@ -145,9 +157,11 @@ fn last_number(text: &str) -> Option<(&str, u32)> {
     Some((rest, number.parse::<u32>().ok()?.max(1)))
 }
 
-fn resolve(file: &str) -> Option<String> {
+fn resolve(file: &str) -> Result<String, String> {
     let found = fs::canonicalize(file).or_else(|_| path::absolute(file));
-    found.ok()?.into_os_string().into_string().ok()
+    let path = found.map_err(|error| format!("invalid path {file:?}: {error}"))?;
+    let invalid = |_| format!("invalid path {file:?}: it leads to a name that is not valid UTF-8");
+    path.into_os_string().into_string().map_err(invalid)
 }
 
 #[cfg(test)]
@@ -156,8 +170,8 @@ mod tests {
 
     use super::*;
 
-    fn parsed(line: &str) -> Value {
-        json!(parse(&Vec::from_iter(line.split_whitespace()), false))
+    fn parsed(line: &str) -> Result<Value, String> {
+        parse(&Vec::from_iter(line.split_whitespace()), false).map(|task| json!(task))
     }
 
     #[test]
@@ -180,25 +194,26 @@ mod tests {
                 json!({"change_extensions": change}),
             ),
         ] {
-            assert_eq!(parsed(line), expected, "{line}");
+            assert_eq!(parsed(line), Ok(expected), "{line}");
         }
     }
 
     #[test]
     fn an_incomplete_or_unknown_call_is_refused() {
-        for line in [
-            "",
-            "-n",
-            "- /a",
-            "-x /a",
-            "--other /a /b",
-            "--wait=no /a",
-            "--diff /a",
-            "--diff --merge /a /b /c /d",
-            "--list-extensions /a",
-            "--install-extension",
+        for (line, expected) in [
+            ("", "number of files"),
+            ("-n", "number of files"),
+            ("- /a", "`-` is not supported"),
+            ("-wa /a", "`-a` is not supported"),
+            ("--disable-gpu /a", "`--disable-gpu` is not supported"),
+            ("--wait=no /a", "`--wait=no` is not supported"),
+            ("--diff /a", "number of files"),
+            ("--diff --merge /a /b /c /d", "cannot be combined"),
+            ("--list-extensions /a", "number of files"),
+            ("--install-extension", "`--install-extension` needs a value"),
         ] {
-            assert_eq!(parsed(line), Value::Null, "{line}");
+            let why = parsed(line).unwrap_err();
+            assert!(why.contains(expected), "{line}: {why}");
         }
     }
 }

@@ -56,28 +56,27 @@ pub fn run() -> Option<ExitCode> {
         return fail("an argument is not valid UTF-8", EXIT_USAGE);
     };
     let words: Vec<_> = words.iter().map(String::as_str).collect();
+    let invalid = || "invalid arguments".to_owned();
     let (help, call) = match name {
         "code" | EDITOR => {
-            (code::HELP, code::parse(&words, name == EDITOR).map(Request::Editor).map(Call::Ask))
+            let task = code::parse(&words, name == EDITOR);
+            (code::HELP, task.map(Request::Editor).map(Call::Ask))
         }
-        "xdg-open" => (open::HELP, parse_open(&words)),
-        BROWSER => (browser::HELP, parse_browser(&words)),
-        _ => (KNOT_HELP, parse_knot(&words).map(Call::Ask)),
+        "xdg-open" | BROWSER => (browser::HELP, parse_browser(&words).ok_or_else(invalid)),
+        _ => (KNOT_HELP, parse_knot(&words).map(Call::Ask).ok_or_else(invalid)),
     };
     let outcome = match (words.as_slice(), call) {
-        ([.., "-h" | "--help"], _) | (["help"], Some(Call::Ask(Request::Other))) => {
+        ([.., "-h" | "--help"], _) | (["help"], Ok(Call::Ask(Request::Other))) => {
             Ok(help.to_owned())
         }
         (["--version"], _) => Ok(format!("knot-agent {}", env!("CARGO_PKG_VERSION"))),
-        (_, None) => return fail(&format!("invalid arguments\n\n{help}"), EXIT_USAGE),
-        (_, Some(Call::Offer(address))) => {
+        (_, Err(why)) => return fail(&format!("{why}\n\n{help}"), EXIT_USAGE),
+        (_, Ok(Call::Offer(address))) => {
             browser::offer(address, |task| ask(&Request::Editor(task)).is_ok())
         }
-        (_, Some(Call::Deliver(address))) => delivery::deliver(address),
-        (_, Some(Call::Open(file))) => {
-            open::task(file).and_then(|task| ask(&Request::Editor(task)))
-        }
-        (_, Some(Call::Ask(request))) => ask(&request),
+        (_, Ok(Call::Deliver(address))) => delivery::deliver(address),
+        (_, Ok(Call::Open(file))) => open::task(file).and_then(|task| ask(&Request::Editor(task))),
+        (_, Ok(Call::Ask(request))) => ask(&request),
     };
     match outcome {
         Ok(text) if text.is_empty() => {}
@@ -116,19 +115,15 @@ fn minutes(time: &str) -> Option<u32> {
     u32::try_from(seconds.div_ceil(60)).ok().filter(|minutes| *minutes > 0)
 }
 
+/// The `xdg-open` of xdg-utils passes files to `$BROWSER` too.
 fn parse_browser<'a>(words: &[&'a str]) -> Option<Call<'a>> {
     match *words {
         ["--deliver", address] => Some(Call::Deliver(address)),
-        [address] if !address.starts_with('-') => Some(Call::Offer(address)),
+        [option] if option.starts_with('-') => None,
+        [file] if open::is_file(file) => Some(Call::Open(file)),
+        [address] => Some(Call::Offer(address)),
         _ => None,
     }
-}
-
-fn parse_open<'a>(words: &[&'a str]) -> Option<Call<'a>> {
-    parse_browser(words).map(|call| match call {
-        Call::Offer(word) if open::is_file(word) => Call::Open(word),
-        other => other,
-    })
 }
 
 fn ask(request: &Request) -> Outcome {

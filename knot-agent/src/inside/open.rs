@@ -1,4 +1,4 @@
-//! The files of `xdg-open`, which opens them in the editor. It passes any other address to `knot-browser`.
+//! The files of `xdg-open` and `knot-browser`, which open them in the editor.
 
 use std::{fs, path::Path};
 
@@ -6,11 +6,6 @@ use percent_encoding::percent_decode_str;
 
 use super::code;
 use crate::editor::windows::Task;
-
-pub(super) const HELP: &str = "Usage: xdg-open FILE|ADDRESS
-
-Opens a file, a directory or a file:// address in the editor.
-Offers to open an http or https address in your browser.";
 
 /// Returns whether an argument names a file: it has the scheme `file` or none, or such a file exists.
 pub(super) fn is_file(word: &str) -> bool {
@@ -28,7 +23,7 @@ pub(super) fn task(word: &str) -> Result<Task, String> {
     fs::metadata(&path).map_err(|error| {
         failed(&format!("{error}; check the path, or create the file with `code FILE`"))
     })?;
-    code::parse(&["--", &path], false).ok_or_else(|| failed("its path is not valid UTF-8"))
+    code::parse(&["--", &path], false).map_err(|why| failed(&why))
 }
 
 /// Splits an address into its scheme, and what follows the colon.

@@ -65,11 +65,13 @@ async fn a_window_learns_of_a_stop_and_opens_files() {
     window.send(json!({"done": {"id": 1, "outcome": {"Ok": ""}}})).await;
     assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
 
-    let show = shell("PATH=${KNOT_SOCKET%/*}; xdg-open file:///dev/nul%6C");
-    let mut session = Session::open(&link.connection, &show).await;
-    assert_eq!(window.next("/order/task/open/places/0/path").await, json!("/dev/null"));
-    window.send(json!({"done": {"id": 2, "outcome": {"Ok": ""}}})).await;
-    assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
+    for (id, line) in [(2, "xdg-open file:///dev/nul%6C"), (3, "knot-browser /dev/null")] {
+        let script = format!("PATH=${{KNOT_SOCKET%/*}}; {line}");
+        let mut session = Session::open(&link.connection, &shell(&script)).await;
+        assert_eq!(window.next("/order/task/open/places/0/path").await, json!("/dev/null"));
+        window.send(json!({"done": {"id": id, "outcome": {"Ok": ""}}})).await;
+        assert_eq!(session.read_to_end().await.exit, Some(Exit::Code(0)));
+    }
 
     // git must not commit a message that the user has not finished.
     let mut session = Session::open(&link.connection, &shell("knot-editor message")).await;
