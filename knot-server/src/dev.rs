@@ -4,6 +4,7 @@
 mod command_link;
 mod editor;
 mod knot;
+mod own_host;
 mod ports;
 mod repository;
 mod servers;

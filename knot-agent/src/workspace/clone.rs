@@ -23,6 +23,8 @@ use crate::{process, program::CommandContext, script::Error};
 const PARTIAL: &str = "partial";
 /// How deep to look for files in a directory that may hold only mount points.
 const MAX_DEPTH: usize = 8;
+/// How git reports a reset connection, also during a handshake of GnuTLS.
+const RESET: [&str; 2] = ["Connection reset", "Error in the pull function"];
 
 /// Clones into a directory without a checkout. `privilege` lasts for the repository itself, and not for
 /// all its [extras](Extras::fetch).
@@ -91,6 +93,11 @@ fn cause(url: &str, error: &Error) -> String {
             let advice = advice.replacen(&format!(" for {url}:"), ":", 1);
             format!("cloning {url} failed: {advice}; then restart the space")
         }
+        Error::Exit(_, output) if RESET.iter().any(|words| output.contains(words)) => format!(
+            "cloning {url} failed: git {error}; a local space cannot reach its own machine: if the \
+             git host is there, ask an admin to add its IP:PORT to the template's `outgoing`, and \
+             restart the space; otherwise, check the address, and any firewall or proxy"
+        ),
         _ if url.starts_with("http") => format!(
             "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
              and restart the space; {ADVICE}"
@@ -228,6 +235,14 @@ mod tests {
         let error = Error::Exit(knot_protocol::agent::Exit::Code(128), advice);
         let message = cause(url, &error);
         assert!(message.starts_with(&format!("cloning {url} failed: no token: add")), "{message}");
+    }
+
+    #[test]
+    fn a_reset_connection_names_the_isolation_of_local_spaces() {
+        let output = "Recv failure: Connection reset by peer".to_owned();
+        let error = Error::Exit(knot_protocol::agent::Exit::Code(128), output);
+        let message = cause("http://192.0.2.1:8080/team/app", &error);
+        assert!(message.contains("its own machine") && message.contains("`outgoing`"), "{message}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use knot_server_monitoring::health::REPOSITORY_POLICY;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::knot::Knot;
+use super::{knot::Knot, own_host};
 
 /// The fields of a template without an engine, besides those that [`file()`] sets.
 const LOCAL: &str = "\
@@ -29,12 +29,16 @@ pub(super) async fn provide(
 ) -> Result<String, String> {
     let is_local = platform == Platform::Local;
     let image = image.filter(|_| !is_local);
+    let own_host = if is_local { own_host::entry(url, &knot.server.data).await } else { None };
+    let own_host = own_host.as_deref();
     let Templates { templates } = knot.json(&["template", "ls"]).await?;
     let covers = |prefix: &String| Prefix::parse(prefix).is_ok_and(|prefix| prefix.covers(url));
     let fitting = templates.iter().find(|template| {
         !template.retired
             && template.platform == platform.as_str()
             && image.is_none_or(|image| image == template.image)
+            && own_host
+                .is_none_or(|entry| template.outgoing.iter().flatten().any(|one| one == entry))
             && template.repositories.iter().any(covers)
     });
     if let Some(template) = fitting {
@@ -52,9 +56,15 @@ pub(super) async fn provide(
             "Users can now become root in their containers, build Dockerfiles, and fetch images from these registries."
         );
     }
-    let text = file(&name, url, platform, image);
+    let text = file(&name, url, platform, image, own_host);
     knot.json_with_input::<IgnoredAny>(&["template", "apply", "-"], &text).await?;
-    println!("Created the template {name}, for these repositories: {}", prefixes(url).join(", "));
+    let repositories = prefixes(url, own_host).join(", ");
+    println!("Created the template {name}, for these repositories: {repositories}");
+    if let Some(entry) = own_host {
+        println!(
+            "Allowed its spaces to reach {entry} on this machine. They reach no other host until you run `knot template allow {name} HOST`."
+        );
+    }
     Ok(name)
 }
 
@@ -68,21 +78,34 @@ pub(super) async fn allow(knot: &Knot<'_>, elements: &[&str]) -> Result<(), Stri
 }
 
 /// Returns the repositories that a new template allows. `*` does not cover plain HTTP.
-fn prefixes(url: &Url) -> Vec<String> {
+fn prefixes(url: &Url, own_host: Option<&str>) -> Vec<String> {
+    if own_host.is_some() {
+        return vec![url.parent().to_string()];
+    }
     let own = url.is_plain_http().then(|| url.parent().to_string());
     ["*".to_owned()].into_iter().chain(own).collect()
 }
 
 /// Returns a template file: the starter `repository`, or one for local processes.
-fn file(name: &str, url: &Url, platform: Platform, image: Option<&str>) -> String {
+///
+/// With `own_host`, its spaces reach only that address.
+fn file(
+    name: &str,
+    url: &Url,
+    platform: Platform,
+    image: Option<&str>,
+    own_host: Option<&str>,
+) -> String {
     let starter = Starter::named("repository").filter(|_| platform != Platform::Local);
     let mut text = starter.map_or(LOCAL, |starter| starter.file).to_owned();
     let fields = [
         ("name", json!(name)),
         ("platform", json!(platform.as_str())),
-        ("repositories", json!(prefixes(url))),
+        ("repositories", json!(prefixes(url, own_host))),
     ];
-    for (field, value) in fields.into_iter().chain(image.map(|image| ("image", json!(image)))) {
+    let image = image.map(|image| ("image", json!(image)));
+    let outgoing = own_host.map(|entry| ("outgoing", json!([entry])));
+    for (field, value) in fields.into_iter().chain(image).chain(outgoing) {
         text = with_field(&text, field, &value);
     }
     text
@@ -106,6 +129,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_template_for_a_host_on_this_machine_allows_nothing_else() {
+        let url = Url::parse("http://192.0.2.1:8080/team/a").unwrap();
+        let text = file("mine", &url, Platform::Local, None, Some("192.0.2.1:8080"));
+        let template = parse(&text).unwrap().template;
+        assert!(template.limits_outgoing());
+        assert!(template.repositories.iter().eq([url.parent().to_string().as_str()]));
+        assert_eq!(Vec::from_iter(template.outgoing), ["192.0.2.1:8080"]);
+    }
+
+    #[test]
     fn each_file_is_valid_and_allows_plain_http_only_next_to_its_repository() {
         let url = |text: &str| Url::parse(text).unwrap();
         let (secure, plain) = (url("https://git.example/team/a"), url("http://git.example/team/a"));
@@ -117,7 +150,7 @@ mod tests {
             (Platform::Local, None, ""),
         ] {
             for given in [&secure, &plain] {
-                let template = parse(&file("mine", given, platform, image)).unwrap().template;
+                let template = parse(&file("mine", given, platform, image, None)).unwrap().template;
                 assert_eq!(template.name, "mine");
                 assert_eq!(template.platform, platform.as_str());
                 assert_eq!(template.image, expected);
