@@ -5,6 +5,7 @@ mod advice;
 mod command_link;
 mod editor;
 mod knot;
+mod own_host;
 mod ports;
 mod repository;
 mod servers;

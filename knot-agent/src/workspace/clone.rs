@@ -5,9 +5,9 @@
 
 mod branches;
 
-use std::{fs, io, path::Path};
+use std::{fs, io, net::IpAddr, path::Path};
 
-use knot_input::repository::Address;
+use knot_input::repository::{Address, Url};
 use knot_protocol::agent::{outbound::ADVICE, workspace::Checkout};
 
 use self::branches::Found;
@@ -26,6 +26,8 @@ const MAX_DEPTH: usize = 8;
 /// What git says if the host has answered with the status 401, 403 or 404.
 const REFUSALS: [&str; 4] =
     ["Authentication failed", "could not read Username", "returned error: 403", "' not found"];
+/// How git reports a reset connection, also during a handshake of GnuTLS.
+const RESET: [&str; 2] = ["Connection reset", "Error in the pull function"];
 
 /// Clones into a directory without a checkout. `privilege` lasts for the repository itself, and not for
 /// all its [extras](Extras::fetch).
@@ -114,6 +116,12 @@ fn is_advice(output: &str) -> bool {
     output.starts_with(REJECTED) || output.contains("`knot ") || output.contains("`outgoing`")
 }
 
+fn is_loopback(url: &str) -> bool {
+    Url::parse(url).is_ok_and(|url| {
+        url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    })
+}
+
 /// Returns the failure of a clone with its remedy. The cause comes first: pages and commands show it alone.
 fn explain(url: &str, error: &Error, host: Host<'_>) -> String {
     let cause = cause(url, error, host);
@@ -143,6 +151,15 @@ fn cause(url: &str, error: &Error, host: Host<'_>) -> String {
             let advice = advice.replacen(&format!(" for {url};"), ";", 1);
             format!("cloning {url} failed: {advice}; then restart the space")
         }
+        Error::Exit(_, output) if RESET.iter().any(|words| output.contains(words)) => format!(
+            "cloning {url} failed: git {error}; a local space cannot reach its own machine: if the \
+             git host is there, ask an admin to add its IP:PORT to the template's `outgoing`, and \
+             restart the space; otherwise, check the address, and any firewall or proxy"
+        ),
+        _ if matches!(host, Host::Unknown) && is_loopback(url) => format!(
+            "cloning {url} failed: git {error}; in an isolated space, that address is the space itself: use \
+             another address of the git host, and restart the space"
+        ),
         _ => {
             let check = format!(
                 "cloning {url} failed: git {error}; check the address, the ref and `knot secret ls`, \
@@ -304,6 +321,19 @@ mod tests {
         let error = Error::Exit(knot_protocol::agent::Exit::Code(128), advice);
         let message = cause(url, &error, Host::Unknown);
         assert!(message.starts_with(&format!("cloning {url} failed: no token: add")), "{message}");
+    }
+
+    #[test]
+    fn a_reset_connection_names_the_isolation_of_local_spaces() {
+        let output = "Recv failure: Connection reset by peer".to_owned();
+        let error = Error::Exit(knot_protocol::agent::Exit::Code(128), output);
+        let message = cause("http://192.0.2.1:8080/team/app", &error, Host::Unknown);
+        assert!(message.contains("its own machine") && message.contains("`outgoing`"), "{message}");
+        let error = Error::Exit(knot_protocol::agent::Exit::Code(128), "refused".to_owned());
+        for host in ["localhost", "127.0.0.1", "[::1]"] {
+            let message = cause(&format!("http://{host}:8080/app"), &error, Host::Unknown);
+            assert!(message.contains("is the space itself"), "{message}");
+        }
     }
 
     #[test]
