@@ -272,8 +272,7 @@ impl Images for Docker {
             let (scratch, top) = self.open_volume(&client, volume).await?;
             let entries = [Entry::file(name, 0o644, text.as_bytes())];
             let written = client.overwrite(&scratch.name, &top, &entries).await;
-            // A start waits for the file, and removing a container takes longer than writing it.
-            tokio::spawn(async move { scratch.remove(&client).await });
+            scratch.remove(&client).await;
             written
         }))
     }
