@@ -23,7 +23,7 @@ use crate::{git_credential::REJECTED, process, program::CommandContext, script::
 const PARTIAL: &str = "partial";
 /// How deep to look for files in a directory that may hold only mount points.
 const MAX_DEPTH: usize = 8;
-/// What git says if the host has answered with the status 401, 403 or 404.
+/// git's messages for the HTTP statuses 401, 403 and 404.
 const REFUSALS: [&str; 4] =
     ["Authentication failed", "could not read Username", "returned error: 403", "' not found"];
 /// How git reports a reset connection, also during a handshake of GnuTLS.
