@@ -7,7 +7,10 @@ mod branches;
 
 use std::{fs, io, net::IpAddr, path::Path};
 
-use knot_input::repository::{Address, Url};
+use knot_input::{
+    advice::names_command,
+    repository::{Address, Url},
+};
 use knot_protocol::agent::{outbound::ADVICE, workspace::Checkout};
 
 use self::branches::Found;
@@ -113,7 +116,7 @@ impl<'a> Host<'a> {
 
 /// Returns whether the output of git is a message of knot, which has its own remedy.
 fn is_advice(output: &str) -> bool {
-    output.starts_with(REJECTED) || output.contains("`knot ") || output.contains("`outgoing`")
+    output.starts_with(REJECTED) || names_command(output) || output.contains("`outgoing`")
 }
 
 fn is_loopback(url: &str) -> bool {

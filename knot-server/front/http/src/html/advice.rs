@@ -3,6 +3,8 @@
 //! Homes and agents of every version write their messages for the `knot` command, so pages translate them. So do the
 //! API's responses to the scripts of pages: see [`controls`](crate::http::controls).
 
+use knot_input::advice::replace_commands;
+
 /// The first words of a command, an option that it must have, and the control that does the same. The first match
 /// counts. Commands for admins, and those that work on the user's computer, have no entry.
 const CONTROLS: &[(&str, &str, &str)] = &[
@@ -41,33 +43,9 @@ const CONTROLS: &[(&str, &str, &str)] = &[
     ("secret", "", "the page Git and secrets"),
 ];
 
-/// Replaces each `knot` command between backticks by the control that does the same. A command that the message names
-/// as an alternative to a page is left out.
+/// Replaces each `knot` command by the control that does the same, if there is one.
 pub fn with_controls(message: &str) -> String {
-    let (mut rewritten, mut rest) = (String::new(), message);
-    while let Some((before, (command, after))) = rest
-        .split_once("`knot ")
-        .and_then(|(before, quoted)| Some((before, quoted.split_once('`')?)))
-    {
-        let as_alternative = before
-            .strip_suffix(", or with ")
-            .or(before.strip_suffix(", or run "))
-            .filter(|before| names_page(before));
-        let as_order = before.strip_suffix("run ");
-        match (control_for(command), as_alternative, as_order) {
-            (None, _, _) => rewritten.extend([before, "`knot ", command, "`"]),
-            (Some(_), Some(before), _) => rewritten += before,
-            (Some(control), None, Some(before)) => rewritten.extend([before, "use ", control]),
-            (Some(control), None, None) => rewritten.extend([before, control]),
-        }
-        rest = after;
-    }
-    rewritten + rest
-}
-
-/// Returns whether the last clause of a message names a page.
-fn names_page(message: &str) -> bool {
-    message.rsplit("; ").next().is_some_and(|clause| clause.split(' ').any(|word| word == "page"))
+    replace_commands(message, control_for)
 }
 
 fn control_for(command: &str) -> Option<&'static str> {

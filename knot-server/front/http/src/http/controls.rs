@@ -8,6 +8,7 @@ use axum::{
     http::header,
     response::{IntoResponse as _, Response},
 };
+use knot_input::advice::names_command;
 use knot_server_state::problem::Problem;
 use serde_json::Value;
 
@@ -44,7 +45,7 @@ pub async fn translate(request: Request, next: impl Next) -> Response {
 
 /// Returns `None` if the body stays as it is.
 fn translated(body: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(body).ok().filter(|text| text.contains("`knot "))?;
+    let text = std::str::from_utf8(body).ok().filter(|text| names_command(text))?;
     let mut json: Value = serde_json::from_str(text).ok()?;
     for pointer in MESSAGES {
         if let Some(field) = json.pointer_mut(pointer) {
