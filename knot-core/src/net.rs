@@ -3,11 +3,13 @@
 mod addresses;
 mod agents;
 mod app_streams;
+mod callers;
 mod catch_up;
 pub(crate) mod contact;
 mod dial;
 mod enrol;
 mod error;
+mod handle;
 mod handshake;
 mod helpers;
 pub mod identity;
@@ -51,6 +53,7 @@ pub use app_streams::{AppStream, OpenStreamError};
 pub use catch_up::CatchUpError;
 pub use dial::ConnectError;
 pub use error::Error;
+pub use handle::Net;
 #[cfg_attr(doc, cfg_attr(not(knot_model), doc(hidden)))]
 pub use helpers::ExpectedHelper;
 #[doc(hidden)]
@@ -67,6 +70,6 @@ pub use observers::{
 };
 pub use origin::Origin;
 pub use routes::RoutedStream;
-pub use service::{Net, Service, bind};
+pub use service::{Service, bind};
 pub use shared::{ClusterStatus, Terms};
 pub use socket::Socket;

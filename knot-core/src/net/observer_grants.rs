@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, pin::Pin};
 
 use super::{
+    handle::Net,
     identity::Secret,
     keys::KeyPair,
     observers::{GrantError, ObserverGrant, ObserverTicket},
-    service::Net,
     tls,
 };
 use crate::{

@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{catch_up::CatchUpError, service::Net};
+use super::{catch_up::CatchUpError, handle::Net};
 use crate::id::ServerId;
 
 /// How long a catch-up may make no progress.
