@@ -83,7 +83,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "VOLUME", conflicts_with = "engine_id")]
         to: Option<String>,
     },
-    /// Delete a volume and its content
+    /// Delete a volume and its content; a running space keeps it until it stops
     #[command(visible_alias = "rm")]
     Delete {
         /// Name, SPACE:NAME, id or engine id of the volume
@@ -152,7 +152,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             client.delete(&routes::DELETE_VOLUME.at([&name])).await?;
             if let Some(space) = space {
                 Progress::new(&name, false).note(&format!(
-                    "knot: the files can stay in {space} and in its new backups until it stops: \
+                    "knot: the files can stay in {space} and on its disk until it stops: \
                      run `knot space stop {space}` to delete them now"
                 ));
             }

@@ -40,6 +40,8 @@ handlers! {
     CHANGE_VOLUME => edit { request_body = EditVolume, responses((status = 200, body = Volume)) }
 
     /// Permanently deletes a volume that is unused or belongs to no space, with all its data.
+    ///
+    /// A running space keeps the files until it stops. New backups leave them out.
     DELETE_VOLUME => delete { responses((status = 204)) }
 
     /// Deletes an archived volume, which was left behind when its space moved or was recovered.

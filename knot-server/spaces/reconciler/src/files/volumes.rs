@@ -288,6 +288,9 @@ async fn discard(
 
 /// Removes a volume that its template has dropped, and its owner has deleted. The document stays, because the
 /// template may declare the name again.
+///
+/// No engine takes a mount from a running container, so the files wait for its end. Emptying them before that could hit
+/// a volume that a start has just declared again.
 async fn remove_dropped(
     context: &Context,
     id: Id<Volume>,
@@ -300,7 +303,7 @@ async fn remove_dropped(
     match driver.remove_volume(engine).await {
         Ok(()) => change(context, id, clear_status).await,
         Err(VolumeError::InUse { .. }) => {
-            let cause = "it is in use, and will be deleted when its space stops";
+            let cause = "it will be deleted when its space stops";
             change(context, id, |status| status.cause = Some(cause.to_owned())).await
         }
         Err(error) => fail(context, id, &error).await,

@@ -65,6 +65,30 @@ fn a_dropped_volume_is_hidden_until_it_is_attached_or_deleted() {
 }
 
 #[test]
+fn a_deleted_volume_says_that_it_waits_for_the_stop_of_its_space() {
+    play(8, async |world| {
+        world.start().await;
+        world.write("work", "thesis");
+        world.oracle.lock().chosen(world.space.uuid(), Files::new());
+        world.declare(&[("other", "/data")]).await;
+        world.restart_space().await;
+        world.attach("data", "/old").await;
+        world.restart_space().await;
+        let old = world.mounts().unwrap().remove("/old").unwrap();
+        world.attach("data", "").await;
+        world.discard("data").await;
+        let cause = world.until("the cause", |world| world.volume_status("data", 0).cause).await;
+        assert_eq!(cause, "it will be deleted when its space stops");
+        assert_eq!(read_files(&old), files(&[("work", "thesis")]));
+
+        world.stop().await;
+        let has_ended = |world: &World| world.volume_status("data", 0).cause.is_none();
+        world.until("the removal", |world| has_ended(world).then_some(())).await;
+        assert!(!fs::exists(old).unwrap());
+    });
+}
+
+#[test]
 fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
     play(4, async |world| {
         world.start().await;
