@@ -88,6 +88,8 @@ crate::entity! {
         successor: Field<String>,
         /// The name of the volume that gets the files of this dropped one at the next start of the space.
         replaces: Field<String>,
+        /// Whether another volume has got the files of this dropped one, which then has only its name.
+        handed_over: Field<bool>,
     }
 }
 

@@ -52,7 +52,12 @@ pub fn show_all(
     let rows = volumes.iter().flat_map(|volume| {
         let shown = show(app, lookup, volume);
         let archived = archived(app, servers, volume, &shown);
-        std::iter::once(shown).chain(archived)
+        // Its files are in the row of another volume. Older servers declare the name again without clearing the mark.
+        let is_only_a_name = volume.handed_over
+            && volume.dropped
+            && volume.path.is_empty()
+            && shown.engine_id.is_empty();
+        (!is_only_a_name).then_some(shown).into_iter().chain(archived)
     });
     let mut volumes: Vec<Volume> = rows.collect();
     volumes.sort_by(|a, b| (&a.space, &a.name, &a.id).cmp(&(&b.space, &b.name, &b.id)));

@@ -192,6 +192,27 @@ async fn a_dropped_volume_that_has_only_archives_is_not_wanted() {
 }
 
 #[tokio::test]
+async fn a_volume_whose_files_another_one_has_is_not_listed_as_removed() {
+    let (server, anna, _) = server_with_users().await;
+    let (_, id) = space_with_archived(&server, &anna, &[Uuid::from_u128(7)]).await;
+    let edit = server.replica.edit(id, Author::Server(server.replica.me()), |edit| {
+        edit.set(Volume::dropped, true);
+        edit.set(Volume::handed_over, true);
+        Ok(())
+    });
+    edit.await.unwrap();
+    let states = |list: Value| {
+        Vec::from_iter(list["volumes"].as_array().unwrap().iter().map(|one| one["state"].clone()))
+    };
+    // The mark hides no files.
+    assert_eq!(states(anna.get("/volumes").await.ok()), ["present", "archived"]);
+    let archived = [Uuid::from_u128(7).to_string()].into();
+    let status = VolumeStatus { archived, ..VolumeStatus::default() };
+    server.replica.publish_record(id, &status).await.unwrap();
+    assert_eq!(states(anna.get("/volumes").await.ok()), ["archived"]);
+}
+
+#[tokio::test]
 async fn the_volumes_of_a_deleted_space_are_marked() {
     let (server, anna, _) = server_with_users().await;
     let (space, _) = space_with_archived(&server, &anna, &[Uuid::from_u128(7)]).await;

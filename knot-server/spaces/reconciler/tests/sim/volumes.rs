@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use knot_core::model::Volume;
+
 use crate::{
     oracle::{Files, read_files},
     user::files,
@@ -103,6 +105,7 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
             world.restart_space().await;
             world.assert_files(&[("work", content)]);
             assert_eq!(world.volume_status(unused, 0).engine_id, None);
+            assert!(is_handed_over(world, unused) && !is_handed_over(world, "other"));
             assert!(world.volume_status("other", 0).archived.is_empty());
         }
         assert!(world.notice().contains("dev:other-old-2 --to other"), "{}", world.notice());
@@ -110,6 +113,10 @@ fn a_dropped_volume_takes_the_place_of_another_and_that_can_be_undone() {
         world.until("the removal", |world| (world.volumes(0).len() == 1).then_some(())).await;
         world.assert_files(&[("work", "draft")]);
     });
+}
+
+fn is_handed_over(world: &World, name: &str) -> bool {
+    world.replica().get(Volume::id_of(world.space, name)).unwrap().handed_over
 }
 
 /// Leaves the space running, with the unused volume `other-old-1`. Its files were those of `other`.
@@ -123,6 +130,18 @@ async fn replace_files(world: &mut World) {
     world.reattach_to("data", "other").await;
     world.oracle.lock().chosen(world.space.uuid(), files(&[("work", "thesis")]));
     world.restart_space().await;
+}
+
+#[test]
+fn the_name_of_a_reattached_volume_can_be_declared_again() {
+    play(9, async |world| {
+        replace_files(world).await;
+        assert!(is_handed_over(world, "data"));
+        world.declare(&[("other", "/data"), ("data", "/new")]).await;
+        world.restart_space().await;
+        assert!(!is_handed_over(world, "data"));
+        world.assert_files(&[("work", "thesis")]);
+    });
 }
 
 #[test]

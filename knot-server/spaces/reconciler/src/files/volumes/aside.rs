@@ -76,6 +76,7 @@ pub(crate) async fn reattach(
                 let engine = Uuid::new_v4();
                 edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
                 edit.set(Volume::dropped, true);
+                edit.set(Volume::handed_over, true);
             }
             Ok(())
         });
