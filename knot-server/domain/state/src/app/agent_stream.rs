@@ -238,31 +238,31 @@ pub async fn ask_once<R: DeserializeOwned + Send>(
     Err(ReachError::Failed(why))
 }
 
-/// Opens an SFTP session with the files of a space that does not run. Only its owner gets one.
-pub async fn open_stopped(
+/// The files of a space that its home serves through a helper.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum FileScope {
+    /// All that survive a stop. The space must not run.
+    Stopped,
+    /// Those of the unused volumes, for reading. The space may run.
+    Unused,
+}
+
+/// Opens an SFTP session at the home of a space, and waits for its helper. Only the space's owner gets one.
+pub async fn open_files(
     reach: &dyn AgentConnector,
     space: &Doc<Space>,
     user: Id<User>,
+    scope: FileScope,
 ) -> Result<Session, Error> {
     if space.owner() != user {
         return Err(ReachError::NotRunning.into());
     }
-    helper_session(reach.open_stopped(space.placement.server, space.id(), user)).await
-}
-
-/// Opens an SFTP session that reads the unused volumes of a space. Its home accepts only the owner.
-pub async fn open_unused(
-    reach: &dyn AgentConnector,
-    space: &Doc<Space>,
-    user: Id<User>,
-) -> Result<Session, Error> {
-    helper_session(reach.open_unused(space.placement.server, space.id(), user)).await
-}
-
-/// Waits until the home of a space has a helper for a stream.
-async fn helper_session(
-    stream: BoxFuture<'_, Result<(AgentReader, AgentWriter), ReachError>>,
-) -> Result<Session, Error> {
+    // A release has `open_stopped` without a scope, so the connector needs two methods.
+    let stream = match scope {
+        FileScope::Stopped => reach.open_stopped(space.placement.server, space.id(), user),
+        FileScope::Unused => reach.open_unused(space.placement.server, space.id(), user),
+    };
     let failed = |why: &str| Error::Refused { refusal: Refusal::Failed, why: why.to_owned() };
     let opened = timeout(HELPER_TIMEOUT, async {
         let (mut reader, writer) = stream.await?;

@@ -8,7 +8,10 @@ use knot_server_http::http::extract::{PathParam, QueryParams};
 use knot_server_rules::review::Recorder;
 use knot_server_state::{
     access::{Caller, Feature, lookup::find_with_feature},
-    app::{App, ReachError, agent_stream},
+    app::{
+        App, ReachError,
+        agent_stream::{self, FileScope},
+    },
     problem::{Code, Problem},
 };
 use serde::Deserialize;
@@ -55,12 +58,12 @@ async fn files(
     let opened = if !unused {
         match agent_stream::open_ready(&*app.reach, space.id(), &Open::Sftp).await {
             Err(agent_stream::Error::Reach(ReachError::NotRunning)) if stopped => {
-                agent_stream::open_stopped(&*app.reach, &space, caller.user).await
+                agent_stream::open_files(&*app.reach, &space, caller.user, FileScope::Stopped).await
             }
             opened => opened,
         }
     } else if space.owner() == caller.user {
-        agent_stream::open_unused(&*app.reach, &space, caller.user).await
+        agent_stream::open_files(&*app.reach, &space, caller.user, FileScope::Unused).await
     } else {
         let detail =
             "only the owner of a space may read its unused volumes: ask the owner for the files";
