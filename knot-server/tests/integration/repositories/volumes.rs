@@ -59,7 +59,7 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     assert_eq!(std::fs::read_to_string(local.path().join("rows")).unwrap(), "db\n");
     follow_notice();
     assert_eq!(rows("postgres"), "db\npostgres\n");
-    let name = path.trim_start_matches("/.volumes/");
+    let (_, name) = unused.split_once(":/.volumes/").unwrap();
     let listed = scene.knot("volume ls");
     let is_its_row = |row: &str| row.split_whitespace().take(2).eq([name, space.as_str()]);
     assert!(!listed.lines().any(is_its_row), "{listed}");
