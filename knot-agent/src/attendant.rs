@@ -1,10 +1,12 @@
-//! The attendant: a small process in each service that has an address of its own.
+//! The attendant: a small process in each service.
 //!
-//! It accepts connections only from its space. Each begins with a port as `u16`. The attendant connects to that port on
+//! If the service shares an address, the attendant only names its sockets; see the module `sharers`.
+//!
+//! Otherwise it accepts connections only from its space. Each begins with a port as `u16`. The attendant connects to that port on
 //! loopback, confirms with one byte, and then relays.
 //!
 //! Port 0 begins the one control connection. Each request there is a line with the host names to withdraw, or `?` to leave
-//! out the sockets on loopback.
+//! out the sockets on loopback. `@` asks only for the service's own sockets, and `@SOCKET` for those of a sharer.
 //! The response lists the sockets that listen: their number as `u16`, and for each the inode as `u64` and the port.
 //! That connection ends with the service, before an engine can give its address to another container.
 //!
@@ -36,12 +38,15 @@ use tokio::{
 use crate::{
     hosts,
     listeners::{self, LOOPBACK},
-    neighbours::{CONTROL, WITHOUT_LOOPBACK},
+    neighbours::{CONTROL, HELD_BY, WITHOUT_LOOPBACK},
+    sharers,
 };
 
 /// The first argument that starts an attendant, and prints its port. The address of the space follows, and then the
 /// argument of [`hosts::ADD_HOSTS`].
 pub const ARGUMENT: &str = "--attend";
+/// The first argument that starts the attendant of a service that shares an address. The name of its socket follows.
+pub const SHARER: &str = "--attend-sharer";
 /// Maximum length of a request, in bytes.
 const MAX_REQUEST: u64 = 64 << 10;
 /// Maximum number of relayed connections. Each has two of the usual 1,024 file descriptors. Further ones wait
@@ -79,6 +84,24 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// Carries out [`SHARER`]. Without a name, this process is the attendant, and stdin is its socket.
+pub fn run_in_sharer(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+        return ExitCode::FAILURE;
+    };
+    if let Some(name) = arguments.next() {
+        runtime.block_on(wait_for_boot());
+        let bound = sharers::bind(&name.to_string_lossy());
+        if let Err(error) = bound.and_then(|socket| detach(&[SHARER], socket.into())) {
+            writeln!(io::stderr(), "knot-agent: cannot attend the service: {error}").ok();
+            return ExitCode::FAILURE;
+        }
+    } else if let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() {
+        runtime.block_on(sharers::serve(socket.into(), listeners::held_here)).ok();
+    }
+    ExitCode::SUCCESS
+}
+
 /// Waits for the boot of a system, which would otherwise overwrite the addresses with older ones.
 async fn wait_for_boot() {
     let booted = async {
@@ -94,10 +117,15 @@ fn start(space: IpAddr) -> io::Result<u16> {
         if space.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let listener = TcpListener::bind((any, 0))?;
     let port = listener.local_addr()?.port();
+    detach(&[ARGUMENT, &space.to_string()], listener.into()).map(|()| port)
+}
+
+/// Starts this program again, so that it outlasts the engine's command.
+fn detach(arguments: &[&str], socket: OwnedFd) -> io::Result<()> {
     let mut command = Command::new(env::current_exe()?);
-    command.arg(ARGUMENT).arg(space.to_string()).env_clear().current_dir("/").process_group(0);
-    command.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().map(|_| port)
+    command.args(arguments).env_clear().current_dir("/").process_group(0);
+    command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::null());
+    command.spawn().map(drop)
 }
 
 /// Serves the space until the control connection ends.
@@ -155,16 +183,20 @@ async fn report(mut control: mpsc::Receiver<TcpStream>, own_port: u16) -> io::Re
         if (&mut stream).take(MAX_REQUEST).read_line(&mut line).await? == 0 {
             return Ok(());
         }
-        let response = respond(&line, own_port)?;
+        let response = respond(&line, own_port).await?;
         stream.get_mut().write_all(&response).await?;
     }
 }
 
-fn respond(request: &str, own_port: u16) -> io::Result<Vec<u8>> {
+async fn respond(request: &str, own_port: u16) -> io::Result<Vec<u8>> {
     let mut sockets = listeners::sockets();
     sockets.retain(|(_, at)| at.port() != own_port && !listeners::may_be_of_engine(*at));
     if request.trim() == WITHOUT_LOOPBACK {
         sockets.retain(|(_, at)| !at.ip().is_loopback());
+    } else if let Some(sharer) = request.trim().strip_prefix(HELD_BY) {
+        let held =
+            if sharer.is_empty() { listeners::held_here() } else { sharers::ask(sharer).await };
+        sockets.retain(|(inode, _)| held.contains(inode));
     } else {
         hosts::withdraw(&Vec::from_iter(request.split_whitespace().map(str::to_owned))).ok();
     }
@@ -202,5 +234,48 @@ mod tests {
         let _renumbered = all.connect(1).await.unwrap();
         program.accept().await.unwrap();
         assert!(all.connect(at.port()).await.is_none());
+    }
+
+    /// Returns a listening socket, and its inode.
+    fn listen() -> (TcpListener, u64) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let inode = rustix::fs::fstat(&listener).unwrap().st_ino;
+        (listener, inode)
+    }
+
+    /// Starts the attendant of a sharer that holds one socket, and returns the name of its own.
+    fn sharer(inode: u64) -> String {
+        let name = format!("knot-test/{}", rand::random::<u64>());
+        tokio::spawn(sharers::serve(sharers::bind(&name).unwrap(), move || vec![inode]));
+        name
+    }
+
+    #[tokio::test]
+    async fn each_socket_at_a_shared_address_belongs_to_the_service_that_holds_it() {
+        let [(own, _), (_db, db), (_pool, pool), (_mail, mail)] = [(); 4].map(|()| listen());
+        let port = own.local_addr().unwrap().port();
+        tokio::spawn(serve(own, Ipv4Addr::LOCALHOST.into()));
+        let announced = json!({
+            "services": [{"name": "db", "address": "127.0.0.1", "attendant": port}],
+            "sharers": {
+                "": {"ended": "knot-test/none", "mail": sharer(mail)},
+                "db": {"pool": sharer(pool)},
+            },
+        });
+        let all = Neighbours::start(serde_json::from_value(announced).unwrap());
+        for (first, inode, expected) in [("", mail, "mail"), ("db", db, "db"), ("db", pool, "pool")]
+        {
+            // On a busy machine, an attendant may be late.
+            let mut found = None;
+            for _ in 0..100 {
+                found = all.holders(first).await.remove(&inode);
+                if found.as_deref() == Some(expected) {
+                    break;
+                }
+            }
+            assert_eq!(found.as_deref(), Some(expected));
+        }
+        assert!(!all.holders("").await.contains_key(&db));
+        assert!(all.holders("alone").await.is_empty());
     }
 }

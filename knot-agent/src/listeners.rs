@@ -21,7 +21,7 @@ use rustix::{
 use tokio::task::spawn_blocking;
 
 use crate::{
-    neighbours::{self, Socket},
+    neighbours::{self, Neighbours, Socket},
     processes,
 };
 
@@ -39,6 +39,8 @@ pub(crate) const LOOPBACK: [IpAddr; 2] =
 pub(crate) struct Listeners {
     /// The listening sockets so far, by their inodes.
     sockets: Arc<Mutex<HashMap<u64, Option<Listener>>>>,
+    /// The service that holds each socket at a shared address, by its inode, once an attendant has reported that.
+    holders: Mutex<HashMap<u64, String>>,
     /// Whether sockets of unknown programs belong to the space. In the network of a container, they are its services.
     /// In that of a local space, they are knot's.
     owns_network: bool,
@@ -46,26 +48,57 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     pub(crate) fn new(has_host_network: bool) -> Self {
-        Self { sockets: Arc::default(), owns_network: !has_host_network && is_in_container() }
+        let owns_network = !has_host_network && is_in_container();
+        Self { sockets: Arc::default(), holders: Mutex::default(), owns_network }
     }
 
     /// Returns the listeners, sorted by port.
     pub(crate) async fn list(&self) -> Vec<Listener> {
         let known: BTreeSet<_> = self.sockets.lock().keys().copied().collect();
-        let (sockets, mut owners) = spawn_blocking(move || look(&known)).await.unwrap_or_default();
-        let (services, mut apart) = (neighbours::OF_SPACE.get(), HashMap::<u64, Socket>::new());
-        if let Some(services) = &services {
+        let (sockets, owners) = spawn_blocking(move || look(&known)).await.unwrap_or_default();
+        let services = neighbours::OF_SPACE.get();
+        self.list_among(services.as_deref(), sockets, owners).await
+    }
+
+    /// Returns the listeners on these sockets of the space's address, and those of services at other addresses.
+    async fn list_among(
+        &self,
+        services: Option<&Neighbours>,
+        sockets: BTreeMap<u64, SocketAddr>,
+        mut owners: HashMap<u64, Owner>,
+    ) -> Vec<Listener> {
+        let mut apart = HashMap::<u64, Socket>::new();
+        if let Some(services) = services {
             let taken = BTreeSet::from_iter(sockets.values().map(SocketAddr::port));
             apart.extend(services.sockets(&taken).await.into_iter().map(|one| (one.inode, one)));
+            let is_unnamed = |inode: u64| match self.sockets.lock().get(&inode) {
+                Some(Some(known)) => known.program.is_empty() || known.service.is_some(),
+                Some(None) => !self.owns_network,
+                None => !owners.contains_key(&inode),
+            };
+            let mut places = Vec::new();
+            for (inode, address) in &sockets {
+                if !may_be_of_engine(*address) && is_unnamed(*inode) {
+                    places.push((*inode, String::new()));
+                }
+            }
+            places.extend(apart.values().map(|one| (one.inode, one.destination.0.clone())));
+            self.find_holders(services, places).await;
         }
-        let declarer = |first: &str, port: u16| services.as_ref()?.declarer(first, port);
-        let mut all = self.sockets.lock();
-        all.retain(|inode, _| sockets.contains_key(inode) || apart.contains_key(inode));
+        let declarer = |first: &str, port: u16| services?.declarer(first, port);
+        let (mut all, mut holders) = (self.sockets.lock(), self.holders.lock());
+        let listens = |inode: &u64| sockets.contains_key(inode) || apart.contains_key(inode);
+        all.retain(|inode, _| listens(inode));
+        holders.retain(|inode, _| listens(inode));
         for (inode, address) in sockets {
             let found = all
                 .entry(inode)
                 .or_insert_with(|| describe(address, owners.remove(&inode), self.owns_network));
-            if let Some(listener) = found.as_mut().filter(|one| one.program.is_empty())
+            if let Some(service) = holders.get(&inode) {
+                let listener = found.get_or_insert_default();
+                listener.port = address.port();
+                set_service(listener, service.clone(), address.port());
+            } else if let Some(listener) = found.as_mut().filter(|one| one.program.is_empty())
                 && let Some(service) = declarer("", address.port())
             {
                 set_service(listener, service, address.port());
@@ -74,11 +107,25 @@ impl Listeners {
         for Socket { inode, destination: (first, port), number } in apart.into_values() {
             let listener = all.entry(inode).or_default().get_or_insert_default();
             listener.port = number;
-            set_service(listener, declarer(&first, port).unwrap_or(first), port);
+            let service = holders.get(&inode).cloned().or_else(|| declarer(&first, port));
+            set_service(listener, service.unwrap_or(first), port);
         }
         let by_port: BTreeMap<_, _> =
             all.values().flatten().map(|one| (one.port, one.clone())).collect();
         by_port.into_values().take(MAX_LISTENERS).map(with_default_protocol).collect()
+    }
+
+    /// Asks who holds these sockets, unless that is known. Each has the first service at its address.
+    ///
+    /// An attendant may be paused, or lack the right to inspect a process. The declaration of the port then decides.
+    async fn find_holders(&self, services: &Neighbours, mut places: Vec<(u64, String)>) {
+        places.retain(|(inode, _)| !self.holders.lock().contains_key(inode));
+        let addresses: BTreeSet<String> = places.iter().map(|(_, first)| first.clone()).collect();
+        for first in addresses {
+            let mut found = services.holders(&first).await;
+            found.retain(|inode, _| places.contains(&(*inode, first.clone())));
+            self.holders.lock().extend(found);
+        }
     }
 
     /// Returns the address of a listener of the space that `localhost` does not reach.
@@ -162,6 +209,17 @@ pub(crate) fn sockets() -> Vec<(u64, SocketAddr)> {
         .map(|name| fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default());
     let all = tables.iter().flat_map(|table| table.lines()).filter_map(parse);
     all.take(16 * MAX_LISTENERS).collect()
+}
+
+/// Returns the inodes of the listening sockets that the processes of this container hold.
+pub(crate) fn held_here() -> Vec<u64> {
+    let mut held = BTreeSet::new();
+    for file in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        if let Ok(id) = file.file_name().to_string_lossy().parse::<u32>() {
+            held.extend(sockets_of(&format!("/proc/{id}")));
+        }
+    }
+    sockets().into_iter().map(|(inode, _)| inode).filter(|inode| held.contains(inode)).collect()
 }
 
 /// Returns the listening sockets, and the owners of those that are not `known`.
@@ -250,6 +308,38 @@ mod tests {
         assert!(describe(own, None, false).is_none());
         assert!(describe(dns, None, true).is_none());
         assert!(describe(own, Some(Owner::Program("node".to_owned())), false).is_some());
+    }
+
+    #[tokio::test]
+    async fn a_port_has_the_service_that_holds_it_or_else_the_one_that_declares_it() {
+        let name = format!("knot-test/{}", rand::random::<u64>());
+        let attendant = crate::sharers::bind(&name).unwrap();
+        tokio::spawn(crate::sharers::serve(attendant, || vec![1, 2]));
+        let announced = serde_json::json!({
+            "declared": {"": {"80": "web", "443": "web"}},
+            "sharers": {"": {"mail": name}},
+        });
+        let services = Neighbours::start(serde_json::from_value(announced).unwrap());
+        let at = |port: u16| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+        let sockets = BTreeMap::from([(1, at(25)), (2, at(80)), (3, at(443)), (4, at(3000))]);
+        // In the host's network, an unknown socket may be anyone's.
+        for (owns_network, expected) in [
+            (true, vec!["25 mail", "80 mail", "443 web", "3000 -"]),
+            (false, vec!["25 mail", "80 mail"]),
+        ] {
+            let all = Listeners { owns_network, ..Listeners::new(true) };
+            let mut listed = Vec::new();
+            // On a busy machine, the attendant may be late.
+            for _ in 0..100 {
+                listed = all.list_among(Some(&*services), sockets.clone(), HashMap::new()).await;
+                if !all.holders.lock().is_empty() {
+                    break;
+                }
+            }
+            let show =
+                |one: &Listener| format!("{} {}", one.port, one.service.as_deref().unwrap_or("-"));
+            assert_eq!(Vec::from_iter(listed.iter().map(show)), expected);
+        }
     }
 
     #[test]

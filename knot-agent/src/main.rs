@@ -56,6 +56,7 @@ fn main() -> ExitCode {
         Some(first) if first == hosts::SET_HOSTS => return hosts::set(arguments),
         Some(first) if first == hosts::ADD_HOSTS => return hosts::add_all(arguments),
         Some(first) if first == attendant::ARGUMENT => return attendant::run(arguments),
+        Some(first) if first == attendant::SHARER => return attendant::run_in_sharer(arguments),
         Some(first) if first == probe::ARGUMENT => return probe::check_service(arguments),
         Some(first) if first == system::ENTER => return system::enter(),
         Some(first) if first == system::JOB => return system::carry_out(arguments),

@@ -19,7 +19,7 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     sync::{Notify, mpsc, oneshot},
-    task::spawn_blocking,
+    task::{JoinSet, spawn_blocking},
     time::{Instant, timeout, timeout_at},
 };
 
@@ -27,12 +27,15 @@ use self::current::Current;
 use crate::{
     hosts,
     port_numbers::{Destination, PortNumbers},
+    sharers,
 };
 
 /// The port with which the control connection to an attendant begins.
 pub(crate) const CONTROL: u16 = 0;
 /// The request for only those sockets that other containers reach. It is not a host name.
 pub(crate) const WITHOUT_LOOPBACK: &str = "?";
+/// The beginning of the request for only those sockets that one service holds.
+pub(crate) const HELD_BY: &str = "@";
 /// How long the attendants may take to list their ports. A backup pauses services.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a request to withdraw names waits for a paused service.
@@ -51,6 +54,8 @@ type Sockets = Vec<(u64, u16)>;
 type Request = (Vec<String>, oneshot::Sender<Sockets>);
 /// The service that declares each port, by the first service at its address; that is empty for the space's address.
 type Declared = BTreeMap<String, BTreeMap<u16, String>>;
+/// The socket of each sharer's attendant, by the first service at its address, and then by its name.
+type Sharers = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The home's announcement.
 #[derive(Default, Deserialize)]
@@ -62,6 +67,7 @@ pub(crate) struct Neighbourhood {
     /// The numbers that lead to a port with another number, or to another service than its owner.
     routes: BTreeMap<u16, Destination>,
     declared: Declared,
+    sharers: Sharers,
 }
 
 /// A socket on which a service listens.
@@ -98,6 +104,7 @@ pub(crate) struct Neighbours {
     services: Vec<(Neighbour, mpsc::Sender<Request>)>,
     numbers: Mutex<PortNumbers>,
     declared: Declared,
+    sharers: Sharers,
 }
 
 impl Neighbours {
@@ -108,7 +115,7 @@ impl Neighbours {
 
     /// Connects to new attendants in the background. An attendant ends with its connection, so the others keep theirs.
     fn succeed(before: Option<&Self>, announced: Neighbourhood) -> Arc<Self> {
-        let Neighbourhood { services, owners, routes, declared } = announced;
+        let Neighbourhood { services, owners, routes, declared, sharers } = announced;
         let (mut linked, mut new) = (Vec::new(), Vec::new());
         for service in services {
             let known = before.and_then(|all| all.services.iter().find(|(one, _)| *one == service));
@@ -124,7 +131,8 @@ impl Neighbours {
             Some(all) => all.numbers.lock().clone(),
             None => PortNumbers::new(owners, routes),
         };
-        let all = Arc::new(Self { services: linked, numbers: Mutex::new(numbers), declared });
+        let all =
+            Arc::new(Self { services: linked, numbers: Mutex::new(numbers), declared, sharers });
         for (service, requests) in new {
             tokio::spawn(Arc::clone(&all).follow(service, requests));
         }
@@ -148,6 +156,36 @@ impl Neighbours {
     /// Returns the service that declares a port at the address of `first`, which is empty for the space.
     pub(crate) fn declarer(&self, first: &str, port: u16) -> Option<String> {
         self.declared.get(first)?.get(&port).cloned()
+    }
+
+    /// Returns the service that holds each socket at the address of `first`, by its inode, if services share that.
+    pub(crate) async fn holders(&self, first: &str) -> BTreeMap<u64, String> {
+        let (mut asked, mut found) = (JoinSet::<(String, Vec<u64>)>::new(), BTreeMap::new());
+        let Some(others) = self.sharers.get(first) else { return found };
+        let others = others.clone().into_iter();
+        if first.is_empty() {
+            for (name, socket) in others {
+                asked.spawn(async move { (name, sharers::ask(&socket).await) });
+            }
+        } else if let Some((_, requests)) = self.services.iter().find(|(one, _)| one.name == first)
+        {
+            for (name, socket) in others.chain([(first.to_owned(), String::new())]) {
+                let (sender, response) = oneshot::channel::<Sockets>();
+                requests.try_send((vec![format!("{HELD_BY}{socket}")], sender)).ok();
+                asked.spawn(async move {
+                    let sockets = timeout(2 * sharers::PATIENCE, response).await;
+                    let sockets = sockets.ok().and_then(Result::ok).unwrap_or_default();
+                    (name, Vec::from_iter(sockets.into_iter().map(|(inode, _)| inode)))
+                });
+            }
+        }
+        let mut responses = asked.join_all().await;
+        // If several hold one socket, the result must not depend on who responds first.
+        responses.sort_by_key(|(name, _)| (name != first, name.clone()));
+        for (name, inodes) in responses {
+            found.extend(inodes.into_iter().map(|inode| (inode, name.clone())));
+        }
+        found
     }
 
     /// Returns the sockets of all services. Programs at the address of the space hold the `taken` numbers.

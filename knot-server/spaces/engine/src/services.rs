@@ -1,6 +1,10 @@
 //! Operations on services: containers that run next to an instance.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{Probe, workspace::ServicePorts};
@@ -78,6 +82,8 @@ pub trait Services: Send + Sync {
     /// Like [`Services::set_hosts`], for services that have just got their own addresses. Also starts the attendant
     /// of each, a process that reports to the instance's agent. Returns their ports, in the same order.
     ///
+    /// A service with a [socket](Neighbour::socket) shares an address. It only gets an attendant, without a port.
+    ///
     /// # Errors
     /// The engine fails.
     fn introduce_services<'a>(
@@ -86,7 +92,7 @@ pub trait Services: Send + Sync {
         services: &'a [(Neighbour, Service)],
     ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
         Box::pin(async move {
-            for (one, _) in services {
+            for (one, _) in services.iter().filter(|(one, _)| one.socket.is_none()) {
                 self.set_hosts(instance, &one.names, one.address).await?;
             }
             Ok(vec![None; services.len()])
@@ -374,12 +380,17 @@ pub struct Neighbourhood {
     /// The service that declares each port, by the first service at its address; that is empty for the instance.
     #[serde(default)]
     pub declared: BTreeMap<String, BTreeMap<u16, String>>,
+    /// The [socket](Neighbour::socket) of each service that shares an address, by the first service at that address,
+    /// and then by its name.
+    #[serde(default)]
+    pub sharers: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Neighbourhood {
     #[doc(hidden)]
     pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
-        Self { services, owners, routes: BTreeMap::new(), declared: BTreeMap::new() }
+        let (routes, declared, sharers) = Default::default();
+        Self { services, owners, routes, declared, sharers }
     }
 }
 
@@ -395,13 +406,22 @@ pub struct Neighbour {
     pub names: Vec<String>,
     /// The port of its [attendant](Services::introduce_services).
     pub attendant: Option<u16>,
+    /// The abstract Unix socket for its attendant, if it has the address of another container instead.
+    #[serde(skip)]
+    pub socket: Option<String>,
 }
 
 impl Neighbour {
     /// Returns a neighbour without an attendant.
     #[doc(hidden)]
     pub fn new(name: String, address: IpAddr, names: Vec<String>) -> Self {
-        Self { name, address, names, attendant: None }
+        Self { name, address, names, attendant: None, socket: None }
+    }
+
+    /// Returns a service that shares an address.
+    #[doc(hidden)]
+    pub fn sharer(name: String, socket: String) -> Self {
+        Self { socket: Some(socket), ..Self::new(name, Ipv4Addr::LOCALHOST.into(), Vec::new()) }
     }
 }
 

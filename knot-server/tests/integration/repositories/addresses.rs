@@ -64,6 +64,13 @@ fn each_name_and_each_forwarded_port_reaches_its_own_service() {
         let list = scene.knot(&format!("port list {space}"));
         (list.contains("6432") && list.contains("7000")).then_some(())
     });
+    eventually("the services at shared addresses to have their ports", || {
+        let list = scene.knot(&format!("space services {space}"));
+        let has = |name: &str, port: &str| {
+            list.lines().any(|row| row.starts_with(name) && row.contains(port))
+        };
+        (has("cache ", "6380") && has("pool ", "6432")).then_some(())
+    });
     for (number, path, answer) in [
         (5432, "name", "test-db"),
         (6432, "name", "pool"),

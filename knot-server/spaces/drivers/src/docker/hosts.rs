@@ -20,6 +20,8 @@ use super::{
 /// The argument with which the agent's program starts the attendant of a service, and prints its port. The address
 /// of the space follows, and then the argument of [`ADD_HOSTS`].
 const ATTEND: &str = "--attend";
+/// The same for a service that shares an address. The name of a socket follows, and nothing is printed.
+const ATTEND_SHARER: &str = "--attend-sharer";
 /// The argument with which that program gives names their addresses. The next has words of the form `NAME:ADDRESS`.
 const ADD_HOSTS: &str = "--add-hosts";
 /// How long changing a container's host names may take.
@@ -37,15 +39,25 @@ impl Docker {
             words.extend(names.iter().map(|name| format!("{name}:{address}")));
         }
         let words = words.join(" ");
-        let space = self.address_of(&instance.id.0).await?;
+        let is_any_apart = services.iter().any(|(one, _)| one.socket.is_none());
+        let space = if is_any_apart { self.address_of(&instance.id.0).await? } else { None };
         let space = space.map(|space| space.ip.to_string()).unwrap_or_default();
-        let attend = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, words.clone()];
+        let attend = vec![AGENT_PATH.to_owned(), ATTEND.to_owned(), space, words.clone()];
         let add = [AGENT_PATH.to_owned(), ADD_HOSTS.to_owned(), words];
         let failed = self.failed("set the names of services");
         let client = self.client().await.map_err(failed)?;
         let mut attended = Vec::new();
-        for (_, service) in services {
-            attended.push(self.attend(&client, &service.id, &attend));
+        for (one, service) in services {
+            let command = match &one.socket {
+                Some(socket) => {
+                    vec![AGENT_PATH.to_owned(), ATTEND_SHARER.to_owned(), socket.clone()]
+                }
+                None => attend.clone(),
+            };
+            attended.push(self.attend(&client, &service.id, command));
+        }
+        if !is_any_apart {
+            return Ok(join_all(attended).await);
         }
         let spread = self.spread_names(&client, instance, &add, services);
         let (ports, spread) = tokio::join!(join_all(attended), spread);
@@ -113,8 +125,8 @@ impl Docker {
     }
 
     /// Runs the command that starts an attendant, and returns its port. The service may have ended already.
-    async fn attend(&self, client: &Client, id: &str, command: &[String]) -> Option<u16> {
-        let output = self.run_as_root(client, id, command, HOSTS_TIMEOUT).await.ok()?.ok()?;
+    async fn attend(&self, client: &Client, id: &str, command: Vec<String>) -> Option<u16> {
+        let output = self.run_as_root(client, id, &command, HOSTS_TIMEOUT).await.ok()?.ok()?;
         output.lines().find_map(|line| line.parse::<u16>().ok())
     }
 }

@@ -41,7 +41,9 @@ impl Directory<'_> {
         let Self { engine, instance, addresses, .. } = *self;
         match addresses.places.get(&spec.name) {
             None | Some(Place::Shared) => {
-                Ok((engine.start_service(instance, spec, progress).await?, None))
+                let service = engine.start_service(instance, spec, progress).await?;
+                self.attend_sharer(&spec.name, &service).await;
+                Ok((service, None))
             }
             Some(Place::Own(names)) => {
                 let (mut spec, names) = (spec.clone(), names.clone());
@@ -60,10 +62,23 @@ impl Directory<'_> {
                         "it needs the network of {first}, which does not run"
                     )));
                 };
-                Ok((engine.start_service_beside(instance, spec, other, progress).await?, None))
+                let service = engine.start_service_beside(instance, spec, other, progress).await?;
+                self.attend_sharer(&spec.name, &service).await;
+                Ok((service, None))
             }
             Some(Place::Refused(why)) => Err(Failure(why.clone())),
         }
+    }
+
+    /// Starts the attendant of a service that shares an address. Without one, only its declared ports get its name.
+    async fn attend_sharer(&self, name: &str, service: &Service) {
+        let sharer = [(Neighbour::sharer(name.to_owned(), self.socket_of(name)), service.clone())];
+        self.engine.introduce_services(self.instance, &sharer).await.ok();
+    }
+
+    /// Returns the socket of that attendant. With `network: host`, other spaces have the same namespace.
+    fn socket_of(&self, service: &str) -> String {
+        format!("knot/{}/{service}", self.instance.labels.space.simple())
     }
 
     /// Gives all containers the names of services that have just started.
@@ -117,6 +132,14 @@ impl Directory<'_> {
         let mut all = Neighbourhood::new(services, self.addresses.owners.clone());
         all.routes.clone_from(&self.addresses.routes);
         all.declared.clone_from(&self.addresses.declared);
+        for (name, place) in &self.addresses.places {
+            let first = match place {
+                Place::Shared => String::new(),
+                Place::Beside(first) => first.clone(),
+                Place::Own(_) | Place::Refused(_) => continue,
+            };
+            all.sharers.entry(first).or_default().insert(name.clone(), self.socket_of(name));
+        }
         self.engine.announce_neighbours(self.instance, ports, &all).await
     }
 }
