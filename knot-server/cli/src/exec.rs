@@ -25,7 +25,7 @@ pub(crate) async fn run(
     let lasting = Lasting::with_options(&context.client()?, reconnect)?;
     let work = async {
         let command = connect(context, &lasting, space, service, &open).await?;
-        follow(&lasting, space, command).await
+        follow(&lasting, space, service, command).await
     };
     lasting.supervise(&[SignalKind::hangup(), SignalKind::quit()], Box::pin(work)).await
 }
@@ -39,17 +39,22 @@ pub(crate) async fn run_without_start(
     let lasting = Lasting::with_options(&context.client()?, Reconnect::default())?;
     let work = async {
         let command = CommandStream::open(&lasting, space, None, &open).await?;
-        follow(&lasting, space, command).await
+        follow(&lasting, space, None, command).await
     };
     lasting.supervise(&[SignalKind::hangup(), SignalKind::quit()], Box::pin(work)).await
 }
 
 /// Connects a command to the streams of this program, until it ends.
-async fn follow(lasting: &Lasting, space: &str, command: CommandStream) -> Result<u8, Failure> {
+async fn follow(
+    lasting: &Lasting,
+    space: &str,
+    service: Option<&str>,
+    command: CommandStream,
+) -> Result<u8, Failure> {
     let signals = Signals::to_forward()
         .map_err(|error| Failure::local(format!("cannot handle signals: {error}")))?;
     let end = socket::run(command, signals).await?;
-    exit_status(lasting, space, end).await
+    exit_status(lasting, space, service, end).await
 }
 
 /// Runs a command on this terminal. Returns its exit status. Unlike a `knot space terminal`, the
@@ -86,7 +91,7 @@ pub(crate) async fn run_on_terminal(
             let _ = write!(out, "{RESET}\r\n").and_then(|()| out.flush());
         }
         drop(raw);
-        exit_status(&lasting, space, end?).await
+        exit_status(&lasting, space, service, end?).await
     };
     lasting.supervise(&[SignalKind::quit()], Box::pin(work)).await
 }
@@ -107,7 +112,12 @@ async fn connect(
     .await
 }
 
-async fn exit_status(lasting: &Lasting, space: &str, end: End) -> Result<u8, Failure> {
+async fn exit_status(
+    lasting: &Lasting,
+    space: &str,
+    service: Option<&str>,
+    end: End,
+) -> Result<u8, Failure> {
     match end {
         End::Command(ended) => Ok(shell_status(ended)),
         End::Signalled(number) => {
@@ -116,9 +126,18 @@ async fn exit_status(lasting: &Lasting, space: &str, end: End) -> Result<u8, Fai
             Ok(shell_status(Ended::Signal(number)))
         }
         End::Failed(reason) => Err(Failure::could_not_run(reason)),
-        End::Lost(reason) => Err(Failure::could_not_run(format!(
-            "the connection to {} was lost: {reason}; the command may still be running in {space}",
-            lasting.client().address()
-        ))),
+        End::Lost(reason) => {
+            let rest = match service {
+                None => format!("the command may still be running in {space}"),
+                Some(name) => format!(
+                    "a command in a service cannot resume: check whether it still runs in service \
+                     {name} of {space}, and then run it again"
+                ),
+            };
+            let address = lasting.client().address();
+            Err(Failure::could_not_run(format!(
+                "the connection to {address} was lost: {reason}; {rest}"
+            )))
+        }
     }
 }

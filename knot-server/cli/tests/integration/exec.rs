@@ -7,6 +7,7 @@ use axum::extract::Path;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::{Router, routing::get};
 use knot_test_support::wait::bounded;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -144,6 +145,17 @@ fn commands_that_cannot_run_exit_with_125() {
         errors.contains("was lost") && errors.contains("may still be running in dev"),
         "{errors}"
     );
+}
+
+#[test]
+fn a_lost_command_in_a_service_names_the_service_and_says_that_it_cannot_resume() {
+    let in_service = async |upgrade: WebSocketUpgrade| serve(Path("dev".to_owned()), upgrade).await;
+    let routes = Router::new().route("/api/v1/spaces/dev/services/db/exec", get(in_service));
+    let server = TestServer::with_routes(Script::default(), routes);
+    let arguments = ["space", "exec", "dev", "--service", "db", "--", "lost"];
+    let (status, _, errors) = run(knot(&server, &arguments));
+    assert_eq!(status, 125);
+    assert!(errors.contains("cannot resume") && errors.contains("service db of dev"), "{errors}");
 }
 
 #[test]

@@ -52,7 +52,7 @@ function connect() {
   /** @type {string | null} */
   let end = null;
   own.onopen = () => {
-    end = "the connection was lost";
+    end = "the connection was lost, and a terminal in a service cannot resume";
     own.send(JSON.stringify({ command: [], environment: ENVIRONMENT, directory: null, terminal: size() }));
     show("connected");
   };
