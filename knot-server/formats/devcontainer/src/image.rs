@@ -56,7 +56,9 @@ impl ImageName {
             .ok_or_else(|| invalid("expected [HOST/]NAME[:TAG], with the name in lower case"))?;
         if reference.host == "localhost" {
             return Err(invalid(
-                "repositories cannot use the engine's own images; name a registry",
+                "`localhost/` names the engine's own images, also those of other users, so no host policy \
+                 allows it; push the image to a registry, or let an admin tag it with the name of an allowed \
+                 registry and set `pull: never`",
             ));
         }
         let Reference { host, repository, version } = reference;

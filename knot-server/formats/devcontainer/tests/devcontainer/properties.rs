@@ -142,6 +142,9 @@ fn images_get_their_full_names_and_never_name_a_local_one() {
     ] {
         repository(written).assert_fails("invalid image");
     }
+    for part in ["no host policy allows it", "an allowed registry and set `pull: never`"] {
+        repository("localhost/tool:1").assert_fails(part);
+    }
 }
 
 #[test]
