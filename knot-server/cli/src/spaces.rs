@@ -298,11 +298,9 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Name", space.name.clone().into()),
             ("State", state(&space)),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
+            ("Cause", Cell::coloured(cause_without_notices(&space), cause_colour(&space))),
         ];
-        let causes = cause_lines(space.cause.as_deref().unwrap_or_default(), output::is_terminal());
-        pairs.extend(
-            causes.into_iter().map(|line| ("Cause", Cell::coloured(line, cause_colour(&space)))),
-        );
+        pairs.extend(space.rebuild_notices.iter().map(|text| ("Notice", text.clone().into())));
         pairs.extend([
             ("Delayed", space.setback.clone().unwrap_or_default().into()),
             ("Health", health(&space)),
@@ -397,17 +395,13 @@ fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
 }
 
-/// Returns the lines of a cause. On a terminal, each notice about a volume begins one. Scripts get a single line.
-fn cause_lines(cause: &str, is_terminal: bool) -> Vec<String> {
-    let mut lines = Vec::<String>::new();
-    for part in cause.split("; ") {
-        let is_volume = part.starts_with("the volume ") || part.starts_with("the new volume ");
-        match lines.last_mut().filter(|_| !(is_terminal && is_volume)) {
-            Some(line) => line.extend(["; ", part]),
-            None => lines.push(part.to_owned()),
-        }
+/// Returns the cause of a space without the notices of its rebuild, which get lines of their own.
+fn cause_without_notices(space: &Space) -> String {
+    let mut rest = format!("; {}; ", space.cause.as_deref().unwrap_or_default());
+    for notice in &space.rebuild_notices {
+        rest = rest.replacen(&format!("; {notice}; "), "; ", 1);
     }
-    lines
+    rest.strip_prefix("; ").and_then(|rest| rest.strip_suffix("; ")).unwrap_or_default().to_owned()
 }
 
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
@@ -441,18 +435,4 @@ fn notes(space: &Space, now: Option<i64>) -> String {
         notes.push(format!("conflict in {}", fields.join(", ")));
     }
     notes.join("; ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_terminal_gets_a_line_for_each_volume() {
-        let lines =
-            ["it failed; try again", "the volume a is unused", "the new volume b covers /w"];
-        let cause = lines.join("; ");
-        assert_eq!(cause_lines(&cause, true), lines);
-        assert_eq!(cause_lines(&cause, false), [cause.as_str()]);
-    }
 }

@@ -474,6 +474,7 @@ mod tests {
             observed,
             enterable: false,
             cause: None,
+            rebuild_notices: Vec::new(),
             health: None,
             since: Some(text("2026-11-22T14:39:05Z")),
             generation: generation.map(text),

@@ -22,6 +22,25 @@ fn a_failed_set_up_exits_with_1_and_still_prints_the_space() {
 }
 
 #[test]
+fn each_notice_of_a_rebuild_has_its_own_line_and_is_not_a_cause() {
+    for (cause, notices, expected) in [
+        ("reset; old", json!(["reset", "old"]), vec!["Notice: reset", "Notice: old"]),
+        ("it failed; old; lost", json!(["old"]), vec!["Cause: it failed; lost", "Notice: old"]),
+        ("reset; the volume old", json!([]), vec!["Cause: reset; the volume old"]),
+    ] {
+        let mut state = space("running", "running", "1.3");
+        state["cause"] = json!(cause);
+        state["rebuild_notices"] = notices;
+        let server = TestServer::start(Script::states(&[state]));
+        let (_, output, errors) = run(knot(&server, &["space", "show", "dev"]));
+        let lines =
+            output.lines().filter(|one| one.starts_with("Cause:") || one.starts_with("Notice:"));
+        let lines = lines.map(|one| Vec::from_iter(one.split_whitespace()).join(" "));
+        assert_eq!(Vec::from_iter(lines), expected, "{output}{errors}");
+    }
+}
+
+#[test]
 fn a_command_that_fails_just_after_the_start_exits_with_1() {
     let [early, broken] =
         [json!({"unfinished": true}), json!({"problems": ["postCreateCommand failed"]})].map(

@@ -108,6 +108,9 @@ pub struct Space {
     pub enterable: bool,
     /// The reason for the observed state, if there is one. Always set if the state is `failed`.
     pub cause: Option<String>,
+    /// The parts of `cause` that say where the files of a rebuilt space are now. They report no failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rebuild_notices: Vec<String>,
     /// When the space entered the observed state.
     pub since: Option<String>,
     /// The result of its health check; null if it has none.

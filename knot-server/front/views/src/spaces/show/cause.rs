@@ -2,8 +2,9 @@
 
 use knot_api::Observed;
 use knot_core::{
+    generation::Generation,
     id::Id,
-    model::{self, NodeTrouble, ServerStatus, SpaceStatus},
+    model::{self, NodeTrouble, NoticeTopic, ServerStatus, SpaceStatus},
 };
 use knot_engine::Platform;
 use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
@@ -34,6 +35,22 @@ pub(super) fn of(context: &SpaceContext<'_>, home: &str, observed: Observed) -> 
         .filter(|_| observed == Observed::Running || reported.is_none())
         .and_then(|server| node_trouble(server, id));
     stale_data.or(on_node).and_then(warned).or(reported)
+}
+
+/// Returns the parts of that message about reset systems and changed volumes, if the space has been rebuilt.
+pub(super) fn rebuild_notices(space: &model::Space, status: Option<&SpaceStatus>) -> Vec<String> {
+    let mut found = Vec::new();
+    let Some(status) = status.filter(|_| space.rebuild > Generation::default()) else {
+        return found;
+    };
+    for notice in &status.notices {
+        if matches!(notice.topic, NoticeTopic::SystemReset | NoticeTopic::VolumeHidden)
+            && !found.contains(&notice.message)
+        {
+            found.push(notice.message.clone());
+        }
+    }
+    found
 }
 
 /// Returns the message of a home that is reachable.

@@ -158,6 +158,23 @@ fn an_update_is_available_while_another_config_is_running() {
 }
 
 #[test]
+fn the_notices_of_a_rebuild_are_listed_and_stay_in_the_cause() {
+    use model::NoticeTopic::{FilesUnreadable, SystemReset, VolumeHidden};
+    let mut fixture = fixture();
+    let status = fixture.status.as_mut().unwrap();
+    for (topic, text) in [(SystemReset, "reset"), (FilesUnreadable, "lost"), (VolumeHidden, "old")]
+    {
+        status.notices.push(knot_facts::notices::new(topic, "", text.to_owned()));
+    }
+    knot_facts::notices::compat::derive_texts(status);
+    assert!(shown(&fixture).rebuild_notices.is_empty());
+    fixture.space.rebuild = Generation { term: 1, n: 1 };
+    let space = shown(&fixture);
+    assert_eq!(space.rebuild_notices, ["reset", "old"]);
+    assert_eq!(space.cause.as_deref(), Some("reset; lost; old"));
+}
+
+#[test]
 fn no_news_hides_or_repeats_a_warning_about_files() {
     const WARNING: &str = "some files could not be read";
     type Happening = fn(&mut Fixture);
