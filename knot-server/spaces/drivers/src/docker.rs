@@ -9,6 +9,7 @@
 
 mod addresses;
 mod agent;
+mod announcement;
 mod architecture;
 mod authorities;
 mod binds;
@@ -397,7 +398,7 @@ impl Driver for Docker {
         json: &'a [u8],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("copy addresses into a container", move |client| async move {
-            services::tell(&client, instance, ADDRESSES_PATH, json).await
+            announcement::tell(&client, instance, ADDRESSES_PATH, json).await
         }))
     }
 
