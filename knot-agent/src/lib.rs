@@ -103,6 +103,8 @@ mod reception;
 mod revocation;
 pub mod script;
 mod server_links;
+#[doc(hidden)]
+pub mod service_start;
 pub mod session_leader;
 pub mod sessions;
 pub mod startup;

@@ -9,8 +9,8 @@ use std::{
 
 use knot_agent::{
     addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_http, git_ssh,
-    hosts, image_files, inside, launch, launch::Settings, ownership, probe, session_leader,
-    sessions, supervisor, system, trial,
+    hosts, image_files, inside, launch, launch::Settings, ownership, probe, service_start,
+    session_leader, sessions, supervisor, system, trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -60,6 +60,9 @@ fn main() -> ExitCode {
         Some(first) if first == system::ENTER => return system::enter(),
         Some(first) if first == system::JOB => return system::carry_out(arguments),
         Some(first) if first == system::MEASURE => return system::measure(),
+        Some(first) if first == service_start::BEGIN_SERVICE => {
+            return service_start::run(arguments);
+        }
         Some(first) if first == supervisor::SUPERVISE => return supervisor::run(arguments),
         Some(first) if first == bind_volume::ARGUMENT => return bind_volume::run(arguments),
         Some(first) if first == image_files::UPDATE_VOLUME => return image_files::run(arguments),

@@ -86,6 +86,8 @@ pub struct ServiceStatus {
     pub emptied: BTreeMap<String, String>,
     /// Why the home has not done all that the last request has asked for.
     pub refusal: Option<String>,
+    /// Which services have lost their files outside volumes through the last request, as a message.
+    pub loss: Option<String>,
 }
 
 /// How far a service has come.
@@ -93,9 +95,9 @@ pub struct ServiceStatus {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ServicePhase {
-    /// The home replaces its container.
+    /// The home stops it, and starts it again.
     Restarting,
-    /// The home waits for the health check of the new container.
+    /// The home waits for the health check of the new run.
     Starting,
     /// It has ended with success.
     Finished,

@@ -28,7 +28,8 @@ pub(super) async fn restart(call: &Call<'_>) -> Answer {
             result => result?.value,
         };
     let state = service_of(&space, name).map(|one| one.state);
-    Ok(json!({ "service": name, "state": state, "emptied": undoing(&space, name) }))
+    let loss = service_of(&space, name).and_then(|one| one.loss.as_deref());
+    Ok(json!({ "service": name, "state": state, "emptied": undoing(&space, name), "loss": loss }))
 }
 
 fn show(service: &Service) -> Value {

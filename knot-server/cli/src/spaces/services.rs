@@ -95,14 +95,13 @@ pub(crate) async fn request_restart(
     let expectation = Expectation::of_service(&before, service);
     let end = match outcome(client, &expectation, &accepted.value, limit, progress).await {
         Ok(end) => end.unwrap_or(accepted),
-        // The volumes may be empty although the service has failed.
-        Err(failure) if empty_volumes => {
+        // Files may be gone although the service has failed.
+        Err(failure) => {
             let now = read_space(client, &before.id).await;
             let code = failure.code().to_owned();
-            let hints = now.map(|now| undoing(&now.value, service)).unwrap_or_default();
+            let hints = now.map(|now| consequences(&now.value, service)).unwrap_or_default();
             return Err(hints.iter().fold(failure, |failure, hint| failure.with_hint(&code, hint)));
         }
-        Err(failure) => return Err(failure),
     };
     if empty_volumes && undoing(&end.value, service).is_empty() {
         return Err(Failure::operation(format!(
@@ -123,6 +122,12 @@ pub(crate) fn undoing(space: &Space, service: &str) -> Vec<String> {
         )
     };
     emptied.map(advice).collect()
+}
+
+/// Returns what the last restart of a service has done to files.
+fn consequences(space: &Space, service: &str) -> Vec<String> {
+    let loss = service_of(space, service).and_then(|one| one.loss.clone());
+    undoing(space, service).into_iter().chain(loss).collect()
 }
 
 /// Restarts a service, and prints the outcome.
@@ -147,7 +152,7 @@ pub(crate) async fn restart(
         }
         let state = service_of(space, service).map_or(ServiceState::Unknown, |one| one.state);
         let mut text = format!("Restarted service {shown} of {name} in {elapsed}; it is {state}\n");
-        for advice in undoing(space, service) {
+        for advice in consequences(space, service) {
             text += &format!("{}\n", clean(&advice));
         }
         text

@@ -36,6 +36,8 @@ pub struct Service {
     pub emptied: BTreeMap<String, String>,
     /// Why the home has not done all that this request has asked for.
     pub refusal: Option<String>,
+    /// Which services have lost their files outside volumes, because this request has replaced their containers.
+    pub loss: Option<String>,
 }
 
 /// The state of a service.

@@ -40,6 +40,7 @@ mod pause;
 mod pull;
 mod pulled;
 mod rescue;
+mod reuse;
 mod save;
 mod scratch;
 mod separation;
@@ -234,7 +235,7 @@ impl Docker {
 
     async fn read_log(&self, container: &str, bytes: usize) -> EngineResult<Vec<u8>> {
         let mut last = self.client().await?.output(container, bytes.min(MAX_LOG)).await?;
-        // A system also has the output of its earlier starts.
+        // A system or a service also has the output of its earlier starts.
         if let Some(at) =
             last.windows(START_LINE.len()).rposition(|line| line == START_LINE.as_bytes())
         {

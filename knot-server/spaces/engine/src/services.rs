@@ -93,6 +93,20 @@ pub trait Services: Send + Sync {
         })
     }
 
+    /// Like [`Services::introduce_services`], and gives these services the current addresses of the other `hosts`. A
+    /// container that has run before has those of its first start.
+    ///
+    /// # Errors
+    /// The engine fails.
+    fn introduce_services_among<'a>(
+        &'a self,
+        instance: &'a Instance,
+        services: &'a [(Neighbour, Service)],
+        _hosts: &'a BTreeMap<String, IpAddr>,
+    ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
+        self.introduce_services(instance, services)
+    }
+
     /// Like [`Services::announce_services`], with the addresses of the services and the numbers of their ports.
     ///
     /// # Errors
@@ -143,7 +157,8 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// Stops the services of an instance that have these names, so that they can start again. Systems keep their files.
+    /// Stops the services of an instance that have these names, so that they can start again. A service keeps its
+    /// container if that start has the same settings, apart from addresses. A system always keeps its files.
     ///
     /// # Errors
     /// The engine fails, or cannot stop a single service.

@@ -20,6 +20,7 @@ mod isolation;
 mod nomad_jobs;
 mod nomad_sharing;
 mod nomad_volumes;
+mod services;
 mod sweep;
 mod trial;
 

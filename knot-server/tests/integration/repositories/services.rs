@@ -126,7 +126,10 @@ services:
 
     // Only the services start again, and the one that has failed gets its name back.
     scene.shell(&space, "touch /tmp/mark");
-    scene.knot(&format!("space restart {space} --service db"));
+    in_db("touch /tmp/own");
+    let restarted = scene.knot(&format!("space restart {space} --service db"));
+    assert!(!restarted.contains("are gone"), "{restarted}");
+    assert_eq!(in_db("ls /tmp/own"), "/tmp/own\n");
     scene.knot(&format!("space restart {space} --service cache"));
     assert_eq!(follower.sees("warm\r\n"), "warm\r\n");
     assert_eq!(scene.shell(&space, "rm /tmp/mark; wget -qO- cache:6379/starts"), start.repeat(3));
@@ -134,8 +137,46 @@ services:
     let shown = scene.knot(&format!("space show {space}"));
     assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
-    assert_has(emptied, &["knot volume reattach", "restarts the whole space"]);
+    assert_has(emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_service_restarts_in_its_container_with_current_addresses_and_binds() {
+    let Some(scene) = Scene::shared() else { return };
+    let file = "services:
+  app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app']}
+  web:
+    image: IMAGE
+    user: dev
+    volumes: ['../public:/srv']
+    command: [sh, -c, 'grep -w late /etc/hosts >> /tmp/starts; echo began; exec httpd -f -p 8080 -h /srv']
+  late: {image: IMAGE, depends_on: [web], command: httpd -f -p 7000}
+  guest:
+    image: IMAGE
+    network_mode: service:web
+    command: [sh, -c, 'echo run >> /tmp/runs; exec httpd -f -p 7001 -h /tmp']
+";
+    let file = file.replace("IMAGE", &scene.image);
+    scene.commit(&with_compose(json!({})), &[(COMPOSE, &file), ("public/page", "old\n")]);
+    let space = scene.create_saved();
+    let serves = |address: &str, expected: &str| {
+        let read = format!("wget -qO- {address} || true");
+        eventually(address, || (scene.shell(&space, &read) == expected).then_some(()));
+    };
+    serves("web:8080/page", "old\n");
+    scene.shell(&space, "rm -r public; mkdir public; echo new > public/page");
+
+    scene.knot(&format!("space restart {space} --service web"));
+    serves("web:8080/page", "new\n");
+    serves("web:7001/runs", "run\nrun\n");
+    let starts = scene.knot(&format!("exec {space} --service web -- cat /tmp/starts"));
+    assert_eq!(
+        starts,
+        format!("255.255.255.255\tlate\n{}", scene.shell(&space, "grep -w late /etc/hosts"))
+    );
+    assert_eq!(scene.knot(&format!("logs {space} --service web")), "began\n");
 }
 
 #[test]
@@ -197,7 +238,8 @@ fn a_restarted_service_has_todays_secrets_and_the_applied_settings() {
         TerminalUser::at(&mut scene.command(&["logs", space.as_str(), "--service", "db", "-f"]));
     follower.sees("word=***.");
     send(Method::PATCH, Some(json!({"value": "second-secret"})));
-    restarts_with("db", "second-secret");
+    assert_has(scene.knot(&restart("db")), &["files outside volumes are gone in db"]);
+    assert_has(scene.knot(&read("db")), &["WORD=second-secret\n"]);
     follower.sees("word=***.");
 
     apply("newer");

@@ -19,6 +19,8 @@ pub(super) struct ServiceRow {
     pub(super) icon: &'static str,
     /// Why the home has not done all that the last restart has asked for.
     pub(super) refusal: Option<String>,
+    /// The files that the last restart has discarded.
+    pub(super) loss: Option<String>,
     pub(super) ports: Vec<ServicePort>,
     /// The path of the page with a terminal.
     pub(super) terminal: Option<String>,
@@ -66,6 +68,7 @@ pub(super) fn rows(visit: &SpaceVisit, ports: &Ports) -> Vec<ServiceRow> {
             tone,
             icon,
             refusal: service.refusal.clone(),
+            loss: service.loss.clone(),
             ports: own,
             terminal: (may_run && row.has_terminal()).then(|| service_page(&row.id, &service.name)),
             may_restart,

@@ -29,7 +29,7 @@ pub(crate) fn recorded(space: &Space, status: &SpaceStatus) -> Vec<Service> {
         service.detail = problem.filter(|_| has_trouble).map(|one| one.message.clone());
         service.name.clone_from(name);
         (service.volumes, service.restarts) = (own.volumes, own.restarts);
-        (service.emptied, service.refusal) = (own.emptied, own.refusal);
+        (service.emptied, service.refusal, service.loss) = (own.emptied, own.refusal, own.loss);
         service
     };
     let mut all = Vec::from_iter(workspace.services.iter().map(show));

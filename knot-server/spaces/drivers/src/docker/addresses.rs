@@ -62,11 +62,7 @@ impl Docker {
             Place::Beside(other) => container.network = format!("container:{other}"),
             Place::Own(space) => {
                 let hosts = &spec.container.hosts;
-                let line = |(name, address): (&String, &IpAddr)| {
-                    format!("{name}:{}", if address.is_loopback() { space.ip } else { *address })
-                };
-                let lines = hosts.iter().filter(|(name, _)| *name != "localhost").map(line);
-                let mut lines = Vec::from_iter(lines);
+                let mut lines = host_lines(hosts, space.ip);
                 if !hosts.contains_key(&spec.name) {
                     lines.push(format!("{}:127.0.0.1", spec.name));
                 }
@@ -88,6 +84,14 @@ impl Docker {
             }
         }
     }
+}
+
+/// Returns the host names for a service with its own address, each `NAME:ADDRESS`. Loopback stands for the `space`.
+pub(super) fn host_lines(hosts: &BTreeMap<String, IpAddr>, space: IpAddr) -> Vec<String> {
+    let line = |(name, address): (&String, &IpAddr)| {
+        format!("{name}:{}", if address.is_loopback() { space } else { *address })
+    };
+    hosts.iter().filter(|(name, _)| *name != "localhost").map(line).collect()
 }
 
 /// Returns the host name of a service. Programs such as RabbitMQ name their data after its first part, so that is the

@@ -115,6 +115,18 @@ impl Docker {
 }
 
 impl Binds {
+    /// Describes what these binds leave in a container.
+    pub(super) fn outline(&self) -> Vec<String> {
+        let links = self.links.iter().map(|(link, to)| format!("link {link} {to}"));
+        let copy = |one: &Copy| format!("copy {} {}", one.target, one.is_directory);
+        links.chain(self.copies.iter().map(copy)).collect()
+    }
+
+    /// Leaves out the links, for a container that has them. Copies are renewed at each start.
+    pub(super) fn skip_links(&mut self) {
+        self.links.clear();
+    }
+
     pub(super) async fn complete(
         self,
         client: &Client,

@@ -14,7 +14,11 @@ use bollard::models::{
     RestartPolicyNameEnum,
 };
 use knot_core::{
-    agent::{RUNTIME_PATH, trial::Limits, workspace::Restart},
+    agent::{
+        RUNTIME_PATH,
+        trial::Limits,
+        workspace::{Restart, digest},
+    },
     model::{Port, Protocol},
 };
 use knot_engine::{
@@ -67,6 +71,8 @@ pub(super) struct Container<'a> {
     pub(super) mounts: Vec<Mount>,
     /// The system that the container will keep.
     pub(super) system: Option<SystemLabels>,
+    /// The [hash](Self::service_hash) of a service that is not a system.
+    pub(super) service_settings: Option<String>,
     /// Whether its limits may change later. Its shared memory cannot, so that does not follow them.
     pub(super) is_adjustable: bool,
     /// The container whose root is among its mounts.
@@ -134,6 +140,7 @@ impl<'a> Container<'a> {
             sysctls: None,
             mounts,
             system: None,
+            service_settings: None,
             is_adjustable: false,
             visited_root: None,
         }
@@ -167,6 +174,18 @@ impl<'a> Container<'a> {
         body
     }
 
+    /// Returns a hash of all that a service can change only with a new container. `binds` describes those that are not mounts.
+    pub(super) fn service_hash(&self, owner: Owner, binds: &[String]) -> EngineResult<String> {
+        let mut body = self.fixed_settings(owner);
+        // Each run gets the current ones with its attendant.
+        if let Some(host) = body.host_config.as_mut() {
+            host.extra_hosts = None;
+        }
+        let mut all = serde_json::to_value((body, &self.image, binds))?;
+        all.sort_all_objects();
+        Ok(digest(all.to_string().as_bytes()))
+    }
+
     /// Returns the settings that an adjustable container can change.
     pub(super) fn limits(&self) -> ContainerUpdateBody {
         let (processes, memory, cpus) = self.role.limits();
@@ -187,6 +206,9 @@ impl<'a> Container<'a> {
             labels.insert(labels::SYSTEM.to_owned(), id.to_string());
             labels.insert(labels::SYSTEM_ORIGIN.to_owned(), origin.clone());
             labels.insert(labels::SYSTEM_SETTINGS.to_owned(), settings.clone());
+        }
+        if let Some(settings) = &self.service_settings {
+            labels.insert(labels::SERVICE_SETTINGS.to_owned(), settings.clone());
         }
         let log = [("max-size", "2m"), ("max-file", "2")];
         let ((mut body, mut host), limits) =

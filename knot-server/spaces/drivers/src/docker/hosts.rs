@@ -1,6 +1,7 @@
 //! Changes the host names in the running containers of a space.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
@@ -11,7 +12,7 @@ use knot_engine::{Error, Instance, Neighbour, Service};
 
 use super::{
     Docker,
-    addresses::may_be_apart,
+    addresses::{host_lines, may_be_apart},
     agent::AGENT_PATH,
     engine::{Client, EngineResult},
     service_lists::running,
@@ -26,20 +27,25 @@ const ADD_HOSTS: &str = "--add-hosts";
 pub(super) const HOSTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Docker {
-    /// Gives all containers the names of new services, and returns the ports of their attendants.
+    /// Gives all containers the names of new services, and returns the ports of their attendants. The new services also
+    /// get the other `hosts`.
     pub(super) async fn introduce(
         &self,
         instance: &Instance,
         services: &[(Neighbour, Service)],
+        hosts: &BTreeMap<String, IpAddr>,
     ) -> Result<Vec<Option<u16>>, Error> {
         let mut words = Vec::<String>::new();
         for (Neighbour { names, address, .. }, _) in services {
             words.extend(names.iter().map(|name| format!("{name}:{address}")));
         }
         let words = words.join(" ");
-        let space = self.address_of(&instance.id.0).await?;
-        let space = space.map(|space| space.ip.to_string()).unwrap_or_default();
-        let attend = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, words.clone()];
+        let space = self.address_of(&instance.id.0).await?.map(|space| space.ip);
+        // Of two words with one name, the later one counts.
+        let mut all = space.map(|space| host_lines(hosts, space)).unwrap_or_default();
+        all.push(words.clone());
+        let space = space.map(|space| space.to_string()).unwrap_or_default();
+        let attend = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, all.join(" ")];
         let add = [AGENT_PATH.to_owned(), ADD_HOSTS.to_owned(), words];
         let failed = self.failed("set the names of services");
         let client = self.client().await.map_err(failed)?;

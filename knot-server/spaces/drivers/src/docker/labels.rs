@@ -15,6 +15,8 @@ pub(super) const SERVICE_SPACE: &str = "knot.service.space";
 pub(super) const SERVICE_CONTAINER: &str = "knot.service.container";
 /// The id of the server that created a service.
 pub(super) const SERVICE_HOME: &str = "knot.service.home";
+/// A hash of the settings of a service that is not a system.
+pub(super) const SERVICE_SETTINGS: &str = "knot.service.settings";
 /// Marks a service that starts again when it ends.
 pub(super) const SUPERVISED: &str = "knot.service.supervised";
 /// The id of the container that a gate serves.

@@ -1,6 +1,7 @@
 //! Services: containers that run next to the container of a space.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
@@ -31,6 +32,7 @@ use super::{
     labels::{SERVICE, SERVICE_CONTAINER, SUPERVISED, label},
     names::{SystemName, service_name},
     ownership::Ownership,
+    reuse,
     service_lists::{of_instance, of_space, running},
     stop, supervision, volume,
 };
@@ -52,7 +54,8 @@ impl Docker {
     ) -> EngineResult<()> {
         let services = of_instance(client, instance).await?;
         let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
-        end_all(client, &ids, grace).await
+        stop_all(client, &ids, grace).await?;
+        dismiss_all(client, &ids).await
     }
 
     async fn bring_up_service(
@@ -69,10 +72,11 @@ impl Docker {
             // Other services of the space may start at the same time.
             let _guard = self.locks.lock(instance.labels.space).await;
             // The service of a container that has vanished may still use the volumes.
-            let mut old = of_space(&client, instance.labels.space).await?;
-            old.retain(|one| label(one, SERVICE_CONTAINER) != Some(&instance.id.0));
+            let all = of_space(&client, instance.labels.space).await?.into_iter();
+            let (own, old): (Vec<_>, Vec<_>) =
+                all.partition(|one| label(one, SERVICE_CONTAINER) == Some(&instance.id.0));
             let old = Vec::from_iter(old.into_iter().filter_map(|one| one.id));
-            dismiss_all(&client, &old).await
+            dismiss_all(&client, &old).await.map(|()| own)
         };
         let in_use = async {
             let details = client.inspect(&instance.id.0).await.ok().flatten();
@@ -80,7 +84,7 @@ impl Docker {
         };
         let (dismissed, in_use, image) =
             tokio::join!(dismissed, in_use, image::ensure(&client, &spec.container, progress));
-        dismissed.map_err(failed)?;
+        let existing = dismissed.map_err(failed)?;
         let image = image?;
         let system = match &spec.container.system {
             Some(system) => {
@@ -92,20 +96,18 @@ impl Docker {
         let mut container = self.service_container(instance, spec, &image.id);
         authorities::set_variables(container.program.env.get_or_insert_default(), &image.variables);
         // A system has the agent anyway, and gets its command at each start.
-        let is_supervised = supervision::is_wanted(spec) && system.is_none();
-        let agent =
+        let mut agent =
             system.is_none().then(|| self.agent_source(&spec.container, &Ownership::default()));
-        if is_supervised {
-            container.program.entrypoint = Some(supervision::command(spec, &image));
+        if system.is_none() {
+            container.program.entrypoint = Some(reuse::command(spec, &image, &place));
             container.program.cmd = Some(Vec::new());
         }
         let mounts = &mut container.mounts;
         // Two services may create the same missing source.
         let guard = self.locks.lock(instance.labels.space).await;
         let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
-        let binds = binds.await.map_err(failed)?;
+        let mut binds = binds.await.map_err(failed)?;
         drop(guard);
-        mounts.extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
         self.place_service(&mut container, spec, place);
         let id = match system {
             Some(system) => {
@@ -115,9 +117,24 @@ impl Docker {
                 self.resolve_mount_points(&client, &image, &mut container.mounts)
                     .await
                     .map_err(failed)?;
-                let name = service_name(&spec.name, &instance.id.0);
-                let created = container.create(&client, self.owner, &name).await;
-                created.map_err(|failure| self.flavour.create(failure))?
+                // The volume with the agent does not count: each run of a server has another one.
+                let settings =
+                    container.service_hash(self.owner, &binds.outline()).map_err(failed)?;
+                let kept = reuse::keep_or_remove(&client, &existing, &spec.name, &settings).await;
+                if let Some(id) = kept.map_err(failed)? {
+                    agent = None;
+                    binds.skip_links();
+                    reuse::mark(&client, &id, progress).await;
+                    id
+                } else {
+                    container.service_settings = Some(settings);
+                    container
+                        .mounts
+                        .extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
+                    let name = service_name(&spec.name, &instance.id.0);
+                    let created = container.create(&client, self.owner, &name).await;
+                    created.map_err(|failure| self.flavour.create(failure))?
+                }
             }
         };
         let started = async {
@@ -233,7 +250,16 @@ impl Services for Docker {
         instance: &'a Instance,
         services: &'a [(Neighbour, Service)],
     ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
-        Box::pin(self.introduce(instance, services))
+        Box::pin(async move { self.introduce(instance, services, &BTreeMap::new()).await })
+    }
+
+    fn introduce_services_among<'a>(
+        &'a self,
+        instance: &'a Instance,
+        services: &'a [(Neighbour, Service)],
+        hosts: &'a BTreeMap<String, IpAddr>,
+    ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
+        Box::pin(self.introduce(instance, services, hosts))
     }
 
     fn announce_neighbours<'a>(
@@ -286,13 +312,17 @@ impl Services for Docker {
             let client = self.client().await.map_err(failed)?;
             let mut services = of_instance(&client, instance).await.map_err(failed)?;
             services.retain(|one| label(one, SERVICE).is_some_and(|name| names.contains(name)));
-            let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
+            let ids = Vec::from_iter(services.iter().filter_map(|service| service.id.clone()));
             // A backup may have paused one.
             let mut guards = Vec::new();
             for id in &ids {
                 guards.push(self.paused.keep_running(id).await);
             }
-            Ok(end_all(&client, &ids, grace).await.map_err(failed)?)
+            stop_all(&client, &ids, grace).await.map_err(failed)?;
+            // A system only loses its claim. The next start decides about any other container.
+            services.retain(|one| SystemName::among(one.names.as_ref()).is_some());
+            let systems = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
+            Ok(dismiss_all(&client, &systems).await.map_err(failed)?)
         })
     }
 
@@ -463,10 +493,9 @@ impl Services for Docker {
     }
 }
 
-/// Stops services at the same time, and dismisses them.
-async fn end_all(client: &Client, ids: &[String], grace: Duration) -> EngineResult<()> {
-    try_join_all(ids.iter().map(|id| client.stop(id, grace))).await?;
-    dismiss_all(client, ids).await
+/// Stops services at the same time.
+async fn stop_all(client: &Client, ids: &[String], grace: Duration) -> EngineResult<()> {
+    try_join_all(ids.iter().map(|id| client.stop(id, grace))).await.map(drop)
 }
 
 /// Dismisses services. Podman refuses to remove one while another has its network, so a failure is retried once.

@@ -5,11 +5,11 @@ use knot_engine::ServiceSpec;
 
 use super::{agent::AGENT_PATH, image::Image};
 
-pub(super) fn is_wanted(spec: &ServiceSpec) -> bool {
+fn is_wanted(spec: &ServiceSpec) -> bool {
     spec.container.restart != Restart::Never
 }
 
-/// Returns the first process of a service, with its arguments.
+/// Returns the program of a service or its supervisor, with the arguments.
 pub(super) fn command(spec: &ServiceSpec, image: &Image) -> Vec<String> {
     let policy = serde_json::to_string(&spec.container.restart).ok().filter(|_| is_wanted(spec));
     let supervisor = policy.map(|policy| [AGENT_PATH.to_owned(), SUPERVISE.to_owned(), policy]);

@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
         let mut tail = Tail::default();
         while let Some(record) = records.next().await {
             let record = record?;
-            // A system also has the output of its earlier starts.
+            // A container also has the output of its earlier starts.
             if record.bytes == START_LINE.as_bytes() {
                 tail = Tail::default();
             }

@@ -79,8 +79,9 @@ impl Directory<'_> {
                 self.release(&name).await;
             }
         }
-        let Self { engine, instance, .. } = *self;
-        let attendants = engine.introduce_services(instance, new).await?;
+        let Self { engine, instance, addresses, .. } = *self;
+        let hosts = addresses.hosts_apart(&self.hosts);
+        let attendants = engine.introduce_services_among(instance, new, &hosts).await?;
         for ((one, service), attendant) in new.iter().zip(attendants) {
             self.note(&one.names, one.address);
             let mut neighbour = one.clone();

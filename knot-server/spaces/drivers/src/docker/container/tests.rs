@@ -163,3 +163,24 @@ fn the_system_of_a_service_has_the_settings_of_release_0_2() {
     });
     assert_eq!(hashed(driver.service_container(&instance, &spec, "image")), expected);
 }
+
+#[test]
+fn a_service_needs_a_new_container_for_any_change_except_that_of_addresses() {
+    let (driver, (spec, instance)) = (Docker::new(OWNER, None, &[]), service());
+    let hash = |binds: &[String], change: fn(&mut Container<'_>)| {
+        let mut container = driver.service_container(&instance, &spec, "image");
+        change(&mut container);
+        container.service_hash(OWNER, binds).unwrap()
+    };
+    let first = hash(&[], |_| {});
+    assert_eq!(hash(&[], |one| one.hosts = Some(vec!["web:10.0.0.2".to_owned()])), first);
+    for other in [
+        hash(&[], |one| one.image.push('2')),
+        hash(&[], |one| one.network.push('2')),
+        hash(&[], |one| one.program.env = Some(vec!["WORD=secret".to_owned()])),
+        hash(&[], |one| one.mounts[0].source = Some("empty".to_owned())),
+        hash(&["link".to_owned()], |_| {}),
+    ] {
+        assert_ne!(other, first);
+    }
+}

@@ -41,7 +41,7 @@ impl Worker {
         let context = Arc::clone(&self.context);
         let driver = context.engines.driver(*platform);
         let driver = driver.ok_or_else(|| EditError::Refused("the engine is gone".to_owned()))?;
-        // A wait would take the old container's end for a failure. The other services get new ones.
+        // A wait would take the end of the old run for a failure. The other services get new ones.
         self.service_waits.clear();
         self.check_services_soon();
         let restarter = Restarter { context: &context, driver, instance };

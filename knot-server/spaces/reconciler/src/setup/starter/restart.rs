@@ -1,6 +1,6 @@
 //! Restarts a service of a running space, with the steps of its first start.
 //!
-//! The worker replaces the containers itself. A task then waits for each health check, and leaves the record to the worker.
+//! The worker stops and starts the containers itself. A task then waits for each health check, and leaves the record to the worker.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -88,7 +88,7 @@ impl<'a> Restarter<'a> {
             reporter.update_service(name, |own| own.refusal = Some(line(&why, MAX_PROBLEM_LEN)));
         };
         reporter.update_service(name, |own| {
-            (own.restarts, own.refusal) = (own.restarts.saturating_add(1), None);
+            (own.restarts, own.refusal, own.loss) = (own.restarts.saturating_add(1), None, None);
             own.emptied.clear();
         });
         let Some((engine, mut startup, reached)) = self.load() else {
@@ -152,7 +152,12 @@ impl<'a> Restarter<'a> {
             }
         }
         let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
+        let before = starter.containers(&group).await;
         let announced = starter.start_again(&group).await;
+        if let Some(loss) = describe_loss(&before, &starter.containers(&group).await) {
+            progress.line(&loss);
+            reporter.update_service(name, |own| own.loss = Some(line(&loss, MAX_PROBLEM_LEN)));
+        }
         kept::store(context, &starter);
         if let Err(error) = announced {
             refuse(format!("the space has not learned its address: {error}; restart it again"));
@@ -274,7 +279,27 @@ impl Startup {
 }
 
 impl Starter<'_> {
-    /// Starts services whose containers are gone, and tells the agent.
+    /// Returns the ids of the containers of a group by name, without those of systems. Asks the engine only about
+    /// services that have failed or finished.
+    async fn containers(&self, group: &[String]) -> BTreeMap<String, String> {
+        let mut found = BTreeMap::new();
+        for (spec, _) in &self.startup.services {
+            if !group.contains(&spec.name) || spec.container.system.is_some() {
+                continue;
+            }
+            let id = match (self.states.get(&spec.name), self.engine.log_reader()) {
+                (Some(State::Started(one) | State::Healthy(one)), _) => Some(one.id.clone()),
+                (_, Some(reader)) => {
+                    reader.containers(self.instance).await.unwrap_or_default().remove(&spec.name)
+                }
+                (_, None) => None,
+            };
+            found.extend(id.map(|id| (spec.name.clone(), id)));
+        }
+        found
+    }
+
+    /// Starts services that have been stopped, and tells the agent.
     async fn start_again(&mut self, group: &[String]) -> Result<(), Error> {
         let (startup, mut gone) = (self.startup, Vec::new());
         self.directory.neighbours.retain(|(one, _)| {
@@ -285,7 +310,7 @@ impl Starter<'_> {
             !is_gone
         });
         self.directory.note(&gone, NOWHERE);
-        // The new containers must not get the addresses of services that have ended since the start.
+        // They must not get the addresses of other services that have ended since the start.
         for ended in self.engine.ended_services(self.instance).await.unwrap_or_default() {
             self.directory.release(&ended.name).await;
         }
@@ -331,6 +356,21 @@ impl Starter<'_> {
         }
         Ok(())
     }
+}
+
+/// Names the services that no longer have the containers from `before` a restart, if there are any.
+fn describe_loss(
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Option<String> {
+    let replaced = before.iter().filter(|(name, id)| after.get(*name) != Some(*id));
+    let names = Vec::from_iter(replaced.map(|(name, _)| name.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "files outside volumes are gone in {names}: the restart needed a new container, as other secrets, \
+             images or volumes do; to keep such files, use a volume or `persist: all`"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -391,6 +431,18 @@ mod tests {
             assert_eq!(startup.phase_of(name, Some(&state)), expected, "{name}");
         }
         assert_eq!(startup.phase_of("dump", Some(&State::Failed)), Settled);
+    }
+
+    #[test]
+    fn a_loss_names_each_service_whose_container_is_replaced_or_gone() {
+        let ids = |all: &[(&str, &str)]| {
+            BTreeMap::from_iter(all.iter().map(|&(name, id)| (name.to_owned(), id.to_owned())))
+        };
+        let before = ids(&[("db", "1"), ("dump", "2"), ("tunnel", "3")]);
+        assert_eq!(describe_loss(&before, &before), None);
+        assert_eq!(describe_loss(&ids(&[]), &before), None);
+        let loss = describe_loss(&before, &ids(&[("db", "1"), ("dump", "4")])).unwrap();
+        assert!(loss.contains(" in dump, tunnel: "), "{loss}");
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl<S: Deref<Target = Space>, T: Deref<Target = Template>> Observation<S, T> {
         self.status.workspace.as_ref()?.service_states.iter().find_map(|(name, service)| {
             let request = space.service_restarts.get(name).copied();
             let request = request.filter(|one| one.is_pending(self.status.generation, service));
-            // The worker decides nothing while it replaces a container.
+            // The worker decides nothing while it restarts a container.
             let is_interrupted = service.phase == ServicePhase::Restarting;
             (is_interrupted || request.is_some())
                 .then(|| Action::RestartService(name.clone(), request.filter(|_| !is_interrupted)))

@@ -1,0 +1,49 @@
+//! Begins each run of a service that is not a system, and then becomes the service's program.
+//!
+//! At each start, an engine writes the `/etc/hosts` that the container was created with. In a later run, those addresses
+//! are out of date, and programs such as nginx read them only once. The service's user may be unable to change the
+//! file, so this process waits until the `attendant` has.
+
+use std::{
+    ffi::OsString,
+    io::{self, Write as _},
+    os::unix::process::CommandExt as _,
+    path::Path,
+    process::{Command, ExitCode},
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+pub use knot_protocol::agent::workspace::BEGIN_SERVICE;
+use knot_protocol::agent::{system::START_LINE, workspace::RESTARTED_PATH};
+
+use crate::hosts;
+
+/// How long the home may take to start the attendant.
+const HOSTS_LIMIT: Duration = Duration::from_secs(10);
+/// How often to check for that.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Carries out [`BEGIN_SERVICE`]. Returns only if the program cannot run.
+pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let (name, program) =
+        (arguments.next().unwrap_or_default(), arguments.next().unwrap_or_default());
+    if Path::new(RESTARTED_PATH).exists() {
+        io::stderr().write_all(START_LINE.as_bytes()).ok();
+        wait_for_address(&name.to_string_lossy());
+    }
+    let error = Command::new(&program).args(arguments).exec();
+    writeln!(io::stderr(), "knot-agent: cannot run `{}`: {error}", program.display()).ok();
+    ExitCode::from(127)
+}
+
+/// Waits while the service's own name has the unspecified address. The attendant changes all names at once.
+#[allow(clippy::disallowed_methods, reason = "it polls for a condition, and needs no runtime")]
+fn wait_for_address(name: &str) {
+    let began = Instant::now();
+    while hosts::address_of(name).is_some_and(|address| address.is_unspecified())
+        && began.elapsed() < HOSTS_LIMIT
+    {
+        sleep(POLL_INTERVAL);
+    }
+}
