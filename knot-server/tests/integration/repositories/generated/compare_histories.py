@@ -10,12 +10,12 @@ from itertools import product
 
 import differences
 from compare import Verdict
-from histories import IMAGE_VOLUMES, INITIAL, PORT, History, Step
+from histories import IMAGE_VOLUMES, INITIAL, PORT, Action, History, Step
 from runs import Failure, Site
 from sides import Expectation, KnotSide, compose_side, knot_side, template_name
 
-# Together, these have each action and each interlude.
-DEFAULT_SEED = 47
+# Together, these have each action and each interlude, and both kinds of restart without `persist: all`.
+DEFAULT_SEED = 25
 DEFAULT_COUNT = 3
 # A history often waits for an engine.
 JOBS_PER_CORE = 2
@@ -38,15 +38,18 @@ def expect(site: Site, history: History) -> list[Expectation]:
         for one in step.services:
             needed = ["is running", f"has the files of {one.image},", f"reaches app:{PORT} app", f"resolves app:{PORT} app"]
             needed += [f"reads {path}/rows:" for path in one.volumes() if step.writes_rows]
+            needed += [f"remembers step-{history.number(step) - 1}"] if step.action == Action.RESTART else []
             for start in needed:
                 if not any(fact.startswith(f"{one.name} {start}") for fact in expected.facts):
                     raise Failure(f"after `{step}`, no fact begins with `{one.name} {start}`: {sorted(expected.facts)}")
     return expectations
 
 
-def compare(knot: KnotSide, step: Step, expected: Expectation, facts: set[str]) -> list[str]:
+def compare(knot: KnotSide, step: Step, expected: Expectation, facts: set[str], has_notes: bool) -> list[str]:
     """Returns the differences."""
     different = differences.comparable(expected.facts ^ facts, step.services)
+    if not has_notes:
+        different = differences.without_notes(different)
     lines = [f"only {'knot:   ' if fact in facts else 'Compose:'} {fact}" for fact in sorted(different)]
     if expected.unmounted_rows:
         lines += [f"no unused volume has the row {row}" for row in sorted(expected.unmounted_rows - knot.unused_rows())]
@@ -64,11 +67,13 @@ def judge(site: Site, history: History) -> tuple[Verdict, list[str]]:
         with knot_side(site, history) as knot:
             for number, (step, expected) in enumerate(zip(history.steps, expectations, strict=True)):
                 place = f"step {number}"
-                lines = compare(knot, step, expected, knot.play(step))
+                has_notes = differences.keeps_the_same_containers(step, history.persists_all)
+                lines = compare(knot, step, expected, knot.play(step), has_notes)
                 if step.interlude and not lines:
                     place = f"the interlude of step {number}"
                     expected.facts = {fact for fact in expected.facts if not fact.endswith(" has restarted")}
-                    lines = compare(knot, step, expected, knot.interrupt(step))
+                    # It stops the space, which promises only volumes.
+                    lines = compare(knot, step, expected, knot.interrupt(step), has_notes=False)
                 if lines:
                     return Verdict.DIFFERENT, [f"after {place}:", *lines, knot.space("show")]
     except Failure as failure:

@@ -1,6 +1,6 @@
 """The deliberate differences from Compose that a history can meet. `docs/src/compose.md` names each one."""
 
-from histories import PORT, Service, Services, Volume
+from histories import PORT, Action, Service, Services, Step, Volume
 
 
 def restarting_with(restarted: list[Service], services: Services) -> list[str]:
@@ -11,6 +11,20 @@ def restarting_with(restarted: list[Service], services: Services) -> list[str]:
 def comparable(facts: set[str], services: Services) -> set[str]:
     """Leaves out who answers the name of a service that shares an address. Only knot knows such a name."""
     return {fact for fact in facts if not any(one.host and f" {one.name}:{PORT} " in fact for one in services)}
+
+
+def keeps_the_same_containers(step: Step, persists_all: bool) -> bool:
+    """Returns whether both sides keep the same files outside volumes in a step.
+
+    A rebuild resets each container, and Compose only the changed ones. Empty volumes need new containers on both sides,
+    but `persist: all` carries the files over.
+    """
+    return step.action != Action.REBUILD and not (step.action == Action.EMPTY and persists_all)
+
+
+def without_notes(facts: set[str]) -> set[str]:
+    """Leaves out the files outside volumes."""
+    return {fact for fact in facts if " remembers " not in fact}
 
 
 def compose_keeps_a_removed_mount(before: Services, after: Services) -> bool:

@@ -15,6 +15,8 @@ NAMES = ["db", "postgres", "cache", "worker"]
 IMAGE_VOLUMES = {"tool-1": None, "tool-2": None, "store-1": "/srv/store/data", "store-2": "/srv/store"}
 # Each image has this file, so a new volume gets it.
 INITIAL = "/srv/store/data/initial"
+# A file outside all volumes. Each report shows it, and then writes it again.
+NOTE = "/note"
 VOLUME_NAMES = ["rows", "files"]
 NAMED_PATHS = ["/data", "/srv/store/data", "/srv/store"]
 ANONYMOUS_PATHS = ["/cache", "/spool"]
@@ -233,12 +235,16 @@ class History:
         self.edited = tuple(replace(one, host=host) if one.host == old.name else one for one in kept)
         return text
 
+    def number(self, step: Step) -> int:
+        return next(n for n, one in enumerate(self.steps) if one is step)
+
     def probe(self, step: Step, first: list[Request]) -> list[str]:
         """Returns the command that sends these requests and then prints the reports of all containers, if `app` runs it."""
         services = step.services
         requests = [(one, ["true"]) for one in services] + first
         for one in services:
             requests.append((one, ["describe", *(f"{path}/rows" for path in NAMED_PATHS + ANONYMOUS_PATHS)]))
+            requests.append((one, ["note", NOTE, f"step-{self.number(step)}"]))
             requests.append((one, ["look_up", str(PORT), *self.host_names]))
         requests.append((services[0], ["md5sum", f"{WORKSPACE}/{COMPOSE}", f"{WORKSPACE}/{CONFIG}"]))
         # The first container to start fills a shared volume.

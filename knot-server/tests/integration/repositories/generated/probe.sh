@@ -85,6 +85,12 @@ describe() { # file…
     grep -H . "$@" | sed 's/^/reads /'
 }
 
+# Prints what the previous request has left in a file, and replaces that.
+note() { # file, text
+    [ ! -e "$1" ] || echo "remembers $(cat "$1")"
+    echo "$2" >"$1" || echo "cannot write $1"
+}
+
 append() { # file, row…
     file=$1
     shift

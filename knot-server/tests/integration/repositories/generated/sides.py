@@ -28,7 +28,7 @@ def template_name(persists_all: bool, has_backups: bool) -> str:
 
 def step_command(history: History, step: Step, first: list[Request]) -> list[str]:
     """Returns the one command in `app` that edits the files of a step, writes its rows, and reports."""
-    requests, number = [*first], next(n for n, one in enumerate(history.steps) if one is step)
+    requests, number = [*first], history.number(step)
     for one in step.services if step.writes_rows else ():
         requests += [(one, ["append", f"{path}/rows", f"step-{number}-{one.name}{path}"]) for path in one.volumes()]
     files = [part for path, text in step.files if step.action == Action.EDIT for part in [f"{WORKSPACE}/{path}", text]]
