@@ -9,6 +9,7 @@
 
 mod addresses;
 mod agent;
+mod announcement;
 mod architecture;
 mod authorities;
 mod binds;
@@ -39,6 +40,7 @@ mod pause;
 mod pull;
 mod pulled;
 mod rescue;
+mod reuse;
 mod save;
 mod scratch;
 mod separation;
@@ -233,7 +235,7 @@ impl Docker {
 
     async fn read_log(&self, container: &str, bytes: usize) -> EngineResult<Vec<u8>> {
         let mut last = self.client().await?.output(container, bytes.min(MAX_LOG)).await?;
-        // A system also has the output of its earlier starts.
+        // A system or a service also has the output of its earlier starts.
         if let Some(at) =
             last.windows(START_LINE.len()).rposition(|line| line == START_LINE.as_bytes())
         {
@@ -397,7 +399,7 @@ impl Driver for Docker {
         json: &'a [u8],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("copy addresses into a container", move |client| async move {
-            services::tell(&client, instance, ADDRESSES_PATH, json).await
+            announcement::tell(&client, instance, ADDRESSES_PATH, json).await
         }))
     }
 
