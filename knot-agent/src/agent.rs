@@ -107,6 +107,9 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     let _quit = signal(SignalKind::quit()).map_err(Error::Runtime)?;
     let endpoint = link::endpoint().map_err(Error::Socket)?;
     let has_proxy = java::is_proxy_from_knot(&environment);
+    // In a development container, the files must be open to other users.
+    let is_container = launch.workspace.as_ref().is_some_and(|one| one.container.is_some());
+    let _directories = (!is_container && !launch.builder).then(crate::temporary::prepare);
     let _authorities = authorities::install(&mut environment);
     if launch.builder {
         tokio::select! {

@@ -145,9 +145,9 @@ impl Editor {
         let scratch = temporary::create(|parent| {
             access(parent, Access::WRITE_OK)?;
             let scratch = parent.join(&name);
-            temporary::check_socket(&scratch.join(SOCKET)).map(|()| scratch)
+            temporary::for_socket(&scratch, SOCKET).map(|_| scratch)
         });
-        let temporary = std::env::temp_dir().join(&name);
+        let temporary = temporary::for_programs().join(&name);
         let scratch = scratch.unwrap_or_else(|_| temporary.clone());
         let (data, copies) = (kept.join(DATA), Copies::new(&temporary));
         let (receiving, running) = (Semaphore::new(1), Mutex::default());
@@ -170,7 +170,9 @@ impl Editor {
         &self,
         releases: &BTreeMap<String, String>,
     ) -> Result<UnixStream, Unavailable> {
-        let (socket, end) = (self.scratch.join(SOCKET), Instant::now() + START_PATIENCE);
+        let scratch = temporary::for_socket(&self.scratch, SOCKET);
+        let scratch = scratch.as_ref().unwrap_or(&self.scratch);
+        let (socket, end) = (scratch.join(SOCKET), Instant::now() + START_PATIENCE);
         let mut running = self.running.lock().await;
         let mut starts = 0;
         loop {

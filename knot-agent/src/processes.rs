@@ -1,6 +1,10 @@
 //! The processes of the space, as `/proc` shows them.
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use rustix::process::{Pid, Signal};
 
@@ -54,6 +58,12 @@ impl Entry {
 /// Returns whether the agent is process 1 of a PID namespace that `/proc` shows.
 pub fn is_init() -> bool {
     std::process::id() == 1 && fs::read_link("/proc/self").is_ok_and(|own| own == Path::new("1"))
+}
+
+/// Returns the agent's directory in `/proc`, by a path that other processes can use too.
+pub(crate) fn own_directory() -> PathBuf {
+    let id = fs::read_link("/proc/self").unwrap_or_else(|_| std::process::id().to_string().into());
+    Path::new("/proc").join(id)
 }
 
 /// Returns the processes of the space, including the agent: all of its PID namespace if it has its

@@ -17,7 +17,7 @@ use knot_protocol::agent::{gate, workspace::GitSettings};
 use rustix::process::getuid;
 
 use super::{
-    directory::{Directory, for_shell, own_process},
+    directory::{Directory, for_shell},
     git_gate,
     git_http::{self, PARAMETERS_VARIABLE},
 };
@@ -230,7 +230,7 @@ impl Settings<'_> {
 /// Returns shell commands that set `p` to the agent's program.
 fn find_agent() -> String {
     // Only the agent's own user can use the second path, but it works even if the file is gone.
-    let running = own_process().join("exe");
+    let running = crate::processes::own_directory().join("exe");
     let file = env::current_exe().unwrap_or_else(|_| running.clone());
     format!("p={}; [ -x \"$p\" ] || p={}", for_shell(&file), for_shell(&running))
 }

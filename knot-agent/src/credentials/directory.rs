@@ -14,7 +14,7 @@ use std::{
 use rustix::process::getuid;
 use tokio::net::UnixListener;
 
-use crate::{program::is_executable, temporary};
+use crate::{processes::own_directory, program::is_executable, temporary};
 
 /// A directory of the agent, which is removed on drop.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Directory {
     ) -> io::Result<(UnixListener, PathBuf)> {
         let mut path = self.path.join(name);
         if temporary::check_socket(&path).is_err() {
-            path = own_process().join(format!("fd/{}/{name}", self.handle.as_raw_fd()));
+            path = own_directory().join(format!("fd/{}/{name}", self.handle.as_raw_fd()));
         }
         let listener = UnixListener::bind(&path)?;
         fs::set_permissions(&path, Permissions::from_mode(0o600))?;
@@ -73,7 +73,7 @@ impl Directory {
     pub(crate) fn link_agent(&self, name: &str) -> io::Result<PathBuf> {
         let path = self.path.join(name);
         let file = env::current_exe().ok().filter(|file| is_executable(file));
-        symlink(file.unwrap_or_else(|| own_process().join("exe")), &path)?;
+        symlink(file.unwrap_or_else(|| own_directory().join("exe")), &path)?;
         Ok(path)
     }
 
@@ -95,12 +95,6 @@ impl Drop for Directory {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.path);
     }
-}
-
-/// Returns the agent's directory in `/proc`, by a path that other processes can use too.
-pub(crate) fn own_process() -> PathBuf {
-    let id = fs::read_link("/proc/self").unwrap_or_else(|_| std::process::id().to_string().into());
-    Path::new("/proc").join(id)
 }
 
 /// Quotes a path as one word of a shell.

@@ -143,7 +143,7 @@ fn private_directory(usual: Option<PathBuf>) -> io::Result<PathBuf> {
     }
     crate::temporary::create(|parent| {
         let directory = parent.join(crate::temporary::unique_name());
-        crate::temporary::check_socket(&directory.join(NAME))?;
+        let directory = crate::temporary::for_socket(&directory, NAME)?;
         fs::create_dir_all(parent)?;
         create(&directory).map(|()| directory)
     })

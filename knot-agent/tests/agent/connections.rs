@@ -224,6 +224,26 @@ async fn a_unix_listener_leaves_no_file_behind() {
 }
 
 #[tokio::test]
+async fn an_unnamed_socket_is_no_temporary_file_even_if_the_agents_directory_has_a_long_path() {
+    let [temporary, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let long = own.path().join("long".repeat(30));
+    std::fs::create_dir(&long).unwrap();
+    for name in [knot_protocol::agent::RUNTIME_VARIABLE, "XDG_STATE_HOME"] {
+        let variables =
+            [("TMPDIR", temporary.path().to_str().unwrap()), (name, long.to_str().unwrap())];
+        let mut server = crate::fixture::Server::start(1, "a");
+        let _agent = crate::fixture::Agent::with(vec![server.address.clone()], &variables);
+        let (link, at) = (server.link().await, Target::Unix(String::new()));
+        let (_send, mut receive, answer) =
+            session(&link, Open::Listen { listener: Uuid::new_v4(), at, user: None }).await;
+        let Answer::Listening(Target::Unix(path)) = answer else { panic!("{answer:?}") };
+        assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0, "{path}");
+        let _client = UnixStream::connect(&path).await.unwrap();
+        next::<Incoming>(&mut receive).await;
+    }
+}
+
+#[tokio::test]
 async fn leftovers_do_not_block_a_unix_listener() {
     let (_server, _agent, link) = connected_agent().await;
     let directory = tempfile::tempdir().unwrap();

@@ -111,6 +111,16 @@ async fn an_editor_that_has_lost_its_socket_or_its_files_is_replaced() {
 }
 
 #[tokio::test]
+async fn the_editor_has_no_temporary_files_even_if_the_agents_directory_has_a_long_path() {
+    let state = tempfile::tempdir().unwrap();
+    let long = state.path().join("long".repeat(30));
+    let variables = [("XDG_STATE_HOME", long.to_str().unwrap())];
+    let Some(space) = Space::new("", &variables).await else { return };
+    let reply = space.visit().await.unwrap();
+    assert_eq!(fs::read_dir(reply["env"]["TMPDIR"].as_str().unwrap()).unwrap().count(), 0);
+}
+
+#[tokio::test]
 async fn a_start_is_tried_three_times() {
     let fail = "echo >>~/starts; n=$(wc -l <~/starts); [ $n -gt 4 ] || exit 1";
     let Some(space) = Space::new(fail, &[("LD_LIBRARY_PATH", "")]).await else { return };

@@ -230,8 +230,11 @@ async fn welcome(
     }
 }
 
-/// An agent process and its home directory. It is killed when dropped.
-pub(crate) struct Agent(pub(crate) Child, #[expect(dead_code, reason = "removed on drop")] TempDir);
+/// An agent process with its directories for the home and the state. It is killed when dropped.
+pub(crate) struct Agent(
+    pub(crate) Child,
+    #[expect(dead_code, reason = "removed on drop")] [TempDir; 2],
+);
 
 impl Agent {
     pub(crate) fn start(servers: &[&Server]) -> Self {
@@ -262,16 +265,17 @@ impl Agent {
         };
         // Login shells must not run the developer's profile: one that is killed in `pyenv init` leaves a
         // lock, for which every later shell waits a minute.
-        let home = tempfile::tempdir().unwrap();
+        let [home, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let child = Command::new(env!("CARGO_BIN_EXE_knot-agent"))
             .env("HOME", home.path())
+            .env("XDG_STATE_HOME", state.path())
             .env(LAUNCH_VARIABLE, serde_json::to_string(&launch).unwrap())
             .envs(environment.iter().copied())
             .stdin(Stdio::null())
             .stderr(log)
             .kill_on_drop(true)
             .spawn();
-        Self(child.unwrap(), home)
+        Self(child.unwrap(), [home, state])
     }
 
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {

@@ -8,6 +8,7 @@ use knot_protocol::{
     },
     clock::Timestamp,
 };
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -119,15 +120,27 @@ async fn each_terminal_and_window_sees_one_run_of_the_attach_command() {
 }
 
 #[tokio::test]
-async fn emptying_the_temporary_directory_leaves_the_commands() {
-    let (mut server, temporary) = (Server::start(1, "a"), tempfile::tempdir().unwrap());
-    let variables = [("TMPDIR", temporary.path().to_str().unwrap())];
-    let _agent = Agent::with(vec![server.address.clone()], &variables);
-    let link = server.link().await;
-    let script = r#"touch "${TMPDIR:?}"/file; rm -rf "$TMPDIR"/*
-        test -S "$KNOT_SOCKET" && "${KNOT_SOCKET%/*}"/knot-space --version"#;
-    let printed = output(&link, script).await;
-    assert!(printed.starts_with("knot-agent "), "{printed}");
+async fn an_agent_without_a_driver_keeps_its_files_among_the_users_state_until_it_ends() {
+    let [temporary, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let variables = [
+        ("TMPDIR", temporary.path().to_str().unwrap()),
+        ("XDG_STATE_HOME", state.path().to_str().unwrap()),
+    ];
+    let entries = || std::fs::read_dir(state.path().join("knot-agent")).unwrap().count();
+    // The second agent removes the directory and the lock of the first one.
+    for (signal, left) in [(Signal::KILL, 2), (Signal::TERM, 0)] {
+        let mut server = Server::start(1, "a");
+        let mut agent = Agent::with(vec![server.address.clone()], &variables);
+        let link = server.link().await;
+        let script = r#"ls -A "${TMPDIR:?}"
+            test -S "$KNOT_SOCKET" && "${KNOT_SOCKET%/*}"/knot-space --version"#;
+        let printed = output(&link, script).await;
+        assert!(printed.starts_with("knot-agent "), "{printed}");
+        assert_eq!(entries(), 2);
+        agent.signal(signal);
+        within("the agent to end", agent.0.wait()).await.unwrap();
+        assert_eq!(entries(), left);
+    }
 }
 
 #[tokio::test]

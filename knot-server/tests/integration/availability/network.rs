@@ -238,6 +238,7 @@ fn the_agent_the_space_and_doctor_name_blocked_udp() {
         let mut command = on(&switch.prefix(0), "sh");
         command.args(["-c", script]);
         command.current_dir(directory).env("HOME", directory).stdin(Stdio::null());
+        command.env("XDG_STATE_HOME", directory);
         command
     };
     stdout(&mut on_machine(&format!("{download} chmod +x knot-agent")));

@@ -107,6 +107,7 @@ fn a_manual_space_clones_and_pushes() {
             .args(["-c", &script])
             .current_dir(&home)
             .env("HOME", &home)
+            .env("XDG_STATE_HOME", home.join("state"))
             .env_remove("SSH_AUTH_SOCK");
         shell
     };
