@@ -34,6 +34,9 @@ use knot_api::ports::Ports;
 use knot_api::routes::{self, Entry};
 use knot_api::{CopySpace, CreateSpace, Desired, Observed, SetParameters, Space, Spaces};
 
+/// The state of a space that runs, but not as its repository or its template describes.
+const SETUP_FAILED: &str = "set-up failed";
+
 async fn create(
     context: &Context,
     request: CreateSpace,
@@ -136,7 +139,7 @@ pub(crate) async fn wait_and_print(
             let warning = reset_warning(space).filter(|_| space.desired == Desired::Running);
             format!(
                 "Request accepted; {name} is {} on {home}, and should be {}{}\n",
-                space.observed,
+                state_in_sentence(space, output::is_terminal()),
                 space.desired,
                 warning.map(|warning| format!("; {}", clean(&warning))).unwrap_or_default()
             )
@@ -160,7 +163,9 @@ pub(crate) async fn wait_and_print(
         let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
         let outcome = clean(&format!(
             "{} is {} on {}{generation} (after {elapsed}){remark}",
-            space.name, space.observed, space.home
+            space.name,
+            state_in_sentence(space, output::is_terminal()),
+            space.home
         ));
         let more = runs.then(|| repository::remarks(space, &withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
@@ -239,10 +244,11 @@ async fn list(context: &Context) -> Result<(), Failure> {
             }
             return "There are no spaces that you can see; create one with `knot create URL` or `knot create NAME --template TEMPLATE --start`\n".to_owned();
         }
+        let is_terminal = output::is_terminal();
         let repositories: Vec<_> = response.value.spaces.iter().map(repository::summary).collect();
         let rows = response.value.spaces.into_iter().map(|space| {
             let since = space.since.as_deref().map(|since| age(since, response.now)).unwrap_or_default();
-            let (state, notes) = (state(&space), notes(&space, response.now));
+            let (state, notes) = (state(&space, is_terminal), notes(&space, response.now, is_terminal));
             [space.name.into(), state, since.into(), space.template.into(), space.owner.into(), space.home.into(), notes.into()]
         });
         if repositories.iter().all(String::is_empty) {
@@ -296,7 +302,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         let forwards = forwards.collect::<Vec<_>>().join(", ");
         let mut pairs: Vec<(&str, Cell)> = vec![
             ("Name", space.name.clone().into()),
-            ("State", state(&space)),
+            ("State", state(&space, output::is_terminal())),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
         ];
         let causes = cause_lines(space.cause.as_deref().unwrap_or_default(), output::is_terminal());
@@ -352,7 +358,23 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     })
 }
 
-fn state(space: &Space) -> Cell {
+fn runs_with_failed_setup(space: &Space) -> bool {
+    space.observed == Observed::Running && space.has_failed_setup()
+}
+
+/// Returns the state as it follows "is". Scripts get the API's value.
+fn state_in_sentence(space: &Space, is_terminal: bool) -> String {
+    match is_terminal && runs_with_failed_setup(space) {
+        true => "running with a failed set-up".to_owned(),
+        false => space.observed.to_string(),
+    }
+}
+
+/// Returns the state for a table. Scripts get the API's value.
+fn state(space: &Space, is_terminal: bool) -> Cell {
+    if is_terminal && runs_with_failed_setup(space) {
+        return Cell::coloured(SETUP_FAILED, Some(Colour::Bad));
+    }
     let colour = match space.observed {
         Observed::Running => Some(Colour::Good),
         Observed::Provisioning | Observed::Starting | Observed::Stopping | Observed::Deleting => {
@@ -411,8 +433,8 @@ fn cause_lines(cause: &str, is_terminal: bool) -> Vec<String> {
 }
 
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and
-/// conflicts.
-fn notes(space: &Space, now: Option<i64>) -> String {
+/// conflicts. Scripts also get a failed set-up here, which their state does not show.
+fn notes(space: &Space, now: Option<i64>, is_terminal: bool) -> String {
     let mut notes: Vec<String> =
         space.cause.iter().chain(&space.setback).map(|text| shorten(text)).collect();
     if let Some(health) = space.health.as_ref().filter(|health| !health.healthy) {
@@ -440,12 +462,35 @@ fn notes(space: &Space, now: Option<i64>) -> String {
             space.conflicts.iter().map(|conflict| conflict.field.as_str()).collect();
         notes.push(format!("conflict in {}", fields.join(", ")));
     }
+    if !is_terminal && runs_with_failed_setup(space) {
+        notes.push(SETUP_FAILED.to_owned());
+    }
     notes.join("; ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_set_up_is_the_state_on_a_terminal_and_a_note_for_scripts() {
+        let problems = vec!["the build failed".to_owned()];
+        let setup = Some(knot_api::Setup { problems, ..Default::default() });
+        let failed = Space { observed: Observed::Running, setup, ..Space::default() };
+        let stopped = Space { observed: Observed::Stopped, ..failed.clone() };
+        let healthy = Space { setup: None, ..failed.clone() };
+        for (space, is_terminal, word, sentence, note) in [
+            (&failed, true, "set-up failed", "running with a failed set-up", ""),
+            (&failed, false, "running", "running", "set-up failed"),
+            (&stopped, true, "stopped", "stopped", ""),
+            (&healthy, true, "running", "running", ""),
+        ] {
+            let column = table(["STATE"], vec![[state(space, is_terminal)]], false);
+            assert_eq!(column.lines().nth(1).map(str::trim), Some(word));
+            assert_eq!(state_in_sentence(space, is_terminal), sentence);
+            assert_eq!(notes(space, None, is_terminal), note);
+        }
+    }
 
     #[test]
     fn only_a_terminal_gets_a_line_for_each_volume() {

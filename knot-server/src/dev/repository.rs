@@ -2,7 +2,7 @@
 
 use std::{future::pending, time::Duration};
 
-use knot_api::{Editor, Observed};
+use knot_api::{Editor, Observed, Setup};
 use knot_cli::println;
 use knot_engine::Platform;
 use knot_input::{
@@ -39,12 +39,33 @@ pub(super) struct Request<'a> {
 pub(super) struct Opened {
     /// The id of the space.
     space: String,
-    /// Whether the space runs, and its set-up has not failed.
-    is_ready: bool,
+    readiness: Readiness,
     /// Why the space has no container, if it has none.
     no_container: Option<String>,
     /// Why the cluster has no editor, if it has none.
     no_editor: Option<String>,
+}
+
+/// How the start has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Readiness {
+    Ready,
+    /// The space runs, but its set-up has failed.
+    SetupFailed,
+    /// The start has failed or timed out.
+    NotReady,
+}
+
+impl Readiness {
+    /// A start of a space that runs already can succeed despite an earlier failure, so the space decides too.
+    fn of(has_started: bool, space: Option<&Space>) -> Self {
+        let running = space.filter(|space| space.observed == Observed::Running);
+        match running.and_then(|space| space.setup.as_ref()) {
+            Some(setup) if setup.has_failed() => Self::SetupFailed,
+            _ if has_started => Self::Ready,
+            _ => Self::NotReady,
+        }
+    }
 }
 
 /// The fields of a space that matter here.
@@ -59,6 +80,7 @@ struct Space {
     template: String,
     created: String,
     repository: Option<Repository>,
+    setup: Option<Setup>,
 }
 
 #[derive(Deserialize)]
@@ -122,7 +144,9 @@ impl Request<'_> {
             space = self.space(knot, Platform::Local).await?;
             started = start_with_log(knot, &space).await;
         }
-        Ok(Opened { space: space.id, is_ready: started.is_ok(), no_container, no_editor: None })
+        let now = show(knot, &space.id).await.ok();
+        let readiness = Readiness::of(started.is_ok(), now.as_ref());
+        Ok(Opened { space: space.id, readiness, no_container, no_editor: None })
     }
 
     /// Returns the space of an earlier run, or creates one.
@@ -189,10 +213,13 @@ impl Opened {
                 "The space has no editor: {why}. Run this command again, or add --editor FILE|URL."
             )
         }));
-        if !self.is_ready {
-            lines.push("The space is not ready. Its page says why, and what to do.".to_owned());
-        }
-        lines.push(match (self.is_ready, &self.no_editor) {
+        let failure = match self.readiness {
+            Readiness::Ready => None,
+            Readiness::SetupFailed => Some("The space's set-up has failed"),
+            Readiness::NotReady => Some("The space is not ready"),
+        };
+        lines.extend(failure.map(|what| format!("{what}. Its page says why, and what to do.")));
+        lines.push(match (failure.is_none(), &self.no_editor) {
             (true, None) => format!("Editor:   {page}?then=editor"),
             (true, Some(_)) => format!("Terminal: {page}/terminal"),
             (false, None) => format!("Page:     {page}"),
@@ -235,6 +262,17 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_set_up_is_named_even_if_the_start_has_succeeded() {
+        let space = json!({"id": "7", "observed": "running", "owner": "admin", "template": "git",
+            "created": "", "setup": {"problems": ["the build failed"]}});
+        let space: Space = serde_json::from_value(space).unwrap();
+        let readiness = Readiness::of(true, Some(&space));
+        let opened = Opened { space: space.id, readiness, no_container: None, no_editor: None };
+        let text = opened.ending("/link?code=1");
+        assert!(text.contains("set-up has failed") && !text.contains("Editor:"), "{text}");
+    }
+
+    #[test]
     fn the_last_link_leads_to_the_editor_only_if_nothing_is_missing() {
         for (is_ready, no_editor, last) in [
             (true, None, "Editor:   /link?code=1&next=/spaces/7?then=editor"),
@@ -243,7 +281,8 @@ mod tests {
             (false, Some("offline"), "Terminal: /link?code=1&next=/spaces/7/terminal"),
         ] {
             let (space, no_editor) = ("7".to_owned(), no_editor.map(str::to_owned));
-            let opened = Opened { space, is_ready, no_container: None, no_editor };
+            let readiness = Readiness::of(is_ready, None);
+            let opened = Opened { space, readiness, no_container: None, no_editor };
             let text = opened.ending("/link?code=1");
             assert_eq!(text.lines().last(), Some(last));
             assert_eq!(text.contains("no editor: offline"), opened.no_editor.is_some(), "{text}");

@@ -192,7 +192,7 @@ fn next_step(space: &Space) -> Option<&'static str> {
         (Created | Provisioning | Starting, _) | (Stopping | Stopped, Desired::Running) => {
             Some("It is not ready yet. Call start_space to wait for it.")
         }
-        _ if space.setup.as_ref().is_some_and(|setup| !setup.problems.is_empty()) => Some(
+        _ if space.has_failed_setup() => Some(
             "Its set-up has failed: see `cause`. Once that is resolved, call start_space with `restart`.",
         ),
         _ if is_unfinished(space) => Some(
@@ -223,6 +223,16 @@ fn show(space: &Space) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_set_up_keeps_the_state_and_is_named_in_the_next_step() {
+        let problems = vec!["the build failed".to_owned()];
+        let setup = Some(knot_api::Setup { problems, ..Default::default() });
+        let (desired, observed) = (Desired::Running, Observed::Running);
+        let shown = show(&Space { desired, observed, setup, ..Space::default() });
+        assert_eq!(shown["state"], "running");
+        assert!(shown["next"].as_str().unwrap().starts_with("Its set-up has failed"));
+    }
 
     #[test]
     fn a_space_that_is_not_as_desired_comes_with_a_next_step() {

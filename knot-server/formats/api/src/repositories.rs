@@ -113,6 +113,11 @@ pub struct Setup {
 }
 
 impl Setup {
+    /// Returns whether it has had a problem. Its space may run, but must not look healthy.
+    pub fn has_failed(&self) -> bool {
+        !self.problems.is_empty()
+    }
+
     /// Returns the number of omissions that need no action.
     pub fn harmless_count(&self) -> usize {
         self.omissions.iter().filter(|one| one.harmless).count()

@@ -222,6 +222,11 @@ pub struct Space {
 }
 
 impl Space {
+    /// Returns whether the newest set-up [has failed](Setup::has_failed).
+    pub fn has_failed_setup(&self) -> bool {
+        self.setup.as_ref().is_some_and(Setup::has_failed)
+    }
+
     /// Returns whether a rebuild would bring a changed `devcontainer.json`, or a newer version of an image.
     pub fn rebuild_available(&self) -> bool {
         self.repository.as_ref().is_some_and(|repository| repository.rebuild_available)

@@ -4,7 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use knot_api::{Desired, Observed, Space, size};
 use knot_server_http::html::advice::with_controls;
-use knot_server_views::status::{Status, effective_state, has_failed_setup};
+use knot_server_views::status::{Status, effective_state};
 
 use super::SshTarget;
 
@@ -148,10 +148,6 @@ impl SpaceRow {
 
     pub(super) fn has_failed(&self) -> bool {
         self.observed == Observed::Failed
-    }
-
-    pub(super) fn has_failed_setup(&self) -> bool {
-        has_failed_setup(self)
     }
 
     /// Whether the space has no checkout, because its clone has failed.

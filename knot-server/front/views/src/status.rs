@@ -33,7 +33,7 @@ impl Status {
     /// Returns the status for a space, which does not look healthy after a failed set-up.
     pub fn of_view(space: &Space) -> Self {
         match effective_state(space) {
-            Observed::Running if has_failed_setup(space) => Self::SETUP_FAILED,
+            Observed::Running if space.has_failed_setup() => Self::SETUP_FAILED,
             state => Self::of_space(state),
         }
     }
@@ -98,11 +98,6 @@ pub fn effective_state(space: &Space) -> Observed {
         Observed::Unreachable if space.route.is_some() => Observed::Running,
         observed => observed,
     }
-}
-
-/// Returns whether the newest set-up of a space has had a problem.
-pub fn has_failed_setup(space: &Space) -> bool {
-    space.setup.as_ref().is_some_and(|setup| !setup.problems.is_empty())
 }
 
 /// Returns the word for the state of a space.
