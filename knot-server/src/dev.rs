@@ -230,6 +230,9 @@ pub async fn run_with_repository(
     // First, so that a mistyped address changes nothing. clap's message would quote a password in it.
     let address = wanted_repository.repo.as_deref().map(repository::parse).transpose();
     let address = address.map_err(|why| Error::Repository(why.to_string()))?;
+    if let Some(address) = &address {
+        own_host::check_loopback(&address.url).await.map_err(Error::Repository)?;
+    }
     let dir = std::path::absolute(&options.data)
         .map_err(|source| Error::File { path: options.data.clone(), source })?;
     let _lock = lock(&dir)?;

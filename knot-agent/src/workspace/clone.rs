@@ -5,7 +5,7 @@
 
 mod branches;
 
-use std::{fs, io, net::IpAddr, path::Path};
+use std::{fs, io, path::Path};
 
 use knot_input::repository::{Address, Url};
 use knot_protocol::agent::{outbound::ADVICE, workspace::Checkout};
@@ -117,9 +117,7 @@ fn is_advice(output: &str) -> bool {
 }
 
 fn is_loopback(url: &str) -> bool {
-    Url::parse(url).is_ok_and(|url| {
-        url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    })
+    Url::parse(url).is_ok_and(|url| url.is_loopback())
 }
 
 /// Returns the failure of a clone with its remedy. The cause comes first: pages and commands show it alone.

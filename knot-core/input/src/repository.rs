@@ -7,7 +7,7 @@ mod hosts;
 mod http_user;
 mod location;
 
-use std::fmt;
+use std::{fmt, net::IpAddr};
 
 pub use self::address::Address;
 use self::location::{Location, Scheme};
@@ -85,6 +85,14 @@ impl Url {
     /// Returns the host in lower case, without a port or brackets.
     pub fn host(&self) -> &str {
         &self.0.host
+    }
+
+    /// Returns whether the host means the machine on which git runs, such as `localhost` or `127.0.0.1`.
+    pub fn is_loopback(&self) -> bool {
+        match self.host().parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+            Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
+            Err(_) => self.host().rsplit('.').next() == Some("localhost"),
+        }
     }
 
     /// Returns whether git reaches the repository over SSH.

@@ -1,4 +1,7 @@
 //! Lets the local space of `knot-server dev --repo` reach a git host on the server's own machine.
+//!
+//! No template can open a port of the machine's loopback interface to an isolated space. A container would need the host's
+//! network, and a local space less isolation. Both expose all other services there, so only the user may choose that.
 
 use std::{
     env,
@@ -7,13 +10,46 @@ use std::{
     time::Duration,
 };
 
+use knot_core::model::LocalIsolation;
+use knot_drivers::RequiredIsolation;
 use knot_input::repository::Url;
+use knot_server_operations::recovery::scratch::Scratch;
 use serde_json::Value;
 use tokio::{process::Command, time::timeout};
+use uuid::Uuid;
+
+use super::servers::inherited_drivers;
 
 /// How long the server may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 const SSH_PORT: u16 = 22;
+
+/// Fails if the git host is on loopback, and no space will reach it there. It needs no server, and leaves no file.
+pub(super) async fn check_loopback(url: &Url) -> Result<(), String> {
+    if !url.is_loopback() || !will_be_fully_isolated().await {
+        return Ok(());
+    }
+    Err(format!(
+        "in an isolated space, {} is the space itself; let the git host listen on another IP address of this \
+         machine and use that, or run this command with KNOT_LOCAL_ISOLATION=none for a local space that has \
+         all your rights",
+        url.host()
+    ))
+}
+
+/// Returns whether a server of `dev` will give each local space a network of its own. If the trial fails, a clone tells.
+async fn will_be_fully_isolated() -> bool {
+    match inherited_drivers().local_isolation {
+        Some(RequiredIsolation::None) => false,
+        Some(RequiredIsolation::Full) => true,
+        Some(RequiredIsolation::Files) | None => {
+            let path = env::temp_dir().join(format!("knot-trial-{}", Uuid::new_v4()));
+            let Ok(scratch) = Scratch::create(&path) else { return false };
+            let found = scratch.config.drivers.isolation(&scratch.config.data).await;
+            found.is_ok_and(|isolation| matches!(isolation.report(), LocalIsolation::Full))
+        }
+    }
+}
 
 /// Returns the entry of `outgoing` without which a local space would not reach a repository.
 ///
@@ -32,7 +68,7 @@ fn address(url: &Url) -> Option<SocketAddr> {
     let ip = url.host().parse::<IpAddr>().ok()?.to_canonical();
     let parsed = reqwest::Url::parse(&url.to_string()).ok();
     let port = parsed.and_then(|parsed| parsed.port_or_known_default()).unwrap_or(SSH_PORT);
-    (!ip.is_loopback() && !ip.is_unspecified()).then_some(SocketAddr::new(ip, port))
+    (!url.is_loopback()).then_some(SocketAddr::new(ip, port))
 }
 
 fn is_fully_isolated(status: &Value) -> bool {

@@ -130,12 +130,12 @@ impl Request<'_> {
 
     /// Starts the space. If its container does not start, as without a network, a local space takes its place.
     async fn start(&self, knot: &Knot<'_>, platform: Platform) -> Result<Opened, Error> {
+        let mut no_container = why_local(platform, &self.address.url).map(str::to_owned);
+        let platform = if no_container.is_some() { Platform::Local } else { platform };
         let mut space = self.space(knot, platform).await?;
         let mut started = start_with_log(knot, &space).await;
-        let mut no_container = None;
-        if platform == Platform::Local {
-            no_container = Some("Neither Docker nor Podman responds".to_owned());
-        } else if let Err(why) = &started
+        if platform != Platform::Local
+            && let Err(why) = &started
             && let Ok(now) = show(knot, &space.id).await
             && now.observed == Observed::Failed
             && !now.enterable
@@ -173,6 +173,15 @@ impl Request<'_> {
         let space: Space = knot.json(&create).await.map_err(Error::Repository)?;
         println!("Created a space of {url}");
         Ok(space)
+    }
+}
+
+/// Returns why a repository gets no container, although `best` is the machine's best platform.
+fn why_local(best: Platform, url: &Url) -> Option<&'static str> {
+    match best {
+        Platform::Local => Some("Neither Docker nor Podman responds"),
+        _ if url.is_loopback() => Some("A container cannot reach a git host on loopback"),
+        _ => None,
     }
 }
 
@@ -259,6 +268,13 @@ mod tests {
             let found = all.earlier("admin", "git", &address).map(|space| space.id);
             assert_eq!(found.as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn a_git_host_on_loopback_gets_a_local_space_despite_an_engine() {
+        let why = |url| why_local(Platform::Docker, &Url::parse(url).unwrap());
+        assert!(why("http://localhost:3000/a/b.git").unwrap().contains("loopback"));
+        assert_eq!(why("http://192.0.2.1:3000/a/b.git"), None);
     }
 
     #[test]

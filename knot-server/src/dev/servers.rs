@@ -68,7 +68,7 @@ pub(super) fn configure(
 
 /// Returns the settings of drivers that the servers inherit, such as `KNOT_DOCKER_HOST`. Without them, `dev` would ask
 /// other engines than its servers use. If a value is invalid, the first server reports that.
-fn inherited_drivers() -> DriverFlags {
+pub(super) fn inherited_drivers() -> DriverFlags {
     let matches =
         DriverFlags::augment_args(clap::Command::new("run")).try_get_matches_from(["run"]);
     matches.and_then(|matches| DriverFlags::from_arg_matches(&matches)).unwrap_or_default()
@@ -146,7 +146,7 @@ impl Running {
         Ok(())
     }
 
-    /// Returns the first server's container engine, or else `local`, as soon as that server offers it.
+    /// Returns the first server's container engine, or else `local`, as soon as that server offers both.
     ///
     /// A server lists its platforms one by one, so its list cannot tell that an engine is missing.
     pub(super) async fn best_platform(&mut self) -> Result<Platform, Error> {
@@ -154,7 +154,8 @@ impl Running {
         let identity = Identity::load(&first.config.data).map_err(node::InitError::from)?;
         let engine = node::responding_engine(&first.config, &identity).await;
         let platform = engine.unwrap_or(Platform::Local);
-        first.wait_until(|status| status.platforms.contains(&platform.to_string())).await?;
+        let needed = [platform, Platform::Local].map(|one| one.to_string());
+        first.wait_until(|status| needed.iter().all(|one| status.platforms.contains(one))).await?;
         Ok(platform)
     }
 

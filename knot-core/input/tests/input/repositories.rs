@@ -231,6 +231,16 @@ fn prefixes_cover_whole_segments() {
 }
 
 #[test]
+fn each_spelling_of_loopback_is_recognised() {
+    for host in ["localhost:3000", "LOCALHOST.", "git.localhost", "127.0.0.2", "[::1]", "0.0.0.0"] {
+        assert!(url(&format!("http://{host}/a/b.git")).is_loopback(), "{host}");
+    }
+    for host in ["localhost.example", "mylocalhost", "192.0.2.1"] {
+        assert!(!url(&format!("http://{host}/a/b.git")).is_loopback(), "{host}");
+    }
+}
+
+#[test]
 fn refs_are_those_of_git_without_options_or_shell_syntax() {
     for (text, canonical, foreign) in [
         (" fix(ui)/größe ", "fix(ui)/größe", false),

@@ -170,6 +170,19 @@ fn an_invalid_address_creates_nothing_and_is_not_quoted() {
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }
 
+/// `without_an_engine_the_user_gets_the_checkout_and_then_the_editor` uses the remedy.
+#[test]
+fn a_git_host_that_isolation_hides_is_refused_before_anything_is_created() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut dev = Command::new(crate::SERVER);
+    let address = format!("http://localhost:{}/a/b.git", port());
+    dev.args(["dev", "--repo", &address, "--data"]).arg(directory.path());
+    let refusal = outcome(dev.env("KNOT_LOCAL_ISOLATION", "full").output().unwrap()).unwrap_err();
+    assert!(refusal.contains("localhost is the space itself"), "{refusal}");
+    assert!(refusal.contains("KNOT_LOCAL_ISOLATION=none"), "{refusal}");
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
 #[test]
 #[ignore = "slow"]
 fn the_link_signs_in_and_opens_the_editor_in_a_development_container() {
