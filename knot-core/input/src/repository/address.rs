@@ -5,11 +5,14 @@
 //! and a repository in a subgroup. [`Address::parse`] does not guess: a text that can name a repository does so.
 //! [`Address::of_page`] returns the other reading, for users to choose.
 
-use super::{Url, location::decode, reference, unwrapped};
+use super::{PAGES, Url, hosts, location::decode, reference, unwrapped};
 use crate::Invalid;
 
 /// Maximum length of the address of a page, in bytes.
 const MAX_LEN: usize = 2_000;
+/// Further pages whose path continues with a ref.
+const PAGES_OF_REFS: [&str; 10] =
+    ["blame", "blob", "commit", "edit", "find_file", "graphs", "network", "new", "raw", "src"];
 const NO_REF: &str = "its page names no valid ref; use the repository's address, and name the ref";
 const NO_PULL_REQUEST: &str =
     "git cannot fetch the pull requests of bitbucket.org; use the address of its branch";
@@ -69,15 +72,28 @@ fn split(text: &str) -> Option<(String, Shown)> {
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let (origin, path) = split_origin(text)?;
     let segments = Vec::from_iter(path.split('/').filter(|segment| !segment.is_empty()));
-    let software = match Url::parse(&format!("{origin}/a")).ok().filter(|url| !url.is_ssh())?.host()
-    {
-        _ if segments.get(2..)?.contains(&"-") => Software::GitLab,
+    let site = Url::parse(&format!("{origin}/a")).ok().filter(|url| !url.is_ssh())?;
+    let after = segments.get(2..)?;
+    let is_flat = hosts::is_flat(site.host()) && after.first().is_some_and(|at| PAGES.contains(at));
+    let dash = after.iter().position(|segment| *segment == "-").filter(|_| !is_flat);
+    let software = match site.host() {
+        _ if dash.is_some() => Software::GitLab,
         "github.com" => Software::GitHub,
         "gitlab.com" => Software::GitLab,
         "bitbucket.org" => Software::BitbucketCloud,
         _ => Software::Any,
     };
-    if software == Software::Any && segments.last()?.ends_with(".git") {
+    // No repository has such an address, so it is that of a page, even of an unknown one.
+    if is_flat || dash.is_some() {
+        let (repository, rest) = segments.split_at_checked(2 + dash.unwrap_or_default())?;
+        let page = rest.strip_prefix(&["-"]).unwrap_or(rest);
+        let shown = page_of(software, page, query).unwrap_or_else(|| rare_page(page, query));
+        let is_group = dash.is_some() && repository.first() == Some(&"groups");
+        return (!is_group).then(|| (format!("{origin}/{}", repository.join("/")), shown));
+    }
+    if software == Software::GitLab
+        || (software == Software::Any && segments.last()?.ends_with(".git"))
+    {
         return None;
     }
     (0..segments.len()).find_map(|at| {
@@ -94,8 +110,6 @@ fn split(text: &str) -> Option<(String, Shown)> {
                 page_of_bitbucket_server(page, query)?
             }
             _ if at < 2 => return None,
-            (Software::GitLab, ["-", page @ ..]) => page_of(software, page, query)?,
-            (Software::GitLab, _) => return None,
             _ => page_of(software, rest, query)?,
         };
         Some((format!("{origin}/{}", repository.join("/")), shown))
@@ -133,6 +147,24 @@ fn page_of(software: Software, page: &[&str], query: &str) -> Option<Shown> {
         }
         _ => return None,
     })
+}
+
+/// Like [`page_of`], for segments that cannot belong to a repository's path. A page without a ref, such as an issue, shows
+/// the default branch.
+fn rare_page(page: &[&str], query: &str) -> Shown {
+    // `7.diff` and `7.patch` show the same change as `7`.
+    let stem = |file: &str| file.split('.').next().unwrap_or_default().to_owned();
+    let shown = match page {
+        ["pull", "new", branch @ ..] => Some(named(branch)),
+        ["pull" | "pulls", file] => pull_request("pull", &stem(file), "head"),
+        ["merge_requests", "new", ..] => parameter(query, "merge_request%5Bsource_branch%5D"),
+        ["merge_requests", file] => pull_request("merge-requests", &stem(file), "head"),
+        ["commit", file, ..] if is_commit(&stem(file)) => Some(named(&[stem(file).as_str()])),
+        ["compare", range @ ..] => range.join("/").rsplit("..").next().map(|last| named(&[last])),
+        [kind, rest @ ..] if PAGES_OF_REFS.contains(kind) => Some(named(rest)),
+        _ => None,
+    };
+    shown.unwrap_or(Ok(None))
 }
 
 /// Like [`page_of`], for the Bitbucket that teams run themselves.

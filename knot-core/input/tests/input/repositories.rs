@@ -336,6 +336,42 @@ fn the_address_of_a_page_names_its_repository_and_its_ref() {
 }
 
 #[test]
+fn a_page_that_names_no_repository_opens_without_a_choice() {
+    let (hub, berg) = ("https://github.com/team/app", "https://codeberg.org/team/app");
+    let (lab, bucket) = ("https://git.example/team/sub/app", "https://bitbucket.org/team/app");
+    for (repository, page, expected) in [
+        (hub, "tree/fix", "fix"),
+        (hub, "tree/fix/-/src", "fix/-/src"),
+        (hub, "blob/fix", "fix"),
+        (hub, "pull/7", "refs/pull/7/head"),
+        (hub, "pull/7.diff", "refs/pull/7/head"),
+        (hub, "pull/new/fix/it", "fix/it"),
+        (hub, "commit/c0ffee1.patch", "c0ffee1"),
+        (hub, "commit/v1.0", "v1.0"),
+        (hub, "commits", ""),
+        (hub, "pulls?q=is%3Aopen", ""),
+        (berg, "pulls/7", "refs/pull/7/head"),
+        (berg, "src/branch/fix.git", "fix.git"),
+        (berg, "src/fix", "fix"),
+        (bucket, "src/fix", "fix"),
+        (bucket, "pull-requests/", ""),
+        (lab, "-/tree/fix", "fix"),
+        (lab, "-/edit/fix/a.c", "fix/a.c"),
+        (lab, "-/compare/main...fix/it", "fix/it"),
+        (lab, "-/merge_requests/3.patch", "refs/merge-requests/3/head"),
+        (lab, "-/merge_requests/new?merge_request%5Bsource_branch%5D=fix%2Fit", "fix/it"),
+        (lab, "-/merge_requests", ""),
+        (lab, "-/issues/7", ""),
+    ] {
+        let text = format!("{repository}/{page}");
+        assert!(Url::parse(&text).is_err(), "{text}");
+        let address = Address::parse(&text).unwrap();
+        let found = (address.url.to_string(), address.reference.unwrap_or_default());
+        assert_eq!(found, (repository.to_owned(), expected.to_owned()), "{text}");
+    }
+}
+
+#[test]
 fn a_repository_is_not_taken_for_a_page() {
     for text in [
         "https://git.example/tree/main",
@@ -397,6 +433,24 @@ proptest! {
         prop_assert_eq!((address.url.to_string(), address.reference), (text, None));
     }
 
+    /// `Url::parse` refuses each of these texts as the address of a page.
+    #[test]
+    fn each_page_of_a_repository_opens_that_repository(
+        (repository, page) in prop_oneof![
+            (
+                one_of(&["https://github.com/team/app", "https://codeberg.org/team/app"]),
+                one_of(&["tree", "blob", "src", "commit", "commits", "pull", "pulls"]),
+            ).prop_map(|(repository, page)| (repository.to_owned(), page.to_owned())),
+            Just(("https://git.example/team/sub/app".to_owned(), "-".to_owned())),
+        ],
+        path in paths(),
+    ) {
+        match Address::parse(&format!("{repository}/{page}/{path}")) {
+            Ok(address) => prop_assert_eq!(address.url.to_string(), repository),
+            Err(why) => prop_assert!(why.to_string().contains("no valid ref"), "{}", why),
+        }
+    }
+
     /// `Url::parse` is the parser of 0.3.0.
     #[test]
     fn a_text_that_can_name_a_repository_does_so(
@@ -422,7 +476,8 @@ proptest! {
 fn a_page_that_cannot_be_opened_is_refused_and_not_repeated() {
     for (text, why) in [
         ("bitbucket.org/team/app/pull-requests/7", "use the address of its branch"),
-        ("https://git.example/team/app/-/issues/7", "remove `/-/`"),
+        ("https://git.example/groups/team/-/issues", "remove `/-/`"),
+        ("git@github.com:team/app/tree/main", "remove `/tree`"),
         ("https://git.example/team/app/-/tree/--upload-pack=s3cret", "no valid ref"),
         ("https://git.example/team/app/tree/%24(s3cret)", "no valid ref"),
         ("https://anna:s3cret@git.example/team/app/pulls/7", "add the token as a secret"),

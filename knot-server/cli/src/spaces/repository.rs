@@ -256,6 +256,15 @@ mod tests {
     }
 
     #[test]
+    fn the_option_opens_a_page_whose_address_names_no_repository() {
+        for page in ["github.com/team/shop/pull/new/fix", "git.example/team/shop/-/tree/fix"] {
+            let sent = request(options(Some(page), None), &mut None).unwrap().unwrap();
+            assert!(sent.url.ends_with("/team/shop"), "{}", sent.url);
+            assert_eq!(sent.reference.as_deref(), Some("fix"));
+        }
+    }
+
+    #[test]
     fn an_address_with_two_readings_is_sent_as_it_is_and_a_failed_clone_names_the_other() {
         let url = "https://git.example/team/shop/src/branch/a&b";
         let sent = request(options(Some(url), None), &mut None).unwrap().unwrap();

@@ -207,6 +207,7 @@ async fn the_address_of_a_page_opens_its_ref() {
         ("-/tree/fix/it", "", "fix/it", true),
         ("-/merge_requests/7/diffs", "", "refs/merge-requests/7/head", false),
         ("-/merge_requests/7", "main", "main", true),
+        ("-/merge_requests/new?merge_request%5Bsource_branch%5D=fix", "", "fix", true),
     ] {
         let repository =
             json!({"url": format!("https://git.example/team/app/{page}"), "ref": given});
