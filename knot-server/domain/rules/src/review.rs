@@ -5,8 +5,9 @@
 //! these exist. A take-over ends the journal, but the review still works.
 //!
 //! Only a running space can compute a diff, and a review starts none. So the server that has passed a push on asks for
-//! the diffs of the branches at once, and the journal keeps them before git gets its response. A stop then never waits
-//! for the space's programs. The journal also keeps the newer diffs that a review gets.
+//! the diffs of its branches at once, and the journal keeps them before git gets its response. That costs the git host
+//! no request: the push has listed the target's commit, and the space fetches nothing. The journal also keeps the newer
+//! diffs that a review gets. A review always asks the git host, and says if a kept diff is for another target.
 
 mod diff;
 mod entries;
@@ -18,7 +19,7 @@ mod pushes;
 mod recorder;
 mod terminal_end;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use knot_api::review::{Review, ReviewChanges};
@@ -34,6 +35,7 @@ use knot_core::{
 use knot_facts::{
     journal::{Journals, Kind, Line, review_mask},
     mask::Mask,
+    secrets::git::Accepted,
 };
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
@@ -122,16 +124,16 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     review
 }
 
-/// Keeps the diffs of a space's branches after each push through this server, until the future is dropped.
+/// Keeps the diffs of the branches of each push through this server, until the future is dropped.
 #[doc(hidden)]
 pub async fn keep_diffs(app: App, journals: Journals) {
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
-            space = journals.pushes().take(), if running.len() < MAX_KEEPING => {
+            (space, accepted) = journals.pushes().take(), if running.len() < MAX_KEEPING => {
                 let (app, journals) = (&app, &journals);
                 running.push(async move {
-                    keep(app, journals, space).await;
+                    keep(app, journals, space, &accepted).await;
                     space
                 });
             }
@@ -140,8 +142,14 @@ pub async fn keep_diffs(app: App, journals: Journals) {
     }
 }
 
-/// Asks a confined space for the diffs that its owner's review would show, and adds them to its journal.
-async fn keep(app: &App, journals: &Journals, id: Id<Space>) {
+/// Asks a confined space for the diffs of the branches that it has just pushed, and adds them to those that this server
+/// keeps. `accepted` has the pushes by repository.
+async fn keep(
+    app: &App,
+    journals: &Journals,
+    id: Id<Space>,
+    accepted: &BTreeMap<String, Accepted>,
+) {
     let Some(space) = app.replica.get(id) else { return };
     let began = Timestamp::now();
     let (mut lines, _) = collect(app, &sources(app, &space)).await;
@@ -150,12 +158,16 @@ async fn keep(app: &App, journals: &Journals, id: Id<Space>) {
     for line in &mut lines {
         line.text = mask.text(&line.text);
     }
-    let (pushed, kept) = (pushes::by_repository(&lines), Kept::of(&lines));
+    let pushed = pushes::by_repository(&lines);
     drop(lines);
-    let plan = Plan::new(app, &space, &pushed, false, &mask).await;
     let asker = Asker::new(app, None, &space, &mask).await;
-    let answers = plan.ask_for_branches(&asker).await;
-    store(journals, &space, began, kept.renewed(&plan.branches, answers, Timestamp::now()));
+    let plan = Plan::of_pushes(app, &space, accepted, &pushed, &asker, &mask).await;
+    let answers = plan.ask_without_hosts(&asker).await;
+    // The other servers keep their own diffs.
+    let Ok(mut own) = journals.read(id).await else { return };
+    own.retain(|line| line.owner == space.owner());
+    let diffs = Kept::of(&own).with_pushes(&plan.branches, answers, &pushed, Timestamp::now());
+    store(journals, &space, began, diffs);
 }
 
 /// Replaces the diffs that this server keeps. If their computation `began` before that of the stored ones, it may

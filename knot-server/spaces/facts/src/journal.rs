@@ -93,12 +93,7 @@ impl Journals {
         let replica = self.0.keyring.replica();
         let found = replica.get(space).or_else(|| replica.deleted(space));
         if let Some(about) = found.and_then(|found| Line::about(replica, &found)) {
-            let line = about.with_event(event);
-            let is_push = line.kind == Kind::Push;
-            self.add(space, line);
-            if is_push {
-                self.0.pushes.add(space);
-            }
+            self.add(space, about.with_event(event));
         }
     }
 
@@ -111,8 +106,10 @@ impl Journals {
     /// Returns the recorder for a space's connections to the git gate.
     pub fn for_git(&self, space: Id<Space>) -> Recorder {
         let (journals, waiting) = (self.clone(), self.clone());
-        Recorder::new(move |event| journals.add_event(space, event)).after_push(move || {
+        let recorder = Recorder::new(move |event| journals.add_event(space, event));
+        recorder.after_push(move |repository, accepted| {
             let journals = waiting.clone();
+            journals.0.pushes.add(space, repository, accepted);
             Box::pin(async move { journals.0.pushes.settled(space).await })
         })
     }

@@ -5,11 +5,13 @@
 //!
 //! `KNOT_REVIEWS_SEED` is the first seed, and `KNOT_REVIEWS_COUNT` the number of histories.
 
-use std::{collections::BTreeMap, fs, net::Ipv4Addr, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap, fmt::Display, fs, net::Ipv4Addr, ops::Range, path::Path, sync::Arc,
+};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use knot_api::review::Review;
+use knot_api::review::{ProposedBranch, Review};
 use knot_core::{
     agent::{Command, Exit, FromAgent, MAX_CHUNK, Open},
     id::{Id, ServerId},
@@ -22,7 +24,7 @@ use knot_facts::{
     secrets::git,
 };
 use knot_server::app::ReachError;
-use knot_test_support::forge::Forge;
+use knot_test_support::{engine::have_programs, forge::Forge};
 use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus, seq::IndexedRandom as _};
 use serde_json::json;
@@ -110,9 +112,10 @@ struct Scene {
 }
 
 impl Scene {
-    async fn start(forge: &Forge, seed: u64) -> Self {
+    /// The names of the repositories end in `suffix`.
+    async fn start(forge: &Forge, suffix: impl Display) -> Self {
         let urls = ["app", "lib"].map(|name| {
-            let path = format!("team/{name}{seed}");
+            let path = format!("team/{name}{suffix}");
             forge.commit(&path, &[("README", "hello\n")]);
             forge.url(&path)
         });
@@ -161,6 +164,14 @@ impl Scene {
         Self { server, anna, space, journals, home, urls, directory, _tasks: tasks }
     }
 
+    /// Passes the pushes through the server that makes the review. Like a real one, it keeps their diffs.
+    fn keep_diffs(&self) -> AbortOnDropHandle<()> {
+        self.home.lock().journals = self.journals.clone();
+        let keeping =
+            knot_server_rules::review::keep_diffs(self.server.app.clone(), self.journals.clone());
+        AbortOnDropHandle::new(tokio::spawn(keeping))
+    }
+
     async fn step(&self, mut verb: &str, number: usize) {
         if matches!(verb, "move" | "continue") {
             self.wait_for_copies().await;
@@ -194,8 +205,8 @@ impl Scene {
         serde_json::from_value(self.anna.get("/spaces/work/review").await.ok()).unwrap()
     }
 
-    /// Compares the review with the verdict of git, and returns it.
-    async fn judge(&self) -> Review {
+    /// Returns the verdict of git on each branch, in the form of [`summary`].
+    async fn expected(&self) -> BTreeMap<String, String> {
         self.step("judge", 0).await;
         let mut expected = BTreeMap::new();
         for file in fs::read_dir(self.directory.path().join("expected")).unwrap() {
@@ -203,24 +214,60 @@ impl Scene {
             let name = format!("bot/{}", file.file_name().to_string_lossy());
             expected.insert(name, fs::read_to_string(file.path()).unwrap());
         }
+        expected
+    }
+
+    /// Compares the review with the verdict of git, and returns it.
+    async fn judge(&self) -> Review {
+        let expected = self.expected().await;
         let (review, mut shown) = (self.review().await, BTreeMap::new());
         for branch in &review.branches {
-            let changes = &branch.changes;
-            assert_eq!((branch.target.as_deref(), &changes.problem), (Some("main"), &None));
-            let [target, base, diff] = [&branch.target_commit, &changes.base, &changes.diff]
-                .map(|one| one.clone().unwrap());
-            let text =
-                format!("{}\n{target}\n{base}\n{diff}{}", branch.commit, changes.submodule_diff);
-            shown.insert(branch.branch.clone(), text);
+            shown.insert(branch.branch.clone(), summary(branch));
         }
         assert!(expected.contains_key("bot/first"));
         assert_eq!(shown, expected);
         review
     }
 
+    async fn git_in_space(&self, arguments: &str) -> String {
+        let mut git = program("git", &self.directory.path().join("space"));
+        let output = git.args(arguments.split(' ')).output().await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+    }
+
     fn write(&self, path: &str, content: &str) {
         fs::write(self.directory.path().join("space").join(path), content).unwrap();
     }
+}
+
+/// Returns the commits and the diff of a branch that was compared with `main`.
+fn summary(branch: &ProposedBranch) -> String {
+    let changes = &branch.changes;
+    assert_eq!((branch.target.as_deref(), &changes.problem), (Some("main"), &None));
+    let [target, base, diff] =
+        [&branch.target_commit, &changes.base, &changes.diff].map(|one| one.clone().unwrap());
+    format!("{}\n{target}\n{base}\n{diff}{}", branch.commit, changes.submodule_diff)
+}
+
+/// Returns the seeds of the histories; `count` of them by default.
+fn seeds(count: u64) -> Range<u64> {
+    let variable = |name: &str, default: u64| {
+        std::env::var(name).map_or(default, |number| number.parse().unwrap())
+    };
+    let first = variable("KNOT_REVIEWS_SEED", 0);
+    first..first + variable("KNOT_REVIEWS_COUNT", count)
+}
+
+/// Returns the verb and the number of each step of a history.
+fn history(seed: u64) -> Vec<(&'static str, usize)> {
+    let (mut random, mut steps) = (Xoshiro256PlusPlus::seed_from_u64(seed), Vec::new());
+    for position in 0..=LENGTH {
+        let verb = if position == 0 { "begin" } else { *VERBS.choose(&mut random).unwrap() };
+        steps.push((verb, 100 * position + random.random_range(0..100_usize)));
+    }
+    eprintln!("KNOT_REVIEWS_SEED={seed}: {steps:?}");
+    steps
 }
 
 /// Returns a program with none of this machine's settings.
@@ -263,18 +310,9 @@ fn forge() -> Option<Forge> {
 #[ignore = "slow"]
 async fn each_branch_shows_what_git_would_merge() {
     let Some(forge) = forge() else { return };
-    let variable = |name: &str, default: u64| {
-        std::env::var(name).map_or(default, |number| number.parse().unwrap())
-    };
-    let first = variable("KNOT_REVIEWS_SEED", 0);
-    for seed in first..first + variable("KNOT_REVIEWS_COUNT", 4) {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+    for seed in seeds(4) {
         let scene = Scene::start(&forge, seed).await;
-        eprintln!("KNOT_REVIEWS_SEED={seed}");
-        for position in 0..=LENGTH {
-            let verb = if position == 0 { "begin" } else { *VERBS.choose(&mut random).unwrap() };
-            let number = 100 * position + random.random_range(0..100_usize);
-            eprintln!("  {verb} {number}");
+        for (verb, number) in history(seed) {
             scene.step(verb, number).await;
         }
         scene.write("draft", "not pushed\n");
@@ -282,6 +320,95 @@ async fn each_branch_shows_what_git_would_merge() {
         assert!(unpushed.lines().contains(&"+not pushed"), "{unpushed:?}");
         scene.server.stop.cancel();
     }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_kept_diff_is_what_git_would_merge_or_names_its_doubt() {
+    let Some(forge) = forge() else { return };
+    for seed in seeds(2) {
+        let scene = Scene::start(&forge, seed).await;
+        let (_keeping, mut exact) = (scene.keep_diffs(), 0);
+        for (verb, number) in history(seed) {
+            match verb {
+                "move" => continue,
+                "continue" => scene.step("restore", number).await,
+                _ => scene.step(verb, number).await,
+            }
+            if !["begin", "push", "rebase", "merge", "submodule"].contains(&verb) {
+                continue;
+            }
+            scene.server.agents.fail_with(ReachError::NotRunning);
+            let expected = scene.expected().await;
+            for branch in scene.review().await.branches {
+                let notes = branch.changes.notes.concat();
+                let doubts = ["was then at", "own copy", "left out"];
+                if branch.changes.diff.is_some() && !doubts.iter().any(|one| notes.contains(*one)) {
+                    assert_eq!(summary(&branch), expected[&branch.branch], "{verb} {number}");
+                    exact += 1;
+                }
+            }
+            scene.server.agents.recover();
+        }
+        assert!(exact > 0);
+        scene.server.stop.cancel();
+    }
+}
+
+/// The way from a space to its git host.
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    Direct,
+    Gate,
+    GateThatKeepsDiffs,
+}
+
+/// Returns the number of requests that a host like GitLab gets in each step of a job.
+async fn requests_of_a_job(way: Way) -> Option<Vec<(&'static str, usize)>> {
+    let forge = forge().filter(|_| have_programs(&["git-lfs"]))?;
+    forge.imitate_gitlab();
+    let scene = Scene::start(&forge, ".git").await;
+    if way == Way::Direct {
+        let root = scene.directory.path();
+        fs::copy(root.join(".gitconfig"), root.join("home/.gitconfig")).unwrap();
+    }
+    let (keeping, mut counts) =
+        ((way == Way::GateThatKeepsDiffs).then(|| scene.keep_diffs()), Vec::new());
+    for (verb, number) in [
+        ("begin", 12),
+        ("push", 108),
+        ("main_moves", 213),
+        ("push", 308),
+        ("submodule", 412),
+        ("rebase", 500),
+        ("large", 608),
+        ("main_moves", 714),
+        ("push", 808),
+    ] {
+        let before = forge.requests("").len();
+        scene.step(verb, number).await;
+        if verb != "main_moves" {
+            counts.push((verb, forge.requests("").len() - before));
+        }
+    }
+    assert_eq!(forge.large_files().len(), 5);
+    if keeping.is_some() {
+        scene.server.agents.fail_with(ReachError::NotRunning);
+        scene.judge().await;
+    }
+    scene.server.stop.cancel();
+    Some(counts)
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn keeping_the_diffs_costs_the_git_host_no_request() {
+    let Some(direct) = requests_of_a_job(Way::Direct).await else { return };
+    let keeping = requests_of_a_job(Way::GateThatKeepsDiffs).await.unwrap();
+    // Directly, git also gets a 401 for each command. That would hide one further request for each push.
+    assert_eq!(keeping, requests_of_a_job(Way::Gate).await.unwrap());
+    let sum = |counts: &[(&str, usize)]| counts.iter().map(|step| step.1).sum::<usize>();
+    assert!(sum(&keeping) * 10 <= sum(&direct) * 11, "{keeping:?} for {direct:?}");
 }
 
 #[tokio::test]
@@ -313,11 +440,7 @@ async fn a_journal_outlives_one_holder_after_the_other() {
 async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;
-    // The pushes go through the server that makes the review.
-    scene.home.lock().journals = scene.journals.clone();
-    let keeping =
-        knot_server_rules::review::keep_diffs(scene.server.app.clone(), scene.journals.clone());
-    let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+    let _keeping = scene.keep_diffs();
     for (verb, number) in [("begin", 12), ("submodule", 412)] {
         scene.step(verb, number).await;
     }
@@ -351,6 +474,18 @@ async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
 
     scene.step("colleague_helps", 614).await;
     assert_eq!(scene.review().await.branches[0].changes.diff, None);
+
+    // The space has not fetched `main`, which has merged the branch, and its push must not fetch either.
+    scene.server.agents.recover();
+    let (copy, before) =
+        (scene.git_in_space("rev-parse origin/main").await, forge.requests("").len());
+    scene.step("push", 708).await;
+    assert_eq!(forge.requests("").len(), before + 2);
+    scene.server.agents.fail_with(ReachError::NotRunning);
+    let branch = scene.review().await.branches.remove(0);
+    let (notes, target) = (branch.changes.notes.concat(), branch.target_commit.unwrap());
+    assert!(notes.contains(&format!("against {copy}")), "{notes}");
+    assert!(notes.contains(&format!("moved to {target}")), "{notes}");
 }
 
 #[tokio::test]
@@ -401,8 +536,7 @@ async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     for (verb, number) in story.into_iter().chain([("continue", 500), ("disguise", 600)]) {
         scene.step(verb, number).await;
     }
-    let mut init = program("git", &scene.directory.path().join("space"));
-    assert!(init.args(["init", "-q", "tool"]).output().await.unwrap().status.success());
+    scene.git_in_space("init -q tool").await;
     scene.write("tool/main.rs", "nested\n");
     scene.write("lib/README", "uncommitted\n");
     scene.write("big", &"x".repeat(9 << 20));

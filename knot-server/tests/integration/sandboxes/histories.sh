@@ -80,6 +80,12 @@ case $1 in
             git merge -q --no-edit -s ours origin/guard && git push -q --force origin HEAD)
         colleague && git merge -q --no-edit origin/guard && git push -q origin HEAD:main
         ;;
+    # Uploads files to Git LFS, and downloads them again.
+    large)
+        space && git lfs install && git lfs track '*.bin'
+        for n in $(seq 5); do echo "$number $n" >"$number-$n.bin"; done
+        edit && git push -q --force origin HEAD && rm -r .git/lfs/objects && git lfs fetch
+        ;;
     work_tree) space && git worktree add -q --detach ../apart ;;
     back_up) rm -rf backup && cp -R space backup ;;
     # The files of the backup lack the later commits, whether pushed or not.

@@ -3,6 +3,8 @@
 #
 #   branch URL COMMIT TARGET GUESS [URL...]   What merging COMMIT into TARGET would change. The other repositories
 #                                             may have the commits of submodules.
+#   pushed COMMIT TARGET GUESS                The same from the clone that has COMMIT, without a request to a host.
+#   default COMMIT                            Only the ref of that clone's default branch.
 #   unpushed URL TARGET GUESS [URL COMMIT]... The difference between the files and the newest of these commits.
 #   since COMMIT                              The difference between the files and a commit.
 #
@@ -154,6 +156,47 @@ branch() {
     submodules "$base" "$commit" "" 0
 }
 
+# Prints the repository in or below the current directory that has the commit $1. $2 is the depth.
+holder() (
+    if theirs cat-file -e "$1^{commit}"; then pwd && exit; fi
+    [ "$2" -lt $MAX_DEPTH ] || exit
+    children | while IFS= read -r path; do
+        if is_repository "$path"; then (cd "./$path" && holder "$1" $(($2 + 1))); fi
+    done
+) 2>/dev/null
+
+# Changes to the clone that has the commit $1: the checkout, a repository in it, or else one nearby.
+enter_clone() {
+    clone=$(holder "$1" 0 | head -n 1)
+    [ -n "$clone" ] || clone=$(find . .. "${HOME:-.}" -maxdepth 2 -name .git 2>/dev/null | while IFS= read -r path; do
+        (cd "${path%/.git}" && holder "$1" 0)
+    done | head -n 1)
+    [ -n "$clone" ] || fail "it finds no clone with the commit"
+    cd "$clone" || exit
+}
+
+# Lets the history end where a shallow clone has cut it, unless that can hide a better merge base of $1 and $2.
+allow_shallow() {
+    [ -s "$scratch/shallow" ] || return 0
+    has_history "$1" && { [ "$2" = none ] || has_history "$2"; } && return
+    cp "$scratch/shallow" "$scratch/git/shallow"
+    [ "$2" != none ] || return 0
+    base=$(ours merge-base "$1" "$2") && ! ours rev-list "$1" "$2" --not "$base" -- | grep -qxFf "$scratch/shallow"
+}
+
+# An earlier commit of the target has the same merge base, if the later ones contain no further part of the branch.
+pushed() {
+    target=$2
+    if [ "$2" != none ] && ! has_commit "$2"; then
+        target=$(theirs rev-parse --quiet --verify "$3^{commit}") || fail "it has no copy of the target branch"
+        note "This diff is against $target, the space's own copy of the target, which its programs can change." \
+            "${2:+The target had already moved to $2, which the space lacked. }If the target was rewritten, or" \
+            "contains more of the branch than that copy, a merge changes something else. Check with \`knot space fetch\`."
+    fi
+    allow_shallow "$1" "$target" || fail "its clone is too shallow to find the merge base"
+    branch "" "$1" "$target" ""
+}
+
 # Prints the newest ancestor of HEAD that is in the history of a known commit, or else an empty tree.
 newest_known() {
     head=$(theirs rev-parse --quiet --verify 'HEAD^{commit}' 2>/dev/null) && [ -n "$known" ] || head=
@@ -252,12 +295,24 @@ unpushed() {
 
 mode=$1 known='' format=sha1
 shift
-if [ "$mode" = branch ]; then
-    [ ${#2} != 64 ] || format=sha256
-    prepare
-    branch "$@"
-    exit
+if [ "$mode" = pushed ] || [ "$mode" = default ]; then
+    # Even a partial clone then fetches nothing.
+    export GIT_ALLOW_PROTOCOL=none
+    enter_clone "$1"
 fi
+case $mode in
+    default)
+        theirs symbolic-ref --quiet refs/remotes/origin/HEAD
+        exit
+        ;;
+    branch | pushed)
+        if [ "$mode" = branch ]; then commit=$2; else commit=$1; fi
+        [ ${#commit} != 64 ] || format=sha256
+        prepare
+        if [ "$mode" = branch ]; then branch "$@"; else pushed "$@"; fi
+        exit
+        ;;
+esac
 [ "$(theirs rev-parse --show-object-format 2>/dev/null)" != sha256 ] || format=sha256
 prepare
 [ -n "$top" ] || fail "git finds no checkout: $(theirs rev-parse --show-toplevel 2>&1 | head -n 1)"

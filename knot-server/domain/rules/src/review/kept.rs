@@ -2,6 +2,8 @@
 //!
 //! A kept diff belongs to one commit of one branch, and never stands in for another.
 
+use std::collections::BTreeMap;
+
 use knot_api::review::{ProposedBranch, ReviewChanges};
 use knot_core::clock::Timestamp;
 use knot_facts::{
@@ -9,6 +11,8 @@ use knot_facts::{
     mask::Mask,
 };
 use serde::{Deserialize, Serialize};
+
+use super::pushes::Repository;
 
 /// A branch whose changes are an answer of the space, and the time of that answer.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -18,7 +22,19 @@ struct Diff {
     branch: ProposedBranch,
 }
 
-/// The kept diffs of all servers.
+impl Diff {
+    /// Appends a line of JSON to the text to keep, if it fits.
+    fn write(&self, text: &mut String) {
+        if let Ok(json) = serde_json::to_string(self)
+            && text.len() + json.len() < MAX_DIFFS
+        {
+            text.push_str(&json);
+            text.push('\n');
+        }
+    }
+}
+
+/// The kept diffs in some lines of a journal.
 pub(super) struct Kept(Vec<Diff>);
 
 impl Kept {
@@ -62,11 +78,28 @@ impl Kept {
                 _ if new.branch.changes.diff.is_none() => continue,
                 _ => &new,
             };
-            if let Ok(json) = serde_json::to_string(diff)
-                && text.len() + json.len() < MAX_DIFFS
+            diff.write(&mut text);
+        }
+        text
+    }
+
+    /// Like [`Self::renewed`], for branches that were just pushed. The diffs of the other branches follow, unless the
+    /// space has deleted these.
+    pub(super) fn with_pushes(
+        &self,
+        branches: &[ProposedBranch],
+        answers: Vec<ReviewChanges>,
+        pushed: &BTreeMap<String, Repository>,
+        at: Timestamp,
+    ) -> String {
+        let mut text = self.renewed(branches, answers, at);
+        for diff in &self.0 {
+            let (url, name) = (&diff.branch.repository, &diff.branch.branch);
+            let span = pushed.get(url).and_then(|repository| repository.branches.get(name));
+            if span.is_none_or(|span| span.after.is_some())
+                && !branches.iter().any(|new| new.repository == *url && new.branch == *name)
             {
-                text.push_str(&json);
-                text.push('\n');
+                diff.write(&mut text);
             }
         }
         text
@@ -94,13 +127,19 @@ impl Kept {
             *text = mask.text(text);
         }
         changes.notes.push(format!("This diff of the commit was kept at {at}. At present, {why}."));
-        if let Some(target) = &then.target_commit
-            && then.target_commit != branch.target_commit
-        {
-            changes.notes.push(format!(
-                "The target was then at {target}, which is not its confirmed commit now. If it was rewritten, or has \
-                 merged a part of the branch, a merge changes something else."
-            ));
+        if then.target_commit != branch.target_commit {
+            // After a push, the space can have named the branch.
+            let name = then
+                .target
+                .as_deref()
+                .map_or_else(|| "The target".to_owned(), |name| mask.text(name));
+            changes.notes.push(match &then.target_commit {
+                Some(commit) => format!(
+                    "{name} was then at {commit}, which is not the target's confirmed commit now. If the target was \
+                     rewritten, or has merged a part of the branch, a merge changes something else."
+                ),
+                None => "The git host had then named no commit of the target, so a merge can change something else.".to_owned(),
+            });
         }
         changes
     }
@@ -108,7 +147,9 @@ impl Kept {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use knot_core::id::Id;
+
+    use super::{super::pushes::Span, *};
 
     fn branch(commit: &str, target: &str) -> ProposedBranch {
         let mut branch = ProposedBranch::default();
@@ -151,6 +192,30 @@ mod tests {
         assert!(!lacks("1a", "0a", Some("+a\n")) && !lacks("1b", "0b", None));
         assert!(lacks("1a", "0a", Some("+b\n")) && lacks("1a", "0b", Some("+a\n")));
         assert!(lacks("1b", "0a", Some("+a\n")));
+    }
+
+    #[test]
+    fn a_push_replaces_only_the_diffs_of_its_branches() {
+        let push = |kept: &Kept, name: &str, commit: &str, deleted: &str| {
+            let mut new = branch(commit, "0a");
+            new.branch = name.to_owned();
+            let branches =
+                BTreeMap::from([(deleted.to_owned(), Span { before: None, after: None })]);
+            let pushed =
+                BTreeMap::from([(String::new(), Repository { pusher: Id::default(), branches })]);
+            let text = kept.with_pushes(&[new], vec![answer(Some("+a\n"))], &pushed, Timestamp(1));
+            Kept::of(&[Line::default().with_diffs(text)])
+        };
+        let mut kept = Kept::of(&[]);
+        for (name, commit, deleted) in
+            [("a", "1a", ""), ("b", "1b", ""), ("c", "1c", ""), ("a", "2a", "b")]
+        {
+            kept = push(&kept, name, commit, deleted);
+        }
+        assert_eq!(
+            Vec::from_iter(kept.0.iter().map(|diff| diff.branch.commit.as_str())),
+            ["2a", "1c"]
+        );
     }
 
     #[test]

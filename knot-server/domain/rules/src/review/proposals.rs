@@ -14,7 +14,7 @@ use knot_core::{
 };
 use knot_facts::{
     mask::Mask,
-    secrets::git::{self, Branches, matches_pattern},
+    secrets::git::{self, Accepted, Branches, matches_pattern},
 };
 use knot_input::repository::Url;
 use knot_server_state::app::App;
@@ -31,6 +31,8 @@ const MAX_COMPARED: usize = 10;
 const MAX_KNOWN: usize = 50;
 /// The script's word for a target without commits.
 const NO_TARGET: &str = "none";
+/// The beginning of the refs with which a clone tracks the branches of its host.
+const TRACKING: &str = "refs/remotes/origin/";
 
 /// The comparisons of one review.
 #[derive(Default)]
@@ -53,12 +55,14 @@ struct Target {
     guess: String,
 }
 
-/// A repository, as its host shows it now.
+/// A repository, as its host has listed it.
 struct Hosted {
     listed: Result<Branches, String>,
     /// The branch that work goes into, if it is known.
     target: Option<String>,
     is_own: bool,
+    /// Whether the script runs in a clone of it.
+    is_in_clone: bool,
 }
 
 impl Plan {
@@ -95,6 +99,28 @@ impl Plan {
         {
             let host = Hosted::ask(app, space, &own.url, None).await;
             plan.own = Some((own.url.clone(), host.target()));
+        }
+        plan
+    }
+
+    /// Like [`Self::new`], for the branches that were just pushed, and with only what the git hosts have said then.
+    pub(super) async fn of_pushes(
+        app: &App,
+        space: &Doc<Space>,
+        accepted: &BTreeMap<String, Accepted>,
+        pushed: &BTreeMap<String, Repository>,
+        asker: &Asker<'_>,
+        mask: &Mask,
+    ) -> Self {
+        let mut plan = Self::default();
+        for (url, accepted) in accepted {
+            let host = Hosted::after_push(app, space, url, accepted, asker).await;
+            for (name, commit) in &accepted.commits {
+                let name = mask.text(name);
+                if let Some(span) = pushed.get(url).and_then(|found| found.branches.get(&name)) {
+                    plan.add(url, &name, span, vec![commit.clone()], &host, mask);
+                }
+            }
         }
         plan
     }
@@ -142,7 +168,7 @@ impl Plan {
     }
 
     /// Returns the space's answers about the first branches.
-    pub(super) async fn ask_for_branches(&self, asker: &Asker<'_>) -> Vec<ReviewChanges> {
+    async fn ask_for_branches(&self, asker: &Asker<'_>) -> Vec<ReviewChanges> {
         let mut asked = Vec::new();
         for (branch, Target { commit, guess }) in self.branches.iter().zip(&self.targets) {
             if asked.len() < MAX_COMPARED {
@@ -150,6 +176,23 @@ impl Plan {
                 words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
                 words.extend(self.urls.iter().cloned());
                 asked.push(asker.ask(words));
+            }
+        }
+        join_all(asked).await
+    }
+
+    /// Like [`Self::ask_for_branches`], but the space fetches nothing.
+    pub(super) async fn ask_without_hosts(&self, asker: &Asker<'_>) -> Vec<ReviewChanges> {
+        let mut asked = Vec::new();
+        for (branch, Target { commit, guess }) in self.branches.iter().zip(&self.targets) {
+            if asked.len() < MAX_COMPARED {
+                let mode = "pushed".to_owned();
+                asked.push(asker.ask(vec![
+                    mode,
+                    branch.commit.clone(),
+                    commit.clone(),
+                    guess.clone(),
+                ]));
             }
         }
         join_all(asked).await
@@ -211,11 +254,47 @@ impl Hosted {
     async fn ask(app: &App, space: &Doc<Space>, url: &str, pusher: Option<Id<User>>) -> Self {
         let Ok(url) = Url::parse(url) else {
             let listed = Err("the repository's address is not valid".to_owned());
-            return Self { listed, target: None, is_own: false };
+            return Self::new(app, space, None, listed);
         };
         let listed = git::branches(app.keys.keyring(), space, &url, pusher).await;
-        let own = space.repository.as_ref();
-        let own = own.filter(|own| Url::parse(&own.url).is_ok_and(|own| own.same_repository(&url)));
+        Self::new(app, space, Some(&url), listed)
+    }
+
+    /// Uses the list of a push. That names no default branch, so the space's clone does. It gains nothing by a lie,
+    /// because each review checks the target's commit.
+    async fn after_push(
+        app: &App,
+        space: &Doc<Space>,
+        url: &str,
+        accepted: &Accepted,
+        asker: &Asker<'_>,
+    ) -> Self {
+        let unknown = "the push has not shown the target";
+        let listed = accepted.before.clone().ok_or_else(|| unknown.to_owned());
+        let mut host = Self::new(app, space, Url::parse(url).ok().as_ref(), listed);
+        host.is_in_clone = true;
+        if host.target.is_none()
+            && let Some(Branches { commits, .. }) = &accepted.before
+            && !commits.is_empty()
+        {
+            let name = match commits.len() {
+                1 => commits.keys().next().cloned(),
+                _ => default_branch(accepted, asker).await,
+            };
+            host.target = name.filter(|name| commits.contains_key(name));
+            if host.target.is_none() {
+                host.listed = Err(unknown.to_owned());
+            }
+        }
+        if let Ok(listed) = &mut host.listed {
+            listed.commits.extend(accepted.commits.clone());
+        }
+        host
+    }
+
+    fn new(app: &App, space: &Space, url: Option<&Url>, listed: Result<Branches, String>) -> Self {
+        let is_same = |own: Url| url.is_some_and(|url| own.same_repository(url));
+        let own = space.repository.as_ref().filter(|own| Url::parse(&own.url).is_ok_and(is_same));
         let began_on = own.and_then(|own| own.reference.as_deref());
         let began_on = began_on.map(|name| name.strip_prefix("refs/heads/").unwrap_or(name));
         let is_branch =
@@ -223,7 +302,8 @@ impl Hosted {
         // A token could hide its work in a branch that it then begins on.
         let began_on = began_on.filter(is_branch).filter(|name| !may_push(app, space, name));
         let default = listed.as_ref().ok().and_then(|listed| listed.default.clone());
-        Self { target: began_on.map(str::to_owned).or(default), is_own: own.is_some(), listed }
+        let (target, is_own) = (began_on.map(str::to_owned).or(default), own.is_some());
+        Self { listed, target, is_own, is_in_clone: is_own }
     }
 
     fn target(&self) -> Target {
@@ -234,9 +314,16 @@ impl Hosted {
             }
             Err(_) => "",
         };
-        let guess = self.is_own.then(|| format!("refs/remotes/origin/{}", name.unwrap_or("HEAD")));
+        let guess = self.is_in_clone.then(|| format!("{TRACKING}{}", name.unwrap_or("HEAD")));
         Target { commit: commit.to_owned(), guess: guess.unwrap_or_default() }
     }
+}
+
+/// Returns the default branch of the clone that a push came from.
+async fn default_branch(accepted: &Accepted, asker: &Asker<'_>) -> Option<String> {
+    let commit = accepted.commits.values().next()?.clone();
+    let printed = asker.ask(vec!["default".to_owned(), commit]).await.diff?;
+    printed.trim_end().strip_prefix(TRACKING).map(str::to_owned)
 }
 
 fn may_push(app: &App, space: &Space, branch: &str) -> bool {

@@ -4,6 +4,7 @@
 //! builds each request to a git host itself, and checks the rights again for each one.
 
 mod access;
+mod advertised;
 mod branches;
 mod commands;
 mod host;
@@ -47,6 +48,7 @@ use self::{
 };
 pub use self::{
     access::{specificity, tokens_for},
+    advertised::Accepted,
     branches::branches,
     commands::{is_pattern, matches_pattern},
     refs::Branches,
@@ -63,10 +65,10 @@ const MAX_BUFFER: usize = 128 << 10;
 #[derive(Clone)]
 pub struct Recorder {
     record: Arc<dyn Fn(Event) + Send + Sync>,
-    after_push: Option<Arc<Wait>>,
+    after_push: Option<Arc<AfterPush>>,
 }
 
-type Wait = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
+type AfterPush = dyn Fn(String, Accepted) -> BoxFuture<'static, ()> + Send + Sync;
 
 impl Recorder {
     /// Passes each event to a function, which must not block.
@@ -74,12 +76,13 @@ impl Recorder {
         Self { record: Arc::new(record), after_push: None }
     }
 
-    /// Holds the response to each recorded push until a future ends. That future must limit its own time.
+    /// Passes the repository and the new commits of each recorded push to a function, and holds the response until its
+    /// future ends. That future must limit its own time.
     pub(crate) fn after_push(
         self,
-        wait: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static,
+        hold: impl Fn(String, Accepted) -> BoxFuture<'static, ()> + Send + Sync + 'static,
     ) -> Self {
-        Self { after_push: Some(Arc::new(wait)), ..self }
+        Self { after_push: Some(Arc::new(hold)), ..self }
     }
 
     fn note(&self, event: Event) {
@@ -163,8 +166,11 @@ impl Gate {
         let files = Lfs { keyring: &self.keyring, space: self.space, hosts, access, headers };
         Ok(match route {
             Route::Refs(service) => {
-                let refs = hosts.refs(access, service, options(headers)).await?;
-                response(&format!("application/x-{service}-advertisement"), refs.into())
+                let mut refs = Body::from(hosts.refs(access, service, options(headers)).await?);
+                if service == RECEIVE_PACK {
+                    refs = self.log.advertised.watch(entry.repository.clone(), refs);
+                }
+                response(&format!("application/x-{service}-advertisement"), refs)
             }
             Route::Fetch => {
                 let kind = "application/x-git-upload-pack-result";
