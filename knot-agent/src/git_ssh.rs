@@ -97,11 +97,11 @@ fn serve(service: Service, gate: SocketAddr, url: &str) -> io::Result<ExitCode> 
     let (mut client, mut input) = (Client::new(gate), io::stdin().lock());
     // Other variables can follow, each after a colon.
     let protocol = env::var("GIT_PROTOCOL").unwrap_or_default();
+    let is_version_2 = protocol.split(':').any(|one| one == "version=2");
     match service {
-        Service::Fetch if !protocol.split(':').any(|one| one == "version=2") => {
-            return Err(io::Error::other(services::NEEDS_VERSION_2));
+        Service::Fetch => {
+            services::fetch(&mut client, &path, is_version_2, &mut input, &mut output)?
         }
-        Service::Fetch => services::fetch(&mut client, &path, &mut input, &mut output)?,
         Service::Push => services::push(&mut client, &path, &mut input, &mut output)?,
         Service::LfsAddress => {
             let stem = path.strip_suffix(".git").unwrap_or(&path);

@@ -313,6 +313,9 @@ fn a_space_without_a_network_clones_and_pushes() {
     );
     assert!(world.shell("work", &script).contains(&over_ssh));
     world.forge.git(APP, &["rev-parse", "bot/ssh"]);
+    world.forge.commit(APP, &[("later", "news\n")]);
+    let script = "cd copy && git -c protocol.version=0 pull -q && cat later";
+    assert!(world.shell("work", script).contains("news"));
     let other = world.output(&exec("work", "git ls-remote ssh://127.0.0.1:1/other"));
     assert!(describe(&other).contains("Connection refused"), "{}", describe(&other));
 
