@@ -140,7 +140,7 @@ impl Settings<'_> {
         variables.insert(SSH_VARIABLE.into(), command.into());
         if self.variable(git_http::VARIABLE).is_none() {
             let programs = git_http::install(directory, &self.path(), gate, &self.git.gated)?;
-            variables.extend(programs.map(|path| (git_http::VARIABLE.into(), path.into())));
+            variables.insert(git_http::VARIABLE.into(), programs);
         }
         if self.variable(CARGO_VARIABLE).is_none() {
             variables.insert(CARGO_VARIABLE.into(), "true".into());

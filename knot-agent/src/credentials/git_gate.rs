@@ -15,7 +15,7 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::spellings::{further_rewrites, gated, rewrites, without_slash};
+pub(crate) use self::spellings::{gated, rewrites};
 use super::{
     asking::{Asker, Granted},
     directory::Directory,

@@ -1,8 +1,11 @@
 //! The agent's program as git's HTTP transport, in a space that uses the git gate.
 //!
-//! git's configuration can rewrite only the spellings that it lists. So `GIT_EXEC_PATH` names a directory with links to
-//! git's own programs, in which this program replaces a few of them. It runs the real program with the gate's
-//! address for a repository of the token, and unchanged for any other one. git stores and shows only the real address.
+//! git's configuration can rewrite only the spellings that it lists. So this program replaces a few of git's own ones. It
+//! runs the real transport with the gate's address for a repository of the token, and unchanged for any other one.
+//!
+//! `GIT_EXEC_PATH` is `OWN:REAL`, where `OWN` has the links to this program and `REAL` is git's own directory. git puts
+//! that text first in `PATH`, and so searches both. Scripts use it as one path, which leads to `REAL`, because the name
+//! `OWN:` is a link to `/`. No list of git's files exists, so git finds each one as soon as a package installs it.
 
 use std::{
     collections::BTreeMap,
@@ -28,120 +31,172 @@ use crate::program::is_executable;
 pub(super) const VARIABLE: &str = "GIT_EXEC_PATH";
 /// Environment variable with settings that override all files, for all versions of git.
 pub(super) const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
+/// Each git must run itself for its subcommands, and Git LFS learns the addresses of remotes from git.
 const GIT: &str = "git";
-const LFS: &str = "git-lfs";
 const HELPER: &str = "git-remote-http";
-/// The names of this program. `git` is among them for images with two versions: each must run itself for its subcommands.
-const PROGRAMS: [&str; 4] = [GIT, LFS, HELPER, "git-remote-https"];
-/// The directory's name.
+const HELPERS: [&str; 2] = [HELPER, "git-remote-https"];
+/// The commands that git has as scripts. A git in another place than `REAL` finds its own ones through this program.
+const SCRIPTS: [&str; 8] = [
+    "git-bisect",
+    "git-difftool--helper",
+    "git-filter-branch",
+    "git-merge-octopus",
+    "git-merge-resolve",
+    "git-mergetool",
+    "git-request-pull",
+    "git-submodule",
+];
+/// The name of `OWN`.
 const DIRECTORY: &str = "git-core";
 /// The file in that directory with the [`Settings`].
 const SETTINGS: &str = "knot-gate.json";
 /// The places of git's programs below its prefix.
 const EXEC_PATHS: [&str; 4] = ["libexec/git-core", "lib/git-core", "libexec/git", "lib/git"];
-/// Maximum number of links to git's programs.
-const MAX_LINKS: usize = 1_024;
+/// The databases of package managers, each with the place where its packages install git's programs.
+const PACKAGED: [(&str, &str); 3] = [
+    ("/var/lib/dpkg", "/usr/lib/git-core"),
+    ("/var/lib/pacman", "/usr/lib/git-core"),
+    ("/var/lib/zypp", "/usr/libexec/git"),
+];
+/// That place for all other package managers.
+const USUAL_PLACE: &str = "/usr/libexec/git-core";
 
 #[derive(Serialize, Deserialize)]
 struct Settings {
     gate: SocketAddr,
     /// The addresses that the token names.
     urls: Vec<String>,
-    /// The git to run if the caller is not git.
-    git: PathBuf,
 }
 
-/// Creates the directory for [`VARIABLE`], and returns its path; `None` if no directory of `path` has git.
-///
-/// It runs no program: the agent may be root, and the space's user may own these directories.
+/// Returns the names of this program.
+fn names() -> impl Iterator<Item = &'static str> {
+    [GIT].into_iter().chain(HELPERS).chain(SCRIPTS)
+}
+
+/// Creates the links to this program, and returns the value of [`VARIABLE`]. `path` is the space's `PATH`.
 pub(super) fn install(
     directory: &Directory,
     path: &[PathBuf],
     gate: SocketAddr,
     urls: &[String],
-) -> io::Result<Option<PathBuf>> {
-    let found = path.iter().find_map(|bin| {
+) -> io::Result<OsString> {
+    let own = directory.add(DIRECTORY)?;
+    symlink("/", own.with_file_name(format!("{DIRECTORY}:")))?;
+    let settings = serde_json::to_string(&Settings { gate, urls: urls.to_vec() })?;
+    directory.write(&format!("{DIRECTORY}/{SETTINGS}"), &settings)?;
+    for name in names() {
+        directory.link_agent(&format!("{DIRECTORY}/{name}"))?;
+    }
+    env::join_paths([own, real_directory(path)]).map_err(io::Error::other)
+}
+
+/// Returns the directory with the programs of the first git in `path`, or else the one that a package would create.
+///
+/// It runs no program: the agent may be root, and the space's user may own these directories.
+fn real_directory(path: &[PathBuf]) -> PathBuf {
+    let installed = path.iter().find_map(|bin| {
         let git = bin.join(GIT).canonicalize().ok()?;
         let prefix = git.parent()?.parent()?;
         let mut places = EXEC_PATHS.into_iter().map(|place| prefix.join(place));
-        let programs = places.find(|place| is_executable(&place.join(HELPER)))?;
-        Some((git, fs::read_dir(programs).ok()?))
+        places.find(|place| is_executable(&place.join(HELPER)))
     });
-    let Some((git, programs)) = found else { return Ok(None) };
-    let own = directory.add(DIRECTORY)?;
-    let settings = serde_json::to_string(&Settings { gate, urls: urls.to_vec(), git })?;
-    directory.write(&format!("{DIRECTORY}/{SETTINGS}"), &settings)?;
-    // Hooks test whether Git LFS is in `PATH`.
-    let has_lfs = path.iter().any(|bin| is_executable(&bin.join(LFS)));
-    for name in PROGRAMS.into_iter().filter(|name| has_lfs || *name != LFS) {
-        directory.link_agent(&format!("{DIRECTORY}/{name}"))?;
-    }
-    for program in programs.flatten().take(MAX_LINKS) {
-        let link = own.join(program.file_name());
-        if link.symlink_metadata().is_err() {
-            symlink(program.path(), link)?;
-        }
-    }
-    Ok(Some(own))
+    installed.unwrap_or_else(|| {
+        let packaged = PACKAGED.into_iter().find(|(database, _)| Path::new(database).is_dir());
+        PathBuf::from(packaged.map_or(USUAL_PLACE, |(_, place)| place))
+    })
 }
 
 /// Becomes the program of git that this one was called as. Returns `None` for any other name.
 pub fn run() -> Option<ExitCode> {
     let mut arguments = env::args_os();
     let called = PathBuf::from(arguments.next()?);
-    let name = PROGRAMS.into_iter().find(|name| called.ends_with(name))?;
+    let name = names().find(|name| called.ends_with(name))?;
     let error = match command(name, &called, arguments.collect()) {
         Ok(mut command) => command.exec(),
         Err(error) => error,
     };
-    let _ = writeln!(io::stderr(), "knot: cannot run {name}: {error}; restart the space");
+    let _ = writeln!(
+        io::stderr(),
+        "knot: cannot run {name}: {error}; install git again, or restart the space"
+    );
     Some(ExitCode::FAILURE)
 }
 
 /// Returns the command for the real program with this name.
 fn command(name: &str, called: &Path, mut arguments: Vec<OsString>) -> io::Result<Command> {
-    let missing = |what: &str| io::Error::other(format!("no directory of PATH has {what}"));
-    let path = Vec::from_iter(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    let mut path = Vec::from_iter(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
     // A shell passes only the program's name.
-    let places = called.parent().into_iter().chain(path.iter().map(PathBuf::as_path));
-    let json = places.filter(|at| at.is_absolute()).find_map(|at| fs::read(at.join(SETTINGS)).ok());
-    let Settings { gate, urls, git } =
-        serde_json::from_slice::<Settings>(&json.ok_or_else(|| missing(SETTINGS))?)?;
-    let git = calling_git().unwrap_or(git);
-    let mut command = match name {
-        GIT => Command::new(git),
-        LFS => {
-            let others = path.iter().filter(|at| !at.join(SETTINGS).exists());
-            let real = others.map(|at| at.join(LFS)).find(|file| is_executable(file));
-            let mut lfs = Command::new(real.ok_or_else(|| missing(LFS))?);
-            let settings = lfs_settings(gate, &urls, &remotes(&git)?, &mut arguments);
-            lfs.envs(parameters(&settings).map(|all| (PARAMETERS_VARIABLE, all)));
-            lfs
+    let mut places = called.parent().into_iter().chain(path.iter().map(PathBuf::as_path));
+    let own = places.find(|at| at.is_absolute() && is_own(at));
+    let own = own.ok_or_else(|| missing(SETTINGS))?.to_owned();
+    let Settings { gate, urls } =
+        serde_json::from_slice::<Settings>(&fs::read(own.join(SETTINGS))?)?;
+    let git = calling_git().map_or_else(|| find(GIT, &path), Ok)?;
+    if name == GIT {
+        let mut command = Command::new(&git);
+        if arguments.first().is_some_and(|first| first == "config")
+            && let Some(of_lfs) = calling_lfs()
+        {
+            let settings = lfs_settings(gate, &urls, &remotes(&git)?, &of_lfs);
+            command.env(PARAMETERS_VARIABLE, parameters(&settings));
         }
-        _ => {
-            // The remote's name comes first.
-            if let Some(address) = arguments.get_mut(1)
-                && let Some(gated) =
-                    address.to_str().and_then(|text| git_gate::gated(&urls, gate, text))
-            {
-                *address = gated.into();
-            }
-            Command::new(exec_path(&git)?.join(name))
-        }
-    };
+        command.args(arguments);
+        return Ok(command);
+    }
+    let both = [own, exec_path(&git)?];
+    path = [both.as_slice(), path.as_slice()].concat();
+    let mut command = Command::new(find(name, &path)?);
+    if SCRIPTS.contains(&name) {
+        command.env(VARIABLE, env::join_paths(both).map_err(io::Error::other)?);
+        command.env("PATH", env::join_paths(path).map_err(io::Error::other)?);
+    } else if let Some(address) = arguments.get_mut(1)
+        && let Some(gated) = address.to_str().and_then(|text| git_gate::gated(&urls, gate, text))
+    {
+        // The remote's name comes before its address.
+        *address = gated.into();
+    }
     command.args(arguments);
     Ok(command)
 }
 
-/// Returns the git that the parent process belongs to, if that process is git or its HTTP transport.
-fn calling_git() -> Option<PathBuf> {
+/// Returns whether a directory has the links to this program.
+fn is_own(directory: &Path) -> bool {
+    directory.join(SETTINGS).exists()
+}
+
+/// Returns the first program with this name in `path` that is not this one.
+fn find(name: &str, path: &[PathBuf]) -> io::Result<PathBuf> {
+    let others = path.iter().filter(|at| at.is_absolute() && !is_own(at));
+    others.map(|at| at.join(name)).find(|file| is_executable(file)).ok_or_else(|| missing(name))
+}
+
+fn missing(name: &str) -> io::Error {
+    io::Error::other(format!("no directory of PATH has {name}"))
+}
+
+/// Returns the directory of the parent process in `/proc`.
+fn parent() -> Option<PathBuf> {
     // `/proc` can belong to another namespace than the result of `getppid`.
     let status = fs::read_to_string("/proc/self/status").ok()?;
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();
-    let program = fs::read_link(format!("/proc/{parent}/exe")).ok()?;
+    let id = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();
+    Some(Path::new("/proc").join(id))
+}
+
+/// Returns the git that the parent process belongs to, if that process is git or its HTTP transport.
+fn calling_git() -> Option<PathBuf> {
+    let program = fs::read_link(parent()?.join("exe")).ok()?;
     let name = program.file_name()?.to_str()?;
     let is_git = name == GIT || name.starts_with(HELPER);
     Some(program.with_file_name(GIT)).filter(|git| is_git && is_executable(git))
+}
+
+/// Returns the arguments of the parent process, if that process is Git LFS.
+fn calling_lfs() -> Option<Vec<String>> {
+    let line = fs::read(parent()?.join("cmdline")).ok()?;
+    let line = String::from_utf8_lossy(&line);
+    let (program, arguments) = line.split_once('\0')?;
+    let is_lfs = Path::new(program).ends_with("git-lfs");
+    is_lfs.then(|| arguments.split_terminator('\0').map(str::to_owned).collect())
 }
 
 /// Returns the directory of a git's own programs.
@@ -158,47 +213,34 @@ fn remotes(git: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&Command::new(git).args(list).output()?.stdout).into_owned())
 }
 
-/// Returns the settings that lead Git LFS to the gate for `remotes` and `arguments`, and adapts the latter.
+/// Returns the settings that lead Git LFS to the gate for `remotes`, and for the addresses among its `arguments`.
 fn lfs_settings(
     gate: SocketAddr,
     urls: &[String],
     remotes: &str,
-    arguments: &mut [OsString],
-) -> Vec<(String, String)> {
-    // Git LFS uses the last value of a key.
-    let mut remotes =
-        BTreeMap::from_iter(remotes.split('\0').filter_map(|setting| setting.split_once('\n')));
-    // A new clone must not inherit the remotes of the repository around it.
-    if arguments.first().is_some_and(|command| command == "clone") {
-        remotes.clear();
-    }
-    let mut settings = Vec::new();
-    let mut addresses = Vec::new();
-    for (key, address) in remotes {
-        let bare = git_gate::without_slash(urls, address);
-        settings.extend(bare.map(|bare| (key.to_owned(), bare.to_owned())));
-        addresses.push(bare.unwrap_or(address));
-    }
-    for argument in arguments.iter_mut() {
-        if let Some(bare) = argument.to_str().and_then(|text| git_gate::without_slash(urls, text)) {
-            *argument = OsString::from(bare);
-        }
-    }
-    addresses.extend(arguments.iter().filter_map(|one| one.to_str()));
-    let rewrites = git_gate::further_rewrites(urls, gate, &addresses);
-    settings.extend(rewrites.into_iter().map(|(from, to)| (format!("url.{to}.insteadOf"), from)));
-    settings
+    arguments: &[String],
+) -> Vec<String> {
+    // Git LFS takes an address for the name of a remote first.
+    let mut all = BTreeMap::from_iter(
+        arguments.iter().map(|one| (format!("remote.{one}.url"), one.as_str())),
+    );
+    // It uses the last value of a key.
+    let remotes = remotes.split('\0').filter_map(|setting| setting.split_once('\n'));
+    all.extend(remotes.map(|(key, address)| (key.to_owned(), address)));
+    // In the syntax that all versions of git read, a key ends at the first `=`.
+    let all = all.into_iter().filter(|(key, _)| !key.contains('='));
+    all.filter_map(|(key, url)| Some(format!("{key}={}", git_gate::gated(urls, gate, url)?)))
+        .collect()
 }
 
-/// Returns a new value of [`PARAMETERS_VARIABLE`] that adds `settings`; `None` if there are none.
-fn parameters(settings: &[(String, String)]) -> Option<OsString> {
+/// Returns a new value of [`PARAMETERS_VARIABLE`] that adds `settings`.
+fn parameters(settings: &[String]) -> OsString {
     let mut all = env::var_os(PARAMETERS_VARIABLE).unwrap_or_default();
-    // In the syntax that all versions of git read, a key ends at the first `=`.
-    for (key, value) in settings.iter().filter(|(key, _)| !key.contains('=')) {
+    for setting in settings {
         all.push(if all.is_empty() { "" } else { " " });
-        all.push(for_shell(Path::new(&format!("{key}={value}"))));
+        all.push(for_shell(Path::new(setting)));
     }
-    (!settings.is_empty()).then_some(all)
+    all
 }
 
 #[cfg(test)]
@@ -206,44 +248,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn git_lfs_sees_no_slash_after_a_named_repository() {
+    fn git_lfs_gets_the_gate_only_for_named_repositories() {
         let (gate, urls) = (([127, 0, 0, 1], 7).into(), ["https://git.example/app".to_owned()]);
         let remotes = "remote.origin.url\nhttps://git.example/app/\0\
-            remote.origin.pushurl\nhttps://me@git.example/app.git//\0\
-            remote.lib.url\nhttps://git.example/lib/\0";
-        let mut arguments = ["push", "https://git.example/app.git/", "app/"].map(OsString::from);
-        let expected = [
-            ("remote.origin.pushurl", "https://me@git.example/app.git"),
-            ("remote.origin.url", "https://git.example/app"),
-            (
-                "url.http://127.0.0.1:7/https/git.example/app.insteadOf",
-                "https://me@git.example/app.git",
-            ),
-        ];
+            remote.origin.pushurl\nhttps://me@git.example/App.git//\0\
+            remote.docs.url\nhttps://git.example/app\0remote.docs.url\nhttps://git.example/app-docs\0";
+        let arguments = ["push", "origin", "https://git.example/app.git/"].map(String::from);
+        let keys = ["https://git.example/app.git/.url", "origin.pushurl", "origin.url"];
         assert_eq!(
-            lfs_settings(gate, &urls, remotes, &mut arguments),
-            expected.map(|(key, value)| (key.to_owned(), value.to_owned()))
+            lfs_settings(gate, &urls, remotes, &arguments),
+            keys.map(|key| format!("remote.{key}=http://127.0.0.1:7/https/git.example/app"))
         );
-        assert_eq!(arguments, ["push", "https://git.example/app.git", "app/"].map(OsString::from));
-        assert!(lfs_settings(gate, &urls, remotes, &mut [OsString::from("clone")]).is_empty());
-    }
-
-    #[test]
-    fn the_directory_has_only_programs_that_the_image_has() {
-        let (directory, image) = (Directory::create().unwrap(), tempfile::tempdir().unwrap());
-        let root = image.path().canonicalize().unwrap();
-        let (path, real) = ([root.join("bin")], root.join("lib/git-core"));
-        let create = || install(&directory, &path, ([127, 0, 0, 1], 7).into(), &[]).unwrap();
-        assert_eq!(create(), None);
-
-        for file in [path[0].join(GIT), real.join(HELPER), real.join("git-submodule")] {
-            fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::copy("/bin/sh", file).unwrap();
-        }
-        let own = create().unwrap();
-        let target = |name: &str| fs::read_link(own.join(name)).ok();
-        assert_eq!(target("git-submodule"), Some(real.join("git-submodule")));
-        assert_eq!(target(HELPER), env::current_exe().ok());
-        assert_eq!(target(LFS), None);
     }
 }

@@ -1,6 +1,7 @@
 //! Submodules, files in Git LFS and dotfiles over several starts, with the real git and `git-lfs`.
 
 mod builder;
+mod gate;
 mod host;
 mod refs;
 mod work;

@@ -2,7 +2,7 @@
 //!
 //! git replaces addresses by their beginnings, so its configuration can list only the usual HTTP spellings.
 //! [`git_http`](crate::git_http) serves the other ones, and [`crate::git_ssh`] all SSH addresses. The list serves the programs that
-//! bypass `git_http`: a git that was installed after the start or has its own `GIT_EXEC_PATH`, and `git-lfs` without `git`.
+//! bypass `git_http`: a git with its own `GIT_EXEC_PATH`, and `git-lfs` without `git`.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -28,14 +28,6 @@ pub(crate) fn gated(urls: &[String], gate: SocketAddr, spelling: &str) -> Option
     Some(at_gate(gate, named(urls, spelling)?))
 }
 
-/// Returns an HTTP address of one of `urls` without its final slashes; `None` if it has none, or is any other text.
-///
-/// Git LFS discards the result of `insteadOf` for an address that ends with a slash.
-pub(crate) fn without_slash<'a>(urls: &[String], address: &'a str) -> Option<&'a str> {
-    let bare = address.strip_suffix('/')?.trim_end_matches('/');
-    named(urls, bare).map(|_| bare)
-}
-
 /// Returns beginnings of addresses, each with its replacement.
 ///
 /// git applies the longest one that matches, and cannot match the end of an address. So the beginnings of longer
@@ -55,26 +47,6 @@ pub(crate) fn rewrites(urls: &[String], gate: SocketAddr) -> BTreeMap<String, St
             all.insert(format!("{spelling}.git"), format!("{gated}.git"));
             all.insert(spelling, gated.clone());
         }
-    }
-    all
-}
-
-/// Like [`rewrites`], for those of `addresses` that it lacks. An address that only begins like one of them replaces itself.
-pub(crate) fn further_rewrites(
-    urls: &[String],
-    gate: SocketAddr,
-    addresses: &[&str],
-) -> BTreeMap<String, String> {
-    let listed = rewrites(urls, gate);
-    let unlisted =
-        Vec::from_iter(addresses.iter().copied().filter(|one| !listed.contains_key(*one)));
-    let mut all = BTreeMap::new();
-    for &address in &unlisted {
-        let Some(to) = gated(urls, gate, address) else { continue };
-        for &longer in unlisted.iter().filter(|one| one.starts_with(address)) {
-            all.entry(longer.to_owned()).or_insert_with(|| longer.to_owned());
-        }
-        all.insert(address.to_owned(), to);
     }
     all
 }
@@ -118,18 +90,6 @@ mod tests {
             let spelling = format!("https://git.example/{path}");
             assert_eq!(named(&urls, &spelling), expected.map(|n: usize| &urls[n]), "{path}");
         }
-    }
-
-    #[test]
-    fn git_lfs_gets_the_spellings_that_the_list_lacks() {
-        let urls = ["https://git.example/app".to_owned()];
-        let (app, docs) = ("https://anna@git.example/app", "https://anna@git.example/app-docs");
-        let addresses = ["origin", docs, app, urls[0].as_str(), "https://anna@git.example/lib"];
-        let expected = [(app, "http://127.0.0.1:7/https/git.example/app"), (docs, docs)];
-        assert_eq!(
-            further_rewrites(&urls, ([127, 0, 0, 1], 7).into(), &addresses),
-            BTreeMap::from(expected.map(|(from, to)| (from.to_owned(), to.to_owned())))
-        );
     }
 
     #[test]
