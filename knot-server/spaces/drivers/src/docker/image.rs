@@ -71,8 +71,9 @@ impl Image {
     pub(super) fn command_of(&self, spec: &ServiceSpec) -> Vec<String> {
         let arguments = spec.command.clone().unwrap_or_default();
         match &spec.entrypoint {
+            // `[""]` removes that of the image. Any later empty word is an argument.
             Some(words) => {
-                words.iter().filter(|word| !word.is_empty()).cloned().chain(arguments).collect()
+                words.iter().skip_while(|word| word.is_empty()).cloned().chain(arguments).collect()
             }
             None => self.command_with(&arguments),
         }
@@ -263,7 +264,19 @@ pub(super) async fn fetch(
 
 #[cfg(test)]
 mod tests {
-    use super::{can_move, full_name};
+    use super::{Image, ImageInspect, ServiceSpec, can_move, full_name};
+
+    #[test]
+    fn an_entrypoint_keeps_its_empty_arguments() {
+        let words = |all: &[&str]| Vec::from_iter(all.iter().map(|word| (*word).to_owned()));
+        let runs = |entrypoint: &[&str], command: &[&str]| {
+            let (entrypoint, command) = (Some(words(entrypoint)), Some(words(command)));
+            let spec = ServiceSpec { entrypoint, command, ..ServiceSpec::default() };
+            Image::new(ImageInspect::default()).command_of(&spec)
+        };
+        assert_eq!(runs(&["cache", "--save", ""], &["-v"]), ["cache", "--save", "", "-v"]);
+        assert_eq!(runs(&[""], &["cache", ""]), ["cache", ""]);
+    }
 
     #[test]
     fn only_a_tag_that_came_from_a_registry_can_move() {
