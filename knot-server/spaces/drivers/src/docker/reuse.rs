@@ -19,12 +19,30 @@ use super::{
     stop, supervision,
 };
 
+/// The paths that Podman takes for systemd, in addition to each file with that name.
+const SYSTEMD_PATHS: [&str; 3] = ["/sbin/init", "/usr/sbin/init", "/usr/local/sbin/init"];
+
 /// Returns the first process of a service that is not a system, with its arguments.
 pub(super) fn command(spec: &ServiceSpec, image: &Image, place: &Place) -> Vec<String> {
+    let program = supervision::command(spec, image);
+    if is_systemd(&program) {
+        return program;
+    }
     let name = spec.container.own_names.first().filter(|_| matches!(place, Place::Own(_)));
     let begin =
         [AGENT_PATH.to_owned(), BEGIN_SERVICE.to_owned(), name.cloned().unwrap_or_default()];
-    begin.into_iter().chain(supervision::command(spec, image)).collect()
+    begin.into_iter().chain(program).collect()
+}
+
+/// Returns whether Podman recognises a command as systemd. Only then does it give the container the mounts and the stop
+/// signal that systemd needs, and Docker's API has no setting for that. So the agent's program must not come first.
+fn is_systemd(command: &[String]) -> bool {
+    let program = match command {
+        [shell, option, script, ..] if shell == "/bin/sh" && option == "-c" => script,
+        [first, ..] => first,
+        [] => return false,
+    };
+    SYSTEMD_PATHS.contains(&program.as_str()) || program.rsplit('/').next() == Some("systemd")
 }
 
 /// Returns the id of a service's container if that can run again with these settings, and otherwise removes it.
@@ -71,5 +89,29 @@ pub(super) async fn mark(client: &Client, id: &str, progress: &Progress) {
         progress.line(format!(
             "cannot create {RESTARTED_PATH}: {cause}; the service may begin with earlier addresses of the others"
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bollard::models::ImageInspect;
+
+    use super::*;
+
+    #[test]
+    fn the_agent_begins_each_service_except_systemd() {
+        let image = Image::new(ImageInspect::default());
+        for (line, before) in [
+            ("/sbin/init", vec![]),
+            ("/lib/systemd/systemd --system", vec![]),
+            ("/bin/sh -c /usr/sbin/init", vec![]),
+            ("/init", vec![AGENT_PATH, BEGIN_SERVICE, ""]),
+            ("man systemd", vec![AGENT_PATH, BEGIN_SERVICE, ""]),
+        ] {
+            let words = Some(Vec::from_iter(line.split(' ').map(str::to_owned)));
+            let spec = ServiceSpec { command: words, ..ServiceSpec::default() };
+            let expected = Vec::from_iter(before.into_iter().chain(line.split(' ')));
+            assert_eq!(command(&spec, &image, &Place::Shared), expected);
+        }
     }
 }
