@@ -1,11 +1,12 @@
-//! Begins each run of a service that is not a system, and then becomes the service's program.
+//! Begins each run of a service with a supervisor or its own address, and then becomes the service's program.
 //!
 //! At each start, an engine writes the `/etc/hosts` that the container was created with. In a later run, those addresses
 //! are out of date, and programs such as nginx read them only once. The service's user may be unable to change the
 //! file, so this process waits until the `attendant` has.
 
 use std::{
-    ffi::OsString,
+    env,
+    ffi::{OsStr, OsString},
     io::{self, Write as _},
     os::unix::process::CommandExt as _,
     path::Path,
@@ -15,9 +16,12 @@ use std::{
 };
 
 pub use knot_protocol::agent::workspace::BEGIN_SERVICE;
-use knot_protocol::agent::{system::START_LINE, workspace::RESTARTED_PATH};
+use knot_protocol::agent::{
+    system::START_LINE,
+    workspace::{CANNOT_RUN, RESTARTED_PATH},
+};
 
-use crate::hosts;
+use crate::{hosts, program::is_executable};
 
 /// How long the home may take to start the attendant.
 const HOSTS_LIMIT: Duration = Duration::from_secs(10);
@@ -30,11 +34,23 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         (arguments.next().unwrap_or_default(), arguments.next().unwrap_or_default());
     if Path::new(RESTARTED_PATH).exists() {
         io::stderr().write_all(START_LINE.as_bytes()).ok();
-        wait_for_address(&name.to_string_lossy());
+        // The home takes a service that still runs after it has got its names for one that has started.
+        if exists(&program) {
+            wait_for_address(&name.to_string_lossy());
+        }
     }
     let error = Command::new(&program).args(arguments).exec();
     writeln!(io::stderr(), "knot-agent: cannot run `{}`: {error}", program.display()).ok();
-    ExitCode::from(127)
+    ExitCode::from(CANNOT_RUN)
+}
+
+/// Returns whether a program exists, or else `PATH` cannot tell.
+fn exists(program: &OsStr) -> bool {
+    if program.as_encoded_bytes().contains(&b'/') {
+        return is_executable(Path::new(program));
+    }
+    env::var_os("PATH")
+        .is_none_or(|path| env::split_paths(&path).any(|at| is_executable(&at.join(program))))
 }
 
 /// Waits while the service's own name has the unspecified address. The attendant changes all names at once.

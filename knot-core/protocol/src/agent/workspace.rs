@@ -17,9 +17,11 @@ pub const SERVICES_PATH: &str = "/.knot-services";
 pub const SET_HOSTS: &str = "--set-hosts";
 /// File that the home fills once the services that the container depends on are ready. The agent removes it.
 pub const DEPENDENCIES_PATH: &str = "/.knot-dependencies";
-/// The argument with which the agent's program begins each run of a service that is not a system. A host name of the
-/// service follows, which is empty unless it has its own address, and then the command.
+/// The argument with which the agent's program begins each run of a service with a supervisor or its own address. A host
+/// name of the service follows, which is empty without such an address, and then the command.
 pub const BEGIN_SERVICE: &str = "--begin-service";
+/// The exit status of that program if it cannot run the command.
+pub const CANNOT_RUN: u8 = 127;
 /// File that the home creates in the container of such a service before its second run.
 pub const RESTARTED_PATH: &str = "/.knot-restarted";
 /// The argument with which the agent's program runs a service. A [`Restart`] as JSON and the command follow.

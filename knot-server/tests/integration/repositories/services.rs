@@ -181,6 +181,24 @@ fn a_service_restarts_in_its_container_with_current_addresses_and_binds() {
 
 #[test]
 #[ignore = "slow"]
+fn a_missing_program_fails_the_start_and_the_restart_of_its_service() {
+    let Some(scene) = Scene::shared() else { return };
+    let file = "services:
+  app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app']}
+  typo: {image: IMAGE, command: htpd -f}
+";
+    scene.commit(&with_compose(json!({})), &[(COMPOSE, &file.replace("IMAGE", &scene.image))]);
+    let space = scene.create();
+    let cause = "cannot run `htpd`";
+    assert_has(problems(&scene.wait_until_running(&space)), &["service typo", cause]);
+    let restart = ["space", "restart", space.as_str(), "--service", "typo"];
+    let output = scene.command(&restart).output().unwrap();
+    assert!(!output.status.success(), "{output:?}");
+    assert_has(String::from_utf8_lossy(&output.stderr), &[cause]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_restart_of_a_service_shows_current_states() {
     let Some(scene) = Scene::new(Site::shared(), "") else { return };
     let service = format!("{{image: {}, command: [httpd, -f, -p, PORT]}}", scene.image);

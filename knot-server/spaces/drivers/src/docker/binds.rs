@@ -115,10 +115,11 @@ impl Docker {
 }
 
 impl Binds {
-    /// Describes what these binds leave in a container.
-    pub(super) fn outline(&self) -> Vec<String> {
-        let links = self.links.iter().map(|(link, to)| format!("link {link} {to}"));
-        let copy = |one: &Copy| format!("copy {} {}", one.target, one.is_directory);
+    /// Describes what these binds leave in a container. Returns `None` if each start needs a new container: a second copy
+    /// of a directory would keep the files that its source has lost.
+    pub(super) fn outline(&self) -> Option<Vec<String>> {
+        let links = self.links.iter().map(|(link, to)| Some(format!("link {link} {to}")));
+        let copy = |one: &Copy| (!one.is_directory).then(|| format!("copy {}", one.target));
         links.chain(self.copies.iter().map(copy)).collect()
     }
 

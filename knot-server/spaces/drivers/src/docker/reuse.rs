@@ -11,7 +11,6 @@ use knot_core::agent::workspace::{BEGIN_SERVICE, RESTARTED_PATH};
 use knot_engine::{Progress, ServiceSpec};
 
 use super::{
-    addresses::Place,
     agent::AGENT_PATH,
     engine::{Client, EngineResult, Entry, Kind, failure::engine_message},
     image::Image,
@@ -22,16 +21,19 @@ use super::{
 /// The paths that Podman takes for systemd, in addition to each file with that name.
 const SYSTEMD_PATHS: [&str; 3] = ["/sbin/init", "/usr/sbin/init", "/usr/local/sbin/init"];
 
-/// Returns the first process of a service that is not a system, with its arguments.
-pub(super) fn command(spec: &ServiceSpec, image: &Image, place: &Place) -> Vec<String> {
+/// Returns the command of a service that is not a system, if the agent's program must begin each of its runs.
+///
+/// A service with its own address must wait for current host names, and the reports of a supervisor count for one run.
+/// Any other program stays the first one, because a further `exec` would cost it the capabilities of its file.
+pub(super) fn command(spec: &ServiceSpec, image: &Image, is_apart: bool) -> Option<Vec<String>> {
     let program = supervision::command(spec, image);
-    if is_systemd(&program) {
-        return program;
+    if is_systemd(&program) || !(is_apart || supervision::is_wanted(spec)) {
+        return None;
     }
-    let name = spec.container.own_names.first().filter(|_| matches!(place, Place::Own(_)));
+    let name = spec.container.own_names.first().filter(|_| is_apart);
     let begin =
         [AGENT_PATH.to_owned(), BEGIN_SERVICE.to_owned(), name.cloned().unwrap_or_default()];
-    begin.into_iter().chain(program).collect()
+    Some(begin.into_iter().chain(program).collect())
 }
 
 /// Returns whether Podman recognises a command as systemd. Only then does it give the container the mounts and the stop
@@ -51,7 +53,7 @@ pub(super) async fn keep_or_remove(
     client: &Client,
     all: &[ContainerSummary],
     name: &str,
-    settings: &str,
+    settings: Option<&String>,
 ) -> EngineResult<Option<String>> {
     let found = all.iter().find(|one| label(one, SERVICE).is_some_and(|own| own == name));
     let Some((old, id)) = found.and_then(|one| Some((one, one.id.as_ref()?))) else {
@@ -59,7 +61,7 @@ pub(super) async fn keep_or_remove(
     };
     // A container that has never run may be incomplete. Podman has a further state until it has cleaned up.
     let has_ended = matches!(old.state, Some(ContainerSummaryStateEnum::EXITED) | None);
-    if has_ended && label(old, SERVICE_SETTINGS).is_some_and(|own| own == settings) {
+    if has_ended && settings.is_some() && label(old, SERVICE_SETTINGS) == settings {
         return Ok(Some(id.clone()));
     }
     // These cannot start again either, and Podman keeps a container as long as another one has its network.
@@ -95,23 +97,28 @@ pub(super) async fn mark(client: &Client, id: &str, progress: &Progress) {
 #[cfg(test)]
 mod tests {
     use bollard::models::ImageInspect;
+    use knot_core::agent::workspace::Restart;
 
     use super::*;
 
     #[test]
-    fn the_agent_begins_each_service_except_systemd() {
+    fn the_agent_begins_only_a_service_with_a_supervisor_or_its_own_address() {
         let image = Image::new(ImageInspect::default());
-        for (line, before) in [
-            ("/sbin/init", vec![]),
-            ("/lib/systemd/systemd --system", vec![]),
-            ("/bin/sh -c /usr/sbin/init", vec![]),
-            ("/init", vec![AGENT_PATH, BEGIN_SERVICE, ""]),
-            ("man systemd", vec![AGENT_PATH, BEGIN_SERVICE, ""]),
+        for (line, restart, is_apart, is_begun) in [
+            ("/sbin/init", Restart::Never, true, false),
+            ("/lib/systemd/systemd --system", Restart::Never, true, false),
+            ("/bin/sh -c /usr/sbin/init", Restart::Never, true, false),
+            ("/init", Restart::Never, true, true),
+            ("man systemd", Restart::Never, true, true),
+            ("/init", Restart::Never, false, false),
+            ("/init", Restart::Always, false, true),
         ] {
-            let words = Some(Vec::from_iter(line.split(' ').map(str::to_owned)));
-            let spec = ServiceSpec { command: words, ..ServiceSpec::default() };
-            let expected = Vec::from_iter(before.into_iter().chain(line.split(' ')));
-            assert_eq!(command(&spec, &image, &Place::Shared), expected);
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            let mut spec = ServiceSpec { command: Some(words.clone()), ..ServiceSpec::default() };
+            spec.container.restart = restart;
+            let found = command(&spec, &image, is_apart);
+            assert_eq!(found.is_some(), is_begun, "{line}");
+            assert!(found.is_none_or(|all| all[1] == BEGIN_SERVICE && all.ends_with(&words)));
         }
     }
 }

@@ -98,9 +98,11 @@ impl Docker {
         // A system has the agent anyway, and gets its command at each start.
         let mut agent =
             system.is_none().then(|| self.agent_source(&spec.container, &Ownership::default()));
-        if system.is_none() {
-            container.program.entrypoint = Some(reuse::command(spec, &image, &place));
-            container.program.cmd = Some(Vec::new());
+        let command = reuse::command(spec, &image, matches!(place, Place::Own(_)));
+        let command = command.filter(|_| system.is_none());
+        let needs_mark = command.is_some();
+        if command.is_some() {
+            (container.program.entrypoint, container.program.cmd) = (command, Some(Vec::new()));
         }
         let mounts = &mut container.mounts;
         // Two services may create the same missing source.
@@ -118,16 +120,18 @@ impl Docker {
                     .await
                     .map_err(failed)?;
                 // The volume with the agent does not count: each run of a server has another one.
-                let settings =
-                    container.service_hash(self.owner, &binds.outline()).map_err(failed)?;
-                let kept = reuse::keep_or_remove(&client, &existing, &spec.name, &settings).await;
-                if let Some(id) = kept.map_err(failed)? {
+                let settings = binds.outline().map(|all| container.service_hash(self.owner, &all));
+                let settings = settings.transpose().map_err(failed)?;
+                let kept = reuse::keep_or_remove(&client, &existing, &spec.name, settings.as_ref());
+                if let Some(id) = kept.await.map_err(failed)? {
                     agent = None;
                     binds.skip_links();
-                    reuse::mark(&client, &id, progress).await;
+                    if needs_mark {
+                        reuse::mark(&client, &id, progress).await;
+                    }
                     id
                 } else {
-                    container.service_settings = Some(settings);
+                    container.service_settings = settings;
                     container
                         .mounts
                         .extend(agent.as_ref().and_then(|source| source.mount(self.owner)));

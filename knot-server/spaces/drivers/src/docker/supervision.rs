@@ -5,7 +5,7 @@ use knot_engine::ServiceSpec;
 
 use super::{agent::AGENT_PATH, image::Image};
 
-fn is_wanted(spec: &ServiceSpec) -> bool {
+pub(super) fn is_wanted(spec: &ServiceSpec) -> bool {
     spec.container.restart != Restart::Never
 }
 

@@ -13,7 +13,10 @@ use std::{
 
 use futures_util::future::join_all;
 use knot_core::{
-    agent::{excerpt, workspace::ServicePorts},
+    agent::{
+        excerpt,
+        workspace::{CANNOT_RUN, ServicePorts},
+    },
     model::{Omission, ServicePhase, ServiceStatus, SetupProblemKind},
 };
 use knot_engine::{
@@ -28,7 +31,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::restart::Restarter;
 use super::{
     Setup,
-    addresses::{Addresses, NOWHERE},
+    addresses::{Addresses, NOWHERE, Place},
     directory::Directory,
     inputs::Inputs,
     limits::memory_advice,
@@ -226,7 +229,7 @@ impl Starter<'_> {
         }
         let launched = join_all(launches).await;
         let mut new = Vec::<(Neighbour, Service)>::new();
-        for (name, result) in names.into_iter().zip(launched) {
+        for (name, result) in names.iter().cloned().zip(launched) {
             match result {
                 Ok((service, neighbour)) => {
                     if let Some(one) = neighbour {
@@ -244,6 +247,23 @@ impl Starter<'_> {
             for (one, _) in &new {
                 self.fail(&one.name, &why, None).await;
             }
+        }
+        for name in &names {
+            self.fail_without_program(name).await;
+        }
+    }
+
+    /// Fails a new service with its own address if its program is missing. The engine does not refuse that start,
+    /// because the agent's program begins it.
+    async fn fail_without_program(&mut self, name: &str) {
+        let has_address = self.directory.neighbours.iter().any(|(one, _)| one.name == name);
+        if let Some(State::Started(service)) = self.states.get(name)
+            && matches!(self.startup.addresses.places.get(name), Some(Place::Own(_)))
+            && !has_address
+            && let Ok(Readiness::Ended(status)) = self.engine.check_service(service).await
+            && status == i32::from(CANNOT_RUN)
+        {
+            self.settle(name, service.clone(), false).await;
         }
     }
 
