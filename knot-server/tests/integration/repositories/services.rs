@@ -190,7 +190,8 @@ fn a_missing_program_fails_the_start_and_the_restart_of_its_service() {
     scene.commit(&with_compose(json!({})), &[(COMPOSE, &file.replace("IMAGE", &scene.image))]);
     let space = scene.create();
     let cause = "cannot run `htpd`";
-    assert_has(problems(&scene.wait_until_running(&space)), &["service typo", cause]);
+    let shown = scene.wait_until(&space, "the space to run", |_| true);
+    assert_has(problems(&shown), &["service typo", cause]);
     let restart = ["space", "restart", space.as_str(), "--service", "typo"];
     let output = scene.command(&restart).output().unwrap();
     assert!(!output.status.success(), "{output:?}");
