@@ -19,7 +19,7 @@ use rustix::process::getuid;
 use super::{
     directory::{Directory, for_shell},
     git_gate,
-    git_http::{self, PARAMETERS_VARIABLE},
+    git_http::{self, LISTED, PARAMETERS_VARIABLE, SYSTEM_VARIABLE, UNLISTED},
 };
 use crate::{
     account::Account,
@@ -28,8 +28,6 @@ use crate::{
     program::{self, Environment},
 };
 
-/// Environment variable with the path of git's system configuration, since git 2.32.
-const SYSTEM_VARIABLE: &str = "GIT_CONFIG_SYSTEM";
 /// Environment variable with the command that git runs for SSH. It overrides all settings.
 const SSH_VARIABLE: &str = "GIT_SSH_COMMAND";
 /// Environment variable that makes cargo run git. Its own client ignores [`SYSTEM_VARIABLE`].
@@ -69,7 +67,11 @@ impl Settings<'_> {
                 let mut defaults = self.template(directory)?;
                 defaults.extend(ssh.as_ref().map(|ssh| setting("core", "sshCommand", ssh)));
                 variables.extend(self.gate_variables(directory, ssh)?);
-                let own = identity + &self.credentials(socket) + &self.rewrites();
+                let own = identity + &self.credentials(socket) + &self.at_gate();
+                if self.gate.is_some() {
+                    directory.write(UNLISTED, &format!("{defaults}{include}{own}"))?;
+                }
+                let own = own + &self.rewrites();
                 if self.has_old_git() {
                     let file = directory.write("gitconfig-old", &format!("{defaults}{own}"))?;
                     let parameter =
@@ -81,7 +83,7 @@ impl Settings<'_> {
                 defaults + &include + &own
             }
         };
-        variables.insert(SYSTEM_VARIABLE.into(), directory.write("gitconfig", &system)?.into());
+        variables.insert(SYSTEM_VARIABLE.into(), directory.write(LISTED, &system)?.into());
         Ok(variables)
     }
 
@@ -148,11 +150,17 @@ impl Settings<'_> {
         Ok(variables)
     }
 
+    /// Returns the settings for the address of the git gate.
+    fn at_gate(&self) -> String {
+        let Some(address) = self.gate else { return String::new() };
+        setting(&format!("http \"http://{address}\""), "proxy", "")
+    }
+
     /// Returns the settings that send the usual HTTP addresses through the git gate. A checkout stores only their
     /// real addresses, so it still works after a take-over.
     fn rewrites(&self) -> String {
         let Some(address) = self.gate else { return String::new() };
-        let mut text = setting(&format!("http \"http://{address}\""), "proxy", "");
+        let mut text = String::new();
         for (from, to) in git_gate::rewrites(&self.git.gated, address) {
             text += &setting(&format!("url {}", quoted(&to)), "insteadOf", &from);
         }

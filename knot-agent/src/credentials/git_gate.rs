@@ -51,7 +51,7 @@ pub(super) fn listen() -> io::Result<TcpListener> {
 
 /// Writes git's template for new repositories, and returns its path.
 ///
-/// `git pull` names the rewritten address in the message of a merge, and no setting changes that. The template's hook
+/// `git merge FETCH_HEAD` names the rewritten address in its message, and no setting changes that. The template's hook
 /// puts the real address back. `core.hooksPath` would turn a repository's own hooks off.
 pub(super) fn template(directory: &Directory) -> io::Result<PathBuf> {
     let path = directory.add("template")?;

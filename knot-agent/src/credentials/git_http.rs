@@ -31,6 +31,12 @@ use crate::program::is_executable;
 pub(super) const VARIABLE: &str = "GIT_EXEC_PATH";
 /// Environment variable with settings that override all files, for all versions of git.
 pub(super) const PARAMETERS_VARIABLE: &str = "GIT_CONFIG_PARAMETERS";
+/// Environment variable with the path of git's system configuration, since git 2.32.
+pub(super) const SYSTEM_VARIABLE: &str = "GIT_CONFIG_SYSTEM";
+/// The name of that configuration in the agent's directory.
+pub(super) const LISTED: &str = "gitconfig";
+/// The name of a copy without the [list of spellings](git_gate::rewrites).
+pub(super) const UNLISTED: &str = "gitconfig-unlisted";
 /// Each git must run itself for its subcommands, and Git LFS learns the addresses of remotes from git.
 const GIT: &str = "git";
 const HELPER: &str = "git-remote-http";
@@ -139,6 +145,12 @@ fn command(name: &str, called: &Path, mut arguments: Vec<OsString>) -> io::Resul
         {
             let settings = lfs_settings(gate, &urls, &remotes(&git)?, &of_lfs);
             command.env(PARAMETERS_VARIABLE, parameters(&settings));
+        }
+        // `git pull` names the address of its fetch in the message of a merge. This program is the transport anyway.
+        if arguments.first().is_some_and(|first| first == "fetch")
+            && env::var_os(SYSTEM_VARIABLE).is_some_and(|file| own.with_file_name(LISTED) == file)
+        {
+            command.env(SYSTEM_VARIABLE, own.with_file_name(UNLISTED));
         }
         command.args(arguments);
         return Ok(command);

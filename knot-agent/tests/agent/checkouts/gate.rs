@@ -102,3 +102,16 @@ async fn git_finds_an_extension_as_soon_as_it_is_installed() {
     assert_eq!(output(&running, script).await, "library\n".repeat(3));
     assert!(output(&running, &format!("git ls-remote {SPELLING}")).await.contains("HEAD"));
 }
+
+#[tokio::test]
+async fn a_pull_names_the_real_address_whatever_the_hooks_are() {
+    let Some(mut space) = Space::new().await else { return };
+    let running = start(&mut space).await;
+    let script = format!(
+        "git init -q -b own own; cd own; git config core.hooksPath .husky
+        git config user.name anna; git config user.email anna@git.example
+        git commit -q --allow-empty -m own
+        git pull -q --no-rebase --no-edit --allow-unrelated-histories {NAMED} HEAD; git log -1 --format=%s"
+    );
+    assert_eq!(output(&running, &script).await, "Merge https://127.0.0.1:1/app into own\n");
+}
