@@ -32,7 +32,7 @@ pub trait ServiceLogs: Send + Sync {
     /// Returns `None` while a container runs, and otherwise a text that differs after each of its runs.
     fn last_end<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<String>, Error>>;
 
-    /// Returns the records of a container from a second on; by default, from the start of its instance.
+    /// Returns the records of a container since the start of its instance, optionally only from a second on.
     /// With `follow`, they continue until the container ends.
     fn records<'a>(
         &'a self,

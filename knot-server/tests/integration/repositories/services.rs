@@ -176,7 +176,7 @@ fn a_service_restarts_in_its_container_with_current_addresses_and_binds() {
         starts,
         format!("255.255.255.255\tlate\n{}", scene.shell(&space, "grep -w late /etc/hosts"))
     );
-    assert_eq!(scene.knot(&format!("logs {space} --service web")), "began\n");
+    assert_eq!(scene.knot(&format!("logs {space} --service web")), "began\nbegan\n");
 }
 
 #[test]

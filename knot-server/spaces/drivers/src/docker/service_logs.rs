@@ -1,9 +1,10 @@
 //! Reads the logs of services, with the time of each record.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, future::ready};
 
 use bollard::container::LogOutput;
 use futures_util::{StreamExt as _, future::BoxFuture};
+use jiff::Timestamp;
 use knot_engine::{
     Error, Instance, State,
     service_logs::{Record, Records, ServiceLogs},
@@ -47,34 +48,32 @@ impl ServiceLogs for Docker {
     ) -> BoxFuture<'a, Result<Records, Error>> {
         let flavour = self.flavour;
         Box::pin(self.ask(READ, move |client| async move {
-            let since = match since {
-                Some(since) => since,
-                // The container of a system also has the output of earlier generations.
-                None => {
-                    let found = client.inspect(&instance.id.0).await?;
-                    let started = found.and_then(|one| one.state?.started_at);
-                    started.and_then(|time| second_of(time.as_bytes())).unwrap_or(0)
-                }
-            };
+            // The container of a system also has the output of earlier generations, which had other secrets.
+            let found = client.inspect(&instance.id.0).await?;
+            let started = found.and_then(|one| one.state?.started_at);
+            let start = started.and_then(|time| time_of(time.as_bytes())).unwrap_or_default();
             let convert = move |output: Result<LogOutput, Failure>| {
-                output.map(record).map_err(|failure| flavour.engine(READ, failure))
+                let record = output.map(|output| record(output, start));
+                ready(record.map_err(|failure| flavour.engine(READ, failure)).transpose())
             };
-            Ok(client.timed_output(id, since, follow).map(convert).boxed())
+            let output = client.timed_output(id, since.unwrap_or(start.as_second()), follow);
+            Ok(output.filter_map(convert).boxed())
         }))
     }
 }
 
-/// Splits a message of the engine into its time and the output.
-fn record(output: LogOutput) -> Record {
+/// Splits a message of the engine into its time and the output. Returns `None` if it is from before `start`.
+fn record(output: LogOutput, start: Timestamp) -> Option<Record> {
     let is_stderr = matches!(output, LogOutput::StdErr { .. });
     let bytes = output.into_bytes();
-    let time = bytes.split(|byte| *byte == b' ').next().unwrap_or_default();
-    let (second, start) = second_of(time).map_or((0, 0), |second| (second, time.len() + 1));
-    Record { second, is_stderr, bytes: bytes.slice(start.min(bytes.len())..) }
+    let word = bytes.split(|byte| *byte == b' ').next().unwrap_or_default();
+    let Some(time) = time_of(word) else { return Some(Record { second: 0, is_stderr, bytes }) };
+    let bytes = bytes.slice((word.len() + 1).min(bytes.len())..);
+    (time >= start).then(|| Record { second: time.as_second(), is_stderr, bytes })
 }
 
-fn second_of(time: &[u8]) -> Option<i64> {
-    Some(str::from_utf8(time).ok()?.parse::<jiff::Timestamp>().ok()?.as_second())
+fn time_of(word: &[u8]) -> Option<Timestamp> {
+    str::from_utf8(word).ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -84,8 +83,20 @@ mod tests {
     #[test]
     fn the_times_of_docker_and_of_podman_are_split_off() {
         for message in ["1970-01-01T00:01:00.900000000Z a b\n", "1970-01-01T01:01:00+01:00 a b\n"] {
-            let found = record(LogOutput::StdErr { message: message.into() });
-            assert_eq!(found, Record { second: 60, is_stderr: true, bytes: "a b\n".into() });
+            let found =
+                record(LogOutput::StdErr { message: message.into() }, Timestamp::UNIX_EPOCH);
+            assert_eq!(found, Some(Record { second: 60, is_stderr: true, bytes: "a b\n".into() }));
         }
+    }
+
+    #[test]
+    fn an_earlier_generation_is_left_out_even_within_a_second() {
+        let start = time_of(b"1970-01-01T00:01:00.5Z").unwrap();
+        let is_kept = |message: &'static str| {
+            record(LogOutput::StdOut { message: message.into() }, start).is_some()
+        };
+        assert!(
+            !is_kept("1970-01-01T00:01:00.4Z old\n") && is_kept("1970-01-01T00:01:00.6Z new\n")
+        );
     }
 }

@@ -96,12 +96,7 @@ impl<'a> Reader<'a> {
         let mut records = self.engine.records(self.instance, &self.id, None, false).await?;
         let mut tail = Tail::default();
         while let Some(record) = records.next().await {
-            let record = record?;
-            // A container also has the output of its earlier starts.
-            if record.bytes == START_LINE.as_bytes() {
-                tail = Tail::default();
-            }
-            tail.push(&self.lines_of(&record), limit);
+            tail.push(&self.lines_of(&record?), limit);
         }
         Ok(tail.into_bytes())
     }
