@@ -49,7 +49,7 @@ pub(crate) const BROWSER_VARIABLE: &str = "KNOT_EDITOR_BROWSER";
 const OVERLAY_VARIABLES: [&str; 2] = ["LAUNCH_EDITOR", "REACT_EDITOR"];
 /// The place of its socket, below the scratch directory.
 const SOCKET: &str = "run/socket";
-/// The place of the script that keeps the space's variables, below the scratch directory.
+/// The place of the script that keeps the space's variables and watches the agent, below the scratch directory.
 const PRELOAD: &str = "run/environment.cjs";
 /// The place of the script that restores the [`withheld`] variables, below the scratch directory.
 const RESTORE: &str = "run/withheld.cjs";
@@ -281,8 +281,13 @@ impl Editor {
             }
             let mut spec = withheld::command(&shell, &words).await;
             spec.environment.extend(variables);
-            let job = shell.start(&spec, Sink::Nowhere, Sink::Stderr, &Tail::default());
-            match async { job?.finished_or_stopped(&stopped).await }.await {
+            let job = shell.start_with_input(&spec, Sink::Nowhere, Sink::Stderr, &Tail::default());
+            let ended = async {
+                // The editor ends with its input, which the kernel closes even if the agent is killed.
+                let (job, _input) = job?;
+                job.finished_or_stopped(&stopped).await
+            };
+            match ended.await {
                 Ok(_) => "the editor has ended: open it again".to_owned(),
                 Err(Error::Cancelled) => {
                     "the editor accepted no connection, so knot has ended it: read the space's log, and open it again".to_owned()

@@ -3,7 +3,7 @@
 use std::{fmt, io, time::Duration};
 
 use knot_protocol::agent::{CommandSpec, Exit, excerpt};
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{io::AsyncWrite, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -123,13 +123,24 @@ impl Shell {
         stderr_sink: Sink,
         tail: &Tail,
     ) -> Result<Job, Error> {
-        let process::Process { child, output, stderr, .. } =
+        self.start_with_input(spec, stdout_sink, stderr_sink, tail).map(|(job, _)| job)
+    }
+
+    /// Like [`Shell::start`], and also returns the command's input, which ends when it is dropped.
+    pub(crate) fn start_with_input(
+        &self,
+        spec: &CommandSpec,
+        stdout_sink: Sink,
+        stderr_sink: Sink,
+        tail: &Tail,
+    ) -> Result<(Job, Box<dyn AsyncWrite + Send + Unpin>), Error> {
+        let process::Process { child, input, output, stderr, .. } =
             process::start(spec, &self.context, &self.children).map_err(Error::Start)?;
         let (outputs, errors) = (self.children.outputs(), Tail::default());
         let mut copies = vec![outputs.copy(output, stdout_sink, vec![tail.clone()])];
         let tails = vec![tail.clone(), errors.clone()];
         copies.extend(stderr.map(|stderr| outputs.copy(stderr, stderr_sink, tails)));
-        Ok(Job { child, copies, output: tail.clone(), errors })
+        Ok((Job { child, copies, output: tail.clone(), errors }, input))
     }
 }
 

@@ -121,6 +121,15 @@ async fn the_editor_has_no_temporary_files_even_if_the_agents_directory_has_a_lo
 }
 
 #[tokio::test]
+async fn the_editor_ends_with_an_agent_that_is_killed() {
+    let Some(space) = Space::new("", &[]).await else { return };
+    let process = u32::try_from(space.visit().await.unwrap()["pid"].as_u64().unwrap()).unwrap();
+    let (_server, agent, _temporary) = &space._parts;
+    agent.signal(rustix::process::Signal::KILL);
+    until("the end of the editor", || !runs(process)).await;
+}
+
+#[tokio::test]
 async fn a_start_is_tried_three_times() {
     let fail = "echo >>~/starts; n=$(wc -l <~/starts); [ $n -gt 4 ] || exit 1";
     let Some(space) = Space::new(fail, &[("LD_LIBRARY_PATH", "")]).await else { return };
