@@ -289,7 +289,7 @@ async fn bring_up(
     cluster: ClusterOptions,
     running: &mut Running,
 ) -> Result<(Up, String), Error> {
-    let mut ports = ports::Ports::new(http);
+    let mut ports = ports::Ports::new(http, servers::inherited_quic());
     for n in 1..=wanted.max(state.servers.len()) {
         let name = state.servers.get(n - 1).cloned().unwrap_or_else(|| format!("knot-{n}"));
         let config = servers::configure(dir, &name, n - 1, &mut ports)?;

@@ -20,6 +20,8 @@ pub(super) struct Ports {
     /// Address that the user chose. The servers get exactly this port and the following ones, or
     /// `dev` fails.
     chosen: Option<SocketAddr>,
+    /// The next QUIC address, if the user chose the first one.
+    chosen_quic: Option<SocketAddr>,
     next_http: SocketAddr,
     next_quic: SocketAddr,
     next_ssh: SocketAddr,
@@ -27,9 +29,10 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    pub(super) fn new(chosen: Option<SocketAddr>) -> Self {
+    pub(super) fn new(chosen: Option<SocketAddr>, chosen_quic: Option<SocketAddr>) -> Self {
         Self {
             chosen,
+            chosen_quic,
             next_http: chosen.unwrap_or(HTTP),
             next_quic: QUIC,
             next_ssh: SSH,
@@ -54,8 +57,13 @@ impl Ports {
         Ok(found)
     }
 
-    /// Returns a QUIC address with the previous port if that is free, or else with the next free one.
+    /// Returns a QUIC address. If the user chose one, that is the next in order; otherwise it has the
+    /// previous port if that is free, or the next free one.
     pub(super) fn quic(&mut self, before: Option<u16>) -> Result<SocketAddr, Error> {
+        if let Some(address) = self.chosen_quic {
+            self.chosen_quic = after(address);
+            return Ok(address);
+        }
         let before = before.map(|port| SocketAddr::new(QUIC.ip(), port));
         find(before, &mut self.next_quic, &BTreeSet::new(), is_free_udp)
     }

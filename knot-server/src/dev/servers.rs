@@ -32,6 +32,8 @@ use crate::node;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a server may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The variable with the first server's QUIC address. The others use the ports after it.
+const QUIC_VARIABLE: &str = "KNOT_QUIC_LISTEN";
 
 /// Writes the configuration of a server, and loads it as `knot-server run` does.
 ///
@@ -59,7 +61,7 @@ pub(super) fn configure(
         "name = \"{name}\"\nzone = \"{name}\"\n\n[http]\nlisten = \"{http}\"\ndrain_seconds = 0\n\n\
          [metrics]\nlisten = \"127.0.0.1:{metrics}\"\n\n\
          [quic]\nlisten = \"{quic}\"\nadvertise = \"{}\"\n\n[ssh]\nlisten = \"{ssh}\"\n\n[ports]\ndomain = \"localhost\"\n\n[spaces]\nstop_on_exit = true\nstop_grace_seconds = 3\n",
-        on_loopback(quic)
+        reachable(quic)
     );
     knot_server_operations::data::make_private(&data).map_err(failed)?;
     knot_core::file::replace(&file, text.as_bytes()).map_err(failed)?;
@@ -74,9 +76,18 @@ pub(super) fn inherited_drivers() -> DriverFlags {
     matches.and_then(|matches| DriverFlags::from_arg_matches(&matches)).unwrap_or_default()
 }
 
-/// Returns the address at which this machine reaches a server that listens on all addresses.
-fn on_loopback(listen: SocketAddr) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, listen.port()))
+/// Returns the address in [`QUIC_VARIABLE`]. If the value is invalid, the first server reports that.
+pub(super) fn inherited_quic() -> Option<SocketAddr> {
+    let address = config::values::quic_address(&std::env::var(QUIC_VARIABLE).ok()?).ok();
+    address.filter(|address| address.port() != 0)
+}
+
+/// Returns the address at which this machine reaches a server.
+fn reachable(listen: SocketAddr) -> SocketAddr {
+    match listen.ip().is_unspecified() {
+        true => SocketAddr::from((Ipv4Addr::LOCALHOST, listen.port())),
+        false => listen,
+    }
 }
 
 /// The running servers. Dropping this kills them.
@@ -102,7 +113,7 @@ impl Running {
         if let Reply::JoinToken(token) =
             control::request(&first.config.data, &Request::JoinToken).await?
         {
-            let peer = on_loopback(first.config.quic_listen);
+            let peer = reachable(first.config.quic_listen);
             node::join_cluster(config, peer, &token.parse()?).await?;
         }
         Ok(())
@@ -118,6 +129,7 @@ impl Running {
             .args(["run", "--until-input-ends", "--data"])
             .arg(&config.data)
             .env_remove("KNOT_CONFIG")
+            .envs(inherited_quic().map(|_| (QUIC_VARIABLE, config.quic_listen.to_string())))
             .stdin(Stdio::piped())
             .stdout(output.try_clone().map_err(failed)?)
             .stderr(output)
@@ -173,7 +185,7 @@ impl Running {
             name: server.config.name.clone(),
             http: server.config.http_url.clone(),
             ssh: Some(server.config.ssh_advertise.clone()),
-            quic: on_loopback(server.config.quic_listen),
+            quic: reachable(server.config.quic_listen),
             data: server.config.data.clone(),
             pid: server.pid,
         };
@@ -290,4 +302,22 @@ fn last_line(log: &Path) -> String {
 
 fn log_path(config: &Config) -> PathBuf {
     config.data.join("server.log")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Ports, configure};
+
+    #[test]
+    fn servers_advertise_the_chosen_quic_port_and_the_following_ones() {
+        for (listen, advertised) in [("0.0.0.0", "127.0.0.1"), ("127.0.0.2", "127.0.0.2")] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut ports = Ports::new(None, format!("{listen}:22210").parse().ok());
+            for (position, (name, port)) in [("a", 22_210), ("b", 22_211)].into_iter().enumerate() {
+                let config = configure(directory.path(), name, position, &mut ports).unwrap();
+                assert_eq!(config.quic_listen.to_string(), format!("{listen}:{port}"));
+                assert_eq!(config.quic_advertise, format!("{advertised}:{port}"));
+            }
+        }
+    }
 }
