@@ -27,8 +27,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 pub enum Error {
     /// Somebody has already used the enrolment secret.
     #[error(
-        "the agent's enrolment secret has already been used: restart the space, and check who \
-         can read the environment of its container"
+        "the agent's enrolment secret has already been used: restart the space, and on platform \
+         manual run the new command that `knot space agent-command` prints; if no agent of yours \
+         has used the secret, check who can read that command, or a container's environment"
     )]
     SecretUsed,
     /// No key could be generated.

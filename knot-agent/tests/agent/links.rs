@@ -122,6 +122,7 @@ async fn a_used_enrolment_secret_stops_the_agent() {
     let ended = within("the agent to end", agent.0.wait_with_output()).await.unwrap();
     let message = String::from_utf8(ended.stderr).unwrap();
     assert!(!ended.status.success() && message.contains("has already been used"), "{message}");
+    assert!(message.contains("new command that `knot space agent-command` prints"), "{message}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use super::client::ApiResponse;
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{bytes, details, table};
-use knot_api::{Generations, SpaceUsage, UsageSample, routes};
+use knot_api::{Generations, Observed, Space, SpaceUsage, UsageSample, routes};
 
 /// Maximum width of a chart, in characters.
 const CHART_WIDTH: usize = 48;
@@ -15,7 +15,17 @@ const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '
 
 /// Prints the shell command that starts the agent of a space on platform `manual`.
 pub(crate) async fn agent_command(context: &Context, name: &str) -> Result<(), Failure> {
-    let line = context.client()?.text(&routes::GET_AGENT_COMMAND.at([name])).await?;
+    let client = context.client()?;
+    let line = client.text(&routes::GET_AGENT_COMMAND.at([name])).await?;
+    if let Ok(ApiResponse { value: space, .. }) =
+        client.get::<Space>(&routes::GET_SPACE.at([name])).await
+        && (space.enterable || matches!(space.observed, Observed::Running | Observed::Stopping))
+    {
+        eprintln!(
+            "knot: warning: this command works once, and has been used: for a new one, run \
+             `knot space restart {name} --no-wait`, and then `knot space agent-command {name}`"
+        );
+    }
     context.output.show(&json!({ "line": line }), |_| format!("{line}\n"))
 }
 

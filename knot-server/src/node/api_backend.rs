@@ -28,7 +28,7 @@ use knot_reconciler::{Engines, home_queries::HomeQueryServer};
 use knot_server_operations::config::join_line::Newcomer;
 use knot_server_state::app::{
     AgentConnector, AgentReader, AgentWriter, ClusterControl, JoinTokenError, ReachError,
-    Reachability, agent_stream::AGENT_MISSING,
+    Reachability, agent_stream::missing_agent,
 };
 use tokio::{
     io::{AsyncRead, DuplexStream, ReadBuf},
@@ -270,7 +270,7 @@ impl Agents {
         if home != replica.me() && !self.node.net.links().is_reachable(home) {
             Absence::Lasting(because("this server cannot reach its home: try another server"))
         } else if status.agent_missing {
-            Absence::Lasting(because(AGENT_MISSING))
+            Absence::Lasting(because(missing_agent(&status)))
         } else if is_starting {
             Absence::Brief(because("it is starting: try again in a moment"))
         } else {

@@ -232,6 +232,13 @@ fn the_agent_the_space_and_doctor_name_blocked_udp() {
     let id = cluster.post(0, "/spaces", request).ok()["id"].as_str().unwrap().to_owned();
     cluster.wait_for(0, &id, "observed", "starting");
     let command = cluster.knot(0, &["space", "agent-command", "dev"]);
+    let is_called_used = || {
+        let output = cluster.user(0).output("space agent-command dev");
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), command.trim());
+        String::from_utf8_lossy(&output.stderr).contains("`knot space restart dev --no-wait`")
+    };
+    assert!(!is_called_used());
     let (download, start) = command.split_once("chmod +x knot-agent && ").unwrap();
     let (directory, log) = (cluster.directory.path(), cluster.path("agent.log"));
     let on_machine = |script: &str| {
@@ -255,6 +262,7 @@ fn the_agent_the_space_and_doctor_name_blocked_udp() {
     switch.set_connected(0, true);
     cluster.wait_for(0, &id, "observed", "running");
     cluster.wait_for_doctor(0, "nothing is wrong");
+    assert!(is_called_used());
 
     let before = complaints();
     switch.set_connected(0, false);

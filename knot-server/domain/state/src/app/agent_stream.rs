@@ -6,11 +6,12 @@ use futures_util::future::BoxFuture;
 use knot_core::{
     agent::{Answer, Open, Refusal, Target},
     id::{Id, ServerId},
-    model::{Space, User},
+    model::{Space, SpaceStatus, User},
     net::AgentRoute,
     replica::{CausalityToken, Doc},
     wire::{self, MAX_AGENT_FRAME},
 };
+use knot_engine::Platform;
 use knot_facts::home_queries::{HomeQuery, ServiceLogQuery};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
@@ -36,6 +37,17 @@ pub const AGENT_MISSING: &str = "the agent reaches no server: check that it runs
                                  log names the addresses that it tries over UDP";
 /// Why a stream whose route is lost was given up.
 pub const ROUTE_LOST: &str = "the route to the agent is silent";
+
+/// Returns [`AGENT_MISSING`], or the advice for a space without a log, whose agent a user starts.
+#[must_use]
+pub fn missing_agent(status: &SpaceStatus) -> &'static str {
+    if status.driver != Platform::Manual.as_str() {
+        return AGENT_MISSING;
+    }
+    "the agent reaches no server: if it runs, its output names the addresses that it tries over UDP; \
+     if it has ended, run `knot space restart --no-wait`, and then the new command that \
+     `knot space agent-command` prints"
+}
 
 /// Receives the bytes that a space's agent sends on one stream.
 pub type AgentReader = Box<dyn AsyncRead + Send + Unpin>;

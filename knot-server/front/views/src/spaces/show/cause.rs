@@ -7,7 +7,7 @@ use knot_core::{
     model::{self, NodeTrouble, NoticeTopic, ServerStatus, SpaceStatus},
 };
 use knot_engine::Platform;
-use knot_server_state::app::{Reachability, agent_stream::AGENT_MISSING};
+use knot_server_state::app::{Reachability, agent_stream::missing_agent};
 
 use super::SpaceContext;
 
@@ -94,7 +94,7 @@ fn with_remarks(message: Option<String>, status: &SpaceStatus, has_route: bool) 
     let command = status.command_failure.as_ref().filter(|_| status.state == Running);
     let command = command.map(|why| format!("the command {why}"));
     let is_missing = status.agent_missing && status.is_usable() && !has_route;
-    let agent = is_missing.then(|| AGENT_MISSING.to_owned());
+    let agent = is_missing.then(|| missing_agent(status).to_owned());
     let workspace =
         status.workspace.as_ref().filter(|_| matches!(status.state, Starting | Running));
     let problem = workspace.and_then(|workspace| workspace.all_problems().next().cloned());
@@ -132,4 +132,21 @@ fn stale_data(server: &ServerStatus, id: Id<model::Space>, home: &str) -> Option
          {home} has caught up with another server, or an operator runs `knot-server trust-data` on \
          it"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_agent_leads_to_the_log_or_to_a_new_command() {
+        for (driver, is_manual) in [("docker", false), ("manual", true)] {
+            let (state, driver) = (model::ObservedState::Running, driver.to_owned());
+            let status =
+                SpaceStatus { state, driver, agent_missing: true, ..SpaceStatus::default() };
+            let message = with_remarks(None, &status, false).unwrap();
+            assert_eq!(message.contains("the space's log"), !is_manual, "{message}");
+            assert_eq!(message.contains("`knot space agent-command`"), is_manual, "{message}");
+        }
+    }
 }
