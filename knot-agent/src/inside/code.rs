@@ -64,7 +64,13 @@ pub(super) fn parse(words: &[&str], wait: bool) -> Result<Task, String> {
                     let missing = || format!("`--{name}` needs a value");
                     all.change(name, value.or_else(|| words.next()).ok_or_else(missing)?)?;
                 }
-                _ => all.set(long)?,
+                // As in VS Code, only `false` turns a switch off.
+                name if value == Some("false") => Arguments::default().set(name)?,
+                name @ ("goto" | "diff" | "merge") => {
+                    all.set(name)?;
+                    all.files.extend(value.filter(|value| !["", "true"].contains(value)));
+                }
+                name => all.set(name)?,
             }
         } else if let Some(letters) = word.strip_prefix('-') {
             for letter in letters.chars() {
@@ -184,6 +190,9 @@ mod tests {
             ("-nw -- /a:3", open("/a:3", Value::Null, true)),
             ("-r -g /a:3:7", open("/a", json!([3, 7]), false)),
             ("/a:b:3: --goto", open("/a:b", json!([3, 1]), false)),
+            ("--goto=/a=b:3 --wait=yes", open("/a=b", json!([3, 1]), true)),
+            ("--goto=true --wait=false /a:3", open("/a", json!([3, 1]), false)),
+            ("--diff=/a /b", json!({"diff": {"old": "/a", "new": "/b", "wait": false}})),
             ("-g /a:0:0", open("/a", json!([1, 1]), false)),
             ("-g /a:b", open("/a:b", Value::Null, false)),
             ("--wait --diff /a /b", json!({"diff": {"old": "/a", "new": "/b", "wait": true}})),
@@ -206,7 +215,7 @@ mod tests {
             ("- /a", "`-` is not supported"),
             ("-wa /a", "`-a` is not supported"),
             ("--disable-gpu /a", "`--disable-gpu` is not supported"),
-            ("--wait=no /a", "`--wait=no` is not supported"),
+            ("--sync=false /a", "`--sync` is not supported"),
             ("--diff /a", "number of files"),
             ("--diff --merge /a /b /c /d", "cannot be combined"),
             ("--list-extensions /a", "number of files"),
