@@ -105,6 +105,10 @@ pub struct SpaceStatus {
     /// The work in the checkout when this generation stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<(Generation, Work)>,
+    /// The version of the files in which `work` was counted: the number of edits without a start, and the engine's id
+    /// of a reattached checkout. Older versions do not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work_files: Option<(u64, Option<uuid::Uuid>)>,
     /// The times from which the home counts towards the deletion of the space.
     #[serde(default, skip_serializing_if = "Countdowns::is_empty")]
     pub countdowns: Countdowns,

@@ -55,7 +55,8 @@ fn is_service_name(name: &str) -> bool {
 
 /// Returns the work in the checkout: as it was recently, or at the stop.
 ///
-/// After a crash, a move, a restore or an undelete, the work is unknown until the space has run again.
+/// After a crash, a move, a restore or an undelete, the work is unknown until the space has run again. So is
+/// that of a clean checkout after a change without a start.
 pub async fn work(app: &App, space: &Doc<Space>) -> Work {
     count_work(app, space, Query::Work).await
 }
@@ -68,16 +69,11 @@ pub async fn fresh_work(app: &App, space: &Doc<Space>) -> Work {
 async fn count_work(app: &App, space: &Doc<Space>, query: Query) -> Work {
     let status: Option<SpaceStatus> = app.replica.record(space.id(), space.placement.server);
     let status = status.filter(|_| space.repository.is_some());
-    let at_stop = status.as_ref().and_then(|status| {
-        // A restore or a move has raised the term.
-        let is_last = |generation: knot_core::generation::Generation| {
-            generation == status.generation && generation.term == space.placement.term
-        };
-        status.work.filter(|(generation, _)| is_last(*generation))
-    });
+    let at_stop =
+        status.as_ref().and_then(|status| knot_facts::work::at_stop(&app.replica, space, status));
     let counted: Option<query::Work> = match at_stop {
         None if status.is_some() => ask(app, space, query).await.flatten(),
-        at_stop => at_stop.map(|(_, work)| work),
+        at_stop => at_stop,
     };
     let mut work = Work::default();
     if let Some(query::Work { uncommitted, unpushed, stashed, unfinished, .. }) = counted {

@@ -39,6 +39,7 @@ pub mod tally;
 pub mod trials;
 pub mod usage;
 pub mod volumes;
+pub mod work;
 
 pub use knot_devcontainer::as_harmless;
 

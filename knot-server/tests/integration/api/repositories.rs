@@ -331,6 +331,42 @@ async fn only_homes_with_the_features_get_the_space_and_its_checkout_counts_as_d
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clean_checkout_becomes_unknown_if_its_files_change_without_a_start() {
+    let server = start_server().await;
+    let root = server.root().await;
+    allow(&root, "any", "*", "").await;
+    let created = create(&root, APP).await;
+    let (key, replica) = (text(&created["id"]), &server.replica);
+    let id: Id<model::Space> = key.parse().unwrap();
+    let generation = Generation { term: server.space(key).placement.term, n: 1 };
+    let is_known = async |uncommitted, work_files| {
+        let mut work = knot_core::agent::query::Work::default();
+        work.uncommitted = uncommitted;
+        let (state, work) = (ObservedState::Stopped, Some((generation, work)));
+        let status = SpaceStatus { state, generation, work, work_files, ..SpaceStatus::default() };
+        server.publish_status(key, status).await;
+        root.get("/spaces/app/work").await.ok()["known"] == true
+    };
+    assert!(is_known(0, None).await, "the record of an older home");
+
+    let edited = model::SpaceBackups { edits: 1, ..Default::default() };
+    replica.publish_record(model::SpaceBackups::subject(id), &edited).await.unwrap();
+    assert!(!is_known(0, None).await && !is_known(0, Some((0, None))).await);
+    assert!(is_known(1, Some((0, None))).await, "a warning stays");
+    assert!(is_known(0, Some((1, None))).await, "a later stop has counted again");
+
+    let chosen = model::Reattach::default();
+    let checkout = model::Volume::id_of(id, model::Repository::VOLUME);
+    let reattached = replica.put(checkout, server.author(), move |edit| {
+        edit.set(model::Volume::reattach, Some(chosen));
+        Ok(())
+    });
+    reattached.await.unwrap();
+    assert!(!is_known(0, Some((1, None))).await);
+    assert!(is_known(0, Some((1, Some(chosen.engine)))).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_and_the_pages_show_a_set_up_as_text() {
     let server = start_server().await;
     allow(&server.root().await, "any", "*", "any_port: true").await;

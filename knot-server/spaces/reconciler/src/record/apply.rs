@@ -213,7 +213,9 @@ fn change_files(status: &mut SpaceStatus, event: FilesEvent, now: Timestamp) {
         FilesEvent::Systems(systems) => files.systems = systems,
         FilesEvent::ChangesMeasured(bytes) => files.systems.changes = bytes,
         FilesEvent::ServicesMeasured(bytes) => files.systems.service_changes = bytes,
-        FilesEvent::WorkLeft(generation, work) => status.work = Some((generation, work)),
+        FilesEvent::WorkLeft(generation, work, version) => {
+            (status.work, status.work_files) = (Some((generation, work)), Some(version));
+        }
     }
 }
 
@@ -269,6 +271,7 @@ fn begin(mut before: SpaceStatus, start: Start, now: Timestamp) -> SpaceStatus {
         disk: before.disk,
         files: before.files,
         work: before.work,
+        work_files: before.work_files,
         ..SpaceStatus::default()
     }
 }

@@ -135,8 +135,8 @@ pub(crate) enum FilesEvent {
     ChangesMeasured(u64),
     /// The changes to the systems of its services have this size, in bytes.
     ServicesMeasured(u64),
-    /// This generation has left this work in the checkout.
-    WorkLeft(Generation, Work),
+    /// This generation has left this work in this version of the files.
+    WorkLeft(Generation, Work, knot_facts::work::FilesVersion),
 }
 
 impl From<FilesEvent> for Event {

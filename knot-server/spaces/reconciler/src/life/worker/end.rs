@@ -59,6 +59,9 @@ impl Worker {
             return StopOutcome { last_line: None, result: Ok(()) };
         };
         service_logs::store(&self.context, &**driver, instance).await;
+        // The owner can change the files as soon as the instance is gone.
+        let version =
+            knot_facts::work::files_version(&self.context.replica, self.space, self.context.me);
         let output = match self.stop_with_driver(&**driver, instance, status).await {
             Ok(output) => output,
             Err(failure) => return StopOutcome { last_line: None, result: Err(failure) },
@@ -69,7 +72,8 @@ impl Worker {
         let (output, changes) = Usage::split_off_changes(output);
         let (output, work) = Work::split_off(output);
         if let Some(work) = work {
-            self.record(FilesEvent::WorkLeft(instance.labels.generation, work).into()).await.ok();
+            let left = FilesEvent::WorkLeft(instance.labels.generation, work, version);
+            self.record(left.into()).await.ok();
         }
         let last_line = self.store_output(instance, &mask.bytes(output));
         if let Some(bytes) = disk {

@@ -90,7 +90,7 @@ fn other_events() -> Vec<Event> {
         FilesEvent::Systems(SystemsStatus::default()).into(),
         FilesEvent::ChangesMeasured(1).into(),
         FilesEvent::ServicesMeasured(1).into(),
-        FilesEvent::WorkLeft(Generation::default(), Work::default()).into(),
+        FilesEvent::WorkLeft(Generation::default(), Work::default(), (1, None)).into(),
     ]
 }
 
