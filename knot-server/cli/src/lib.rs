@@ -58,6 +58,7 @@ mod groups;
 pub mod help;
 mod host_policy;
 mod input;
+mod inside;
 mod keepers;
 mod keys;
 mod lasting;
@@ -112,6 +113,7 @@ pub use text::plain_table;
 
 /// Runs the command that the program's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
+    inside::hand_over();
     let arguments = match arguments::parse(std::env::args_os()) {
         Parsed::Run(arguments) => arguments,
         Parsed::Help(text) => return finish(output::print(&text).map(|()| 0), false),
