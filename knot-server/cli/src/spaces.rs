@@ -170,7 +170,8 @@ pub(crate) async fn wait_and_print(
         let more = runs.then(|| repository::remarks(space, &withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
     })?;
-    expectation.check_setup(&end.value)
+    // The text above has each problem already, but an error in JSON must stand alone.
+    expectation.check_setup(&end.value, !context.shows_progress())
 }
 
 async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {
@@ -300,9 +301,12 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
         let forwards =
             forwards.map(|forward| format!("{} to {}:{}", forward.port, forward.space, forward.to));
         let forwards = forwards.collect::<Vec<_>>().join(", ");
+        // On a terminal, the state says so.
+        let lacks_failure = !output::is_terminal() && runs_with_failed_setup(&space);
         let mut pairs: Vec<(&str, Cell)> = vec![
             ("Name", space.name.clone().into()),
             ("State", state(&space, output::is_terminal())),
+            ("Set-up", Cell::from(if lacks_failure { "failed" } else { "" })),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
             ("Cause", Cell::coloured(cause_without_notices(&space), cause_colour(&space))),
         ];

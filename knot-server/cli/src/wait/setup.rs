@@ -9,7 +9,6 @@ use crate::{
     client::{ApiResponse, Client},
     failure::Failure,
     progress::Progress,
-    text::shorten,
 };
 
 /// How long to wait for commands that the repository lets run in the background.
@@ -37,31 +36,18 @@ pub(crate) async fn linger(
 
 /// Returns an error if a space runs although its set-up has failed.
 pub(crate) fn check_setup(space: &Space) -> Result<(), Failure> {
+    check(space, true)
+}
+
+/// Like [`check_setup`]. Only with `needs_cause` does the error have the first problem.
+pub(super) fn check(space: &Space, needs_cause: bool) -> Result<(), Failure> {
     let problem = space.setup.as_ref().and_then(|setup| setup.problems.first());
     let Some(problem) = problem.filter(|_| space.observed == Observed::Running) else {
         return Ok(());
     };
-    let (name, problem) = (&space.name, summary(problem));
+    let name = &space.name;
+    let cause = if needs_cause { format!(": {problem}") } else { String::new() };
     Err(Failure::operation(format!(
-        "{name} runs, but its set-up has failed: {problem}; see `knot space show {name}`"
+        "{name} runs, but its set-up has failed{cause}; see `knot space show {name}`"
     )))
-}
-
-/// Returns the beginning of a problem. That of a clone reaches to its cause, which follows a long address.
-fn summary(problem: &str) -> String {
-    match problem.split_once("; ") {
-        Some((cause, _)) if cause.starts_with("cloning ") => cause.to_owned(),
-        _ => shorten(problem),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_summary_of_a_failed_clone_has_its_cause_and_no_advice() {
-        let cause = "cloning https://git.example/team/app failed: the repository has no ref nope";
-        assert_eq!(summary(&format!("{cause}; correct the ref")), cause);
-    }
 }

@@ -10,13 +10,14 @@ use crate::{knot, run};
 #[test]
 fn a_failed_set_up_exits_with_1_and_still_prints_the_space() {
     let mut broken = space("running", "running", "1.3");
-    broken["setup"] = json!({"problems": ["the service db has failed"]});
+    let problem = "the service db has failed; later commands were skipped, and a restart runs them";
+    broken["setup"] = json!({"problems": [problem]});
     for verb in ["start", "restart"] {
         let states = [space("stopped", "stopped", "1.2"), broken.clone()];
         let server = TestServer::start(Script::states(&states));
         let (status, output, errors) = run(knot(&server, &["space", verb, "dev", "--json"]));
         assert!(status == 1 && output.contains("\"1.3\""), "{output}{errors}");
-        assert!(errors.contains("its set-up has failed: the service db"), "{errors}");
+        assert!(errors.contains(&format!("its set-up has failed: {problem};")), "{errors}");
         assert_eq!(run(knot(&server, &["space", "start", "dev"])).0, 0, "no step has failed");
     }
 }
@@ -53,9 +54,41 @@ fn a_command_that_fails_just_after_the_start_exits_with_1() {
     let states = [space("stopped", "stopped", "1.2"), early.clone(), early, broken];
     for wait in ["--wait", "--wait=setup"] {
         let server = TestServer::start(Script::states(&states));
-        let (status, _, errors) = run(knot(&server, &["space", "start", "dev", wait]));
-        assert!(status == 1 && errors.contains("postCreateCommand failed"), "{wait}: {errors}");
+        let (status, output, errors) = run(knot(&server, &["space", "start", "dev", wait]));
+        assert!(status == 1 && output.contains("postCreateCommand failed"), "{wait}: {output}");
+        assert!(errors.ends_with("its set-up has failed; see `knot space show dev`\n"), "{errors}");
     }
+}
+
+#[test]
+fn a_script_sees_a_failed_set_up_next_to_the_state() {
+    for (problems, expected) in
+        [(json!(["boom"]), "running Set-up: failed Since:"), (json!([]), "running Since:")]
+    {
+        let mut state = space("running", "running", "1.3");
+        state["setup"] = json!({"problems": problems});
+        let server = TestServer::start(Script::states(&[state]));
+        let output = run(knot(&server, &["space", "show", "dev"])).1;
+        assert!(Vec::from_iter(output.split_whitespace()).join(" ").contains(expected), "{output}");
+    }
+}
+
+#[test]
+fn in_a_space_the_small_command_runs_what_only_it_has() {
+    let server = TestServer::start(Script::default());
+    let own = server.config.path();
+    let inside = |line: &str| {
+        let mut command = knot(&server, &Vec::from_iter(line.split(' ')));
+        command.env("KNOT_SOCKET", own.join("socket"));
+        run(command)
+    };
+    assert_eq!(inside("status").0, 2, "there is no small command");
+    std::os::unix::fs::symlink("/bin/echo", own.join("knot-space")).unwrap();
+    for line in ["status", "ports", "postpone --by 2h"] {
+        assert_eq!(inside(line), (0, format!("{line}\n"), String::new()));
+    }
+    assert!(inside("ports --help").1.contains("Usage: knot port"));
+    assert_eq!(run(knot(&server, &["status"])).0, 2);
 }
 
 #[test]

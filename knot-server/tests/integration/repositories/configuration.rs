@@ -156,7 +156,7 @@ fn a_script_can_wait_for_a_late_command_and_learns_of_its_failure() {
     assert_has(scene.knot(&format!("space start {space}")), &["Still running", "--wait=setup"]);
     scene.shell(&space, "echo 7 >code");
     let failed = scene.try_knot(&format!("space restart {space} --wait=setup")).unwrap_err();
-    assert_has(failed, &["its set-up has failed: postCreateCommand"]);
+    assert_has(failed, &["its set-up has failed", "postCreateCommand"]);
     scene.shell(&space, "echo 0 >code");
     scene.knot(&format!("space restart {space} --wait=setup"));
 }
