@@ -170,8 +170,8 @@ pub(crate) async fn wait_and_print(
         let more = runs.then(|| repository::remarks(space, &withheld));
         format!("{outcome}\n{}", more.unwrap_or_default())
     })?;
-    // The text above has each problem already, but an error in JSON must stand alone.
-    expectation.check_setup(&end.value, !context.shows_progress())
+    // A terminal shows each problem already. A script may read only the error.
+    expectation.check_setup(&end.value, !(context.shows_progress() && output::is_terminal()))
 }
 
 async fn delete(context: &Context, change: &Change, is_confirmed: bool) -> Result<(), Failure> {

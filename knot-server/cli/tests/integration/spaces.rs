@@ -56,7 +56,7 @@ fn a_command_that_fails_just_after_the_start_exits_with_1() {
         let server = TestServer::start(Script::states(&states));
         let (status, output, errors) = run(knot(&server, &["space", "start", "dev", wait]));
         assert!(status == 1 && output.contains("postCreateCommand failed"), "{wait}: {output}");
-        assert!(errors.ends_with("its set-up has failed; see `knot space show dev`\n"), "{errors}");
+        assert!(errors.contains("postCreateCommand failed"), "{wait}: {errors}");
     }
 }
 
