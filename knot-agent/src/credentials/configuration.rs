@@ -153,6 +153,8 @@ impl Settings<'_> {
     fn rewrites(&self) -> String {
         let Some(address) = self.gate else { return String::new() };
         let mut text = setting(&format!("http \"http://{address}\""), "proxy", "");
+        // The gate has no locks. Git LFS would note that in the checkout, again for each new port.
+        text += &setting(&format!("lfs \"http://{address}\""), "locksverify", "false");
         for (from, to) in git_gate::rewrites(&self.git.gated, address) {
             text += &setting(&format!("url {}", quoted(&to)), "insteadOf", &from);
         }

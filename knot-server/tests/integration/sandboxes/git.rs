@@ -341,6 +341,8 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert_eq!(world.shell("work", &script).trim(), format!("large\n{with_password}"));
     world.forge.git(ASSETS, &["rev-parse", "bot/files"]);
     assert_eq!(world.forge.large_files().len(), 2);
+    let settings = world.shell("work", "cat assets/.git/config");
+    assert!(!settings.contains("locksverify"), "{settings}");
 
     let taken = describe(&world.output("space take-over work"));
     assert!(taken.contains("until you run `knot space restart work`"), "{taken}");
