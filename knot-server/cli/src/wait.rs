@@ -273,6 +273,7 @@ mod tests {
             term: 1,
             deadline: None,
             confined_to: None,
+            deleted_token: None,
             refused: Vec::new(),
             restart_refusal: None,
             setback: None,

@@ -73,7 +73,7 @@ fn remedy(space: &Space, deadline: &Deadline) -> String {
 
 /// Returns the notes for a list of spaces.
 pub(super) fn notes(space: &Space, now: Option<i64>) -> impl Iterator<Item = String> {
-    let token = space.confined_to.as_ref().map(|token| format!("of token {token}"));
+    let token = space.token_in_words().map(|token| format!("of {token}"));
     token
         .into_iter()
         .chain(space.deadline.as_ref().map(|deadline| format!("deleted {}", when(deadline, now))))
@@ -110,8 +110,9 @@ pub(super) fn lines(space: &Space, now: Option<i64>) -> [(&'static str, Cell); 3
             space.template
         )
     });
+    let token = space.deleted_token.as_ref().and(space.token_in_words());
     [
-        ("Confined to", space.confined_to.clone().unwrap_or_default().into()),
+        ("Confined to", token.or(space.confined_to.clone()).unwrap_or_default().into()),
         ("Will be deleted", Cell::coloured(deadline.unwrap_or_default(), Some(Colour::Busy))),
         ("Refused hosts", refused.unwrap_or_default().into()),
     ]

@@ -211,6 +211,9 @@ pub struct Space {
     /// The name of the confined token that has created it, or the identifier of a deleted one. Left out for other spaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confined_to: Option<String>,
+    /// The name of that token if it was deleted; empty if the name is no longer known. Otherwise left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_token: Option<String>,
     /// The last destinations that its template's `outgoing` has refused, each as `HOST:PORT`, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
@@ -225,6 +228,16 @@ pub struct Space {
 }
 
 impl Space {
+    /// Returns the confined token that has created it, such as `token bot`, `deleted token bot` or `a deleted token`.
+    pub fn token_in_words(&self) -> Option<String> {
+        let token = self.confined_to.as_ref()?;
+        Some(match self.deleted_token.as_deref() {
+            None => format!("token {token}"),
+            Some("") => "a deleted token".to_owned(),
+            Some(name) => format!("deleted token {name}"),
+        })
+    }
+
     /// Returns whether the newest set-up [has failed](Setup::has_failed).
     pub fn has_failed_setup(&self) -> bool {
         self.setup.as_ref().is_some_and(Setup::has_failed)

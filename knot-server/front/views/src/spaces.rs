@@ -123,6 +123,10 @@ impl<'a> SpaceViews<'a> {
             token: space
                 .confined_to
                 .and_then(|token| Some(self.app.replica.get(token)?.name.clone())),
+            deleted_token: space
+                .confined_to
+                .filter(|token| self.app.replica.get(*token).is_none())
+                .map(|token| self.app.replica.name_of(token.into()).unwrap_or_default()),
         })
     }
 

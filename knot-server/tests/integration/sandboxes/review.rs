@@ -170,6 +170,11 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     check(root.delete(&path).await, "the deletion of the variable").await;
     let token = format!("/me/tokens/{}", token["id"].as_str().unwrap());
     check(anna.delete(&token).await, "the deletion of the token").await;
+    let mut shown: knot_api::Space =
+        serde_json::from_value(anna.get("/spaces/box").await.ok()).unwrap();
+    assert_eq!(shown.token_in_words().unwrap(), "deleted token bot");
+    shown.deleted_token = Some(String::new());
+    assert_eq!(shown.token_in_words().unwrap(), "a deleted token");
     check(anna.patch("/me/secrets/KEY", json!({"value": "second-value"})).await, "a change").await;
     check(anna.patch("/me/secrets/KEY", json!({"scope": []})).await, "a smaller scope").await;
     check(anna.delete("/me/secrets/KEY").await, "the deletion of the secret").await;

@@ -80,6 +80,8 @@ pub(super) struct SpaceContext<'a> {
     pub(super) resets: Vec<String>,
     /// The name of the token that the space is confined to, unless that was deleted.
     pub(super) token: Option<String>,
+    /// The name of that token if it was deleted; empty if the name is no longer known.
+    pub(super) deleted_token: Option<String>,
 }
 
 /// Returns a space in the API's form.
@@ -168,6 +170,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         idle_timeout: template.and_then(|(template, _)| template.idle_timeout),
         deadline: deadline(space, template.map(|(template, _)| template), status),
         confined_to: context.token.or(space.confined_to.map(|token| token.to_string())),
+        deleted_token: context.deleted_token,
         refused: status.map(|status| status.refused.clone()).unwrap_or_default(),
         restart_refusal: status.and_then(|status| setup::restart_refusal(space, status)),
         setback: context.setback,

@@ -42,6 +42,7 @@ fn shown(fixture: &Fixture) -> Space {
     show(SpaceContext {
         setback: None,
         token: None,
+        deleted_token: None,
         resets: Vec::new(),
         id: Id::default(),
         space: &fixture.space,
