@@ -13,7 +13,7 @@ pub struct Review {
     /// The branches that the space has pushed through the git gate, by repository and name.
     pub branches: Vec<ProposedBranch>,
     /// The files and commits of the checkout that are not pushed, including those of submodules and nested
-    /// repositories; null without a checkout, and if no diff was requested.
+    /// repositories; null if no diff was requested, or if the space has no work of a confined token.
     pub unpushed: Option<ReviewChanges>,
     /// The token's commands and their input, oldest first.
     pub commands: Vec<ReviewEntry>,

@@ -93,10 +93,13 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
             Value::from_iter(found),
             json!([["bot", "echo '<marquee> ***'", 3], ["bot", "say ***", null]])
         );
+        let unpushed = review["unpushed"]["problem"].as_str().unwrap();
+        assert!(unpushed.contains("left out: knot has not looked for them"), "{unpushed}");
         stranger.get(&path).await.problem("not_found");
         let request = browser.http.get(format!("http://{}{path}", server.address));
         let page = fetch(request.header("cookie", &browser.cookies)).await.text;
         assert!(page.contains("exit code 3") && !page.contains("<marquee>"), "{page}");
+        assert!(page.contains(unpushed), "{page}");
     }
 
     let plain = root.create_space("plain", "sandbox").await;

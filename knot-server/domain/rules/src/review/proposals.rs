@@ -33,6 +33,9 @@ const MAX_KNOWN: usize = 50;
 const NO_TARGET: &str = "none";
 /// The beginning of the refs with which a clone tracks the branches of its host.
 const TRACKING: &str = "refs/remotes/origin/";
+/// The reason why a review lacks the work that is not pushed.
+const NOT_SEARCHED: &str =
+    "knot has not looked for them, because it knows no checkout in this space";
 
 /// The comparisons of one review.
 #[derive(Default)]
@@ -44,6 +47,8 @@ pub(super) struct Plan {
     urls: Vec<String>,
     /// The address of the space's own repository, and the target of its checkout.
     own: Option<(String, Target)>,
+    /// Whether the space is or was confined, so that it can have work to review.
+    has_work: bool,
 }
 
 /// A target, as the arguments of the script.
@@ -80,6 +85,7 @@ impl Plan {
         }
         let hosts = join_all(asked).await;
         let mut plan = Self { urls: Vec::from_iter(pushed.keys().cloned()), ..Self::default() };
+        plan.has_work = has_checkout || !pushed.is_empty();
         for ((url, repository), host) in pushed.iter().zip(&hosts) {
             // The record has masked names, so one of them can stand for several branches.
             let mut commits = BTreeMap::<String, Vec<String>>::new();
@@ -208,7 +214,15 @@ impl Plan {
         review: &mut Review,
     ) -> Option<String> {
         let words = self.unpushed(review);
-        let unpushed = async move { Some(asker.ask(words?).await) };
+        let has_work = self.has_work;
+        let unpushed = async move {
+            let Some(words) = words else {
+                let mut changes = ReviewChanges::default();
+                changes.problem = Some(NOT_SEARCHED.to_owned());
+                return has_work.then_some(changes);
+            };
+            Some(asker.ask(words).await)
+        };
         let (answers, mut unpushed) = tokio::join!(self.ask_for_branches(asker), unpushed);
         if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
             why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
