@@ -135,7 +135,7 @@ pub(crate) async fn from_nearest(
             }
             return Ok(());
         }
-        Err(Error::entry(name, "it is not among the files that survive a stop; start the space"))
+        Err(Error::entry(name, "it is not among the files that survive a stop"))
     };
     supervised(context, Reconnect::default(), space, Reach::AlsoStopped, &mut copied, copy).await
 }

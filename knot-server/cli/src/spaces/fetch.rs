@@ -7,7 +7,11 @@
 //! branch that the review lists for the space's repository, from the git host if necessary. If one of these commits is
 //! missing or incomplete, the command fails, and the ref stays as it was.
 //!
-//! It starts a space only if that has no known checkout to read, and never a confined one.
+//! If the space's files cannot give the commit, the pushed one takes its place. For a space without a repository, the
+//! pushes to the clone's `origin` count. The address of a push is one that the owner has named for the token, and git
+//! gets only the id of its commit, never its branch's name.
+//!
+//! It starts a space only if that has neither a known checkout nor a pushed branch, and never a confined one.
 //!
 //! The same holds for the [submodules] that the clone has checked out. Their commits and the pushed ones get refs in
 //! `refs/knot-held/NAME`. The [files of Git LFS](large_files) come from the space, or a warning names them.
@@ -58,16 +62,19 @@ pub(super) async fn run(
     let mut pushed = pushed_branches(&client, &space).await?;
     pushed.retain(|one| branch.is_none_or(|branch| one.branch == branch));
     let own = space.repository.as_ref().and_then(|own| Url::parse(&own.url).ok());
-    let (pushed, others): (Vec<_>, Vec<_>) = pushed.into_iter().partition(|one| {
-        let url = Url::parse(&one.repository).ok();
-        url.zip(own.as_ref()).is_some_and(|(url, own)| url.same_repository(own))
+    let origin = clone.origin().await;
+    let is_origin =
+        |url: &String| origin.as_ref().is_some_and(|origin| origin.find_among([url]).is_some());
+    let (pushed, others): (Vec<_>, Vec<_>) = pushed.into_iter().partition(|one| match &own {
+        Some(own) => Url::parse(&one.repository).is_ok_and(|url| url.same_repository(own)),
+        None => is_origin(&one.repository),
     });
 
     let has_checkout = space.repository.as_ref().is_some_and(|one| one.folder.is_some());
     let runs = match (space.desired, space.observed) {
         (Desired::Running, Observed::Failed) if space.enterable => true,
         (Desired::Stopped, _) | (_, Observed::Failed)
-            if has_checkout || space.confined_to.is_some() =>
+            if has_checkout || space.confined_to.is_some() || !pushed.is_empty() =>
         {
             false
         }
@@ -77,28 +84,42 @@ pub(super) async fn run(
         }
     };
     let remote = Remote { context, space: &space, runs };
-    let (source, _snapshot) = remote.open(".", &clone).await?;
     let wanted = branch.map_or_else(|| "HEAD".to_owned(), |branch| format!("refs/heads/{branch}"));
-    let found = clone.look_up(&source, &wanted).await.map_err(failed)?;
-    // A continued space can lack a branch that it has pushed.
-    let recorded = || branch.and(pushed.first()).map(|one| one.commit.clone());
-    let commit = found.or_else(recorded).ok_or_else(|| failed(format!("it has no {wanted}")))?;
+    let opened = remote.open(".", &clone).await;
+    let found = match &opened {
+        Ok((source, _)) => clone.look_up(source, &wanted).await,
+        Err(failure) => Err(failure.to_string()),
+    };
+    let source = opened.as_ref().ok().filter(|_| found.is_ok()).map(|(source, _)| source);
+    let unread = found.clone().err();
+    let commit = match (choose(found, branch, &pushed, &others), &opened) {
+        (Ok(commit), _) => commit,
+        (Err(_), Err(failure)) if pushed.is_empty() && others.is_empty() => {
+            let hint = format!("no push of this work is known, so run `knot space start {name}`");
+            return Err(failure.clone().with_hint("operation_failed", &hint));
+        }
+        (Err(cause), _) => return Err(failed(clean(&cause))),
+    };
     for ProposedBranch { repository, branch, commit, .. } in &pushed {
-        let obtained = clone.obtain(commit, &[&source, &Source::host(repository)]).await;
+        // The user's credentials may work only for her own spelling of the address.
+        let host = Source::host(if is_origin(repository) { "origin" } else { repository.as_str() });
+        let obtained =
+            clone.obtain(commit, &Vec::from_iter(source.into_iter().chain([&host]))).await;
         obtained.map_err(|cause| {
             failed(visible(&format!(
                 "{branch} was pushed at {commit}, which this clone has not got: {cause}; name a branch to fetch only that one"
             )))
         })?;
     }
-    let obtained = clone.obtain(&commit, &[&source]).await;
+    let obtained = clone.obtain(&commit, source.as_slice()).await;
     obtained
         .map_err(|cause| failed(visible(&format!("this clone has not got {commit}: {cause}"))))?;
     let mut commits = vec![commit.as_str()];
     commits.extend(pushed.iter().map(|one| one.commit.as_str()));
     let checkouts = Checkouts::of(&clone).await;
     let outcome = checkouts.fetch(&remote, &commits, &others).await;
-    let outcome = outcome.map_err(|cause| failed(visible(&cause)))?;
+    let mut outcome = outcome.map_err(|cause| failed(visible(&cause)))?;
+    outcome.left_out.extend(unread.map(|cause| format!("unpushed work is left out: {cause}")));
     for warning in &outcome.left_out {
         eprintln!("knot: warning: {}", clean(warning));
     }
@@ -114,6 +135,30 @@ pub(super) async fn run(
         "submodules": Vec::from_iter(inner), "left_out": outcome.left_out,
     });
     context.output.show(&result, |_| visible(&text(&target, &commit, &pushed, &outcome)))
+}
+
+/// Returns the commit that was `found` in the space, or else the pushed one. `others` are in other repositories.
+fn choose(
+    found: Result<Option<String>, String>,
+    branch: Option<&str>,
+    pushed: &[ProposedBranch],
+    others: &[ProposedBranch],
+) -> Result<String, String> {
+    let cause = match found {
+        Ok(Some(commit)) => return Ok(commit),
+        Ok(None) => branch
+            .map_or("it has no HEAD".to_owned(), |name| format!("it has no refs/heads/{name}")),
+        Err(cause) => cause,
+    };
+    match (pushed, others) {
+        ([one, rest @ ..], _) if rest.is_empty() || branch.is_some() => Ok(one.commit.clone()),
+        ([], []) => Err(cause),
+        ([], [other, ..]) => Err(format!("{cause}; fetch in a clone of {}", other.repository)),
+        _ => {
+            let names = Vec::from_iter(pushed.iter().map(|one| one.branch.as_str()));
+            Err(format!("{cause}; name one of its pushed branches: {}", names.join(", ")))
+        }
+    }
 }
 
 /// The way to the repositories of a space.
@@ -162,9 +207,6 @@ impl submodules::Space for Remote<'_> {
 
 /// Returns the branches that a space has pushed through the git gate.
 async fn pushed_branches(client: &Client, space: &Space) -> Result<Vec<ProposedBranch>, Failure> {
-    if space.repository.is_none() && space.confined_to.is_none() {
-        return Ok(Vec::new());
-    }
     let (target, query) = (routes::REVIEW_SPACE.at([&space.id]), [("no_diff", "true")]);
     let response: Result<ApiResponse<Review>, Failure> = client.query(&target, &query).await;
     let review = match response {
@@ -228,4 +270,25 @@ fn transport() -> Option<String> {
         line = format!("{line} {}", shlex::try_quote(word.to_str()?).ok()?);
     }
     Some(line + " --upload-pack")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pushed_commit_replaces_one_that_the_space_cannot_give() {
+        let both = [("a", "0a"), ("b", "0b")].map(|(branch, commit)| {
+            let one = json!({"repository": "lib", "branch": branch, "commit": commit});
+            serde_json::from_value::<ProposedBranch>(one).unwrap()
+        });
+        let (one, gone) = (&both[..1], || Err("gone".to_owned()));
+        assert_eq!(choose(Ok(Some("0c".to_owned())), Some("a"), one, &[]).unwrap(), "0c");
+        for (found, branch) in [(Ok(None), Some("a")), (gone(), Some("a")), (gone(), None)] {
+            assert_eq!(choose(found, branch, one, &[]).unwrap(), "0a");
+        }
+        assert!(choose(gone(), None, &both, &[]).unwrap_err().ends_with("branches: a, b"));
+        assert_eq!(choose(gone(), None, &[], one).unwrap_err(), "gone; fetch in a clone of lib");
+        assert_eq!(choose(gone(), None, &[], &[]).unwrap_err(), "gone");
+    }
 }

@@ -306,6 +306,27 @@ fn a_space_without_a_network_clones_and_pushes() {
     assert!(refused.contains("only to the branches bot/*"), "{refused}");
     assert!(world.knot("space review work").contains("bot/fix"));
 
+    // This space has no checkout, so its pushed commit comes from the git host.
+    world.with_token(&bot).knot("space create bare --template closed --start");
+    let script = format!(
+        "cd /tmp; git clone -q {url} own; cd own
+        git -c user.name=bot -c user.email=bot@git.example commit -q --allow-empty -m own
+        git push -q origin HEAD:bot/own >&2; git rev-parse HEAD"
+    );
+    let commit = world.shell("bare", &script);
+    world.knot("space stop bare");
+    let clone = tempfile::tempdir().unwrap();
+    let direct = world.forge.url(APP).replace("://", &format!("://anna:{SECRET}@"));
+    let script = format!(
+        "git init -q; git remote add origin {url}; git config url.{direct}.insteadOf {url}"
+    );
+    let mut shell = std::process::Command::new("sh");
+    assert!(shell.args(["-ec", &script]).current_dir(clone.path()).status().unwrap().success());
+    let fetched = world.command("space fetch bare").current_dir(clone.path()).output().unwrap();
+    let said = describe(&fetched);
+    assert!(fetched.status.success() && said.contains(commit.trim()), "{said}");
+    assert!(said.contains("unpushed work is left out") && !said.contains("space start"), "{said}");
+
     // Nothing listens on this port, and the space has no key.
     let over_ssh = format!("ssh://anna@git.example:1/{APP}.git");
     let script = format!(

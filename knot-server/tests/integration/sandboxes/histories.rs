@@ -452,7 +452,7 @@ async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
     assert!(review.commands.is_empty() && !review.has_gaps, "{review:?}");
     let problem = review.unpushed.unwrap().problem.unwrap();
     assert!(
-        problem.contains("commits are left out") && problem.contains("start it before"),
+        problem.contains("commits are left out") && problem.contains("only its pushed branches"),
         "{problem}"
     );
     // Only now does the home know a checkout that a fetch can read.

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, process::Stdio};
 
 use knot_api::review::visible;
+use knot_input::repository::Url;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     process::Command,
@@ -38,6 +39,11 @@ impl Source {
 }
 
 impl Repository {
+    /// Returns the address of the remote `origin`.
+    pub(super) async fn origin(&self) -> Option<Url> {
+        Url::parse(self.git(&["config", "remote.origin.url"]).await.ok()?.trim()).ok()
+    }
+
     /// Returns the commit that a source has for a ref, if it has that ref.
     pub(super) async fn look_up(
         &self,

@@ -30,10 +30,7 @@ impl Snapshot {
     ) -> Result<Self, Failure> {
         let folder = space.repository.as_ref().and_then(|one| one.folder.as_deref());
         let folder = folder.ok_or_else(|| {
-            Failure::operation(format!(
-                "cannot fetch from {0}: it does not run, and has no known checkout; run `knot space start {0}`",
-                space.name
-            ))
+            Failure::operation(format!("{} does not run, and has no known checkout", space.name))
         })?;
         let asked = clone.git(&["rev-parse", "--show-object-format", "--absolute-git-dir"]).await;
         let answer = asked.map_err(Failure::local)?;

@@ -74,8 +74,7 @@ impl Checkouts {
                     open.push((inner.0, format!("{prefix}{path}/"), below, depth + 1));
                 }
             }
-            let origin = repository.git(&["config", "remote.origin.url"]).await;
-            let origin = origin.ok().and_then(|url| Url::parse(url.trim()).ok());
+            let origin = repository.origin().await;
             all.push(Checkout { repository, prefix, git_directory, origin, declared });
         }
         Self(all)

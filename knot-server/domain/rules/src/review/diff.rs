@@ -48,7 +48,7 @@ impl<'a> Asker<'a> {
         let is_owner = caller.is_some_and(|caller| caller.user == space.owner());
         let remedy = match is_owner && has_checkout(app, space) {
             true => "`knot space fetch` gets its commits without a start",
-            false => "start it before you use `knot space fetch`",
+            false => "`knot space fetch` gets only its pushed branches",
         };
         Self { app, space: space.id(), admitted: admit(app, caller, space).await, remedy, mask }
     }
