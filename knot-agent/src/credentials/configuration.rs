@@ -153,7 +153,9 @@ impl Settings<'_> {
     /// Returns the settings for the address of the git gate.
     fn at_gate(&self) -> String {
         let Some(address) = self.gate else { return String::new() };
+        // The gate has no locks. Git LFS would note that in the checkout, again for each new port.
         setting(&format!("http \"http://{address}\""), "proxy", "")
+            + &setting(&format!("lfs \"http://{address}\""), "locksverify", "false")
     }
 
     /// Returns the settings that send the usual HTTP addresses through the git gate. A checkout stores only their

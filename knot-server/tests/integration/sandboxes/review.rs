@@ -93,10 +93,13 @@ async fn the_owner_reads_a_masked_command_even_after_the_deletion() {
             Value::from_iter(found),
             json!([["bot", "echo '<marquee> ***'", 3], ["bot", "say ***", null]])
         );
+        let unpushed = review["unpushed"]["problem"].as_str().unwrap();
+        assert!(unpushed.contains("left out: knot has not looked for them"), "{unpushed}");
         stranger.get(&path).await.problem("not_found");
         let request = browser.http.get(format!("http://{}{path}", server.address));
         let page = fetch(request.header("cookie", &browser.cookies)).await.text;
         assert!(page.contains("exit code 3") && !page.contains("<marquee>"), "{page}");
+        assert!(page.contains(unpushed), "{page}");
     }
 
     let plain = root.create_space("plain", "sandbox").await;
@@ -170,6 +173,11 @@ async fn a_diff_hides_a_secret_whatever_has_become_of_the_right_to_it() {
     check(root.delete(&path).await, "the deletion of the variable").await;
     let token = format!("/me/tokens/{}", token["id"].as_str().unwrap());
     check(anna.delete(&token).await, "the deletion of the token").await;
+    let mut shown: knot_api::Space =
+        serde_json::from_value(anna.get("/spaces/box").await.ok()).unwrap();
+    assert_eq!(shown.token_in_words().unwrap(), "deleted token bot");
+    shown.deleted_token = Some(String::new());
+    assert_eq!(shown.token_in_words().unwrap(), "a deleted token");
     check(anna.patch("/me/secrets/KEY", json!({"value": "second-value"})).await, "a change").await;
     check(anna.patch("/me/secrets/KEY", json!({"scope": []})).await, "a smaller scope").await;
     check(anna.delete("/me/secrets/KEY").await, "the deletion of the secret").await;
