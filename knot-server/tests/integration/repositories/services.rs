@@ -137,7 +137,12 @@ services:
     let shown = scene.knot(&format!("space show {space}"));
     assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
-    assert_has(emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
+    assert_has(&emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
+    let stale = ["/.volumes/db-data, that shows the old files", "--service db`"];
+    assert_has(emptied, &stale);
+    assert_has(&scene.space(&space)["cause"], &stale);
+    let listed = scene.knot("volume ls");
+    assert!(listed.contains("db-data") && !listed.contains("/.volumes/db-data"), "{listed}");
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     context::{Context, given_secrets},
     files::volumes::aside,
-    record::{self, Event},
+    record::{self, Event, notices},
     setup::{
         Revision, Setup,
         addresses::{NOWHERE, Place},
@@ -124,6 +124,11 @@ impl<'a> Restarter<'a> {
             reporter.update_service(one, |own| own.phase = ServicePhase::Restarting);
         }
         reporter.update(|all| all.home_problems.retain(|one| !group.contains(&one.subject)));
+        // The space's container keeps its mounts, so none of its paths will lead to the new volumes.
+        for mount in &emptied {
+            reporter
+                .update(|all| drop(all.volumes.insert(mount.volume.name.clone(), String::new())));
+        }
         record::write(context, space.id(), Event::SetUp(reporter.status())).await?;
 
         let (progress, grace) = (reporter.progress(STEP), context.options.stop_grace);
@@ -139,6 +144,14 @@ impl<'a> Restarter<'a> {
             let before = emptied.clone();
             let result = aside::empty(context, space, &**self.driver, &mut emptied).await;
             let asides = self.asides(space, &before);
+            for volume in asides.keys() {
+                record::warn(
+                    context,
+                    space.id(),
+                    notices::path_outdated(&space.name, volume, name),
+                )
+                .await?;
+            }
             reporter.update_service(name, |own| own.emptied = asides);
             if let Err(Failure(why)) = result {
                 refuse(format!("emptying its volumes failed: {why}"));
