@@ -386,15 +386,24 @@ fn state(space: &Space, is_terminal: bool) -> Cell {
 
 fn persistent_paths(space: &Space) -> String {
     let when = if space.update_available { " (after the update)" } else { "" };
+    let services = Some(&space.service_volumes).filter(|names| !names.is_empty());
+    let services =
+        services.map(|names| format!("the volumes of its services ({})", names.join(", ")));
     let paths = match space.persistent_paths.as_deref() {
         None => return String::new(),
-        Some([]) => "nothing: the space has no volume".to_owned(),
+        Some([]) => match services {
+            Some(services) => format!("only {services}"),
+            None => "nothing: the space has no volume".to_owned(),
+        },
         Some([all]) if all == "/" => {
             let changes = space.system.clone().unwrap_or_default().changes_text();
             let all = "everything except /tmp, /run and /dev/shm";
             return format!("{all}{when}; so far {changes}");
         }
-        Some(paths) => format!("only {}", paths.join(", ")),
+        Some(paths) => {
+            let services = services.map(|text| format!(" and {text}")).unwrap_or_default();
+            format!("only {}{services}", paths.join(", "))
+        }
     };
     paths + when
 }
@@ -465,6 +474,21 @@ fn notes(space: &Space, now: Option<i64>, is_terminal: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_volumes_of_services_survive_a_stop() {
+        let text = |path: Option<&str>, volume: Option<&str>| {
+            persistent_paths(&Space {
+                persistent_paths: Some(Vec::from_iter(path.map(str::to_owned))),
+                service_volumes: Vec::from_iter(volume.map(str::to_owned)),
+                ..Space::default()
+            })
+        };
+        assert_eq!(text(None, None), "nothing: the space has no volume");
+        assert_eq!(text(Some("/w"), None), "only /w");
+        assert_eq!(text(None, Some("db")), "only the volumes of its services (db)");
+        assert_eq!(text(Some("/w"), Some("db")), "only /w and the volumes of its services (db)");
+    }
 
     #[test]
     fn a_failed_set_up_is_the_state_on_a_terminal_and_a_note_for_scripts() {

@@ -280,6 +280,7 @@ mod tests {
             empty_volumes: false,
             other_copies: Vec::new(),
             persistent_paths: None,
+            service_volumes: Vec::new(),
             files: None,
             continuation: None,
             system: None,

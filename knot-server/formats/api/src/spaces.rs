@@ -181,6 +181,9 @@ pub struct Space {
     /// Present only if the request has `paths=true`, and not on platform `manual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_paths: Option<Vec<String>>,
+    /// The volumes that only its services use, which also survive a stop. Present only if the request has `paths=true`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub service_volumes: Vec<String>,
     /// The place of its files. Present only if the request has `files=true`, and any files survive a stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<crate::SpaceFiles>,

@@ -1,7 +1,9 @@
 //! The paths of a space whose files survive a stop.
 
+use std::collections::BTreeSet;
+
 use knot_core::{
-    model::{Persist, Space, SpaceStatus},
+    model::{Persist, Service, Space, SpaceStatus},
     replica::{Doc, Replica},
 };
 use knot_engine::Platform;
@@ -45,4 +47,16 @@ pub fn persistent_paths(replica: &Replica, space: &Doc<Space>) -> Option<Vec<Str
     paths.sort();
     paths.dedup();
     Some(paths)
+}
+
+/// Returns the sorted names of the volumes that only the services of a space use. They also survive a stop.
+pub fn service_volumes(replica: &Replica, space: &Doc<Space>) -> Vec<String> {
+    let Some(template) = replica.get(space.template) else { return Vec::new() };
+    let status: SpaceStatus =
+        replica.record(space.id(), space.placement.server).unwrap_or_default();
+    let mut names = BTreeSet::from_iter(status.workspace.unwrap_or_default().service_volumes);
+    for (name, service) in template.declared_services() {
+        names.extend(service.volumes.keys().map(|volume| Service::volume_name(&name, volume)));
+    }
+    names.into_iter().filter(|name| !template.volumes.contains_key(name)).collect()
 }

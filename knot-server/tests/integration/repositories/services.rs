@@ -136,6 +136,9 @@ services:
     assert_has(states(&scene, &space), &["cache running", "db running"]);
     let shown = scene.knot(&format!("space show {space}"));
     assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
+    let shown = scene.knot(&format!("--json space show {space}"));
+    let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
+    assert_eq!(shown["service_volumes"], json!(["db-data"]));
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     assert_has(&emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
     let stale = ["/.volumes/db-data, that shows the old files", "--service db`"];

@@ -196,6 +196,10 @@ async fn get(
     let mut shown = Space {
         other_copies: show_copies(&app, files.then_some(&caller), &space),
         persistent_paths: persistent_paths.flatten(),
+        service_volumes: match paths {
+            true => knot_facts::persistence::service_volumes(&app.replica, &space),
+            false => Vec::new(),
+        },
         files: files.then(|| second_copy::show(&app, &space)).flatten(),
         continuation: files.then(|| continuation::show(&app, &caller, &space)).flatten(),
         ..views.show(&space)

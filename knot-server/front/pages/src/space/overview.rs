@@ -55,6 +55,7 @@ pub(crate) async fn page(
     };
     let view = Arc::make_mut(&mut visit.row.view);
     view.persistent_paths = knot_facts::persistence::persistent_paths(&app.replica, &visit.space);
+    view.service_volumes = knot_facts::persistence::service_volumes(&app.replica, &visit.space);
     let (caller, space) = (&visit.visitor.caller, &visit.space);
     let recent = Query { limit: Some(RECENT_ENTRIES), ..Query::default() };
     let (logs, (cpu, memory), ports, work, activity) = tokio::join!(
