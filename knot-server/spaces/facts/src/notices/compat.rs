@@ -13,7 +13,7 @@ use super::SEPARATOR;
 const PHRASES: [(&str, NoticeTopic); 5] = [
     ("was reset, because", NoticeTopic::SystemReset),
     ("is no longer mounted, so its files are hidden", NoticeTopic::VolumeHidden),
-    ("has files, but no service uses it", NoticeTopic::VolumeHidden),
+    ("but no service uses it", NoticeTopic::VolumeHidden),
     ("so these secret variables are empty", NoticeTopic::SecretsWithheld),
     ("volumes, so a stop empties some of them", NoticeTopic::TooManyVolumes),
 ];

@@ -131,7 +131,7 @@ pub(crate) fn volume_hidden(space: &str, name: &str) -> SpaceNotice {
 /// Like [`volume_hidden`], if the files may belong in the volume `successor`.
 pub(crate) fn volume_replaced(space: &str, name: &str, successor: &str) -> SpaceNotice {
     let message = format!(
-        "the volume {name} has files, but no service uses it: to use them instead, run \
+        "the volume {name} is kept, but no service uses it: to use it instead, run \
          `knot volume reattach {space}:{name} --to {successor}` (restarts the space), or else run \
          `knot cp --unused -r {space}:/.volumes/{name} .` or `knot volume delete {space}:{name}`"
     );

@@ -94,7 +94,7 @@ impl Setup<'_> {
         let has_images = self.examine_services(&mut draft.services, &mut draft.caches).await;
         self.add_volumes(&mut draft, has_images && !self.is_makeshift(origin));
         let used = BTreeSet::from_iter(draft.volumes.keys().cloned());
-        volumes::aside::reattach(self.context, self.space, &used).boxed().await?;
+        volumes::aside::reattach(self.context, self.space, &**self.driver, &used).boxed().await?;
         let Draft {
             mut spec,
             mut volumes,

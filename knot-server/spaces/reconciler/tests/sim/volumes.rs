@@ -159,7 +159,7 @@ fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
 fn the_notice_about_an_unused_volume_ends_with_its_deletion() {
     play(6, async |world| {
         replace_files(world).await;
-        let advice = "to use them instead, run `knot volume reattach dev:other-old-1 ";
+        let advice = "is kept, but no service uses it: to use it instead, run `knot volume reattach dev:other-old-1 ";
         assert!(world.notice().contains(advice), "{}", world.notice());
         world.discard("other-old-1").await;
         let has_ended = |world: &World| !world.notice().contains("other-old-1");

@@ -14,7 +14,7 @@ use knot_engine::{Driver, Mount};
 use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
 use uuid::Uuid;
 
-use super::{change, clear_status, missing::has_files, spec};
+use super::{change, clear_status, discard_declared, missing::has_files, spec};
 use crate::{
     context::Context,
     record::{self, notices},
@@ -52,10 +52,11 @@ pub(crate) async fn empty(
 }
 
 /// Fulfils the requests to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
-/// no longer fits ends, and its volume stays as it is.
+/// no longer fits ends, and its volume stays as it is. A replaced volume in which the engine sees nothing is deleted.
 pub(crate) async fn reattach(
     context: &Context,
     space: &Doc<Space>,
+    driver: &dyn Driver,
     used: &BTreeSet<String>,
 ) -> Result<(), EditError> {
     let mut sources = volumes_of(&context.replica, space.id());
@@ -85,8 +86,15 @@ pub(crate) async fn reattach(
             continue;
         };
         let engine = engine_id(source.id(), &source, Some(space));
-        exchange(context, space, &target, engine, batch).await?;
+        let aside = exchange(context, space, &target, engine, batch).await?;
         release(context, source.id()).await?;
+        let replaced = engine_id(target.id(), &target, Some(space));
+        if let Some(aside) = aside.filter(|_| !target.keep)
+            && let Some(images) = driver.images()
+            && images.is_volume_empty(replaced).await.unwrap_or(false)
+        {
+            discard_declared(context, aside, replaced).await?;
+        }
     }
     Ok(())
 }
@@ -111,21 +119,24 @@ pub(super) async fn release(context: &Context, id: Id<Volume>) -> Result<(), Edi
     change(context, id, keep_own).await
 }
 
-/// Commits a batch, in which `target` also gets the files with this id on the engine. Its own ones get a new document.
+/// Commits a batch, in which `target` also gets the files with this id on the engine. Its own ones get a new document,
+/// whose id this returns.
 async fn exchange(
     context: &Context,
     space: &Doc<Space>,
     target: &Doc<Volume>,
     engine: Uuid,
     mut batch: Batch,
-) -> Result<(), EditError> {
+) -> Result<Option<Id<Volume>>, EditError> {
     let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
+    let mut aside = None;
     if has_files(context, space, target) {
         let (name, old) = (free_name(context, space.id(), &target.name), target.clone());
         let (id, engine) =
             (Volume::id_of(space.id(), &name), engine_id(old.id(), &old, Some(space)));
         // First, because only a record shows that a dropped volume has files.
         hold(context, id, engine).await?;
+        aside = Some(id);
         batch.put(id, move |edit| {
             edit.set(Volume::name, name);
             edit.set(Volume::space, old.space);
@@ -148,7 +159,8 @@ async fn exchange(
         Ok(())
     });
     context.replica.commit(batch).await?;
-    hold(context, target.id(), engine).await
+    hold(context, target.id(), engine).await?;
+    Ok(aside)
 }
 
 /// Records the id of a volume on the engine. The one before it does not become an archive.
