@@ -304,7 +304,10 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Name", space.name.clone().into()),
             ("State", state(&space, output::is_terminal())),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
-            ("Cause", Cell::coloured(cause_without_notices(&space), cause_colour(&space))),
+            (
+                "Cause",
+                Cell::coloured(cause_without(&space, &space.rebuild_notices), cause_colour(&space)),
+            ),
         ];
         pairs.extend(space.rebuild_notices.iter().map(|text| ("Notice", text.clone().into())));
         pairs.extend([
@@ -426,10 +429,10 @@ fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
 }
 
-/// Returns the cause of a space without the notices of its rebuild, which get lines of their own.
-fn cause_without_notices(space: &Space) -> String {
+/// Returns the cause of a space without these notices.
+pub(crate) fn cause_without(space: &Space, notices: &[String]) -> String {
     let mut rest = format!("; {}; ", space.cause.as_deref().unwrap_or_default());
-    for notice in &space.rebuild_notices {
+    for notice in notices {
         rest = rest.replacen(&format!("; {notice}; "), "; ", 1);
     }
     rest.strip_prefix("; ").and_then(|rest| rest.strip_suffix("; ")).unwrap_or_default().to_owned()

@@ -7,7 +7,7 @@ mod setup;
 pub(crate) use self::follow::outcome;
 pub(crate) use self::service::service_of;
 pub(crate) use self::setup::{check_setup, is_unfinished, linger};
-use super::failure::Failure;
+use super::{failure::Failure, spaces::cause_without};
 use knot_api::{Desired, Observed, RestartRefusal, Setup, Space};
 
 /// The outcome to wait for.
@@ -184,7 +184,9 @@ impl Expectation {
         if let Some(step) = step.filter(|_| is_being_set_up(space)) {
             return format!("{state}, {}", step.name);
         }
-        match (space.observed, &space.cause) {
+        let notices = [space.rebuild_notices.as_slice(), space.volume_notices.as_slice()].concat();
+        let cause = Some(cause_without(space, &notices)).filter(|rest| !rest.is_empty());
+        match (space.observed, &cause) {
             (Observed::Unreachable, _) => {
                 format!("its server {} cannot be reached; waiting", space.home)
             }
@@ -251,6 +253,7 @@ mod tests {
             enterable: false,
             cause: None,
             rebuild_notices: Vec::new(),
+            volume_notices: Vec::new(),
             health: None,
             since: Some(text("2026-11-22T14:39:05Z")),
             generation: generation.map(text),
@@ -374,6 +377,17 @@ mod tests {
             matches!(Expectation::new(Goal::Running, None).evaluate(&same), WaitStatus::Failed(_)),
             "a new space has no earlier failure"
         );
+    }
+
+    #[test]
+    fn progress_leaves_out_the_notices_about_files() {
+        let mut space = space(Desired::Stopped, Observed::Stopping, None);
+        space.rebuild_notices = vec!["reset".to_owned()];
+        space.volume_notices = vec!["old".to_owned()];
+        for (cause, message) in [("reset; old", "stopping"), ("slow; old", "stopping, slow")] {
+            space.cause = Some(cause.to_owned());
+            assert_eq!(Expectation::new(Goal::Stopped, None).message(&space), message);
+        }
     }
 
     #[test]

@@ -111,6 +111,9 @@ pub struct Space {
     /// The parts of `cause` that say where the files of a rebuilt space are now. They report no failure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rebuild_notices: Vec<String>,
+    /// The parts of `cause` about unused, new and emptied volumes, also if the space was never rebuilt.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_notices: Vec<String>,
     /// When the space entered the observed state.
     pub since: Option<String>,
     /// The result of its health check; null if it has none.

@@ -116,6 +116,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         enterable,
         cause,
         rebuild_notices: cause::rebuild_notices(space, status),
+        volume_notices: cause::volume_notices(status),
         since: since.map(|since| since.to_string()),
         health: started.and_then(|status| status.health.as_ref()).map(|health| Health {
             healthy: health.healthy,

@@ -53,6 +53,14 @@ pub(super) fn rebuild_notices(space: &model::Space, status: Option<&SpaceStatus>
     found
 }
 
+/// Returns the parts of that message about changed volumes.
+pub(super) fn volume_notices(status: Option<&SpaceStatus>) -> Vec<String> {
+    let all = status.into_iter().flat_map(|status| &status.notices);
+    all.filter(|one| one.topic == NoticeTopic::VolumeHidden)
+        .map(|one| one.message.clone())
+        .collect()
+}
+
 /// Returns the message of a home that is reachable.
 fn from_home(context: &SpaceContext<'_>) -> Option<String> {
     let Some(status) = context.status else { return context.progress.clone() };

@@ -168,6 +168,7 @@ fn the_notices_of_a_rebuild_are_listed_and_stay_in_the_cause() {
     }
     knot_facts::notices::compat::derive_texts(status);
     assert!(shown(&fixture).rebuild_notices.is_empty());
+    assert_eq!(shown(&fixture).volume_notices, ["old"]);
     fixture.space.rebuild = Generation { term: 1, n: 1 };
     let space = shown(&fixture);
     assert_eq!(space.rebuild_notices, ["reset", "old"]);
