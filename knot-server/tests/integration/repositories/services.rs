@@ -137,15 +137,17 @@ services:
     let shown = scene.knot(&format!("space show {space}"));
     assert!(shown.contains("Services") && !shown.contains("db (running)"), "{shown}");
     let shown = scene.knot(&format!("--json space show {space}"));
-    let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
+    let shown: Value = serde_json::from_str(&shown).unwrap();
     assert_eq!(shown["service_volumes"], json!(["db-data"]));
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
     assert_has(&emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
     let stale = ["/.volumes/db-data, that shows the old files", "--service db`"];
     assert_has(emptied, &stale);
     assert_has(&scene.space(&space)["cause"], &stale);
-    let listed = scene.knot("volume ls");
-    assert!(listed.contains("db-data") && !listed.contains("/.volumes/db-data"), "{listed}");
+    let listed: Value = serde_json::from_str(&scene.knot("volume ls --json")).unwrap();
+    let mut rows = listed["volumes"].as_array().unwrap().iter();
+    let row = rows.find(|row| row["space_id"] == space.as_str() && row["name"] == "db-data");
+    assert_eq!(row.unwrap()["path"], "");
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
 }
 

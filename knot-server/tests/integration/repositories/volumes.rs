@@ -70,7 +70,7 @@ fn a_renamed_service_gets_its_rows_back_by_the_command_in_the_notice() {
     // Nothing is left of a replaced volume that was never written.
     let shown = scene.knot(&format!("space show {space}"));
     let mut words = shown.split_whitespace();
-    let unused = words.find(|word| word.starts_with(&format!("{space}:image-"))).expect(&shown);
+    let unused = words.find(|word| word.contains(":image-")).expect(&shown);
     let listed = scene.knot(&format!("space services {space}"));
     let spare =
         listed.split([' ', ',', '\n']).find(|word| word.contains("-spare-")).expect(&listed);
