@@ -308,7 +308,10 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("State", state(&space, output::is_terminal())),
             ("Set-up", Cell::from(if lacks_failure { "failed" } else { "" })),
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
-            ("Cause", Cell::coloured(cause_without_notices(&space), cause_colour(&space))),
+            (
+                "Cause",
+                Cell::coloured(cause_without(&space, &space.rebuild_notices), cause_colour(&space)),
+            ),
         ];
         pairs.extend(space.rebuild_notices.iter().map(|text| ("Notice", text.clone().into())));
         pairs.extend([
@@ -390,15 +393,24 @@ fn state(space: &Space, is_terminal: bool) -> Cell {
 
 fn persistent_paths(space: &Space) -> String {
     let when = if space.update_available { " (after the update)" } else { "" };
+    let services = Some(&space.service_volumes).filter(|names| !names.is_empty());
+    let services =
+        services.map(|names| format!("the volumes of its services ({})", names.join(", ")));
     let paths = match space.persistent_paths.as_deref() {
         None => return String::new(),
-        Some([]) => "nothing: the space has no volume".to_owned(),
+        Some([]) => match services {
+            Some(services) => format!("only {services}"),
+            None => "nothing: the space has no volume".to_owned(),
+        },
         Some([all]) if all == "/" => {
             let changes = space.system.clone().unwrap_or_default().changes_text();
             let all = "everything except /tmp, /run and /dev/shm";
             return format!("{all}{when}; so far {changes}");
         }
-        Some(paths) => format!("only {}", paths.join(", ")),
+        Some(paths) => {
+            let services = services.map(|text| format!(" and {text}")).unwrap_or_default();
+            format!("only {}{services}", paths.join(", "))
+        }
     };
     paths + when
 }
@@ -421,10 +433,10 @@ fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
 }
 
-/// Returns the cause of a space without the notices of its rebuild, which get lines of their own.
-fn cause_without_notices(space: &Space) -> String {
+/// Returns the cause of a space without these notices.
+pub(crate) fn cause_without(space: &Space, notices: &[String]) -> String {
     let mut rest = format!("; {}; ", space.cause.as_deref().unwrap_or_default());
-    for notice in &space.rebuild_notices {
+    for notice in notices {
         rest = rest.replacen(&format!("; {notice}; "), "; ", 1);
     }
     rest.strip_prefix("; ").and_then(|rest| rest.strip_suffix("; ")).unwrap_or_default().to_owned()
@@ -469,6 +481,21 @@ fn notes(space: &Space, now: Option<i64>, is_terminal: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_volumes_of_services_survive_a_stop() {
+        let text = |path: Option<&str>, volume: Option<&str>| {
+            persistent_paths(&Space {
+                persistent_paths: Some(Vec::from_iter(path.map(str::to_owned))),
+                service_volumes: Vec::from_iter(volume.map(str::to_owned)),
+                ..Space::default()
+            })
+        };
+        assert_eq!(text(None, None), "nothing: the space has no volume");
+        assert_eq!(text(Some("/w"), None), "only /w");
+        assert_eq!(text(None, Some("db")), "only the volumes of its services (db)");
+        assert_eq!(text(Some("/w"), Some("db")), "only /w and the volumes of its services (db)");
+    }
 
     #[test]
     fn a_failed_set_up_is_the_state_on_a_terminal_and_a_note_for_scripts() {

@@ -118,6 +118,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         enterable,
         cause,
         rebuild_notices: cause::rebuild_notices(space, status),
+        volume_notices: cause::volume_notices(status),
         since: since.map(|since| since.to_string()),
         health: started.and_then(|status| status.health.as_ref()).map(|health| Health {
             healthy: health.healthy,
@@ -155,6 +156,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         },
         other_copies: context.other_copies,
         persistent_paths: None,
+        service_volumes: Vec::new(),
         files: None,
         continuation: None,
         system: setup::system(template.map(|(template, _)| template), status, context.resets),
