@@ -5,8 +5,9 @@
 //! Otherwise it accepts connections only from its space. Each begins with a port as `u16`. The attendant connects to that port on
 //! loopback, confirms with one byte, and then relays.
 //!
-//! Port 0 begins the one control connection. Each request there is a line with the host names to withdraw, or `?` to leave
-//! out the sockets on loopback. `@` asks only for the service's own sockets, and `@SOCKET` for those of a sharer.
+//! Port 0 begins the one control connection. Each request there is a line with host names, each `NAME:ADDRESS` or a `NAME` to
+//! withdraw, or `?` to leave out the sockets on loopback.
+//! `@` asks only for the service's own sockets, and `@SOCKET` for those of a sharer.
 //! The response lists the sockets that listen: their number as `u16`, and for each the inode as `u64` and the port.
 //! That connection ends with the service, before an engine can give its address to another container.
 //!
@@ -198,7 +199,7 @@ async fn respond(request: &str, own_port: u16) -> io::Result<Vec<u8>> {
             if sharer.is_empty() { listeners::held_here() } else { sharers::ask(sharer).await };
         sockets.retain(|(inode, _)| held.contains(inode));
     } else {
-        hosts::withdraw(&Vec::from_iter(request.split_whitespace().map(str::to_owned))).ok();
+        hosts::apply(request).ok();
     }
     let count = u16::try_from(sockets.len()).map_err(io::Error::other)?;
     let mut response = count.to_be_bytes().to_vec();

@@ -45,9 +45,13 @@ fn change(address: &str, names: &[String]) -> io::Result<()> {
     rewrite(|before| with_address(&before, address, names))
 }
 
-/// Makes names reach nothing.
-pub(crate) fn withdraw(names: &[String]) -> io::Result<()> {
-    if names.is_empty() { Ok(()) } else { change(&NOWHERE.to_string(), names) }
+/// Like [`add`], and makes each name without an address reach nothing.
+pub(crate) fn apply(words: &str) -> io::Result<()> {
+    let complete = |word: &str| {
+        if word.contains(':') { word.to_owned() } else { format!("{word}:{NOWHERE}") }
+    };
+    let words = Vec::from_iter(words.split_whitespace().map(complete));
+    if words.is_empty() { Ok(()) } else { add(&words.join(" ")) }
 }
 
 /// Gives names their addresses. Each word has the form `NAME:ADDRESS`.

@@ -3,11 +3,12 @@
 //! The agent keeps a connection to the `attendant` of each. When that ends, the service's names reach nothing.
 
 mod current;
+mod names;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    net::{IpAddr, SocketAddr},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -19,13 +20,15 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     sync::{Notify, mpsc, oneshot},
-    task::{JoinSet, spawn_blocking},
-    time::{Instant, timeout, timeout_at},
+    task::JoinSet,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
-use self::current::Current;
+use self::{
+    current::Current,
+    names::{Changes, Names},
+};
 use crate::{
-    hosts,
     port_numbers::{Destination, PortNumbers},
     sharers,
 };
@@ -38,8 +41,10 @@ pub(crate) const WITHOUT_LOOPBACK: &str = "?";
 pub(crate) const HELD_BY: &str = "@";
 /// How long the attendants may take to list their ports. A backup pauses services.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How long a request to withdraw names waits for a paused service.
-const PAUSE_LIMIT: Duration = Duration::from_secs(120);
+/// How long to look for the next run of a service that has ended. Later, the agent finds it within seconds.
+const RESTART_LIMIT: Duration = Duration::from_secs(30);
+/// How often to look for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of requests that wait for one attendant.
 const MAX_REQUESTS: usize = 16;
 
@@ -50,7 +55,7 @@ pub(crate) static LOOKED: Notify = Notify::const_new();
 
 /// The inodes and ports of listening sockets.
 type Sockets = Vec<(u64, u16)>;
-/// The host names to withdraw, and the receiver of the response.
+/// The words of a request to an attendant, and the receiver of the response.
 type Request = (Vec<String>, oneshot::Sender<Sockets>);
 /// The service that declares each port, by the first service at its address; that is empty for the space's address.
 type Declared = BTreeMap<String, BTreeMap<u16, String>>;
@@ -68,6 +73,8 @@ pub(crate) struct Neighbourhood {
     routes: BTreeMap<u16, Destination>,
     declared: Declared,
     sharers: Sharers,
+    /// The host names of services that have failed. A neighbour's names include those that share its address.
+    withdrawn: BTreeSet<String>,
 }
 
 /// A socket on which a service listens.
@@ -78,6 +85,7 @@ pub(crate) struct Socket {
     pub(crate) number: u16,
 }
 
+/// One run of a service.
 #[derive(Clone, PartialEq, Deserialize)]
 struct Neighbour {
     name: String,
@@ -97,11 +105,43 @@ impl Neighbour {
         stream.read_u8().await.ok()?;
         Some(stream)
     }
+
+    /// Keeps the connection to the attendant, and the names of this run up to date.
+    async fn follow(self, names: Names, requests: mpsc::Receiver<Request>, is_restart: bool) {
+        let restore = || {
+            if is_restart {
+                names.restore(&self);
+            }
+        };
+        let Some(port) = self.attendant else {
+            restore();
+            return;
+        };
+        let attended = async {
+            let stream = TcpStream::connect((self.address, port)).await?;
+            restore();
+            converse(stream, requests, names.changes()).await
+        };
+        if let Err(error) = attended.await {
+            tracing::debug!(name = %self.name, %error, "a service has ended");
+        }
+        // The home may have announced the next run already.
+        OF_SPACE.get();
+        names.withdraw(&self);
+        let replaced = async {
+            while names.is_announced(&self) {
+                sleep(POLL_INTERVAL).await;
+                OF_SPACE.get();
+            }
+        };
+        timeout(RESTART_LIMIT, replaced).await.ok();
+    }
 }
 
 /// The services with addresses of their own, in the order of their start.
 pub(crate) struct Neighbours {
     services: Vec<(Neighbour, mpsc::Sender<Request>)>,
+    names: Names,
     numbers: Mutex<PortNumbers>,
     declared: Declared,
     sharers: Sharers,
@@ -115,8 +155,10 @@ impl Neighbours {
 
     /// Connects to new attendants in the background. An attendant ends with its connection, so the others keep theirs.
     fn succeed(before: Option<&Self>, announced: Neighbourhood) -> Arc<Self> {
-        let Neighbourhood { services, owners, routes, declared, sharers } = announced;
-        let (mut linked, mut new) = (Vec::new(), Vec::new());
+        let Neighbourhood { services, owners, routes, declared, sharers, withdrawn } = announced;
+        let names = before.map_or_else(Names::new, |all| all.names.clone());
+        names.announce(services.clone(), withdrawn);
+        let mut linked = Vec::new();
         for service in services {
             let known = before.and_then(|all| all.services.iter().find(|(one, _)| *one == service));
             if let Some(known) = known {
@@ -124,33 +166,14 @@ impl Neighbours {
             } else {
                 let (sender, requests) = mpsc::channel::<Request>(MAX_REQUESTS);
                 linked.push((service.clone(), sender));
-                new.push((service, requests));
+                tokio::spawn(service.follow(names.clone(), requests, before.is_some()));
             }
         }
         let numbers = match before {
             Some(all) => all.numbers.lock().clone(),
             None => PortNumbers::new(owners, routes),
         };
-        let all =
-            Arc::new(Self { services: linked, numbers: Mutex::new(numbers), declared, sharers });
-        for (service, requests) in new {
-            tokio::spawn(Arc::clone(&all).follow(service, requests));
-        }
-        all
-    }
-
-    async fn follow(self: Arc<Self>, service: Neighbour, requests: mpsc::Receiver<Request>) {
-        let Neighbour { name, address, names, attendant: Some(port) } = service else { return };
-        if let Err(error) = converse((address, port).into(), requests).await {
-            tracing::debug!(%name, %error, "a service has ended");
-        }
-        // If the agent is not root, only the home can change the file.
-        let own = names.clone();
-        spawn_blocking(move || hosts::withdraw(&own)).await.ok();
-        let all = OF_SPACE.get().unwrap_or(self);
-        for (_, other) in &all.services {
-            timeout(PAUSE_LIMIT, other.send((names.clone(), oneshot::channel().0))).await.ok();
-        }
+        Arc::new(Self { services: linked, names, numbers: Mutex::new(numbers), declared, sharers })
     }
 
     /// Returns the service that declares a port at the address of `first`, which is empty for the space.
@@ -264,19 +287,23 @@ impl Neighbours {
     }
 }
 
-/// Passes requests to an attendant, until its service ends.
-async fn converse(attendant: SocketAddr, mut requests: mpsc::Receiver<Request>) -> io::Result<()> {
-    let mut stream = TcpStream::connect(attendant).await?;
+/// Passes requests and changes of names to an attendant, until its service ends.
+async fn converse(
+    mut stream: TcpStream,
+    mut requests: mpsc::Receiver<Request>,
+    mut changes: Changes,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     stream.write_u16(CONTROL).await?;
     loop {
         let request = tokio::select! {
             request = requests.recv() => request,
+            words = changes.wait() => words.map(|words| (words, oneshot::channel().0)),
             // It sends nothing unasked.
             _ = stream.read_u8() => None,
         };
-        let Some((names, response)) = request else { return Ok(()) };
-        let line = names.join(" ") + "\n";
+        let Some((words, response)) = request else { return Ok(()) };
+        let line = words.join(" ") + "\n";
         stream.write_all(line.as_bytes()).await?;
         let (count, mut sockets) = (stream.read_u16().await?, Sockets::new());
         for _ in 0..count {
@@ -288,7 +315,10 @@ async fn converse(attendant: SocketAddr, mut requests: mpsc::Receiver<Request>) 
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::{
+        io::{AsyncBufReadExt as _, BufReader},
+        net::TcpListener,
+    };
 
     use super::*;
 
@@ -332,5 +362,28 @@ mod tests {
         let _connection = new.accept().await.unwrap();
         assert_eq!(after.owner_of(5432).await.unwrap().0.name, "db");
         assert!(after.services[0].1.same_channel(&before.services[0].1));
+    }
+
+    #[tokio::test]
+    async fn the_other_services_get_a_withdrawn_name_back_after_a_restart() {
+        let bind = || TcpListener::bind("127.0.0.1:0");
+        let (web, old, new) = (bind().await.unwrap(), bind().await.unwrap(), bind().await.unwrap());
+        let announced = |db: &TcpListener| {
+            let services = [("web", &web), ("db", db)].map(|(name, attendant)| {
+                let port = attendant.local_addr().unwrap().port();
+                serde_json::json!({"name": name, "address": "127.0.0.1", "names": [name], "attendant": port})
+            });
+            serde_json::from_value::<Neighbourhood>(serde_json::json!({"services": services}))
+                .unwrap()
+        };
+        let before = Neighbours::start(announced(&old));
+        let mut control = web.accept().await.unwrap().0;
+        assert_eq!(control.read_u16().await.unwrap(), CONTROL);
+        let mut lines = BufReader::new(control).lines();
+        drop(old.accept().await.unwrap());
+        assert_eq!(lines.next_line().await.unwrap().unwrap(), "db");
+        lines.get_mut().get_mut().write_u16(0).await.unwrap();
+        let _after = Neighbours::succeed(Some(&before), announced(&new));
+        assert_eq!(lines.next_line().await.unwrap().unwrap(), "db:127.0.0.1");
     }
 }

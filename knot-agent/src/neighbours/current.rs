@@ -36,6 +36,9 @@ impl Current {
             return None;
         }
         let all = Neighbours::succeed(current.as_ref().map(|(_, all)| &**all), apart);
+        if current.is_none() {
+            tokio::spawn(all.names.changes().apply_here());
+        }
         *current = Some((json, all));
         Some(ports)
     }

@@ -399,13 +399,16 @@ pub struct Neighbourhood {
     /// and then by its name.
     #[serde(default)]
     pub sharers: BTreeMap<String, BTreeMap<String, String>>,
+    /// The names of failed services among the [names](Neighbour::names) of those that run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<String>,
 }
 
 impl Neighbourhood {
     #[doc(hidden)]
     pub fn new(services: Vec<Neighbour>, owners: BTreeMap<u16, String>) -> Self {
         let (routes, declared, sharers) = Default::default();
-        Self { services, owners, routes, declared, sharers }
+        Self { services, owners, routes, declared, sharers, withdrawn: Vec::new() }
     }
 }
 

@@ -117,6 +117,11 @@ impl Directory<'_> {
         self.hosts.extend(names.iter().map(|name| (name.clone(), address)));
     }
 
+    /// Returns those of some names that must reach nothing.
+    pub(super) fn withdrawn(&self, names: &[String]) -> Vec<String> {
+        names.iter().filter(|name| self.hosts.get(*name) == Some(&NOWHERE)).cloned().collect()
+    }
+
     /// Makes the names of a service that has ended reach nothing, if it had an address of its own.
     pub(super) async fn release(&mut self, service: &str) {
         if let Some(position) = self.neighbours.iter().position(|(one, _)| one.name == service) {
@@ -133,6 +138,9 @@ impl Directory<'_> {
         let mut all = Neighbourhood::new(services, self.addresses.owners.clone());
         all.routes.clone_from(&self.addresses.routes);
         all.declared.clone_from(&self.addresses.declared);
+        for (one, _) in &self.neighbours {
+            all.withdrawn.extend(self.withdrawn(&one.names));
+        }
         for (name, place) in &self.addresses.places {
             let first = match place {
                 Place::Shared => String::new(),

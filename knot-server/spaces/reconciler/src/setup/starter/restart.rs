@@ -326,6 +326,12 @@ impl Starter<'_> {
             let phase = startup.phase_of(&spec.name, self.states.get(&spec.name));
             self.reporter.update_service(&spec.name, |own| own.phase = phase);
         }
+        // A run that has ended at once got no address, and the agent may not know the run before it.
+        let ended = self.directory.withdrawn(&gone);
+        if !ended.is_empty() {
+            // An engine that fails here also fails the announcement.
+            self.engine.set_hosts(self.instance, &ended, NOWHERE).await.ok();
+        }
         let ports = self.ports();
         self.directory.announce(&ports).await
     }
