@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, future::ready};
 
-use bollard::container::LogOutput;
+use bollard::{container::LogOutput, models::ContainerState};
 use futures_util::{StreamExt as _, future::BoxFuture};
 use jiff::Timestamp;
 use knot_engine::{
@@ -12,7 +12,7 @@ use knot_engine::{
 
 use super::{
     Docker,
-    engine::{Failure, state},
+    engine::{Failure, Flavour, state},
     labels::{SERVICE, label},
     service_lists::of_instance,
 };
@@ -50,8 +50,7 @@ impl ServiceLogs for Docker {
         Box::pin(self.ask(READ, move |client| async move {
             // The container of a system also has the output of earlier generations, which had other secrets.
             let found = client.inspect(&instance.id.0).await?;
-            let started = found.and_then(|one| one.state?.started_at);
-            let start = started.and_then(|time| time_of(time.as_bytes())).unwrap_or_default();
+            let start = found.and_then(|one| start_of(&one.state?, flavour)).unwrap_or_default();
             let convert = move |output: Result<LogOutput, Failure>| {
                 let record = output.map(|output| record(output, start));
                 ready(record.map_err(|failure| flavour.engine(READ, failure)).transpose())
@@ -60,6 +59,19 @@ impl ServiceLogs for Docker {
             Ok(output.filter_map(convert).boxed())
         }))
     }
+}
+
+/// Returns the earliest time that a record from the current run of a space's container can have.
+///
+/// Podman 4 rounds the times of records down to seconds. So the whole first second counts, unless the run before ended in it.
+fn start_of(state: &ContainerState, flavour: Flavour) -> Option<Timestamp> {
+    let start = time_of(state.started_at.as_ref()?.as_bytes())?;
+    let end = state.finished_at.as_ref().and_then(|time| time_of(time.as_bytes()));
+    let is_shared = end.is_some_and(|end| end <= start && end.as_second() == start.as_second());
+    if flavour == Flavour::Docker || is_shared {
+        return Some(start);
+    }
+    Timestamp::from_second(start.as_second()).ok()
 }
 
 /// Splits a message of the engine into its time and the output. Returns `None` if it is from before `start`.
@@ -86,6 +98,25 @@ mod tests {
             let found =
                 record(LogOutput::StdErr { message: message.into() }, Timestamp::UNIX_EPOCH);
             assert_eq!(found, Some(Record { second: 60, is_stderr: true, bytes: "a b\n".into() }));
+        }
+    }
+
+    #[test]
+    fn the_first_second_on_podman_counts_unless_an_earlier_generation_shares_it() {
+        for (end, is_kept) in [
+            ("0001-01-01T00:00:00Z", true),
+            ("1970-01-01T00:00:59.9Z", true),
+            ("1970-01-01T00:01:00.2Z", false),
+            ("1970-01-01T00:01:00.9Z", true),
+        ] {
+            let state = ContainerState {
+                started_at: Some("1970-01-01T00:01:00.5Z".to_owned()),
+                finished_at: Some(end.to_owned()),
+                ..ContainerState::default()
+            };
+            let output = LogOutput::StdOut { message: "1970-01-01T01:01:00+01:00 a\n".into() };
+            let start = start_of(&state, Flavour::Podman).unwrap();
+            assert_eq!(record(output, start).is_some(), is_kept, "{end}");
         }
     }
 
