@@ -12,7 +12,7 @@ use knot_engine::{
 
 use super::{
     Docker,
-    engine::{Failure, Flavour, state},
+    engine::{Failure, Flavour, failure::refusal, state},
     labels::{SERVICE, label},
     service_lists::of_instance,
 };
@@ -50,7 +50,8 @@ impl ServiceLogs for Docker {
         Box::pin(self.ask(READ, move |client| async move {
             // The container of a system also has the output of earlier generations, which had other secrets.
             let found = client.inspect(&instance.id.0).await?;
-            let start = found.and_then(|one| start_of(&one.state?, flavour)).unwrap_or_default();
+            let found = found.ok_or_else(|| refusal("the space's container is gone"))?;
+            let start = found.state.and_then(|one| start_of(&one, flavour)).unwrap_or_default();
             let convert = move |output: Result<LogOutput, Failure>| {
                 let record = output.map(|output| record(output, start));
                 ready(record.map_err(|failure| flavour.engine(READ, failure)).transpose())
