@@ -25,7 +25,7 @@
 //! - `trial` tries out an engine from inside a throwaway container.
 //! - `supervisor` starts a service again when it ends.
 //! - `neighbours` finds the ports of services with addresses of their own, through an `attendant` in each.
-//! - `sharers` names the service that listens at a shared address.
+//! - `sharers` names the service that listens on a shared address.
 //!   `port_numbers` gives each such port a number in the space.
 //! - [`forwards`] connects ports of this space to other spaces.
 //! - `credentials` asks the servers for tokens and signatures, for `ssh` and for [`git_credential`].

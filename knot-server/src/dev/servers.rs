@@ -82,7 +82,7 @@ pub(super) fn inherited_quic() -> Option<SocketAddr> {
     address.filter(|address| address.port() != 0)
 }
 
-/// Returns the address at which this machine reaches a server.
+/// Returns a server's address for clients on this machine.
 fn reachable(listen: SocketAddr) -> SocketAddr {
     match listen.ip().is_unspecified() {
         true => SocketAddr::from((Ipv4Addr::LOCALHOST, listen.port())),

@@ -82,7 +82,7 @@ fn in_a_space_the_small_command_runs_what_only_it_has() {
         command.env("KNOT_SOCKET", own.join("socket"));
         run(command)
     };
-    assert_eq!(inside("status").0, 2, "there is no small command");
+    assert_eq!(inside("status").0, 2, "the small command is missing");
     std::os::unix::fs::symlink("/bin/echo", own.join("knot-space")).unwrap();
     for line in ["status", "ports", "postpone --by 2h"] {
         assert_eq!(inside(line), (0, format!("{line}\n"), String::new()));
