@@ -29,7 +29,7 @@ use super::ports;
 use super::progress::Progress;
 use super::text::{Cell, Colour, clean, conflicts, details, shorten, table};
 use super::time::{age, format_duration};
-use super::wait::{Expectation, Goal, linger, outcome};
+use super::wait::{Expectation, Goal, cause_without, linger, outcome};
 use knot_api::ports::Ports;
 use knot_api::routes::{self, Entry};
 use knot_api::{CopySpace, CreateSpace, Desired, Observed, SetParameters, Space, Spaces};
@@ -431,15 +431,6 @@ fn health(space: &Space) -> Cell {
 
 fn cause_colour(space: &Space) -> Option<Colour> {
     (space.observed == Observed::Failed).then_some(Colour::Bad)
-}
-
-/// Returns the cause of a space without these notices.
-pub(crate) fn cause_without(space: &Space, notices: &[String]) -> String {
-    let mut rest = format!("; {}; ", space.cause.as_deref().unwrap_or_default());
-    for notice in notices {
-        rest = rest.replacen(&format!("; {notice}; "), "; ", 1);
-    }
-    rest.strip_prefix("; ").and_then(|rest| rest.strip_suffix("; ")).unwrap_or_default().to_owned()
 }
 
 /// Returns the notes for a list of spaces: cause, health, deadline, move, update, rebuild, other copies and

@@ -7,7 +7,7 @@ mod setup;
 pub(crate) use self::follow::outcome;
 pub(crate) use self::service::service_of;
 pub(crate) use self::setup::{check_setup, is_unfinished, linger};
-use super::{failure::Failure, spaces::cause_without};
+use super::failure::Failure;
 use knot_api::{Desired, Observed, RestartRefusal, Setup, Space};
 
 /// The outcome to wait for.
@@ -232,6 +232,15 @@ pub(crate) fn state_in_term(space: &Space) -> Option<Observed> {
 fn generation(space: &Space) -> Option<(u64, u64)> {
     let (term, number) = space.generation.as_deref()?.split_once('.')?;
     Some((term.parse().ok()?, number.parse().ok()?))
+}
+
+/// Returns the cause of a space without these notices.
+pub(crate) fn cause_without(space: &Space, notices: &[String]) -> String {
+    let mut rest = format!("; {}; ", space.cause.as_deref().unwrap_or_default());
+    for notice in notices {
+        rest = rest.replacen(&format!("; {notice}; "), "; ", 1);
+    }
+    rest.strip_prefix("; ").and_then(|rest| rest.strip_suffix("; ")).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! branch that the review lists for the space's repository, from the git host if necessary. If one of these commits is
 //! missing or incomplete, the command fails, and the ref stays as it was.
 //!
-//! If the space's files cannot give the commit, the pushed one takes its place. For a space without a repository, the
+//! If a space is stopped or has no checkout, a pushed commit replaces one that it cannot give. Without a repository, the
 //! pushes to the clone's `origin` count. The address of a push is one that the owner has named for the token, and git
 //! gets only the id of its commit, never its branch's name.
 //!
@@ -90,6 +90,10 @@ pub(super) async fn run(
         Ok((source, _)) => clone.look_up(source, &wanted).await,
         Err(failure) => Err(failure.to_string()),
     };
+    // The next attempt may get the newer commit.
+    if let Some(cause) = found.as_ref().err().filter(|_| runs && has_checkout) {
+        return Err(failed(clean(cause)));
+    }
     let source = opened.as_ref().ok().filter(|_| found.is_ok()).map(|(source, _)| source);
     let unread = found.clone().err();
     let commit = match (choose(found, branch, &pushed, &others), &opened) {

@@ -6,8 +6,6 @@ use knot_core::{
 };
 use knot_facts::notices::new;
 
-use crate::files::volumes::OTHER_VOLUMES;
-
 /// Returns the first notice with this topic.
 pub(crate) fn find(status: &SpaceStatus, topic: NoticeTopic) -> Option<&SpaceNotice> {
     status.notices.iter().find(|notice| notice.topic == topic)
@@ -146,13 +144,12 @@ pub(crate) fn volume_displaced(space: &str, name: &str, choices: &[&str]) -> Spa
 }
 
 /// The subject is the mount point, because that outlasts the deletion of the old files' volume.
-pub(crate) fn path_outdated(space: &str, name: &str, service: &str) -> SpaceNotice {
-    let path = format!("{OTHER_VOLUMES}/{name}");
+pub(crate) fn path_outdated(space: &str, path: &str, service: &str) -> SpaceNotice {
     let message = format!(
         "if the space has {path}, that shows the old files until the space restarts: reach the new ones with \
          `knot exec {space} --service {service}`"
     );
-    new(NoticeTopic::VolumeHidden, &path, message)
+    new(NoticeTopic::VolumeHidden, path, message)
 }
 
 pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {

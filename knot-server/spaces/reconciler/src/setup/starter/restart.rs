@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     context::{Context, given_secrets},
-    files::volumes::aside,
+    files::volumes::{OTHER_VOLUMES, aside},
     record::{self, Event, notices},
     setup::{
         Revision, Setup,
@@ -145,12 +145,9 @@ impl<'a> Restarter<'a> {
             let result = aside::empty(context, space, &**self.driver, &mut emptied).await;
             let asides = self.asides(space, &before);
             for volume in asides.keys() {
-                record::warn(
-                    context,
-                    space.id(),
-                    notices::path_outdated(&space.name, volume, name),
-                )
-                .await?;
+                let path = format!("{OTHER_VOLUMES}/{volume}");
+                let notice = notices::path_outdated(&space.name, &path, name);
+                record::warn(context, space.id(), notice).await?;
             }
             reporter.update_service(name, |own| own.emptied = asides);
             if let Err(Failure(why)) = result {
