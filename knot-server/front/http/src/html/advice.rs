@@ -27,6 +27,7 @@ const CONTROLS: &[(&str, &str, &str)] = &[
     ("space recover", "", "Recover in the tab Settings"),
     ("space copy", "", "the tab Settings"),
     ("space logs", "", "the tab Logs"),
+    ("exec", "--service", "the button Terminal of the service"),
     ("logs", "--service", "the button Log of the service"),
     ("logs", "", "the tab Logs"),
     ("port list", "", "the tab Overview"),
@@ -69,6 +70,10 @@ mod tests {
             ("add one on the page, or with `knot secret add X`; go", "add one on the page; go"),
             ("agree on its page, or run `knot space consent a`", "agree on its page"),
             ("no page; wait, or run `knot space stop a`", "no page; wait, or use the button Stop"),
+            (
+                "reach it with `knot exec a --service db`",
+                "reach it with the button Terminal of the service",
+            ),
             (
                 "try again with `knot space restart a --service db`",
                 "try again with the button Restart of the service",
