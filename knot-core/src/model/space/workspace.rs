@@ -89,8 +89,7 @@ pub struct WorkspaceStatus {
     /// The further host names of services, by the name of the service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, Vec<String>>,
-    /// The mount points of the volumes that the template does not declare, by volume name. Empty for a volume that
-    /// was emptied since the start.
+    /// The mount points of the volumes that the template does not declare, by volume name.
     pub volumes: BTreeMap<String, String>,
     /// The volumes that only services use, by name.
     pub service_volumes: Vec<String>,

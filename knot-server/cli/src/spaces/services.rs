@@ -118,9 +118,7 @@ pub(crate) fn undoing(space: &Space, service: &str) -> Vec<String> {
     let advice = |(volume, aside): (&String, &String)| {
         format!(
             "{volume} was emptied; to undo that, run `knot volume reattach {name}:{aside} --to {volume}`, \
-             which restarts the whole space and applies any change of its template; if the space has \
-             /.volumes/{volume}, that shows the old files until the space restarts: reach the new ones with \
-             `knot exec {name} --service {service}`"
+             which restarts the whole space and applies any change of its template"
         )
     };
     emptied.map(advice).collect()

@@ -178,6 +178,19 @@ pub trait Services: Send + Sync {
         Box::pin(async { Err(StartError::Network { cause }) })
     }
 
+    /// Removes the containers of services that have stopped, so that their next start creates new ones. Systems stay.
+    ///
+    /// # Errors
+    /// The engine has failed.
+    #[doc(hidden)]
+    fn remove_named_services<'a>(
+        &'a self,
+        _instance: &'a Instance,
+        _names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Opens a stream for one command in a running service, with the service's user, variables and directory.
     /// The caller begins with [`Open::Exec`](knot_core::agent::Open::Exec).
     #[doc(hidden)]

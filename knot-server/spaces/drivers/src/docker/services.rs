@@ -330,6 +330,19 @@ impl Services for Docker {
         })
     }
 
+    fn remove_named_services<'a>(
+        &'a self,
+        instance: &'a Instance,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.ask("remove a service", move |client| async move {
+            let mut services = of_instance(&client, instance).await?;
+            services.retain(|one| label(one, SERVICE).is_some_and(|name| names.contains(name)));
+            let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
+            dismiss_all(&client, &ids).await
+        }))
+    }
+
     fn enter_service<'a>(
         &'a self,
         instance: &'a Instance,

@@ -76,7 +76,7 @@ impl<'a> Storage<'a> {
     }
 
     /// Finds the engine that has the files of a space. Its template may name another platform by now.
-    pub(super) async fn holding(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
+    pub(crate) async fn holding(context: &'a Context, id: Id<Space>) -> Result<Self, Failure> {
         volumes::homes::inherit(context, id).await?;
         let mut volumes = knot_facts::indexes::volumes_of(&context.replica, id);
         volumes.retain(|volume| volume.is_declared(volume.id()) && !volume.dropped);

@@ -59,7 +59,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to collect changes of volumes, so that they are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
-fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
+pub(super) fn spec(volume: &Volume, id: Uuid) -> VolumeSpec {
     let kind = Some(volume.volume_kind.clone()).filter(|kind| !kind.is_empty());
     VolumeSpec { id, name: volume.name.clone(), size: volume.size, kind }
 }

@@ -143,15 +143,6 @@ pub(crate) fn volume_displaced(space: &str, name: &str, choices: &[&str]) -> Spa
     notice
 }
 
-/// The subject is the mount point, because that outlasts the deletion of the old files' volume.
-pub(crate) fn path_outdated(space: &str, path: &str, service: &str) -> SpaceNotice {
-    let message = format!(
-        "if the space has {path}, that shows the old files until the space restarts: reach the new ones with \
-         `knot exec {space} --service {service}`"
-    );
-    new(NoticeTopic::VolumeHidden, path, message)
-}
-
 pub(crate) fn volume_new(name: &str, service: &str, path: &str) -> SpaceNotice {
     let message = format!("the volume {name} was created for service {service} at {path}");
     new(NoticeTopic::VolumeHidden, &Tree::Volume(name.to_owned()).to_string(), message)

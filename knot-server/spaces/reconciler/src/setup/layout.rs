@@ -190,6 +190,7 @@ impl Setup<'_> {
         let hosts = spec.hosts.clone();
         spec.hosts.extend(addresses.of_space.iter().map(|name| (name.clone(), PENDING)));
         spec.own_names.clone_from(&addresses.own_names);
+        let mounted = spec.mounts.iter().map(|mount| mount.volume.name.clone()).collect();
         Ok(Layout {
             spec,
             services: Startup {
@@ -200,6 +201,7 @@ impl Setup<'_> {
                 addresses,
                 exposed,
                 substitutes: self.substitute_names(origin),
+                mounted,
                 hosts,
                 inputs: Inputs {
                     revision: Revision {

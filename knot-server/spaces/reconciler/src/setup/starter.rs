@@ -82,6 +82,8 @@ pub(crate) struct Startup {
     pub(super) exposed: BTreeSet<u16>,
     /// The names of the volumes that replace binds of the checkout.
     pub(super) substitutes: BTreeSet<String>,
+    /// The names of the volumes that the space's own container has.
+    pub(super) mounted: BTreeSet<String>,
     /// The host names of the space.
     pub(super) hosts: BTreeMap<String, IpAddr>,
     pub(super) inputs: Inputs,

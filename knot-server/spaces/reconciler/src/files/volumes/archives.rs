@@ -24,6 +24,8 @@ pub(super) async fn compare(
     // If this server learns of a move together with the deletion, no worker archives anything.
     if let Some(held) = known.engine_id.as_ref().and_then(|name| name.parse::<Uuid>().ok())
         && held != current
+        // The record can be newer than the caller's document.
+        && context.replica.get(volume.id()).is_some_and(|now| now.reattach == volume.reattach)
         && context.freshness.is_certain(&context.replica)
         && matches!(context.replica.last_state(volume.space), Ok(Some(space)) if space.copies.len() < 2)
         && !is_reattached(context, volume, held)

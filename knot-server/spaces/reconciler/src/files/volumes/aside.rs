@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 
 use knot_core::{
     id::{Author, Id},
-    model::{Reattach, Repository, Space, Volume, VolumeStatus},
+    model::{Reattach, Space, Volume, VolumeStatus},
     replica::{Batch, Doc, EditError},
 };
-use knot_engine::{Driver, Mount};
-use knot_facts::{failure::Failure, indexes::volumes_of, volumes::engine_id};
+use knot_engine::Driver;
+use knot_facts::{indexes::volumes_of, volumes::engine_id};
 use uuid::Uuid;
 
-use super::{change, clear_status, discard_declared, missing::has_files, spec};
+use super::{change, clear_status, discard_declared, missing::has_files};
 use crate::{
     context::Context,
     record::{self, notices},
@@ -23,32 +23,32 @@ use crate::{
 /// Maximum length of the part of a new name that comes from the old one.
 const MAX_STEM_LEN: usize = 52;
 
-/// Replaces the volumes of these mounts by new, empty ones. The checkout stays. Only the space's worker may call this.
-///
-/// No program may be writing to them. The space's container may have them in `/.volumes`: its agent serves trees by their
-/// ids on the engine, so it reads the old files under their new name, and a helper reads the new volumes.
-pub(crate) async fn empty(
+/// Gives a volume the files with the id `new` on the engine, and a dropped volume those with the id `old`. Tells the
+/// users, and returns the name of that volume.
+pub(in crate::files) async fn replace(
     context: &Context,
     space: &Doc<Space>,
-    driver: &dyn Driver,
-    mounts: &mut [Mount],
-) -> Result<(), Failure> {
-    let mut names = BTreeSet::from_iter(mounts.iter().map(|mount| mount.volume.name.clone()));
-    names.remove(Repository::VOLUME);
-    for name in names {
-        let Some(target) = context.replica.get(Volume::id_of(space.id(), &name)) else { continue };
-        let aside = free_name(context, space.id(), &name);
-        // That document will lead to the old files, so its own id is free. A second attempt finds the same volume.
-        let id = Volume::engine_id_of(Volume::id_of(space.id(), &aside), space.volumes_reset_at);
-        driver.ensure_volume(&spec(&target, id)).await?;
-        exchange(context, space, &target, id, Batch::new(Author::Server(context.me))).await?;
-        for mount in mounts.iter_mut().filter(|mount| mount.volume.name == name) {
-            mount.volume.id = id;
-        }
-        let notice = notices::volume_replaced(&space.name, &aside, &name);
+    target: &Doc<Volume>,
+    old: Uuid,
+    new: Uuid,
+) -> Result<Option<String>, EditError> {
+    let batch = Batch::new(Author::Server(context.me));
+    let aside = exchange(context, space, target, old, new, batch).await?;
+    if let Some(aside) = &aside {
+        let notice = notices::volume_replaced(&space.name, aside, &target.name);
         record::warn(context, space.id(), notice).await?;
     }
-    Ok(())
+    Ok(aside)
+}
+
+/// Gives a volume the files with this id on the engine. No document leads to its former ones.
+pub(in crate::files) async fn lead_to(
+    context: &Context,
+    space: &Space,
+    id: Id<Volume>,
+    engine: Uuid,
+) -> Result<(), EditError> {
+    commit(context, space, id, engine, Batch::new(Author::Server(context.me))).await
 }
 
 /// Fulfils the requests to reattach dropped volumes, before a start mounts the volumes that are `used`. A request that
@@ -86,14 +86,14 @@ pub(crate) async fn reattach(
             continue;
         };
         let engine = engine_id(source.id(), &source, Some(space));
-        let aside = exchange(context, space, &target, engine, batch).await?;
-        release(context, source.id()).await?;
         let replaced = engine_id(target.id(), &target, Some(space));
+        let aside = exchange(context, space, &target, replaced, engine, batch).await?;
+        release(context, source.id()).await?;
         if let Some(aside) = aside.filter(|_| !target.keep)
             && let Some(images) = driver.images()
             && images.is_volume_empty(replaced).await.unwrap_or(false)
         {
-            discard_declared(context, aside, replaced).await?;
+            discard_declared(context, Volume::id_of(space.id(), &aside), replaced).await?;
         }
     }
     Ok(())
@@ -119,24 +119,24 @@ pub(super) async fn release(context: &Context, id: Id<Volume>) -> Result<(), Edi
     change(context, id, keep_own).await
 }
 
-/// Commits a batch, in which `target` also gets the files with this id on the engine. Its own ones get a new document,
-/// whose id this returns.
+/// Commits a batch, in which `target` also gets the files with the id `new` on the engine. Its own ones, at `engine`,
+/// get a new document, whose name this returns.
 async fn exchange(
     context: &Context,
     space: &Doc<Space>,
     target: &Doc<Volume>,
     engine: Uuid,
+    new: Uuid,
     mut batch: Batch,
-) -> Result<Option<Id<Volume>>, EditError> {
+) -> Result<Option<String>, EditError> {
     let (me, volumes_reset_at) = (context.me, space.volumes_reset_at);
     let mut aside = None;
     if has_files(context, space, target) {
         let (name, old) = (free_name(context, space.id(), &target.name), target.clone());
-        let (id, engine) =
-            (Volume::id_of(space.id(), &name), engine_id(old.id(), &old, Some(space)));
+        let id = Volume::id_of(space.id(), &name);
         // First, because only a record shows that a dropped volume has files.
         hold(context, id, engine).await?;
-        aside = Some(id);
+        aside = Some(name.clone());
         batch.put(id, move |edit| {
             edit.set(Volume::name, name);
             edit.set(Volume::space, old.space);
@@ -154,13 +154,25 @@ async fn exchange(
             Ok(())
         });
     }
-    batch.edit(target.id(), move |edit| {
-        edit.set(Volume::reattach, Some(Reattach { engine, volumes_reset_at }));
+    commit(context, space, target.id(), new, batch).await?;
+    Ok(aside)
+}
+
+/// Commits a batch, in which a volume also gets the files with this id on the engine.
+async fn commit(
+    context: &Context,
+    space: &Space,
+    id: Id<Volume>,
+    engine: Uuid,
+    mut batch: Batch,
+) -> Result<(), EditError> {
+    let reattach = Reattach { engine, volumes_reset_at: space.volumes_reset_at };
+    batch.edit(id, move |edit| {
+        edit.set(Volume::reattach, Some(reattach));
         Ok(())
     });
     context.replica.commit(batch).await?;
-    hold(context, target.id(), engine).await?;
-    Ok(aside)
+    hold(context, id, engine).await
 }
 
 /// Records the id of a volume on the engine. The one before it does not become an archive.

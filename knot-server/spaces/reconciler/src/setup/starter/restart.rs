@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::FutureExt as _;
 use knot_core::{
     agent::workspace::{MAX_PROBLEM_LEN, line},
     id::Id,
@@ -15,7 +16,7 @@ use knot_core::{
 };
 use knot_engine::{Driver, Error, Instance, InstanceSpec, Mount, Progress, ServiceSpec, Services};
 use knot_facts::{
-    failure::Failure, indexes::volumes_of, resolved_template::ResolvedTemplate, volumes::engine_id,
+    failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id,
 };
 
 use super::{
@@ -24,8 +25,8 @@ use super::{
 };
 use crate::{
     context::{Context, given_secrets},
-    files::volumes::{OTHER_VOLUMES, aside},
-    record::{self, Event, notices},
+    files::{Storage, emptying::Emptying},
+    record::{self, Event},
     setup::{
         Revision, Setup,
         addresses::{NOWHERE, Place},
@@ -124,11 +125,6 @@ impl<'a> Restarter<'a> {
             reporter.update_service(one, |own| own.phase = ServicePhase::Restarting);
         }
         reporter.update(|all| all.home_problems.retain(|one| !group.contains(&one.subject)));
-        // The space's container keeps its mounts, so none of its paths will lead to the new volumes.
-        for mount in &emptied {
-            reporter
-                .update(|all| drop(all.volumes.insert(mount.volume.name.clone(), String::new())));
-        }
         record::write(context, space.id(), Event::SetUp(reporter.status())).await?;
 
         let (progress, grace) = (reporter.progress(STEP), context.options.stop_grace);
@@ -140,19 +136,9 @@ impl<'a> Restarter<'a> {
             }
             return Ok(outcome());
         }
-        if !emptied.is_empty() {
-            let before = emptied.clone();
-            let result = aside::empty(context, space, &**self.driver, &mut emptied).await;
-            let asides = self.asides(space, &before);
-            for volume in asides.keys() {
-                let path = format!("{OTHER_VOLUMES}/{volume}");
-                let notice = notices::path_outdated(&space.name, &path, name);
-                record::warn(context, space.id(), notice).await?;
-            }
-            reporter.update_service(name, |own| own.emptied = asides);
-            if let Err(Failure(why)) = result {
-                refuse(format!("emptying its volumes failed: {why}"));
-            }
+        let mut asides = BTreeMap::new();
+        if let Err(Failure(why)) = self.empty(space, engine, &startup, &emptied, &mut asides).await {
+            refuse(format!("emptying its volumes failed: {why}"));
         }
         // The documents know each exchange of files, also one that a crash has interrupted.
         for mount in startup.services.iter_mut().flat_map(|(spec, _)| &mut spec.container.mounts) {
@@ -163,6 +149,13 @@ impl<'a> Restarter<'a> {
         }
         let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
         let before = starter.containers(&group).await;
+        // An entrypoint may have noted outside the volumes that it has filled them.
+        if !asides.is_empty()
+            && let Err(error) = engine.remove_named_services(self.instance, &group).await
+        {
+            refuse(format!("its volumes are empty, but its container is not new: {error}; empty them again"));
+        }
+        reporter.update_service(name, |own| own.emptied = asides);
         let announced = starter.start_again(&group).await;
         if let Some(loss) = describe_loss(&before, &starter.containers(&group).await) {
             progress.line(&loss);
@@ -202,18 +195,29 @@ impl<'a> Restarter<'a> {
         }
     }
 
-    /// Returns the volumes that now have the files of these mounts, by the names that the files had.
-    fn asides(self, space: &Doc<Space>, before: &[Mount]) -> BTreeMap<String, String> {
-        let mut found = BTreeMap::new();
-        for volume in volumes_of(&self.context.replica, space.id()) {
-            let id = engine_id(volume.id(), &volume, Some(&**space));
-            if let Some(mount) = before.iter().find(|mount| mount.volume.id == id)
-                && volume.dropped
-            {
-                found.insert(mount.volume.name.clone(), volume.name.clone());
-            }
+    /// Empties the volumes of these mounts. Adds the names of the volumes with their old files to `asides`.
+    async fn empty(
+        self,
+        space: &Doc<Space>,
+        engine: &dyn Services,
+        startup: &Startup,
+        mounts: &[Mount],
+        asides: &mut BTreeMap<String, String>,
+    ) -> Result<(), Failure> {
+        for name in BTreeSet::from_iter(mounts.iter().map(|mount| &mount.volume.name)) {
+            let Some(volume) = self.context.replica.get(Volume::id_of(space.id(), name)) else {
+                continue;
+            };
+            let storage = Storage::holding(self.context, space.id()).await?;
+            let mut emptying = Emptying { storage: &storage, volume, aside: None };
+            let result = match startup.mounted.contains(name) {
+                true => emptying.clear(engine, &startup.images_of(name)).boxed().await,
+                false => emptying.replace().await,
+            };
+            asides.extend(emptying.aside.map(|aside| (name.clone(), aside)));
+            result?;
         }
-        found
+        Ok(())
     }
 
     /// Waits for a restarted service as a start of the space does. Returns a record with the outcome for that service.
@@ -268,6 +272,16 @@ impl Startup {
         let is_awaited =
             self.awaits_end(name) || (self.awaits_health(name) && !service.check.is_empty());
         if is_awaited { ServicePhase::Starting } else { ServicePhase::Settled }
+    }
+
+    /// Returns the image of each service that has a volume, and the mount point there.
+    fn images_of(&self, volume: &str) -> Vec<(&str, &str)> {
+        let mut all = Vec::new();
+        for (spec, _) in &self.services {
+            let mounts = self.volumes_of(spec).filter(|mount| mount.volume.name == volume);
+            all.extend(mounts.map(|mount| (spec.container.image.as_str(), mount.path.as_str())));
+        }
+        all
     }
 
     /// Returns a service, those that have the volumes to empty, and those that would lose their network with any of
