@@ -12,6 +12,7 @@ Conflicts: knot
 # The commands for download are for several architectures, and this machine need not run them.
 AutoReqProv: no
 Requires: libc.so.6(GLIBC_2.34)(64bit), libgcc_s.so.1()(64bit), ca-certificates
+Recommends: git-core
 
 %description
 knot runs development environments, called spaces. Users open them in the

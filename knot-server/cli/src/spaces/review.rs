@@ -53,9 +53,11 @@ fn changes(changes: &ReviewChanges) -> Vec<String> {
         let since =
             changes.base.as_ref().map(|base| format!(" since {base:.12}")).unwrap_or_default();
         let end = if changes.is_empty() { " none" } else { "" };
-        lines.push(format!(
-            "  Changes{since} (from the space, whose programs can forge them):{end}"
-        ));
+        let source = match changes.is_from_host {
+            true => "the git host",
+            false => "the space, whose programs can forge them",
+        };
+        lines.push(format!("  Changes{since} (from {source}):{end}"));
     }
     lines.extend(changes.lines().into_iter().map(|line| format!("    | {line}")));
     lines

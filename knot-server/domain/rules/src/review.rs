@@ -4,25 +4,23 @@
 //! copy, a restored backup or an undeleted space includes the original's entries, for as long as
 //! these exist. A take-over ends the journal, but the review still works.
 //!
-//! Only a running space can compute a diff, and a review starts none. So the server that has passed a push on asks for
-//! the diffs of its branches at once, and the journal keeps them before git gets its response. That costs the git host
-//! no request: the push has listed the target's commit, and the space fetches nothing. The journal also keeps the newer
-//! diffs that a review gets. A review always asks the git host, and says if a kept diff is for another target.
+//! A review starts no space. A running one computes the diffs, because it has most objects already. If it gives no exact
+//! diff of a branch, the server fetches the commits from the git host. So a diff is always for the target's present commit.
 
-mod diff;
 mod entries;
 mod file_changes;
-mod kept;
 mod output;
 mod proposals;
 mod pushes;
 mod recorder;
+mod server;
+mod space;
 mod terminal_end;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use knot_api::review::{Review, ReviewChanges};
+use futures_util::future::join_all;
+use knot_api::review::Review;
 use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
@@ -32,11 +30,7 @@ use knot_core::{
     replica::Doc,
     schema::Entity as _,
 };
-use knot_facts::{
-    journal::{Journals, Kind, Line, review_mask},
-    mask::Mask,
-    secrets::git::Accepted,
-};
+use knot_facts::journal::{Kind, Line, review_mask};
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
     access::{
@@ -47,20 +41,16 @@ use knot_server_state::{
     auth::roles::Permission,
     problem::{Code, Problem},
 };
-use uuid::Uuid;
 
 pub use self::recorder::Recorder;
 use self::{
-    diff::Asker,
-    kept::Kept,
     proposals::{Plan, is_commit},
+    space::Asker,
 };
 use crate::undo::bin::Bin;
 
 /// Maximum number of spaces in one review: the space itself, and those that it was copied, restored or undeleted from.
 const MAX_SOURCES: usize = 4;
-/// Maximum number of spaces that compute diffs at once for this server to keep.
-const MAX_KEEPING: usize = 8;
 
 /// Returns a space that the caller may review. It may be a deleted one.
 pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem> {
@@ -77,10 +67,10 @@ pub fn find(app: &App, caller: &Caller, key: &str) -> Result<Doc<Space>, Problem
     Ok(space)
 }
 
-/// Collects the journal of a space from all servers, asks the git hosts for its branches, and the space for their diffs.
+/// Collects the journal of a space from all servers, asks the git hosts for its branches, and computes their diffs.
 /// [`find`] returns the space.
 pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: bool) -> Review {
-    let (began, sources) = (Timestamp::now(), sources(app, space));
+    let sources = sources(app, space);
     let (mut lines, unreachable) = collect(app, &sources).await;
     // Guests and later owners get the files, but not what another user's token has sent.
     let reads_all = caller.may(Permission::SeeSpaces) && caller.may(Permission::EnterSpaces);
@@ -97,7 +87,6 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     for line in &mut lines {
         line.detail = mask.text(&line.detail);
     }
-    let kept = Kept::of(&lines);
     let mut review = entries::arrange(lines);
     review.has_withheld = has_withheld;
     (review.name, review.unreachable) = (space.name.clone(), unreachable);
@@ -109,73 +98,11 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
         review.branches = plan.branches;
         return review;
     }
-    let asker = Asker::new(app, Some(caller), space, &mask).await;
-    // The right to a kept diff is that to a new one.
-    let kept = if asker.is_admitted() { kept } else { Kept::of(&[]) };
+    let asker = Asker::new(app, caller, space, &mask).await;
     let since = since_start(&asker, space, review.base.clone());
-    let (found, renewed) = tokio::join!(since, plan.compare(&asker, &kept, &mask, &mut review));
+    let (found, ()) = tokio::join!(since, plan.compare(app, space, &asker, &mask, &mut review));
     (review.diff, review.diff_problem) = found;
-    // Any other caller sees only a part of the owner's branches.
-    if let Some((journals, diffs)) = app.journals.get().zip(renewed)
-        && (reads_all || caller.user == space.owner())
-    {
-        store(journals, space, began, diffs);
-    }
     review
-}
-
-/// Keeps the diffs of the branches of each push through this server, until the future is dropped.
-#[doc(hidden)]
-pub async fn keep_diffs(app: App, journals: Journals) {
-    let mut running = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            (space, accepted) = journals.pushes().take(), if running.len() < MAX_KEEPING => {
-                let (app, journals) = (&app, &journals);
-                running.push(async move {
-                    keep(app, journals, space, &accepted).await;
-                    space
-                });
-            }
-            Some(space) = running.next() => journals.pushes().finish(space),
-        }
-    }
-}
-
-/// Asks a confined space for the diffs of the branches that it has just pushed, and adds them to those that this server
-/// keeps. `accepted` has the pushes by repository.
-async fn keep(
-    app: &App,
-    journals: &Journals,
-    id: Id<Space>,
-    accepted: &BTreeMap<String, Accepted>,
-) {
-    let Some(space) = app.replica.get(id) else { return };
-    let began = Timestamp::now();
-    let (mut lines, _) = collect(app, &sources(app, &space)).await;
-    lines.retain(|line| line.owner == space.owner());
-    let mask = review_mask(app.keys.keyring(), &space).await;
-    for line in &mut lines {
-        line.text = mask.text(&line.text);
-    }
-    let pushed = pushes::by_repository(&lines);
-    drop(lines);
-    let asker = Asker::new(app, None, &space, &mask).await;
-    let plan = Plan::of_pushes(app, &space, accepted, &pushed, &asker, &mask).await;
-    let answers = plan.ask_without_hosts(&asker).await;
-    // The other servers keep their own diffs.
-    let Ok(mut own) = journals.read(id).await else { return };
-    own.retain(|line| line.owner == space.owner());
-    let diffs = Kept::of(&own).with_pushes(&plan.branches, answers, &pushed, Timestamp::now());
-    store(journals, &space, began, diffs);
-}
-
-/// Replaces the diffs that this server keeps. If their computation `began` before that of the stored ones, it may
-/// have missed a push, and the stored ones stay.
-fn store(journals: &Journals, space: &Doc<Space>, began: Timestamp, diffs: String) {
-    let mut line = Line::default().with_diffs(diffs);
-    (line.id, line.at, line.owner) = (Uuid::new_v4(), began, space.owner());
-    journals.add(space.id(), line);
 }
 
 /// Returns the lines of all servers by time, and the names of the servers that have not sent theirs.

@@ -61,7 +61,7 @@ pub struct ProposedBranch {
     pub changes: ReviewChanges,
 }
 
-/// A diff that the space has computed, so that its programs can forge it.
+/// A diff, with all that it leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -76,6 +76,8 @@ pub struct ReviewChanges {
     pub notes: Vec<String>,
     /// The reason why the diff is missing, or ends early.
     pub problem: Option<String>,
+    /// Whether a server has computed it from the git host's commits. Otherwise the space's programs can forge it.
+    pub is_from_host: bool,
 }
 
 impl ProposedBranch {
@@ -92,7 +94,7 @@ impl ReviewChanges {
         diff.split_terminator('\n').chain(self.submodule_diff.split_terminator('\n')).collect()
     }
 
-    /// Returns whether the space has compared everything, and found no change.
+    /// Returns whether everything was compared, and nothing has changed.
     pub fn is_empty(&self) -> bool {
         self.diff.is_some() && self.lines().is_empty() && self.notes.is_empty()
     }

@@ -9,7 +9,6 @@
 mod copies;
 mod line;
 mod mask;
-mod pushes;
 mod store;
 
 use std::{
@@ -30,12 +29,10 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-#[doc(hidden)]
-pub use self::pushes::Pushes;
 use self::store::{Part, Store};
 pub use self::{
     copies::Holders,
-    line::{Kind, Line, MAX_DIFFS, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
+    line::{Kind, Line, MAX_RAW_TEXT, Pushed, UNCONFIRMED, quote},
     mask::review_mask,
 };
 use crate::secrets::git::Recorder;
@@ -60,7 +57,6 @@ struct Inner {
     /// This server's parts with lines that [`Journals::spread`] has not seen yet.
     changed: Mutex<BTreeSet<Part>>,
     has_changed: Notify,
-    pushes: Pushes,
 }
 
 impl Journals {
@@ -68,8 +64,7 @@ impl Journals {
     pub fn new(directory: PathBuf, keyring: Keyring) -> Self {
         let store = Mutex::new(Store::new(directory));
         let (queue, changed, has_changed) = (Mutex::default(), Mutex::default(), Notify::new());
-        let pushes = Pushes::new();
-        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed, pushes }))
+        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed }))
     }
 
     /// Queues a line, and returns at once. If the queue is full, the journal gets a [gap](Kind::Gap) instead.
@@ -97,21 +92,10 @@ impl Journals {
         }
     }
 
-    /// Returns the pushes through this server whose diffs are not kept yet.
-    #[doc(hidden)]
-    pub fn pushes(&self) -> &Pushes {
-        &self.0.pushes
-    }
-
     /// Returns the recorder for a space's connections to the git gate.
     pub fn for_git(&self, space: Id<Space>) -> Recorder {
-        let (journals, waiting) = (self.clone(), self.clone());
-        let recorder = Recorder::new(move |event| journals.add_event(space, event));
-        recorder.after_push(move |repository, accepted| {
-            let journals = waiting.clone();
-            journals.0.pushes.add(space, repository, accepted);
-            Box::pin(async move { journals.0.pushes.settled(space).await })
-        })
+        let journals = self.clone();
+        Recorder::new(move |event| journals.add_event(space, event))
     }
 
     /// Returns this server's lines about a space, including those that were queued.

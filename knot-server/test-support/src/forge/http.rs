@@ -117,6 +117,9 @@ async fn serve(
         ("PATH_INFO", uri.path()),
         ("QUERY_STRING", uri.query().unwrap_or_default()),
     ]);
+    if is_gitlab {
+        backend.env("GIT_CONFIG_PARAMETERS", "'uploadpack.allowFilter=true'");
+    }
     for (header, variable) in [
         ("content-type", "CONTENT_TYPE"),
         ("content-encoding", "HTTP_CONTENT_ENCODING"),

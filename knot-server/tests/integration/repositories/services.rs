@@ -140,15 +140,58 @@ services:
     let shown: Value = serde_json::from_str(&shown).unwrap();
     assert_eq!(shown["service_volumes"], json!(["db-data"]));
     let emptied = scene.knot(&format!("space restart {space} --service db --empty-volumes"));
-    assert_has(&emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
-    let stale = ["/.volumes/db-data, that shows the old files", "--service db`"];
-    assert_has(emptied, &stale);
-    assert_has(&scene.space(&space)["cause"], &stale);
-    let listed: Value = serde_json::from_str(&scene.knot("volume ls --json")).unwrap();
-    let mut rows = listed["volumes"].as_array().unwrap().iter();
-    let row = rows.find(|row| row["space_id"] == space.as_str() && row["name"] == "db-data");
-    assert_eq!(row.unwrap()["path"], "");
+    assert_has(emptied, &["knot volume reattach", "restarts the whole space", "are gone in db"]);
     assert_eq!(scene.shell(&space, "wget -qO- db:5432/starts"), start);
+}
+
+#[test]
+#[ignore = "slow"]
+fn root_sees_the_new_files_of_an_emptied_volume() {
+    let Some(scene) = Scene::shared() else { return };
+    empty_under_root(&scene);
+}
+
+#[test]
+#[ignore = "slow"]
+fn podman_fills_an_emptied_volume_again() {
+    let Some(scene) = Scene::new(Site::podman(), DEVCONTAINER) else { return };
+    let registry = scene.image.split_once('/').unwrap().0;
+    scene.add_secret("registry", registry, PASSWORD, &scene.forge.url(APP));
+    empty_under_root(&scene);
+}
+
+/// Empties a volume that the image fills, twice, and gets the first files back.
+fn empty_under_root(scene: &Scene) {
+    let file = "services:
+  app: {image: IMAGE, command: sleep 9999, volumes: ['..:/workspaces/app']}
+  db:
+    build: .
+    user: dev
+    volumes: ['rows:/rows']
+    command: [sh, -c, 'echo start >> /rows/starts; exec httpd -f -p 5432 -h /rows']
+    healthcheck: {test: 'wget -qO- 127.0.0.1:5432/starts', interval: 1s}
+volumes: {rows: {}}
+";
+    let image = format!(
+        "FROM {}\nRUN mkdir /rows && echo 1 > /rows/seed && chown dev /rows\n",
+        scene.image
+    );
+    let files = [(COMPOSE, &*file.replace("IMAGE", &scene.image)), (DOCKERFILE, &*image)];
+    scene.commit(&with_compose(json!({"remoteUser": "root"})), &files);
+    let space = scene.create_saved();
+    let volume = scene.shell(&space, "ls /.volumes | grep rows");
+    let volume = volume.trim();
+    let in_volume = |script: &str| scene.shell(&space, &format!("cd /.volumes/{volume}; {script}"));
+    for round in ["first", "second"] {
+        in_volume(&format!("mkdir {round}; echo 2 > seed"));
+        scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+        assert_eq!(in_volume("ls; cat seed starts"), "seed\nstarts\n1\nstart\n");
+        assert_eq!(in_volume("echo new > row; wget -qO- db:5432/row"), "new\n");
+    }
+
+    scene.knot(&format!("volume reattach {space}:{volume}-old-1 --to {volume}"));
+    scene.wait_until_running(&space);
+    assert_eq!(in_volume("ls; cat seed"), "first\nseed\nstarts\n2\n");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! git judges the review: after a generated history, each branch has the diff of `git diff main...branch` in a fresh clone.
 //!
-//! The gate, the journals and the script are real, and a task runs the script as an agent would. The space's home
+//! The gate, the journals and the scripts are real, and a task runs the space's as an agent would. The space's home
 //! never answers the server that makes the review, so its pushes count only through their copies.
 //!
 //! `KNOT_REVIEWS_SEED` is the first seed, and `KNOT_REVIEWS_COUNT` the number of histories.
@@ -41,7 +41,7 @@ const STEPS: &str = include_str!("histories.sh");
 const SECRET: &str = "hush-0123456789";
 const LENGTH: usize = 20;
 /// The verbs of the script, and two that give the space a new home. Frequent ones stand twice.
-const VERBS: [&str; 19] = [
+const VERBS: [&str; 20] = [
     "commit",
     "switch",
     "push",
@@ -55,6 +55,7 @@ const VERBS: [&str; 19] = [
     "disguise",
     "main_moves",
     "main_moves",
+    "main_runs_ahead",
     "main_is_rewritten",
     "main_merges",
     "colleague_helps",
@@ -164,14 +165,6 @@ impl Scene {
         Self { server, anna, space, journals, home, urls, directory, _tasks: tasks }
     }
 
-    /// Passes the pushes through the server that makes the review. Like a real one, it keeps their diffs.
-    fn keep_diffs(&self) -> AbortOnDropHandle<()> {
-        self.home.lock().journals = self.journals.clone();
-        let keeping =
-            knot_server_rules::review::keep_diffs(self.server.app.clone(), self.journals.clone());
-        AbortOnDropHandle::new(tokio::spawn(keeping))
-    }
-
     async fn step(&self, mut verb: &str, number: usize) {
         if matches!(verb, "move" | "continue") {
             self.wait_for_copies().await;
@@ -205,21 +198,20 @@ impl Scene {
         serde_json::from_value(self.anna.get("/spaces/work/review").await.ok()).unwrap()
     }
 
-    /// Returns the verdict of git on each branch, in the form of [`summary`].
-    async fn expected(&self) -> BTreeMap<String, String> {
+    /// Compares the review with the verdict of git, and returns it.
+    async fn judge(&self) -> Review {
         self.step("judge", 0).await;
+        self.judge_again().await
+    }
+
+    /// Like [`Self::judge`], if no repository has changed since.
+    async fn judge_again(&self) -> Review {
         let mut expected = BTreeMap::new();
         for file in fs::read_dir(self.directory.path().join("expected")).unwrap() {
             let file = file.unwrap();
             let name = format!("bot/{}", file.file_name().to_string_lossy());
             expected.insert(name, fs::read_to_string(file.path()).unwrap());
         }
-        expected
-    }
-
-    /// Compares the review with the verdict of git, and returns it.
-    async fn judge(&self) -> Review {
-        let expected = self.expected().await;
         let (review, mut shown) = (self.review().await, BTreeMap::new());
         for branch in &review.branches {
             shown.insert(branch.branch.clone(), summary(branch));
@@ -309,71 +301,34 @@ fn forge() -> Option<Forge> {
 #[tokio::test]
 #[ignore = "slow"]
 async fn each_branch_shows_what_git_would_merge() {
-    let Some(forge) = forge() else { return };
+    let Some((plain, filtering)) = forge().zip(forge()) else { return };
+    filtering.imitate_gitlab();
     for seed in seeds(4) {
-        let scene = Scene::start(&forge, seed).await;
+        let forge = if seed % 2 == 0 { &plain } else { &filtering };
+        let scene = Scene::start(forge, format!("{seed}.git")).await;
         for (verb, number) in history(seed) {
             scene.step(verb, number).await;
         }
         scene.write("draft", "not pushed\n");
-        let unpushed = scene.judge().await.unpushed.unwrap();
+        let running = scene.judge().await;
+        assert!(running.branches.iter().all(|branch| !branch.changes.is_from_host), "{running:?}");
+        let unpushed = running.unpushed.unwrap();
         assert!(unpushed.lines().contains(&"+not pushed"), "{unpushed:?}");
+        scene.server.agents.fail_with(ReachError::NotRunning);
+        scene.judge_again().await;
         scene.server.stop.cancel();
     }
 }
 
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_kept_diff_is_what_git_would_merge_or_names_its_doubt() {
-    let Some(forge) = forge() else { return };
-    for seed in seeds(2) {
-        let scene = Scene::start(&forge, seed).await;
-        let (_keeping, mut exact) = (scene.keep_diffs(), 0);
-        for (verb, number) in history(seed) {
-            match verb {
-                "move" => continue,
-                "continue" => scene.step("restore", number).await,
-                _ => scene.step(verb, number).await,
-            }
-            if !["begin", "push", "rebase", "merge", "submodule"].contains(&verb) {
-                continue;
-            }
-            scene.server.agents.fail_with(ReachError::NotRunning);
-            let expected = scene.expected().await;
-            for branch in scene.review().await.branches {
-                let notes = branch.changes.notes.concat();
-                let doubts = ["was then at", "own copy", "left out"];
-                if branch.changes.diff.is_some() && !doubts.iter().any(|one| notes.contains(*one)) {
-                    assert_eq!(summary(&branch), expected[&branch.branch], "{verb} {number}");
-                    exact += 1;
-                }
-            }
-            scene.server.agents.recover();
-        }
-        assert!(exact > 0);
-        scene.server.stop.cancel();
-    }
-}
-
-/// The way from a space to its git host.
-#[derive(Clone, Copy, PartialEq)]
-enum Way {
-    Direct,
-    Gate,
-    GateThatKeepsDiffs,
-}
-
-/// Returns the number of requests that a host like GitLab gets in each step of a job.
-async fn requests_of_a_job(way: Way) -> Option<Vec<(&'static str, usize)>> {
+/// Returns the number of requests that a host like GitLab gets in a job.
+async fn requests_of_a_job(is_direct: bool) -> Option<usize> {
     let forge = forge().filter(|_| have_programs(&["git-lfs"]))?;
     forge.imitate_gitlab();
-    let scene = Scene::start(&forge, ".git").await;
-    if way == Way::Direct {
+    let (scene, mut count) = (Scene::start(&forge, ".git").await, 0);
+    if is_direct {
         let root = scene.directory.path();
         fs::copy(root.join(".gitconfig"), root.join("home/.gitconfig")).unwrap();
     }
-    let (keeping, mut counts) =
-        ((way == Way::GateThatKeepsDiffs).then(|| scene.keep_diffs()), Vec::new());
     for (verb, number) in [
         ("begin", 12),
         ("push", 108),
@@ -388,27 +343,20 @@ async fn requests_of_a_job(way: Way) -> Option<Vec<(&'static str, usize)>> {
         let before = forge.requests("").len();
         scene.step(verb, number).await;
         if verb != "main_moves" {
-            counts.push((verb, forge.requests("").len() - before));
+            count += forge.requests("").len() - before;
         }
     }
     assert_eq!(forge.large_files().len(), 5);
-    if keeping.is_some() {
-        scene.server.agents.fail_with(ReachError::NotRunning);
-        scene.judge().await;
-    }
     scene.server.stop.cancel();
-    Some(counts)
+    Some(count)
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn keeping_the_diffs_costs_the_git_host_no_request() {
-    let Some(direct) = requests_of_a_job(Way::Direct).await else { return };
-    let keeping = requests_of_a_job(Way::GateThatKeepsDiffs).await.unwrap();
-    // Directly, git also gets a 401 for each command. That would hide one further request for each push.
-    assert_eq!(keeping, requests_of_a_job(Way::Gate).await.unwrap());
-    let sum = |counts: &[(&str, usize)]| counts.iter().map(|step| step.1).sum::<usize>();
-    assert!(sum(&keeping) * 10 <= sum(&direct) * 11, "{keeping:?} for {direct:?}");
+async fn the_gate_costs_the_git_host_no_further_requests() {
+    let Some(direct) = requests_of_a_job(true).await else { return };
+    let through_gate = requests_of_a_job(false).await.unwrap();
+    assert!(through_gate <= direct, "{through_gate} for {direct}");
 }
 
 #[tokio::test]
@@ -437,18 +385,20 @@ async fn a_journal_outlives_one_holder_after_the_other() {
 }
 
 #[tokio::test]
-async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
-    let Some(forge) = forge() else { return };
-    let scene = Scene::start(&forge, 0).await;
-    let _keeping = scene.keep_diffs();
-    for (verb, number) in [("begin", 12), ("submodule", 412)] {
+async fn a_stopped_space_shows_what_git_would_merge_now() {
+    let Some(mut forge) = forge() else { return };
+    forge.imitate_gitlab();
+    let scene = Scene::start(&forge, ".git").await;
+    // The space pushes again without a fetch, after `main` has merged its first commit.
+    for (verb, number) in [("begin", 12), ("main_merges", 113), ("submodule", 412)] {
         scene.step(verb, number).await;
     }
 
-    // The space stops as soon as git has ended.
     scene.server.agents.fail_with(ReachError::NotRunning);
     let review = scene.judge().await;
-    assert!(review.branches[0].changes.notes.concat().contains("was kept at"), "{review:?}");
+    let is_sure =
+        |branch: &ProposedBranch| branch.changes.is_from_host && branch.changes.notes.is_empty();
+    assert!(review.branches.iter().all(is_sure), "{review:?}");
     assert!(review.commands.is_empty() && !review.has_gaps, "{review:?}");
     let problem = review.unpushed.unwrap().problem.unwrap();
     assert!(
@@ -462,30 +412,18 @@ async fn a_stopped_space_shows_the_diffs_of_its_pushes() {
     scene.server.replica.publish_record(scene.space, &status).await.unwrap();
     assert!(scene.review().await.unpushed.unwrap().problem.unwrap().contains("without a start"));
 
-    scene.step("main_moves", 513).await;
-    assert!(scene.judge().await.branches[0].changes.notes.concat().contains("was then at"));
+    for (verb, number) in [("main_runs_ahead", 513), ("main_merges", 514), ("colleague_helps", 614)]
+    {
+        scene.step(verb, number).await;
+        scene.judge().await;
+    }
 
-    // A review of the running space replaces the kept diff.
-    scene.step("main_merges", 514).await;
-    scene.server.agents.recover();
-    scene.judge().await;
-    scene.server.agents.fail_with(ReachError::NotRunning);
-    assert!(!scene.judge().await.branches[0].changes.notes.concat().contains("was then at"));
-
-    scene.step("colleague_helps", 614).await;
-    assert_eq!(scene.review().await.branches[0].changes.diff, None);
-
-    // The space has not fetched `main`, which has merged the branch, and its push must not fetch either.
-    scene.server.agents.recover();
-    let (copy, before) =
-        (scene.git_in_space("rev-parse origin/main").await, forge.requests("").len());
-    scene.step("push", 708).await;
-    assert_eq!(forge.requests("").len(), before + 2);
-    scene.server.agents.fail_with(ReachError::NotRunning);
-    let branch = scene.review().await.branches.remove(0);
-    let (notes, target) = (branch.changes.notes.concat(), branch.target_commit.unwrap());
-    assert!(notes.contains(&format!("against {copy}")), "{notes}");
-    assert!(notes.contains(&format!("moved to {target}")), "{notes}");
+    forge.stop();
+    let changes = scene.review().await.branches.remove(0).changes;
+    assert!(
+        changes.diff.is_none() && changes.notes[0].contains("has not confirmed"),
+        "{changes:?}"
+    );
 }
 
 #[tokio::test]

@@ -69,6 +69,11 @@ case $1 in
         git config diff.external true && git config diff.context 0 && git config core.useReplaceRefs false
         ;;
     main_moves) colleague && edit && git push -q origin HEAD:main ;;
+    # More commits than a server fetches at first.
+    main_runs_ahead)
+        colleague && for n in $(seq 20); do git commit -q --allow-empty -m "$number $n"; done
+        git push -q origin HEAD:main
+        ;;
     main_is_rewritten) colleague && git commit -q --amend --allow-empty -m "$number" && edit && git push -q --force origin HEAD:main ;;
     main_merges) colleague && merge origin/bot/first && git push -q origin HEAD:main ;;
     colleague_helps) colleague bot/first && edit && git push -q origin HEAD:bot/first ;;

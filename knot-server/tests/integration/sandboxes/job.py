@@ -201,8 +201,8 @@ def rebase(agent: Agent) -> None:
 def lose_home(home: Any, space: str) -> None:
     """Kills the home and the container, and continues the space on the other server."""
     pushed = sh("git ls-remote $FORGE/app.git refs/heads/bot/fix | cut -f 1")
-    holders = f"(grep -rl {pushed} .knot/*/journals --include %s || true) | cut -d / -f 2 | uniq | wc -l"
-    eventually("both servers to store the push and its diff", lambda: sh(holders % "'pushes.*'") == sh(holders % "diffs") == "2")
+    holders = f"(grep -rl {pushed} .knot/*/journals --include 'pushes.*' || true) | cut -d / -f 2 | uniq | wc -l"
+    eventually("both servers to store the push", lambda: sh(holders) == "2")
     os.kill(home["pid"], signal.SIGKILL)
     sh(f"docker ps -q --filter label=knot.space={space} | xargs docker kill")
     del os.environ["KNOT_COPIES"]
@@ -239,6 +239,9 @@ def compare_with_pull_request(password: str, space: str) -> None:
     assert json.loads(sh("knot --json space show app"))["desired"] == "stopped"
     [stopped] = json.loads(sh("knot --json space review app"))["branches"]
     assert stopped["changes"]["diff"] == branch["changes"]["diff"], stopped
+    sh(f"cd app; git pull -q origin main && git merge -q --no-edit {branch['commit']}^ && git push -q origin HEAD:main")
+    [rest] = json.loads(sh("knot --json space review app"))["branches"]
+    assert changes(rest["changes"]["diff"]) == changes(sh(f"git -C app diff HEAD...{branch['commit']}")) != changes(merged), rest
     sh("knot space start app")
 
 

@@ -1,4 +1,4 @@
-//! Reads the output of `changes.sh`, within bounds. This is a pure function.
+//! Reads the output that `compare.sh` describes, within bounds. This is a pure function.
 //!
 //! A file whose changes do not fit is left out whole and named, so that it hides no later one. Only complete lines are
 //! kept, because the mask would miss a part of a secret.
@@ -14,7 +14,7 @@ const MAX_NOTES: usize = 200;
 /// Maximum length of a note, in bytes.
 const MAX_NOTE: usize = 1_000;
 const HEADER: &str = "diff --git ";
-const GUESSED: &str = "The space lacks the git host's present commit of the target branch, so it has used its own \
+pub(super) const GUESSED: &str = "The space lacks the git host's present commit of the target branch, so it has used its own \
                        copy of that branch. Its programs can have changed that. Check with `knot space fetch`.";
 
 pub(super) struct Output<'a> {

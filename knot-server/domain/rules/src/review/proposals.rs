@@ -7,22 +7,22 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use knot_api::review::{ProposedBranch, Review, ReviewChanges};
 use knot_core::{
-    clock::Timestamp,
     id::Id,
-    model::{Space, User},
+    model::{Space, Token, User},
     replica::Doc,
 };
 use knot_facts::{
     mask::Mask,
-    secrets::git::{self, Accepted, Branches, matches_pattern},
+    secrets::git::{self, Branches, matches_pattern},
 };
 use knot_input::repository::Url;
 use knot_server_state::app::App;
 
 use super::{
-    diff::Asker,
-    kept::Kept,
+    output::GUESSED,
     pushes::{Repository, Span},
+    server,
+    space::Asker,
 };
 
 /// Maximum number of branches with a diff. The others are only listed.
@@ -43,8 +43,8 @@ pub(super) struct Plan {
     pub(super) branches: Vec<ProposedBranch>,
     /// The target of each branch.
     targets: Vec<Target>,
-    /// The addresses of the repositories with pushes.
-    urls: Vec<String>,
+    /// The addresses of the repositories with pushes, each with the user whose token has pushed.
+    pushers: BTreeMap<String, Id<User>>,
     /// The address of the space's own repository, and the target of its checkout.
     own: Option<(String, Target)>,
     /// Whether the space is or was confined, so that it can have work to review.
@@ -66,8 +66,6 @@ struct Hosted {
     /// The branch that work goes into, if it is known.
     target: Option<String>,
     is_own: bool,
-    /// Whether the script runs in a clone of it.
-    is_in_clone: bool,
 }
 
 impl Plan {
@@ -84,7 +82,8 @@ impl Plan {
             asked.push(Hosted::ask(app, space, url, Some(repository.pusher)));
         }
         let hosts = join_all(asked).await;
-        let mut plan = Self { urls: Vec::from_iter(pushed.keys().cloned()), ..Self::default() };
+        let pushers = pushed.iter().map(|(url, repository)| (url.clone(), repository.pusher));
+        let mut plan = Self { pushers: pushers.collect(), ..Self::default() };
         plan.has_work = has_checkout || !pushed.is_empty();
         for ((url, repository), host) in pushed.iter().zip(&hosts) {
             // The record has masked names, so one of them can stand for several branches.
@@ -105,28 +104,6 @@ impl Plan {
         {
             let host = Hosted::ask(app, space, &own.url, None).await;
             plan.own = Some((own.url.clone(), host.target()));
-        }
-        plan
-    }
-
-    /// Like [`Self::new`], for the branches that were just pushed, and with only what the git hosts have said then.
-    pub(super) async fn of_pushes(
-        app: &App,
-        space: &Doc<Space>,
-        accepted: &BTreeMap<String, Accepted>,
-        pushed: &BTreeMap<String, Repository>,
-        asker: &Asker<'_>,
-        mask: &Mask,
-    ) -> Self {
-        let mut plan = Self::default();
-        for (url, accepted) in accepted {
-            let host = Hosted::after_push(app, space, url, accepted, asker).await;
-            for (name, commit) in &accepted.commits {
-                let name = mask.text(name);
-                if let Some(span) = pushed.get(url).and_then(|found| found.branches.get(&name)) {
-                    plan.add(url, &name, span, vec![commit.clone()], &host, mask);
-                }
-            }
         }
         plan
     }
@@ -173,46 +150,57 @@ impl Plan {
         }
     }
 
-    /// Returns the space's answers about the first branches.
-    async fn ask_for_branches(&self, asker: &Asker<'_>) -> Vec<ReviewChanges> {
-        let mut asked = Vec::new();
-        for (branch, Target { commit, guess }) in self.branches.iter().zip(&self.targets) {
-            if asked.len() < MAX_COMPARED {
-                let mut words = vec!["branch".to_owned(), branch.repository.clone()];
-                words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
-                words.extend(self.urls.iter().cloned());
-                asked.push(asker.ask(words));
-            }
+    /// Returns what merging a branch would change.
+    async fn changes(
+        &self,
+        (app, space, mask): (&App, &Doc<Space>, &Mask),
+        asker: &Asker<'_>,
+        branch: &ProposedBranch,
+        Target { commit, guess }: &Target,
+    ) -> ReviewChanges {
+        let mut words = vec!["branch".to_owned(), branch.repository.clone()];
+        words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
+        words.extend(self.pushers.keys().cloned());
+        let mut answer = asker.ask(words).await;
+        let is_exact = answer.problem.is_none() && answer.notes.iter().all(|note| note != GUESSED);
+        // The right to the server's diff is that to the space's.
+        if is_exact || !asker.is_admitted() || commit.is_empty() {
+            return answer;
         }
-        join_all(asked).await
+        let repositories = self.repositories(app, space, &branch.repository);
+        let own = server::compare(app, space, repositories, [&branch.commit, commit], mask).await;
+        match (&own.problem, &mut answer.problem) {
+            (None, _) => return own,
+            (Some(why), Some(other)) => {
+                *other = format!("the server cannot compare it: {why}. Also, {other}")
+            }
+            (Some(_), None) => {}
+        }
+        answer
     }
 
-    /// Like [`Self::ask_for_branches`], but the space fetches nothing.
-    pub(super) async fn ask_without_hosts(&self, asker: &Asker<'_>) -> Vec<ReviewChanges> {
-        let mut asked = Vec::new();
-        for (branch, Target { commit, guess }) in self.branches.iter().zip(&self.targets) {
-            if asked.len() < MAX_COMPARED {
-                let mode = "pushed".to_owned();
-                asked.push(asker.ask(vec![
-                    mode,
-                    branch.commit.clone(),
-                    commit.clone(),
-                    guess.clone(),
-                ]));
+    /// Returns a repository with pushes, and then the others that can have its submodules. Each has the user whose token
+    /// has named it.
+    fn repositories(&self, app: &App, space: &Space, first: &str) -> Vec<(Url, Id<User>)> {
+        let mut all = self.pushers.clone();
+        if let Some(token) = token(app, space) {
+            for url in token.repositories.keys() {
+                all.entry(url.clone()).or_insert(token.user);
             }
         }
-        join_all(asked).await
+        let all = all.remove_entry(first).into_iter().chain(all);
+        all.filter_map(|(url, user)| Some((Url::parse(&url).ok()?, user))).collect()
     }
 
-    /// Adds the branches with their changes to a review, and the work that is not pushed. Returns the diffs to keep
-    /// from now on, if the space has sent a new one.
+    /// Adds the branches with their changes to a review, and the work that is not pushed.
     pub(super) async fn compare(
         self,
+        app: &App,
+        space: &Doc<Space>,
         asker: &Asker<'_>,
-        kept: &Kept,
         mask: &Mask,
         review: &mut Review,
-    ) -> Option<String> {
+    ) {
         let words = self.unpushed(review);
         let has_work = self.has_work;
         let unpushed = async move {
@@ -223,27 +211,26 @@ impl Plan {
             };
             Some(asker.ask(words).await)
         };
-        let (answers, mut unpushed) = tokio::join!(self.ask_for_branches(asker), unpushed);
+        let mut asked = Vec::new();
+        for (branch, target) in self.branches.iter().zip(&self.targets).take(MAX_COMPARED) {
+            asked.push(self.changes((app, space, mask), asker, branch, target));
+        }
+        let (answers, mut unpushed) = tokio::join!(join_all(asked), unpushed);
         if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
             why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
         }
-        let renewed = kept
-            .lacks(&self.branches, &answers)
-            .then(|| kept.renewed(&self.branches, answers.clone(), Timestamp::now()));
         (review.branches, review.unpushed) = (self.branches, unpushed);
         let mut answers = answers.into_iter();
         for branch in &mut review.branches {
-            let Some(answer) = answers.next() else {
+            let Some(mut changes) = answers.next() else {
                 let why = "too many branches were pushed to compare all: use `knot space fetch`";
                 branch.changes.problem = Some(why.to_owned());
                 continue;
             };
-            let mut changes = kept.complete(branch, answer, mask);
             branch.changes.notes.append(&mut changes.notes);
             changes.notes = std::mem::take(&mut branch.changes.notes);
             branch.changes = changes;
         }
-        renewed
     }
 
     /// Returns the arguments that ask for the work that is not pushed, if the space has a checkout.
@@ -274,38 +261,6 @@ impl Hosted {
         Self::new(app, space, Some(&url), listed)
     }
 
-    /// Uses the list of a push. That names no default branch, so the space's clone does. It gains nothing by a lie,
-    /// because each review checks the target's commit.
-    async fn after_push(
-        app: &App,
-        space: &Doc<Space>,
-        url: &str,
-        accepted: &Accepted,
-        asker: &Asker<'_>,
-    ) -> Self {
-        let unknown = "the push has not shown the target";
-        let listed = accepted.before.clone().ok_or_else(|| unknown.to_owned());
-        let mut host = Self::new(app, space, Url::parse(url).ok().as_ref(), listed);
-        host.is_in_clone = true;
-        if host.target.is_none()
-            && let Some(Branches { commits, .. }) = &accepted.before
-            && !commits.is_empty()
-        {
-            let name = match commits.len() {
-                1 => commits.keys().next().cloned(),
-                _ => default_branch(accepted, asker).await,
-            };
-            host.target = name.filter(|name| commits.contains_key(name));
-            if host.target.is_none() {
-                host.listed = Err(unknown.to_owned());
-            }
-        }
-        if let Ok(listed) = &mut host.listed {
-            listed.commits.extend(accepted.commits.clone());
-        }
-        host
-    }
-
     fn new(app: &App, space: &Space, url: Option<&Url>, listed: Result<Branches, String>) -> Self {
         let is_same = |own: Url| url.is_some_and(|url| own.same_repository(url));
         let own = space.repository.as_ref().filter(|own| Url::parse(&own.url).is_ok_and(is_same));
@@ -317,7 +272,7 @@ impl Hosted {
         let began_on = began_on.filter(is_branch).filter(|name| !may_push(app, space, name));
         let default = listed.as_ref().ok().and_then(|listed| listed.default.clone());
         let (target, is_own) = (began_on.map(str::to_owned).or(default), own.is_some());
-        Self { listed, target, is_own, is_in_clone: is_own }
+        Self { listed, target, is_own }
     }
 
     fn target(&self) -> Target {
@@ -328,22 +283,19 @@ impl Hosted {
             }
             Err(_) => "",
         };
-        let guess = self.is_in_clone.then(|| format!("{TRACKING}{}", name.unwrap_or("HEAD")));
+        let guess = self.is_own.then(|| format!("{TRACKING}{}", name.unwrap_or("HEAD")));
         Target { commit: commit.to_owned(), guess: guess.unwrap_or_default() }
     }
 }
 
-/// Returns the default branch of the clone that a push came from.
-async fn default_branch(accepted: &Accepted, asker: &Asker<'_>) -> Option<String> {
-    let commit = accepted.commits.values().next()?.clone();
-    let printed = asker.ask(vec!["default".to_owned(), commit]).await.diff?;
-    printed.trim_end().strip_prefix(TRACKING).map(str::to_owned)
+/// Returns the confined token of a space, even if that is deleted.
+fn token(app: &App, space: &Space) -> Option<Doc<Token>> {
+    space.confined_to.and_then(|id| app.replica.get(id).or_else(|| app.replica.deleted(id)))
 }
 
 fn may_push(app: &App, space: &Space, branch: &str) -> bool {
-    let token =
-        space.confined_to.and_then(|id| app.replica.get(id).or_else(|| app.replica.deleted(id)));
-    token.is_some_and(|token| token.push.iter().any(|pattern| matches_pattern(branch, pattern)))
+    token(app, space)
+        .is_some_and(|token| token.push.iter().any(|pattern| matches_pattern(branch, pattern)))
 }
 
 /// Returns whether a string has the form of an id, so that git cannot take it for an option.

@@ -14,9 +14,6 @@ use uuid::Uuid;
 pub(super) const MAX_TEXT: usize = 4 << 10;
 /// Maximum length of a string before it is masked, in bytes. It leaves room for a secret across the stored end.
 pub const MAX_RAW_TEXT: usize = 2 * MAX_TEXT;
-/// Maximum length of the [diffs](Line::with_diffs) in a line, in bytes.
-#[doc(hidden)]
-pub const MAX_DIFFS: usize = 1 << 20;
 
 /// The outcome of a [starting commit](Kind::Base) that a server has found later, and that may be the token's own work.
 pub const UNCONFIRMED: &str = "copied";
@@ -80,9 +77,6 @@ pub struct Line {
     /// The facts of a [push](Kind::Push), which no mask changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pushed: Option<Pushed>,
-    /// The diffs of the pushed branches, already masked, in a form that only the review reads.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    diffs: Option<String>,
 }
 
 /// The change of a reference, as the git gate has seen it.
@@ -120,23 +114,7 @@ impl Line {
             outcome,
             exit_code: None,
             pushed: None,
-            diffs: None,
         }
-    }
-
-    /// Like [`Self::with`], for diffs that replace this server's earlier ones.
-    ///
-    /// The line is an [end](Kind::End) without a command. Earlier releases skip that, but report a new kind as a gap.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_diffs(&self, diffs: String) -> Self {
-        Self { diffs: Some(diffs), ..self.with(Kind::End, String::new(), String::new(), "") }
-    }
-
-    /// Returns the argument of [`Self::with_diffs`].
-    #[doc(hidden)]
-    pub fn diffs(&self) -> Option<&str> {
-        self.diffs.as_deref()
     }
 
     /// Returns the facts of a push that the gate has passed on. Release 0.3 has them only in the detail.

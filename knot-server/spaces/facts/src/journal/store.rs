@@ -1,7 +1,7 @@
 //! The files of journals: a directory for each space, with lines of JSON.
 //!
 //! Each section has its own limit, so that many commands cannot displace a push. Of a long section, the beginning and
-//! the end remain: one file is filled once, and two are rotated. The file `diffs` has only its newest line.
+//! the end remain: one file is filled once, and two are rotated.
 //!
 //! The copies of each other server have the same form, and limits of their own, in `copies/SERVER`.
 
@@ -57,9 +57,6 @@ impl Store {
     }
 
     fn write(&self, space: Id<Space>, line: &Line) -> io::Result<()> {
-        if line.diffs().is_some() {
-            return self.replace_diffs(space, line);
-        }
         let section = match line.kind {
             Kind::Base => "base",
             Kind::Command | Kind::Input | Kind::End => "commands",
@@ -93,25 +90,6 @@ impl Store {
             .mode(0o600)
             .open(path)?
             .write_all(json.as_bytes())
-    }
-
-    /// A holder can pass on an older line than the one that the writer has sent.
-    fn replace_diffs(&self, space: Id<Space>, line: &Line) -> io::Result<()> {
-        let directory = self.directory.join(space.to_string());
-        let path = directory.join("diffs");
-        let stored = fs::read(&path).unwrap_or_default();
-        if serde_json::from_slice::<Line>(&stored).is_ok_and(|stored| stored.at > line.at) {
-            return Ok(());
-        }
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        let json = serde_json::to_vec(line)?;
-        OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(path)?
-            .write_all(&json)
     }
 
     /// Returns the lines of a space, each section in its order. A damaged line becomes a gap.
@@ -213,19 +191,6 @@ mod tests {
         assert!(lines.len() < 200 && lines.iter().any(|line| line.kind == Kind::Gap));
         store.remove_if(&|_| true);
         assert!(store.read(space).unwrap().is_empty());
-    }
-
-    #[test]
-    fn a_holder_has_only_the_newest_diffs() {
-        let directory = tempfile::tempdir().unwrap();
-        let (store, space) = (Store::new(directory.path().to_owned()), Id::default());
-        for (at, diffs) in [(1, "the first"), (3, "third"), (2, "second")] {
-            let mut line = Line::default().with_diffs(diffs.to_owned());
-            line.at.0 = at;
-            store.keep(ServerId::default(), space, &[line]).unwrap();
-        }
-        let lines = store.copies()[0].read(space).unwrap();
-        assert_eq!(Vec::from_iter(lines.iter().map(Line::diffs)), [Some("third")]);
     }
 
     #[test]

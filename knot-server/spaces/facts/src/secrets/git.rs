@@ -4,9 +4,9 @@
 //! builds each request to a git host itself, and checks the rights again for each one.
 
 mod access;
-mod advertised;
 mod branches;
 mod commands;
+mod exchange;
 mod host;
 mod lfs;
 mod offers;
@@ -14,25 +14,18 @@ mod push;
 mod record;
 mod redirects;
 mod refs;
+mod relay;
 mod route;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use hyper::{
-    Request, Response, StatusCode,
-    body::Incoming,
-    header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER},
-    server::conn::http1,
-    service::service_fn,
-};
+use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use knot_core::{agent::gate_events::Event, id::Id, model::Space, secrets::Keyring};
 use knot_input::repository::Url;
 use parking_lot::Mutex;
 use reqwest::Body;
-use serde_json::json;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{sleep, timeout},
@@ -41,52 +34,37 @@ use tokio::{
 pub(super) use self::access::admit;
 use self::{
     access::Access,
-    host::{Cause, Hosts, Refusal, send, with_body},
+    exchange::{MAX_BUFFER, fetch, list_refs, refuse, response},
+    host::{Cause, Hosts, Refusal},
     lfs::Lfs,
     record::{Entry, Log, Subject},
-    route::{RECEIVE_PACK, Route, UPLOAD_PACK},
+    route::{RECEIVE_PACK, Route},
 };
 pub use self::{
     access::{specificity, tokens_for},
-    advertised::Accepted,
     branches::branches,
     commands::{is_pattern, matches_pattern},
     refs::Branches,
+    relay::Relay,
 };
 
 /// How long one connection may last. The clone of a space has the same limit.
 const MAX_DURATION: Duration = Duration::from_secs(3_600);
 /// How often a running transfer checks its rights.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum size of a connection's buffer in each direction, and of the head of a request, in bytes.
-const MAX_BUFFER: usize = 128 << 10;
 
 /// Receives the fetches, pushes, uploads and refusals of one space.
 #[derive(Clone)]
-pub struct Recorder {
-    record: Arc<dyn Fn(Event) + Send + Sync>,
-    after_push: Option<Arc<AfterPush>>,
-}
-
-type AfterPush = dyn Fn(String, Accepted) -> BoxFuture<'static, ()> + Send + Sync;
+pub struct Recorder(Arc<dyn Fn(Event) + Send + Sync>);
 
 impl Recorder {
     /// Passes each event to a function, which must not block.
     pub fn new(record: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Self { record: Arc::new(record), after_push: None }
-    }
-
-    /// Passes the repository and the new commits of each recorded push to a function, and holds the response until its
-    /// future ends. That future must limit its own time.
-    pub(crate) fn after_push(
-        self,
-        hold: impl Fn(String, Accepted) -> BoxFuture<'static, ()> + Send + Sync + 'static,
-    ) -> Self {
-        Self { after_push: Some(Arc::new(hold)), ..self }
+        Self(Arc::new(record))
     }
 
     fn note(&self, event: Event) {
-        (self.record)(event);
+        (self.0)(event);
     }
 }
 
@@ -135,7 +113,6 @@ impl Gate {
             let mut entry = Entry::new(&self.log, request.uri().path().to_owned());
             let result = self.pass_on(request, &mut entry).await;
             entry.result = Some(result.as_ref().map(|_| ()).map_err(|refusal| refusal.1.clone()));
-            entry.finish().await;
             Ok(result.unwrap_or_else(|refusal| refuse(refusal, is_lfs)))
         })
     }
@@ -165,18 +142,8 @@ impl Gate {
         let (hosts, headers) = (&self.hosts, &head.headers);
         let files = Lfs { keyring: &self.keyring, space: self.space, hosts, access, headers };
         Ok(match route {
-            Route::Refs(service) => {
-                let mut refs = Body::from(hosts.refs(access, service, options(headers)).await?);
-                if service == RECEIVE_PACK {
-                    refs = self.log.advertised.watch(entry.repository.clone(), refs);
-                }
-                response(&format!("application/x-{service}-advertisement"), refs)
-            }
-            Route::Fetch => {
-                let kind = "application/x-git-upload-pack-result";
-                let outer = hosts.post(access, UPLOAD_PACK).await?.headers(options(headers));
-                response(kind, send(with_body(outer, Bytes::new(), body), kind).await?.into())
-            }
+            Route::Refs(service) => list_refs(hosts, access, service, headers).await?,
+            Route::Fetch => fetch(hosts, access, headers, body).await?,
             Route::Push => {
                 response(push::RESULT, push::serve(hosts, access, body, &mut entry.subject).await?)
             }
@@ -203,43 +170,6 @@ impl Gate {
     }
 }
 
-/// Returns the only headers that a space chooses. A push has none: the host must read the same bytes as the gate.
-fn options(headers: &HeaderMap) -> HeaderMap {
-    let mut options = HeaderMap::new();
-    for (name, value) in [("git-protocol", "version=2"), ("content-encoding", "gzip")] {
-        if headers.get(name).is_some_and(|sent| sent == value) {
-            options.insert(name, HeaderValue::from_static(value));
-        }
-    }
-    options
-}
-
 fn no_locks() -> Refusal {
     Refusal(Cause::Unsupported, "the git gate has no locks".to_owned())
-}
-
-fn refuse(Refusal(cause, why): Refusal, is_lfs: bool) -> Response<Body> {
-    let message = format!("knot: {why}");
-    let mut refusal = match is_lfs {
-        true => response(lfs::JSON, json!({"message": message}).to_string().into()),
-        false => response("text/plain; charset=utf-8", (message + "\n").into()),
-    };
-    *refusal.status_mut() = match cause {
-        Cause::Denied => StatusCode::FORBIDDEN,
-        Cause::Unsupported => StatusCode::NOT_FOUND,
-        Cause::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
-        Cause::Failed => StatusCode::BAD_GATEWAY,
-    };
-    if let Cause::Limited(Some(wait)) = cause {
-        refusal.headers_mut().insert(RETRY_AFTER, wait);
-    }
-    refusal
-}
-
-fn response(kind: &str, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
-    if let Ok(kind) = HeaderValue::from_str(kind) {
-        response.headers_mut().insert(CONTENT_TYPE, kind);
-    }
-    response
 }

@@ -68,7 +68,9 @@ impl Emptying<'_> {
         let reservation = context.helpers.reserve(Some(space.id()));
         let files = Files::new(self.storage, reservation, trees.into(), Vec::new()).await?;
         let top = transfer(&files, &own, &copy, None).await.map_err(|Failure(why)| {
-            Failure(format!("the old files cannot be copied: {why}; free disk space, or delete them yourself"))
+            Failure(format!(
+                "the old files cannot be copied: {why}; free disk space, or delete them yourself"
+            ))
         })?;
 
         // A commit that is cancelled can still succeed, so nothing is spare during one.
@@ -116,8 +118,12 @@ async fn transfer(
         (files.read(&tree(from), &[]).await?, files.write(&tree(to)).await?);
     while let Some(item) = reader.next().await? {
         let item = match item {
-            Item::Problem(problem) => return Err(Failure(shorten(&format!("cannot read {problem}")))),
-            Item::Entry(entry) if entry.path.is_empty() => Item::Entry(top.get_or_insert(entry).clone()),
+            Item::Problem(problem) => {
+                return Err(Failure(shorten(&format!("cannot read {problem}"))));
+            }
+            Item::Entry(entry) if entry.path.is_empty() => {
+                Item::Entry(top.get_or_insert(entry).clone())
+            }
             item => item,
         };
         writer.send(&item).await?;

@@ -95,8 +95,28 @@ impl Access {
         Ok(Self { url, login: login(keyring, &secret)?, template, branches })
     }
 
-    /// Returns the right of a space's owner to read a repository. It is never for a request of the space.
-    pub(super) fn of_owner(keyring: &Keyring, space: &Space, url: &Url) -> Result<Self, String> {
+    /// Returns the right of a review to read a repository. It is never for a request of the space.
+    ///
+    /// `user` is the one whose confined token has used the repository, if any. While she owns the space, her review does
+    /// not depend on that token.
+    pub(super) fn of_review(
+        keyring: &Keyring,
+        space: &Doc<Space>,
+        url: &Url,
+        user: Option<Id<User>>,
+    ) -> Result<Self, String> {
+        match Self::of(keyring, space.id(), url) {
+            Err(_) if user == Some(space.owner()) => Self::of_owner(keyring, space, url),
+            // The gate's reasons are advice for git in the space, and would not help here.
+            Err(_) if user.is_some() => {
+                Err("the space has changed its owner since the push; check with `knot space fetch`"
+                    .to_owned())
+            }
+            access => access,
+        }
+    }
+
+    fn of_owner(keyring: &Keyring, space: &Space, url: &Url) -> Result<Self, String> {
         let (replica, owner) = (keyring.replica(), space.owner());
         if replica.get(owner).is_none_or(|user| !user.disabled.is_empty()) {
             return Err(

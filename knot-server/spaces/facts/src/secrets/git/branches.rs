@@ -36,17 +36,7 @@ pub async fn branches(
     url: &Url,
     pusher: Option<Id<User>>,
 ) -> Result<Branches, String> {
-    let access = match Access::of(keyring, space.id(), url) {
-        Err(_) if pusher == Some(space.owner()) => Access::of_owner(keyring, space, url)?,
-        // The gate's reasons are advice for git in the space, and would not help here.
-        Err(_) if pusher.is_some() => {
-            return Err(
-                "the space has changed its owner since the push; check with `knot space fetch`"
-                    .to_owned(),
-            );
-        }
-        access => access?,
-    };
+    let access = Access::of_review(keyring, space, url, pusher)?;
     let listed = timeout(TIME_LIMIT, list(&access)).await;
     let listed = listed.map_err(|_| "the git host has not answered in time: try again")?;
     listed.map_err(|Refusal(_, why)| why)

@@ -6,20 +6,12 @@
 //! Each change of a ref and each upload is an event. Downloads are summed. A connection records any other read, and any
 //! other refusal, only once.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    mem,
-};
+use std::{collections::HashSet, mem};
 
 use knot_core::agent::gate_events::{Event, PushOutcome};
 use parking_lot::Mutex;
 
-use super::{
-    Recorder,
-    advertised::{Accepted, Advertised},
-    commands::Command,
-    offers::Object,
-};
+use super::{Recorder, commands::Command, offers::Object};
 
 /// Maximum number of events that one connection remembers.
 const MAX_SEEN: usize = 16;
@@ -42,27 +34,9 @@ pub(super) enum Subject {
     Upload(Object),
 }
 
-impl Subject {
-    /// Returns the new commit of each branch that the git host has accepted.
-    fn accepted(&self) -> BTreeMap<String, String> {
-        let mut commits = BTreeMap::new();
-        let Self::Push(commands) = self else { return commits };
-        for (Command { name, new, .. }, outcome) in commands {
-            if let Some(branch) = name.strip_prefix("refs/heads/")
-                && matches!(outcome, PushOutcome::Accepted)
-                && new.bytes().any(|digit| digit != b'0')
-            {
-                commits.insert(branch.to_owned(), new.clone());
-            }
-        }
-        commits
-    }
-}
-
 /// The record of one connection.
 pub(super) struct Log {
     recorder: Recorder,
-    pub(super) advertised: Advertised,
     seen: Mutex<HashSet<Event>>,
     /// The repository and the number of the downloads that are not recorded yet.
     downloads: Mutex<Option<(String, u64)>>,
@@ -70,12 +44,7 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn new(recorder: Recorder) -> Self {
-        Self {
-            recorder,
-            advertised: Advertised::default(),
-            seen: Mutex::default(),
-            downloads: Mutex::default(),
-        }
+        Self { recorder, seen: Mutex::default(), downloads: Mutex::default() }
     }
 
     fn count_download(&self, repository: &str) {
@@ -123,19 +92,6 @@ pub(super) struct Entry<'a> {
 impl<'a> Entry<'a> {
     pub(super) fn new(log: &'a Log, repository: String) -> Self {
         Self { log, repository, subject: Subject::Read, result: None }
-    }
-
-    /// Records the request. If it has pushed new commits, waits for the [recorder](Recorder::after_push()).
-    pub(super) async fn finish(self) {
-        let (log, commits) = (self.log, self.subject.accepted());
-        if let Some(hold) = &log.recorder.after_push
-            && !commits.is_empty()
-        {
-            let repository = self.repository.clone();
-            drop(self);
-            let before = log.advertised.take(&repository);
-            hold(repository, Accepted { commits, before }).await;
-        }
     }
 }
 

@@ -15,9 +15,7 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, Error, Instance, InstanceSpec, Mount, Progress, ServiceSpec, Services};
-use knot_facts::{
-    failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id,
-};
+use knot_facts::{failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id};
 
 use super::{
     Dependencies, Starter, Startup, State,
@@ -137,7 +135,8 @@ impl<'a> Restarter<'a> {
             return Ok(outcome());
         }
         let mut asides = BTreeMap::new();
-        if let Err(Failure(why)) = self.empty(space, engine, &startup, &emptied, &mut asides).await {
+        if let Err(Failure(why)) = self.empty(space, engine, &startup, &emptied, &mut asides).await
+        {
             refuse(format!("emptying its volumes failed: {why}"));
         }
         // The documents know each exchange of files, also one that a crash has interrupted.
@@ -153,7 +152,9 @@ impl<'a> Restarter<'a> {
         if !asides.is_empty()
             && let Err(error) = engine.remove_named_services(self.instance, &group).await
         {
-            refuse(format!("its volumes are empty, but its container is not new: {error}; empty them again"));
+            refuse(format!(
+                "its volumes are empty, but its container is not new: {error}; empty them again"
+            ));
         }
         reporter.update_service(name, |own| own.emptied = asides);
         let announced = starter.start_again(&group).await;

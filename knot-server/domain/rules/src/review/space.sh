@@ -1,27 +1,15 @@
-#!/bin/sh
-# Prints changes for a review. It runs in a space, and leaves the checkout's refs, index and files as they are.
+# shellcheck shell=sh disable=SC2034
+# Follows `compare.sh`, in a space. It leaves the checkout's refs, index and files as they are.
 #
 #   branch URL COMMIT TARGET GUESS [URL...]   What merging COMMIT into TARGET would change. The other repositories
 #                                             may have the commits of submodules.
-#   pushed COMMIT TARGET GUESS                The same from the clone that has COMMIT, without a request to a host.
-#   default COMMIT                            Only the ref of that clone's default branch.
 #   unpushed URL TARGET GUESS [URL COMMIT]... The difference between the files and the newest of these commits.
 #   since COMMIT                              The difference between the files and a commit.
 #
-# GUESS is a ref of the checkout, which takes the place of a TARGET that is empty or out of reach. The TARGET
-# `none` has no files.
-#
-# The output is that of `git diff`, and lines that begin with `#`: `#base COMMIT`, `#guessed`, `#note SENTENCE`, and
-# `#submodules` before the changes inside submodules.
+# GUESS is a ref of the checkout, which takes the place of a TARGET that is empty or out of reach.
 #
 # Commits are compared in a new, bare repository that only borrows objects. So no ref, replacement, graft, attribute
 # or setting of the space changes a diff.
-set -uf
-MAX_DEPTH=8
-MAX_MIB=8
-
-# A run that is killed at its time limit leaves its directory.
-find "${TMPDIR:-/tmp}/" -maxdepth 1 -name 'knot-review.*' -mmin +5 -exec rm -rf {} + 2>/dev/null
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/knot-review.XXXXXX") || exit
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 1' HUP PIPE TERM
@@ -35,18 +23,11 @@ theirs() {
 
 ours() {
     env -i PATH="$PATH" GIT_CONFIG_NOSYSTEM=1 GIT_DEFAULT_HASH="$format" git -c core.commitGraph=false \
-        -c core.quotePath=false -c core.bigFileThreshold=${MAX_MIB}m --literal-pathspecs --git-dir "$scratch/git" "$@"
+        -c core.quotePath=false -c core.bigFileThreshold="${MAX_MIB}m" --literal-pathspecs --git-dir "$scratch/git" "$@"
 }
-
-note() { printf '#note %s\n' "$*"; }
 
 # Passes on the first notes, and says that there are more.
 few() { sed -n '1,20p; 21s/.*/#note More is left out for the same reason./p'; }
-
-fail() {
-    printf '%s\n' "$*" >&2
-    exit 1
-}
 
 # Lists the submodules and the nested repositories in the repository of the current directory.
 children() {
@@ -60,7 +41,7 @@ is_repository() { [ ! -L "./$1" ] && [ -e "./$1/.git" ]; }
 
 # Borrows the objects of the repository in the current directory, and of those below it. $1 is the depth.
 borrow() (
-    objects=$(theirs rev-parse --git-path objects) && [ "$1" -le $MAX_DEPTH ] || exit 0
+    objects=$(theirs rev-parse --git-path objects) && [ "$1" -le "$MAX_DEPTH" ] || exit 0
     (cd "$objects" && pwd) >>"$scratch/git/objects/info/alternates"
     cat "$(theirs rev-parse --git-path shallow)" >>"$scratch/shallow"
     children | while IFS= read -r path; do
@@ -103,98 +84,23 @@ find_target() {
     [ -n "$3" ] && target=$(theirs rev-parse --quiet --verify "$3^{commit}" 2>/dev/null) && echo '#guessed'
 }
 
-# Prints the difference between $1 and $2, with the prefix $3 for each path.
-compare() { ours diff --src-prefix="a/$3" --dst-prefix="b/$3" "$1" "$2" --; }
-
-# Lists the submodules that $2 adds or changes: the old commit or an empty tree, the new commit, and the path.
-moved() {
-    ours diff --raw --no-abbrev --no-renames "$1" "$2" -- | while read -r was is old new _ path; do
-        [ "$was" = :160000 ] || old=$nothing
-        [ "$is" != 160000 ] || printf '%s %s %s\n' "$old" "$new" "$path"
-    done
-}
-
 # Finds the commit $1 of a submodule. Its history is not needed.
 find_commit() {
-    [ "$1" = "$nothing" ] || has_commit "$1" && return
+    has_commit "$1" && return
     for url in $others; do obtain "$url" "$1" && return; done
     return 1
 }
 
-# Like `compare`, for the files inside submodules. $4 is the depth.
-submodules() (
-    moved "$1" "$2" | while read -r old new path; do
-        if [ "$4" -lt $MAX_DEPTH ] && find_commit "$old" && find_commit "$new" && compare "$old" "$new" "$3$path/"; then
-            submodules "$old" "$new" "$3$path/" $(($4 + 1))
-        else
-            note "The files of the submodule $3$path are left out: the space cannot read its commits."
-        fi
-    done
-)
-
 branch() {
-    url=$1 commit=$2
+    url=$1 commit=$2 target=$3
     obtain "$url" "$commit" || fail "it lacks the commit or its history, and cannot fetch them$(why)"
-    if [ "$3" = none ]; then
-        base=$nothing
-    elif ! { find_target "$url" "$3" "$4" && has_history "$target"; }; then
+    if [ "$3" != none ] && ! { find_target "$url" "$3" "$4" && has_history "$target"; }; then
         [ -n "$3" ] || fail "it has nothing to compare with, because the git host has not named the target's commit"
         fail "it lacks the target branch or its history, and cannot fetch them$(why)"
-    elif base=$(ours merge-base "$target" "$commit"); then
-        echo "#base $base"
-        # A merge that drops one side's changes leaves no trace in the diff against the other side.
-        [ "$(ours merge-base --all "$target" "$commit")" = "$base" ] ||
-            note "The branch has several merge bases, so a merge can change more than this diff shows. Ask for a rebase."
-    else
-        base=$target
-        note "The branch shares no history with its target, so all their files are compared."
     fi
     shift 4
     others=$*
-    compare "$base" "$commit" "" || exit
-    echo '#submodules'
-    submodules "$base" "$commit" "" 0
-}
-
-# Prints the repository in or below the current directory that has the commit $1. $2 is the depth.
-holder() (
-    if theirs cat-file -e "$1^{commit}"; then pwd && exit; fi
-    [ "$2" -lt $MAX_DEPTH ] || exit
-    children | while IFS= read -r path; do
-        if is_repository "$path"; then (cd "./$path" && holder "$1" $(($2 + 1))); fi
-    done
-) 2>/dev/null
-
-# Changes to the clone that has the commit $1: the checkout, a repository in it, or else one nearby.
-enter_clone() {
-    clone=$(holder "$1" 0 | head -n 1)
-    [ -n "$clone" ] || clone=$(find . .. "${HOME:-.}" -maxdepth 2 -name .git 2>/dev/null | while IFS= read -r path; do
-        (cd "${path%/.git}" && holder "$1" 0)
-    done | head -n 1)
-    [ -n "$clone" ] || fail "it finds no clone with the commit"
-    cd "$clone" || exit
-}
-
-# Lets the history end where a shallow clone has cut it, unless that can hide a better merge base of $1 and $2.
-allow_shallow() {
-    [ -s "$scratch/shallow" ] || return 0
-    has_history "$1" && { [ "$2" = none ] || has_history "$2"; } && return
-    cp "$scratch/shallow" "$scratch/git/shallow"
-    [ "$2" != none ] || return 0
-    base=$(ours merge-base "$1" "$2") && ! ours rev-list "$1" "$2" --not "$base" -- | grep -qxFf "$scratch/shallow"
-}
-
-# An earlier commit of the target has the same merge base, if the later ones contain no further part of the branch.
-pushed() {
-    target=$2
-    if [ "$2" != none ] && ! has_commit "$2"; then
-        target=$(theirs rev-parse --quiet --verify "$3^{commit}") || fail "it has no copy of the target branch"
-        note "This diff is against $target, the space's own copy of the target, which its programs can change." \
-            "${2:+The target had already moved to $2, which the space lacked. }If the target was rewritten, or" \
-            "contains more of the branch than that copy, a merge changes something else. Check with \`knot space fetch\`."
-    fi
-    allow_shallow "$1" "$target" || fail "its clone is too shallow to find the merge base"
-    branch "" "$1" "$target" ""
+    proposal "$commit" "$target"
 }
 
 # Prints the newest ancestor of HEAD that is in the history of a known commit, or else an empty tree.
@@ -266,7 +172,7 @@ files() (
     [ "$mode" = since ] || name_other_work "$2"
     changed=$(moved "$1" "$tree" | cut -d ' ' -f 3-)
     children | while IFS= read -r path; do
-        if is_repository "$path" && [ "$3" -lt $MAX_DEPTH ]; then
+        if is_repository "$path" && [ "$3" -lt "$MAX_DEPTH" ]; then
             old=$(ours ls-tree "$1" -- "$path" | sed -n 's/^160000 commit \([0-9a-f]*\).*/\1/p')
             (
                 cd "./$path" && [ -z "$(theirs rev-parse --show-prefix 2>&1)" ] || exit
@@ -295,24 +201,12 @@ unpushed() {
 
 mode=$1 known='' format=sha1
 shift
-if [ "$mode" = pushed ] || [ "$mode" = default ]; then
-    # Even a partial clone then fetches nothing.
-    export GIT_ALLOW_PROTOCOL=none
-    enter_clone "$1"
+if [ "$mode" = branch ]; then
+    [ ${#2} != 64 ] || format=sha256
+    prepare
+    branch "$@"
+    exit
 fi
-case $mode in
-    default)
-        theirs symbolic-ref --quiet refs/remotes/origin/HEAD
-        exit
-        ;;
-    branch | pushed)
-        if [ "$mode" = branch ]; then commit=$2; else commit=$1; fi
-        [ ${#commit} != 64 ] || format=sha256
-        prepare
-        if [ "$mode" = branch ]; then branch "$@"; else pushed "$@"; fi
-        exit
-        ;;
-esac
 [ "$(theirs rev-parse --show-object-format 2>/dev/null)" != sha256 ] || format=sha256
 prepare
 [ -n "$top" ] || fail "git finds no checkout: $(theirs rev-parse --show-toplevel 2>&1 | head -n 1)"

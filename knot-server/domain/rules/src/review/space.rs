@@ -1,4 +1,4 @@
-//! Asks a space for changes, with the script `changes.sh`. The answer is the output of a program that may be hostile.
+//! Asks a space for changes, with the script `space.sh`. The answer is the output of a program that may be hostile.
 //!
 //! Each question is a command of its own, with its own limits, so that a failure hides no other answer. None starts the space.
 
@@ -21,9 +21,9 @@ use tokio::time::timeout;
 
 use super::output::Output;
 
-const SCRIPT: &str = include_str!("changes.sh");
+const SCRIPT: &str = concat!(include_str!("compare.sh"), include_str!("space.sh"));
 /// The size from which further messages of git are dropped, in bytes.
-const MAX_ERRORS: usize = 4 << 10;
+pub(super) const MAX_ERRORS: usize = 4 << 10;
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The way into a space.
@@ -38,15 +38,13 @@ pub(super) struct Asker<'a> {
 }
 
 impl<'a> Asker<'a> {
-    /// Without a caller, the server asks for itself.
     pub(super) async fn new(
         app: &'a App,
-        caller: Option<&Caller>,
+        caller: &Caller,
         space: &Doc<Space>,
         mask: &'a Mask,
     ) -> Self {
-        let is_owner = caller.is_some_and(|caller| caller.user == space.owner());
-        let remedy = match is_owner && has_checkout(app, space) {
+        let remedy = match caller.user == space.owner() && has_checkout(app, space) {
             true => "`knot space fetch` gets its commits without a start",
             false => "`knot space fetch` gets only its pushed branches",
         };
@@ -68,7 +66,7 @@ impl<'a> Asker<'a> {
     async fn run(&self, arguments: Vec<String>, output: &mut Output<'_>) -> Result<(), String> {
         self.admitted.clone()?;
         if self.app.replica.get(self.space).is_none() {
-            return Err("the space is deleted; undelete it and start it for a new diff".to_owned());
+            return Err("the space is deleted; undelete it and start it".to_owned());
         }
         let mut words = Vec::from(["sh", "-c", SCRIPT, "sh"].map(str::to_owned));
         words.extend(arguments);
@@ -117,10 +115,8 @@ fn has_checkout(app: &App, space: &Doc<Space>) -> bool {
         && workspace.is_some_and(|workspace| workspace.reported.folder.starts_with('/'))
 }
 
-async fn admit(app: &App, caller: Option<&Caller>, space: &Doc<Space>) -> Result<(), String> {
-    if let Some(caller) = caller {
-        Lookup::new(app).check_entry(caller, space).map_err(|problem| problem.detail)?;
-    }
+async fn admit(app: &App, caller: &Caller, space: &Doc<Space>) -> Result<(), String> {
+    Lookup::new(app).check_entry(caller, space).map_err(|problem| problem.detail)?;
     let allowed = access::check_feature(&app.replica, space, Feature::Exec).await;
     allowed.map_err(|disabled| disabled.to_string())
 }

@@ -1,0 +1,60 @@
+# shellcheck shell=sh disable=SC2034,SC2154
+# The part of a review that a space and a server share. The script that follows defines `ours`, which runs git in the
+# repository with the commits; `nothing`, its empty tree; and `find_commit`, which brings in a commit of a submodule.
+#
+# The output is that of `git diff`, and lines that begin with `#`: `#base COMMIT`, `#guessed`, `#note SENTENCE`, and
+# `#submodules` before the changes inside submodules.
+set -uf
+MAX_DEPTH=8
+MAX_MIB=8
+
+# A run that is killed leaves its directory.
+find "${TMPDIR:-/tmp}/" -maxdepth 1 -name 'knot-review.*' -mmin +5 -exec rm -rf {} + 2>/dev/null
+
+note() { printf '#note %s\n' "$*"; }
+
+fail() {
+    printf '%s\n' "$*" >&2
+    exit 1
+}
+
+# Prints the difference between $1 and $2, with the prefix $3 for each path.
+compare() { ours diff --src-prefix="a/$3" --dst-prefix="b/$3" "$1" "$2" --; }
+
+# Lists the submodules that $2 adds or changes: the old commit or an empty tree, the new commit, and the path.
+moved() {
+    ours diff --raw --no-abbrev --no-renames "$1" "$2" -- | while read -r was is old new _ path; do
+        [ "$was" = :160000 ] || old=$nothing
+        [ "$is" != 160000 ] || printf '%s %s %s\n' "$old" "$new" "$path"
+    done
+}
+
+# Like `compare`, for the files inside submodules. $4 is the depth.
+submodules() (
+    moved "$1" "$2" | while read -r old new path; do
+        if [ "$4" -lt $MAX_DEPTH ] && { [ "$old" = "$nothing" ] || find_commit "$old"; } && find_commit "$new" &&
+            compare "$old" "$new" "$3$path/"; then
+            submodules "$old" "$new" "$3$path/" $(($4 + 1))
+        else
+            note "The files of the submodule $3$path are left out: its commits are out of reach."
+        fi
+    done
+)
+
+# Prints what merging the commit $1 into the commit $2 would change. The target `none` has no files.
+proposal() {
+    if [ "$2" = none ]; then
+        base=$nothing
+    elif base=$(ours merge-base "$2" "$1"); then
+        echo "#base $base"
+        # A merge that drops one side's changes leaves no trace in the diff against the other side.
+        [ "$(ours merge-base --all "$2" "$1")" = "$base" ] ||
+            note "The branch has several merge bases, so a merge can change more than this diff shows. Ask for a rebase."
+    else
+        base=$2
+        note "The branch shares no history with its target, so all their files are compared."
+    fi
+    compare "$base" "$1" "" || exit
+    echo '#submodules'
+    submodules "$base" "$1" "" 0
+}

@@ -1,0 +1,120 @@
+//! Compares a branch on this server, with the commits of its git host and the script `server.sh`.
+//!
+//! The machine's git does the work, because only git's own diff equals that of the owner's clone. The commits may be
+//! hostile. So git checks nothing out, has limits, gets no token, and does not run as root.
+
+use std::{
+    env, io,
+    os::unix::fs::chown,
+    path::Path,
+    process::{ExitStatus, Stdio},
+    time::Duration,
+};
+
+use knot_api::review::ReviewChanges;
+use knot_core::{
+    id::Id,
+    model::{Space, User},
+    replica::Doc,
+};
+use knot_facts::{mask::Mask, secrets::git::Relay};
+use knot_input::repository::Url;
+use knot_server_state::app::App;
+use rustix::process::{Pid, Signal, geteuid, kill_process_group};
+use tokio::{
+    io::{AsyncReadExt as _, copy, sink},
+    process::{Child, Command},
+    sync::Semaphore,
+    time::timeout,
+};
+
+use super::{output::Output, space::MAX_ERRORS};
+
+const SCRIPT: &str = concat!(include_str!("compare.sh"), include_str!("server.sh"));
+/// How long one comparison may take, including the wait for its turn.
+const TIME_LIMIT: Duration = Duration::from_secs(25);
+/// The user and the group `nobody`.
+const NOBODY: u32 = 65_534;
+
+/// Limits the number of comparisons that this process runs at once.
+static TURNS: Semaphore = Semaphore::const_new(4);
+
+/// A running script. Dropping it kills all of its programs.
+struct Script(Child);
+
+/// Returns what merging `commit` into `target` would change. Both are in the first repository.
+pub(super) async fn compare(
+    app: &App,
+    space: &Doc<Space>,
+    repositories: Vec<(Url, Id<User>)>,
+    [commit, target]: [&str; 2],
+    mask: &Mask,
+) -> ReviewChanges {
+    let mut output = Output::new(mask);
+    let run = async {
+        let failed = |error: io::Error| format!("running git has failed: {error}");
+        let _turn = TURNS.acquire().await;
+        let relay = Relay::start(app.keys.keyring(), space, repositories).await.map_err(failed)?;
+        // `nobody` may be unable to reach the directory in `TMPDIR`.
+        let home = tempfile::Builder::new().prefix("knot-review.").tempdir_in("/tmp");
+        let home = home.map_err(failed)?;
+        let script = Script::start(home.path(), &relay, [commit, target]).map_err(failed)?;
+        match script.read(&mut output).await.map_err(failed)? {
+            (status, _) if status.success() => Ok(()),
+            (_, errors) => Err(relay.failure().unwrap_or(errors)),
+        }
+    };
+    let ran = timeout(TIME_LIMIT, run).await;
+    let late = |_| Err("fetching the commits has taken too long".to_owned());
+    let mut changes = output.finish(ran.unwrap_or_else(late));
+    changes.is_from_host = true;
+    changes
+}
+
+impl Script {
+    fn start(home: &Path, relay: &Relay, commits: [&str; 2]) -> io::Result<Self> {
+        let mut command = Command::new("sh");
+        command.args(["-c", SCRIPT, "sh"]).args(commits).args(relay.urls());
+        command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path))).env("HOME", home);
+        // Other users can read arguments.
+        command.env("GIT_CONFIG_PARAMETERS", format!("'http.extraHeader={}'", relay.header()));
+        command.envs([("GIT_CONFIG_NOSYSTEM", "1"), ("GIT_ALLOW_PROTOCOL", "http")]);
+        // The root of a user namespace may have no other user.
+        if geteuid().is_root() && chown(home, Some(NOBODY), Some(NOBODY)).is_ok() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.current_dir(home).process_group(0).spawn().map(Self)
+    }
+
+    /// Reads the diff. Returns the script's status, and its last message.
+    async fn read(mut self, output: &mut Output<'_>) -> io::Result<(ExitStatus, String)> {
+        let pipes = self.0.stdout.take().zip(self.0.stderr.take());
+        let (mut stdout, mut stderr) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
+        let (mut buffer, mut errors) = (vec![0; 64 << 10], Vec::new());
+        let diff = async {
+            loop {
+                let count = stdout.read(&mut buffer).await?;
+                let Some(bytes) = buffer.get(..count).filter(|_| count > 0) else { return Ok(()) };
+                output.add(bytes).map_err(io::Error::other)?;
+            }
+        };
+        let messages = async {
+            (&mut stderr).take(MAX_ERRORS as u64).read_to_end(&mut errors).await?;
+            copy(&mut stderr, &mut sink()).await
+        };
+        tokio::try_join!(diff, messages)?;
+        let (status, errors) = (self.0.wait().await?, String::from_utf8_lossy(&errors));
+        let last = errors.trim().lines().next_back();
+        Ok((status, last.map_or_else(|| format!("git has ended with {status}"), str::to_owned)))
+    }
+}
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        // Until its end is read, no other process can have the id.
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            kill_process_group(group, Signal::KILL).ok();
+        }
+    }
+}

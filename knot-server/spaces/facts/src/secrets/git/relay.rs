@@ -1,0 +1,183 @@
+//! Lets this server's own git fetch the repositories of a space, on behalf of a review.
+//!
+//! git gets neither a token nor a host's address. Its requests pass the same checks as those of the gate, and cannot push.
+
+use std::{
+    convert::Infallible,
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use http_body_util::BodyExt as _;
+use hyper::{
+    Request, Response,
+    body::{Frame, Incoming},
+    header::AUTHORIZATION,
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use knot_core::{
+    id::Id,
+    model::{Space, User},
+    replica::Doc,
+    secrets::Keyring,
+};
+use knot_input::repository::Url;
+use parking_lot::Mutex;
+use reqwest::Body;
+use sha2::{Digest as _, Sha256};
+use tokio::net::TcpListener;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use uuid::Uuid;
+
+use super::{
+    access::Access,
+    exchange::{MAX_BUFFER, fetch, list_refs, refuse},
+    host::{Hosts, Refusal},
+    route::UPLOAD_PACK,
+};
+
+/// Maximum size of all that one relay passes on, in MiB.
+const MAX_MIB: usize = 256;
+/// Maximum number of connections that one relay serves at once.
+const MAX_CONNECTIONS: usize = 8;
+
+/// An HTTP server on the loopback interface. It ends when this is dropped.
+#[doc(hidden)]
+pub struct Relay {
+    address: SocketAddr,
+    shared: Arc<Shared>,
+    _end: DropGuard,
+}
+
+struct Shared {
+    keyring: Keyring,
+    space: Doc<Space>,
+    repositories: Vec<(Url, Id<User>)>,
+    /// The value of `Authorization`. Other users of the machine can connect too.
+    secret: String,
+    hosts: Hosts,
+    bytes: AtomicUsize,
+    failure: Mutex<Option<String>>,
+    end: CancellationToken,
+}
+
+impl Relay {
+    /// Serves these repositories. Each has the user whose confined token has used it, as for [`branches`](super::branches()).
+    ///
+    /// # Errors
+    /// The server cannot listen on the loopback interface.
+    pub async fn start(
+        keyring: &Keyring,
+        space: &Doc<Space>,
+        repositories: Vec<(Url, Id<User>)>,
+    ) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let (address, end) = (listener.local_addr()?, CancellationToken::new());
+        let shared = Arc::new(Shared {
+            keyring: keyring.clone(),
+            space: space.clone(),
+            repositories,
+            secret: format!("Bearer {}", Uuid::new_v4()),
+            hosts: Hosts::default(),
+            bytes: AtomicUsize::new(0),
+            failure: Mutex::default(),
+            end: end.clone(),
+        });
+        tokio::spawn(end.clone().run_until_cancelled_owned(Arc::clone(&shared).serve(listener)));
+        Ok(Self { address, shared, _end: end.drop_guard() })
+    }
+
+    /// Returns the addresses for git, in the order of the repositories.
+    pub fn urls(&self) -> impl Iterator<Item = String> {
+        (0..self.shared.repositories.len()).map(|index| format!("http://{}/{index}", self.address))
+    }
+
+    /// Returns the header that each request needs.
+    pub fn header(&self) -> String {
+        format!("{AUTHORIZATION}: {}", self.shared.secret)
+    }
+
+    /// Returns the reason for the last request that has failed, for users.
+    pub fn failure(&self) -> Option<String> {
+        self.shared.failure.lock().clone()
+    }
+}
+
+impl Shared {
+    async fn serve(self: Arc<Self>, listener: TcpListener) {
+        let mut connections = FuturesUnordered::<BoxFuture<'static, hyper::Result<()>>>::new();
+        loop {
+            tokio::select! {
+                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
+                    let Ok((stream, _)) = accepted else { return };
+                    stream.set_nodelay(true).ok();
+                    let shared = Arc::clone(&self);
+                    let service = service_fn(move |request| Arc::clone(&shared).respond(request));
+                    let mut builder = http1::Builder::new();
+                    builder.timer(TokioTimer::new()).max_buf_size(MAX_BUFFER);
+                    connections.push(Box::pin(builder.serve_connection(TokioIo::new(stream), service)));
+                }
+                Some(_) = connections.next() => {}
+            }
+        }
+    }
+
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        Box::pin(async move {
+            // The time of a comparison of hashes tells nothing about the secret.
+            let sent = request.headers().get(AUTHORIZATION).map(Sha256::digest);
+            if sent != Some(Sha256::digest(&self.secret)) {
+                return Ok(refuse(
+                    Refusal::denied("only this server's git may use this port"),
+                    false,
+                ));
+            }
+            Ok(match self.pass_on(request).await {
+                Ok(response) => response.map(|body| self.counted(body)),
+                Err(refusal) => {
+                    *self.failure.lock() = Some(refusal.1.clone());
+                    refuse(refusal, false)
+                }
+            })
+        })
+    }
+
+    async fn pass_on(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+        let (head, body) = request.into_parts();
+        let unknown = || Refusal::denied("a review only fetches");
+        let (index, path) =
+            head.uri.path().trim_start_matches('/').split_once('/').ok_or_else(unknown)?;
+        let found = index.parse().ok().and_then(|index: usize| self.repositories.get(index));
+        let (url, user) = found.ok_or_else(unknown)?;
+        let access = Access::of_review(&self.keyring, &self.space, url, Some(*user));
+        let access = access.map_err(Refusal::denied)?;
+        match path {
+            "info/refs" => list_refs(&self.hosts, &access, UPLOAD_PACK, &head.headers).await,
+            UPLOAD_PACK => fetch(&self.hosts, &access, &head.headers, body).await,
+            _ => Err(unknown()),
+        }
+    }
+
+    /// Returns a body with the same bytes, which ends the relay at its limit.
+    fn counted(self: Arc<Self>, body: Body) -> Body {
+        Body::wrap(body.map_frame(move |frame: Frame<Bytes>| {
+            let size = frame.data_ref().map_or(0, Bytes::len);
+            if self.bytes.fetch_add(size, Ordering::Relaxed) > MAX_MIB << 20 {
+                *self.failure.lock() = Some(format!("it would need more than {MAX_MIB} MiB"));
+                self.end.cancel();
+            }
+            frame
+        }))
+    }
+}
