@@ -32,7 +32,9 @@ use super::time::{age, format_duration};
 use super::wait::{Expectation, Goal, cause_without, linger, outcome};
 use knot_api::ports::Ports;
 use knot_api::routes::{self, Entry};
-use knot_api::{CopySpace, CreateSpace, Desired, Observed, SetParameters, Space, Spaces};
+use knot_api::{
+    CopySpace, CreateSpace, Desired, NoticeTopic, Observed, SetParameters, Space, Spaces,
+};
 
 /// The state of a space that runs, but not as its repository or its template describes.
 const SETUP_FAILED: &str = "set-up failed";
@@ -310,10 +312,14 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
             ("Since", space.since.as_deref().map(ago).unwrap_or_default().into()),
             (
                 "Cause",
-                Cell::coloured(cause_without(&space, &space.rebuild_notices), cause_colour(&space)),
+                Cell::coloured(
+                    cause_without(&space, &[NoticeTopic::Rebuild]),
+                    cause_colour(&space),
+                ),
             ),
         ];
-        pairs.extend(space.rebuild_notices.iter().map(|text| ("Notice", text.clone().into())));
+        let notices = space.notices.iter().filter(|one| one.topic == NoticeTopic::Rebuild);
+        pairs.extend(notices.map(|one| ("Notice", one.message.clone().into())));
         pairs.extend([
             ("Delayed", space.setback.clone().unwrap_or_default().into()),
             ("Health", health(&space)),

@@ -8,7 +8,7 @@ pub(crate) use self::follow::outcome;
 pub(crate) use self::service::service_of;
 pub(crate) use self::setup::{check_setup, is_unfinished, linger};
 use super::failure::Failure;
-use knot_api::{Desired, Observed, RestartRefusal, Setup, Space};
+use knot_api::{Desired, NoticeTopic, Observed, RestartRefusal, Setup, Space};
 
 /// The outcome to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,8 +188,8 @@ impl Expectation {
         if let Some(step) = step.filter(|_| is_being_set_up(space)) {
             return format!("{state}, {}", step.name);
         }
-        let notices = [space.rebuild_notices.as_slice(), space.volume_notices.as_slice()].concat();
-        let cause = Some(cause_without(space, &notices)).filter(|rest| !rest.is_empty());
+        let cause = cause_without(space, &[NoticeTopic::Rebuild, NoticeTopic::Volume]);
+        let cause = Some(cause).filter(|rest| !rest.is_empty());
         match (space.observed, &cause) {
             (Observed::Unreachable, _) => {
                 format!("its server {} cannot be reached; waiting", space.home)
@@ -234,11 +234,11 @@ fn generation(space: &Space) -> Option<(u64, u64)> {
     Some((term.parse().ok()?, number.parse().ok()?))
 }
 
-/// Returns the cause of a space without these notices.
-pub(crate) fn cause_without(space: &Space, notices: &[String]) -> String {
+/// Returns the cause of a space without the notices of these topics.
+pub(crate) fn cause_without(space: &Space, topics: &[NoticeTopic]) -> String {
     let mut rest = format!("; {}; ", space.cause.as_deref().unwrap_or_default());
-    for notice in notices {
-        rest = rest.replacen(&format!("; {notice}; "), "; ", 1);
+    for notice in space.notices.iter().filter(|one| topics.contains(&one.topic)) {
+        rest = rest.replacen(&format!("; {}; ", notice.message), "; ", 1);
     }
     rest.strip_prefix("; ").and_then(|rest| rest.strip_suffix("; ")).unwrap_or_default().to_owned()
 }
@@ -265,8 +265,7 @@ mod tests {
             observed,
             enterable: false,
             cause: None,
-            rebuild_notices: Vec::new(),
-            volume_notices: Vec::new(),
+            notices: Vec::new(),
             health: None,
             since: Some(text("2026-11-22T14:39:05Z")),
             generation: generation.map(text),
@@ -396,8 +395,12 @@ mod tests {
     #[test]
     fn progress_leaves_out_the_notices_about_files() {
         let mut space = space(Desired::Stopped, Observed::Stopping, None);
-        space.rebuild_notices = vec!["reset".to_owned()];
-        space.volume_notices = vec!["old".to_owned()];
+        let notices = serde_json::json!([
+            {"topic": "rebuild", "message": "reset"},
+            {"topic": "volume", "message": "old"},
+            {"topic": "newer", "message": "slow"},
+        ]);
+        space.notices = serde_json::from_value(notices).unwrap();
         for (cause, message) in [("reset; old", "stopping"), ("slow; old", "stopping, slow")] {
             space.cause = Some(cause.to_owned());
             assert_eq!(Expectation::new(Goal::Stopped, None).message(&space), message);

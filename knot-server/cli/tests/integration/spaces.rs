@@ -24,14 +24,16 @@ fn a_failed_set_up_exits_with_1_and_still_prints_the_space() {
 
 #[test]
 fn each_notice_of_a_rebuild_has_its_own_line_and_is_not_a_cause() {
-    for (cause, notices, expected) in [
-        ("reset; old", json!(["reset", "old"]), vec!["Notice: reset", "Notice: old"]),
-        ("it failed; old; lost", json!(["old"]), vec!["Cause: it failed; lost", "Notice: old"]),
-        ("reset; the volume old", json!([]), vec!["Cause: reset; the volume old"]),
+    for (cause, topic, notices, expected) in [
+        ("reset; old", "rebuild", vec!["reset", "old"], vec!["Notice: reset", "Notice: old"]),
+        ("failed; old; lost", "rebuild", vec!["old"], vec!["Cause: failed; lost", "Notice: old"]),
+        ("reset; old", "volume", vec!["old"], vec!["Cause: reset; old"]),
+        ("reset; old", "newer", vec!["old"], vec!["Cause: reset; old"]),
     ] {
         let mut state = space("running", "running", "1.3");
         state["cause"] = json!(cause);
-        state["rebuild_notices"] = notices;
+        state["notices"] =
+            notices.iter().map(|text| json!({"topic": topic, "message": text})).collect();
         let server = TestServer::start(Script::states(&[state]));
         let (_, output, errors) = run(knot(&server, &["space", "show", "dev"]));
         let lines =

@@ -108,12 +108,9 @@ pub struct Space {
     pub enterable: bool,
     /// The reason for the observed state, if there is one. Always set if the state is `failed`.
     pub cause: Option<String>,
-    /// The parts of `cause` that say where the files of a rebuilt space are now. They report no failure.
+    /// The parts of `cause` that say where its files are. They report no failure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub rebuild_notices: Vec<String>,
-    /// The parts of `cause` about unused, new and emptied volumes, also if the space was never rebuilt.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub volume_notices: Vec<String>,
+    pub notices: Vec<Notice>,
     /// When the space entered the observed state.
     pub since: Option<String>,
     /// The result of its health check; null if it has none.
@@ -293,6 +290,31 @@ impl Space {
         }
         warnings
     }
+}
+
+/// A part of the `cause` of a space.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Notice {
+    /// The topic: `rebuild` for the systems and volumes of a space that has been rebuilt, and otherwise `volume`.
+    pub topic: NoticeTopic,
+    /// The message, as `cause` has it.
+    pub message: String,
+}
+
+/// The topic of a notice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum NoticeTopic {
+    /// A reset system, or an unused, new or emptied volume, of a space that has been rebuilt.
+    Rebuild,
+    /// An unused, new or emptied volume of a space that was never rebuilt.
+    Volume,
+    /// A topic from a newer version of knot.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// How a server reaches the agent of a space.

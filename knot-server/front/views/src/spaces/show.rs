@@ -117,8 +117,7 @@ pub(super) fn show(context: SpaceContext<'_>) -> Space {
         observed,
         enterable,
         cause,
-        rebuild_notices: cause::rebuild_notices(space, status),
-        volume_notices: cause::volume_notices(status),
+        notices: cause::notices(space, status),
         since: since.map(|since| since.to_string()),
         health: started.and_then(|status| status.health.as_ref()).map(|health| Health {
             healthy: health.healthy,

@@ -1,10 +1,10 @@
 //! The message about a space: the most urgent news, and the warnings that no news may hide.
 
-use knot_api::Observed;
+use knot_api::{Notice, NoticeTopic, Observed};
 use knot_core::{
     generation::Generation,
     id::Id,
-    model::{self, NodeTrouble, NoticeTopic, ServerStatus, SpaceStatus},
+    model::{self, NodeTrouble, ServerStatus, SpaceStatus},
 };
 use knot_engine::Platform;
 use knot_server_state::app::{Reachability, agent_stream::missing_agent};
@@ -37,28 +37,24 @@ pub(super) fn of(context: &SpaceContext<'_>, home: &str, observed: Observed) -> 
     stale_data.or(on_node).and_then(warned).or(reported)
 }
 
-/// Returns the parts of that message about reset systems and changed volumes, if the space has been rebuilt.
-pub(super) fn rebuild_notices(space: &model::Space, status: Option<&SpaceStatus>) -> Vec<String> {
+/// Returns the parts of that message about changed volumes, and about reset systems if the space has been rebuilt.
+pub(super) fn notices(space: &model::Space, status: Option<&SpaceStatus>) -> Vec<Notice> {
+    use model::NoticeTopic::{SystemReset, VolumeHidden};
+    let is_rebuilt = space.rebuild > Generation::default();
     let mut found = Vec::new();
-    let Some(status) = status.filter(|_| space.rebuild > Generation::default()) else {
-        return found;
-    };
-    for notice in &status.notices {
-        if matches!(notice.topic, NoticeTopic::SystemReset | NoticeTopic::VolumeHidden)
-            && !found.contains(&notice.message)
-        {
-            found.push(notice.message.clone());
+    for recorded in status.into_iter().flat_map(|status| &status.notices) {
+        let topic = match recorded.topic {
+            SystemReset | VolumeHidden if is_rebuilt => NoticeTopic::Rebuild,
+            VolumeHidden => NoticeTopic::Volume,
+            _ => continue,
+        };
+        let mut notice = Notice::default();
+        (notice.topic, notice.message) = (topic, recorded.message.clone());
+        if !found.contains(&notice) {
+            found.push(notice);
         }
     }
     found
-}
-
-/// Returns the parts of that message about changed volumes.
-pub(super) fn volume_notices(status: Option<&SpaceStatus>) -> Vec<String> {
-    let all = status.into_iter().flat_map(|status| &status.notices);
-    all.filter(|one| one.topic == NoticeTopic::VolumeHidden)
-        .map(|one| one.message.clone())
-        .collect()
 }
 
 /// Returns the message of a home that is reachable.

@@ -160,7 +160,11 @@ fn an_update_is_available_while_another_config_is_running() {
 
 #[test]
 fn the_notices_of_a_rebuild_are_listed_and_stay_in_the_cause() {
+    use knot_api::NoticeTopic::{Rebuild, Volume};
     use model::NoticeTopic::{FilesUnreadable, SystemReset, VolumeHidden};
+    fn listed(space: &Space) -> Vec<(knot_api::NoticeTopic, &str)> {
+        space.notices.iter().map(|one| (one.topic, one.message.as_str())).collect()
+    }
     let mut fixture = fixture();
     let status = fixture.status.as_mut().unwrap();
     for (topic, text) in [(SystemReset, "reset"), (FilesUnreadable, "lost"), (VolumeHidden, "old")]
@@ -168,11 +172,10 @@ fn the_notices_of_a_rebuild_are_listed_and_stay_in_the_cause() {
         status.notices.push(knot_facts::notices::new(topic, "", text.to_owned()));
     }
     knot_facts::notices::compat::derive_texts(status);
-    assert!(shown(&fixture).rebuild_notices.is_empty());
-    assert_eq!(shown(&fixture).volume_notices, ["old"]);
+    assert_eq!(listed(&shown(&fixture)), [(Volume, "old")]);
     fixture.space.rebuild = Generation { term: 1, n: 1 };
     let space = shown(&fixture);
-    assert_eq!(space.rebuild_notices, ["reset", "old"]);
+    assert_eq!(listed(&space), [(Rebuild, "reset"), (Rebuild, "old")]);
     assert_eq!(space.cause.as_deref(), Some("reset; lost; old"));
 }
 
