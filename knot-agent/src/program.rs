@@ -380,6 +380,14 @@ pub fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
+/// Returns the first program with this name in `directories`.
+pub(crate) fn find_in(
+    directories: impl IntoIterator<Item = impl AsRef<Path>>,
+    name: impl AsRef<Path>,
+) -> Option<PathBuf> {
+    directories.into_iter().map(|at| at.as_ref().join(&name)).find(|file| is_executable(file))
+}
+
 /// Resolves a directory. A relative one begins at `usual`. If it is not there, it begins at `/`, as up to release 0.2.0.
 fn named_directory(
     named: &str,
@@ -420,9 +428,7 @@ fn find(name: &str, environment: &Environment, directory: &Path) -> Result<PathB
         };
     }
     let path = environment.get(OsStr::new("PATH")).cloned().unwrap_or_default();
-    let found = env::split_paths(&path)
-        .map(|entry| directory.join(entry).join(name))
-        .find(|file| !name.is_empty() && is_executable(file));
+    let found = find_in(env::split_paths(&path).map(|entry| directory.join(entry)), name);
     found.ok_or_else(|| Error::NotFound {
         program: name.to_owned(),
         path: path.to_string_lossy().into_owned(),

@@ -21,7 +21,10 @@ use knot_protocol::agent::{
     workspace::{CANNOT_RUN, RESTARTED_PATH},
 };
 
-use crate::{hosts, program::is_executable};
+use crate::{
+    hosts,
+    program::{find_in, is_executable},
+};
 
 /// How long the home may take to start the attendant.
 const HOSTS_LIMIT: Duration = Duration::from_secs(10);
@@ -49,8 +52,7 @@ fn exists(program: &OsStr) -> bool {
     if program.as_encoded_bytes().contains(&b'/') {
         return is_executable(Path::new(program));
     }
-    env::var_os("PATH")
-        .is_none_or(|path| env::split_paths(&path).any(|at| is_executable(&at.join(program))))
+    env::var_os("PATH").is_none_or(|path| find_in(env::split_paths(&path), program).is_some())
 }
 
 /// Waits while the service's own name has the unspecified address. The attendant changes all names at once.

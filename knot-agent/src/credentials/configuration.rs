@@ -224,8 +224,7 @@ impl Settings<'_> {
 
     /// Returns whether the space's git ignores [`SYSTEM_VARIABLE`]. Running git to ask could hang.
     fn has_old_git(&self) -> bool {
-        let mut files = self.path().into_iter().map(|directory| directory.join("git"));
-        let git = files.find(|file| program::is_executable(file));
+        let git = program::find_in(self.path(), "git");
         let git =
             git.filter(|file| fs::metadata(file).is_ok_and(|file| file.len() <= MAX_PROGRAM_SIZE));
         git.and_then(|file| fs::read(file).ok()).is_some_and(|program| {

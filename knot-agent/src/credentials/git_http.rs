@@ -25,7 +25,7 @@ use super::{
     directory::{Directory, for_shell},
     git_gate,
 };
-use crate::program::is_executable;
+use crate::program::{find_in, is_executable};
 
 /// Environment variable with the directory of git's programs. git puts it first in the `PATH` of its children.
 pub(super) const VARIABLE: &str = "GIT_EXEC_PATH";
@@ -179,7 +179,7 @@ fn is_own(directory: &Path) -> bool {
 /// Returns the first program with this name in `path` that is not this one.
 fn find(name: &str, path: &[PathBuf]) -> io::Result<PathBuf> {
     let others = path.iter().filter(|at| at.is_absolute() && !is_own(at));
-    others.map(|at| at.join(name)).find(|file| is_executable(file)).ok_or_else(|| missing(name))
+    find_in(others, name).ok_or_else(|| missing(name))
 }
 
 fn missing(name: &str) -> io::Error {

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use super::{Environment, is_executable};
+use super::{Environment, find_in};
 
 /// Environment variable with the path of the agent's socket. The commands are in the same directory.
 pub(crate) const SOCKET_VARIABLE: &str = "KNOT_SOCKET";
@@ -24,7 +24,7 @@ pub(super) fn add(environment: &mut Environment) {
         [SOCKET_VARIABLE, "PATH", "EDITOR", "BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].map(value);
     let Some(own) = Path::new(&socket).parent() else { return };
     if editor.is_empty() || editor == EDITOR {
-        let exists = |name: &str| env::split_paths(&path).any(|at| is_executable(&at.join(name)));
+        let exists = |name: &str| find_in(env::split_paths(&path), name).is_some();
         match DEFAULT_EDITORS.into_iter().any(exists) {
             true => environment.remove(OsStr::new("EDITOR")),
             false => environment.insert("EDITOR".into(), EDITOR.into()),
