@@ -16,6 +16,7 @@ use super::{
     image::Image,
     labels::{SERVICE, SERVICE_SETTINGS, label},
     stop, supervision,
+    user::UserSpec,
 };
 
 /// The paths that Podman takes for systemd, in addition to each file with that name.
@@ -24,10 +25,13 @@ const SYSTEMD_PATHS: [&str; 3] = ["/sbin/init", "/usr/sbin/init", "/usr/local/sb
 /// Returns the command of a service that is not a system, if the agent's program must begin each of its runs.
 ///
 /// A service with its own address must wait for current host names, and the reports of a supervisor count for one run.
-/// Any other program stays the first one, because a further `exec` would cost it the capabilities of its file.
+/// Any other program stays the first one. So does an unsupervised one that is not root and cannot gain privileges: a
+/// further `exec` would cost it the capabilities of its file. Compose services always have `allow_sudo`.
 pub(super) fn command(spec: &ServiceSpec, image: &Image, is_apart: bool) -> Option<Vec<String>> {
     let program = supervision::command(spec, image);
-    if is_systemd(&program) || !(is_apart || supervision::is_wanted(spec)) {
+    let user = if spec.user.is_empty() { &image.user } else { &spec.user };
+    let keeps_capabilities = spec.container.allow_sudo || UserSpec::new(user).is_root();
+    if is_systemd(&program) || !((is_apart && keeps_capabilities) || supervision::is_wanted(spec)) {
         return None;
     }
     let name = spec.container.own_names.first().filter(|_| is_apart);
@@ -119,6 +123,22 @@ mod tests {
             let found = command(&spec, &image, is_apart);
             assert_eq!(found.is_some(), is_begun, "{line}");
             assert!(found.is_none_or(|all| all[1] == BEGIN_SERVICE && all.ends_with(&words)));
+        }
+    }
+
+    #[test]
+    fn a_program_that_would_lose_the_capabilities_of_its_file_stays_the_first_one() {
+        for (of_image, user, allow_sudo, is_begun) in [
+            ("dns", "", false, false),
+            ("", "53:53", false, false),
+            ("dns", "0", false, true),
+            ("dns", "", true, true),
+        ] {
+            let mut image = Image::new(ImageInspect::default());
+            of_image.clone_into(&mut image.user);
+            let mut spec = ServiceSpec { user: user.to_owned(), ..ServiceSpec::default() };
+            spec.container.allow_sudo = allow_sudo;
+            assert_eq!(command(&spec, &image, true).is_some(), is_begun, "{of_image}, {user}");
         }
     }
 }
