@@ -1,10 +1,6 @@
 //! Operations on services: containers that run next to an instance.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
 use knot_core::agent::{Probe, workspace::ServicePorts};
@@ -82,8 +78,6 @@ pub trait Services: Send + Sync {
     /// Like [`Services::set_hosts`], for services that have just got their own addresses. Also starts the attendant
     /// of each, a process that reports to the instance's agent. Returns their ports, in the same order.
     ///
-    /// A service with a [socket](Neighbour::socket) shares an address. It only gets an attendant, without a port.
-    ///
     /// # Errors
     /// The engine fails.
     fn introduce_services<'a>(
@@ -92,7 +86,7 @@ pub trait Services: Send + Sync {
         services: &'a [(Neighbour, Service)],
     ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
         Box::pin(async move {
-            for (one, _) in services.iter().filter(|(one, _)| one.socket.is_none()) {
+            for (one, _) in services {
                 self.set_hosts(instance, &one.names, one.address).await?;
             }
             Ok(vec![None; services.len()])
@@ -111,6 +105,19 @@ pub trait Services: Send + Sync {
         _hosts: &'a BTreeMap<String, IpAddr>,
     ) -> BoxFuture<'a, Result<Vec<Option<u16>>, Error>> {
         self.introduce_services(instance, services)
+    }
+
+    /// Starts the attendant of a service that shares the address of another container. It listens on the abstract Unix
+    /// `socket`.
+    ///
+    /// # Errors
+    /// The engine fails, or refuses because the service has ended.
+    fn attend_sharer<'a>(
+        &'a self,
+        _service: &'a Service,
+        _socket: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Like [`Services::announce_services`], with the addresses of the services and the numbers of their ports.
@@ -395,8 +402,8 @@ pub struct Neighbourhood {
     /// The service that declares each port, by the first service at its address; that is empty for the instance.
     #[serde(default)]
     pub declared: BTreeMap<String, BTreeMap<u16, String>>,
-    /// The [socket](Neighbour::socket) of each service that shares an address, by the first service at that address,
-    /// and then by its name.
+    /// The [socket](Services::attend_sharer) of each service that shares an address, by the first service at that
+    /// address, and then by its name.
     #[serde(default)]
     pub sharers: BTreeMap<String, BTreeMap<String, String>>,
     /// The names of failed services among the [names](Neighbour::names) of those that run.
@@ -424,22 +431,13 @@ pub struct Neighbour {
     pub names: Vec<String>,
     /// The port of its [attendant](Services::introduce_services).
     pub attendant: Option<u16>,
-    /// The abstract Unix socket for its attendant, if it has the address of another container instead.
-    #[serde(skip)]
-    pub socket: Option<String>,
 }
 
 impl Neighbour {
     /// Returns a neighbour without an attendant.
     #[doc(hidden)]
     pub fn new(name: String, address: IpAddr, names: Vec<String>) -> Self {
-        Self { name, address, names, attendant: None, socket: None }
-    }
-
-    /// Returns a service that shares an address.
-    #[doc(hidden)]
-    pub fn sharer(name: String, socket: String) -> Self {
-        Self { socket: Some(socket), ..Self::new(name, Ipv4Addr::LOCALHOST.into(), Vec::new()) }
+        Self { name, address, names, attendant: None }
     }
 }
 

@@ -42,33 +42,31 @@ impl Docker {
             words.extend(names.iter().map(|name| format!("{name}:{address}")));
         }
         let words = words.join(" ");
-        let is_any_apart = services.iter().any(|(one, _)| one.socket.is_none());
-        let space = if is_any_apart { self.address_of(&instance.id.0).await? } else { None };
-        let space = space.map(|space| space.ip);
+        let space = self.address_of(&instance.id.0).await?.map(|space| space.ip);
         // Of two words with one name, the later one counts.
         let mut all = space.map(|space| host_lines(hosts, space)).unwrap_or_default();
         all.push(words.clone());
         let space = space.map(|space| space.to_string()).unwrap_or_default();
-        let attend = vec![AGENT_PATH.to_owned(), ATTEND.to_owned(), space, all.join(" ")];
+        let attend = [AGENT_PATH.to_owned(), ATTEND.to_owned(), space, all.join(" ")];
         let add = [AGENT_PATH.to_owned(), ADD_HOSTS.to_owned(), words];
         let failed = self.failed("set the names of services");
         let client = self.client().await.map_err(failed)?;
         let mut attended = Vec::new();
-        for (one, service) in services {
-            let command = match &one.socket {
-                Some(socket) => {
-                    vec![AGENT_PATH.to_owned(), ATTEND_SHARER.to_owned(), socket.clone()]
-                }
-                None => attend.clone(),
-            };
-            attended.push(self.attend(&client, &service.id, command));
-        }
-        if !is_any_apart {
-            return Ok(join_all(attended).await);
+        for (_, service) in services {
+            attended.push(self.attend(&client, &service.id, &attend));
         }
         let spread = self.spread_names(&client, instance, &add, services);
         let (ports, spread) = tokio::join!(join_all(attended), spread);
         spread.map(|()| ports).map_err(failed)
+    }
+
+    /// Starts the attendant of a service that shares an address.
+    pub(super) async fn attend_on_socket(&self, id: &str, socket: &str) -> Result<(), Error> {
+        let command = &[AGENT_PATH, ATTEND_SHARER, socket].map(str::to_owned);
+        let started = self.ask("start the attendant of a service", move |client| async move {
+            self.run_as_root(&client, id, command, HOSTS_TIMEOUT).await.map(drop)
+        });
+        started.await
     }
 
     /// Lets names mean an instance's address in that instance.
@@ -132,8 +130,8 @@ impl Docker {
     }
 
     /// Runs the command that starts an attendant, and returns its port. The service may have ended already.
-    async fn attend(&self, client: &Client, id: &str, command: Vec<String>) -> Option<u16> {
-        let output = self.run_as_root(client, id, &command, HOSTS_TIMEOUT).await.ok()?.ok()?;
+    async fn attend(&self, client: &Client, id: &str, command: &[String]) -> Option<u16> {
+        let output = self.run_as_root(client, id, command, HOSTS_TIMEOUT).await.ok()?.ok()?;
         output.lines().find_map(|line| line.parse::<u16>().ok())
     }
 }

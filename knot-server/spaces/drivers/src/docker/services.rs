@@ -266,6 +266,14 @@ impl Services for Docker {
         Box::pin(self.introduce(instance, services, hosts))
     }
 
+    fn attend_sharer<'a>(
+        &'a self,
+        service: &'a Service,
+        socket: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.attend_on_socket(&service.id, socket))
+    }
+
     fn announce_neighbours<'a>(
         &'a self,
         instance: &'a Instance,

@@ -72,8 +72,7 @@ impl Directory<'_> {
 
     /// Starts the attendant of a service that shares an address. Without one, only its declared ports get its name.
     async fn attend_sharer(&self, name: &str, service: &Service) {
-        let sharer = [(Neighbour::sharer(name.to_owned(), self.socket_of(name)), service.clone())];
-        self.engine.introduce_services(self.instance, &sharer).await.ok();
+        self.engine.attend_sharer(service, &self.socket_of(name)).await.ok();
     }
 
     /// Returns the socket of that attendant. With `network: host`, other spaces have the same namespace.
