@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use knot_core::agent::workspace::ServicePorts;
 use knot_engine::{
-    Error, Instance, Neighbour, Neighbourhood, Progress, Readiness, Service, ServiceSpec, Services,
+    Error, Instance, Neighbour, Neighbourhood, Progress, Service, ServiceSpec, Services,
 };
 use knot_facts::failure::Failure;
 
@@ -101,14 +101,15 @@ impl Directory<'_> {
             let mut neighbour = one.clone();
             neighbour.attendant = attendant;
             self.neighbours.push((neighbour, service.clone()));
-            // Without an attendant, the agent would never learn of the end.
-            if attendant.is_none()
-                && matches!(engine.check_service(service).await, Ok(Readiness::Ended(_)))
-            {
-                self.release(&one.name).await;
-            }
         }
         Ok(())
+    }
+
+    /// Returns whether a service should have an address of its own, and has no attendant there.
+    pub(super) fn lacks_attendant(&self, service: &str) -> bool {
+        let is_attended = |one: &Neighbour| one.name == service && one.attendant.is_some();
+        matches!(self.addresses.places.get(service), Some(Place::Own(_)))
+            && !self.neighbours.iter().any(|(one, _)| is_attended(one))
     }
 
     /// Records the address that later services get for these names.

@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::restart::Restarter;
 use super::{
     Setup,
-    addresses::{Addresses, NOWHERE, Place},
+    addresses::{Addresses, NOWHERE},
     directory::Directory,
     inputs::Inputs,
     limits::memory_advice,
@@ -249,21 +249,23 @@ impl Starter<'_> {
             }
         }
         for name in &names {
-            self.fail_without_program(name).await;
+            self.notice_early_end(name).await;
         }
     }
 
-    /// Fails a new service with its own address if its program is missing. The engine does not refuse that start,
-    /// because the agent's program begins it.
-    async fn fail_without_program(&mut self, name: &str) {
-        let has_address = self.directory.neighbours.iter().any(|(one, _)| one.name == name);
-        if let Some(State::Started(service)) = self.states.get(name)
-            && matches!(self.startup.addresses.places.get(name), Some(Place::Own(_)))
-            && !has_address
-            && let Ok(Readiness::Ended(status)) = self.engine.check_service(service).await
-            && status == i32::from(CANNOT_RUN)
+    /// Releases the names of a new service that has ended without an attendant: the agent would never learn of that end.
+    ///
+    /// The service fails if its program is missing. The engine does not refuse that start, because the agent's program
+    /// begins it.
+    async fn notice_early_end(&mut self, name: &str) {
+        if let Some(State::Started(service)) = self.states.get(name).cloned()
+            && self.directory.lacks_attendant(name)
+            && let Ok(Readiness::Ended(status)) = self.engine.check_service(&service).await
         {
-            self.settle(name, service.clone(), false).await;
+            self.directory.release(name).await;
+            if status == i32::from(CANNOT_RUN) {
+                self.fail_after_exit(name, &service, status).await;
+            }
         }
     }
 
@@ -309,10 +311,7 @@ impl Starter<'_> {
                 State::Completed
             }
             Outcome::Reached(Readiness::Ended(status)) => {
-                let output = log_output(self.engine, name, &service.id, self.progress).await;
-                let advice = memory_advice(self.engine, &service.id, Some(status)).await;
-                let why = format!("exited with status {status}{output}");
-                return self.fail(name, &why, advice).await;
+                return self.fail_after_exit(name, &service, status).await;
             }
             Outcome::Reached(_) => {
                 self.progress.line(format!("{name} is ready"));
@@ -388,6 +387,12 @@ impl Starter<'_> {
             () = keeps_ending, if !must_end => Outcome::KeepsEnding,
             () = sleep(limit) => Outcome::Late(limit, printed.lock().take()),
         }
+    }
+
+    async fn fail_after_exit(&mut self, name: &str, service: &Service, status: i32) {
+        let output = log_output(self.engine, name, &service.id, self.progress).await;
+        let advice = memory_advice(self.engine, &service.id, Some(status)).await;
+        self.fail(name, &format!("exited with status {status}{output}"), advice).await;
     }
 
     async fn fail(&mut self, name: &str, why: &str, advice: Option<String>) {
