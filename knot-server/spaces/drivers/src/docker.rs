@@ -47,6 +47,7 @@ mod separation;
 mod service_commands;
 mod service_lists;
 mod service_logs;
+mod service_start;
 mod services;
 mod settings;
 mod shipped;

@@ -8,24 +8,78 @@
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use knot_core::agent::workspace::{BEGIN_SERVICE, RESTARTED_PATH};
-use knot_engine::{Progress, ServiceSpec};
+use knot_engine::{Instance, Progress, ServiceSpec, StartError};
 
 use super::{
-    agent::AGENT_PATH,
+    Docker,
+    agent::{AGENT_PATH, Source},
+    binds::Binds,
+    container::Container,
     engine::{Client, EngineResult, Entry, Kind, failure::engine_message},
     image::Image,
     labels::{SERVICE, SERVICE_SETTINGS, label},
+    names::service_name,
+    ownership::Ownership,
     stop, supervision,
 };
 
 /// The paths that Podman takes for systemd, in addition to each file with that name.
 const SYSTEMD_PATHS: [&str; 3] = ["/sbin/init", "/usr/sbin/init", "/usr/local/sbin/init"];
 
+/// The container that a start needs for a service that is not a system.
+pub(super) struct Wanted<'a> {
+    pub(super) instance: &'a Instance,
+    pub(super) spec: &'a ServiceSpec,
+    pub(super) image: &'a Image,
+    pub(super) container: Container<'a>,
+    /// Whether the service has an address of its own.
+    pub(super) is_apart: bool,
+}
+
+impl Docker {
+    /// Returns the id of the wanted container, with the source of its agent if the container is new. `existing` are the
+    /// services of the instance. The `binds` lose what a reused container already has.
+    pub(super) async fn reuse_or_create(
+        &self,
+        client: &Client,
+        wanted: Wanted<'_>,
+        existing: &[ContainerSummary],
+        binds: &mut Binds,
+        progress: &Progress,
+    ) -> Result<(String, Option<Source>), StartError> {
+        let Wanted { instance, spec, image, mut container, is_apart } = wanted;
+        let failed = self.failed("prepare the service");
+        let command = command(spec, image, is_apart);
+        let needs_mark = command.is_some();
+        if needs_mark {
+            (container.program.entrypoint, container.program.cmd) = (command, Some(Vec::new()));
+        }
+        self.resolve_mount_points(client, image, &mut container.mounts).await.map_err(failed)?;
+        // The volume with the agent does not count: each run of a server has another one.
+        let settings = binds.outline().map(|all| container.service_hash(self.owner, &all));
+        let settings = settings.transpose().map_err(failed)?;
+        let kept = keep_or_remove(client, existing, &spec.name, settings.as_ref());
+        if let Some(id) = kept.await.map_err(failed)? {
+            binds.skip_links();
+            if needs_mark {
+                mark(client, &id, progress).await;
+            }
+            return Ok((id, None));
+        }
+        let agent = self.agent_source(&spec.container, &Ownership::default());
+        container.service_settings = settings;
+        container.mounts.extend(agent.mount(self.owner));
+        let name = service_name(&spec.name, &instance.id.0);
+        let created = container.create(client, self.owner, &name).await;
+        Ok((created.map_err(|failure| self.flavour.create(failure))?, Some(agent)))
+    }
+}
+
 /// Returns the command of a service that is not a system, if the agent's program must begin each of its runs.
 ///
 /// A service with its own address must wait for current host names, and the reports of a supervisor count for one run.
 /// Any other program stays the first one, because a further `exec` would cost it the capabilities of its file.
-pub(super) fn command(spec: &ServiceSpec, image: &Image, is_apart: bool) -> Option<Vec<String>> {
+fn command(spec: &ServiceSpec, image: &Image, is_apart: bool) -> Option<Vec<String>> {
     let program = supervision::command(spec, image);
     if is_systemd(&program) || !(is_apart || supervision::is_wanted(spec)) {
         return None;
@@ -49,7 +103,7 @@ fn is_systemd(command: &[String]) -> bool {
 
 /// Returns the id of a service's container if that can run again with these settings, and otherwise removes it.
 /// `all` are the services of the instance.
-pub(super) async fn keep_or_remove(
+async fn keep_or_remove(
     client: &Client,
     all: &[ContainerSummary],
     name: &str,
@@ -76,7 +130,7 @@ pub(super) async fn keep_or_remove(
 }
 
 /// Tells the first process of a container that it has run before. The service also starts without that.
-pub(super) async fn mark(client: &Client, id: &str, progress: &Progress) {
+async fn mark(client: &Client, id: &str, progress: &Progress) {
     let marked = async {
         // An upload takes twenty times as long as this question.
         match client.kind(id, RESTARTED_PATH).await? {

@@ -13,7 +13,7 @@ use knot_core::agent::{
     workspace::{DEPENDENCIES_PATH, ServicePorts},
 };
 use knot_engine::{
-    Check, CommandStream, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount,
+    CommandStream, Ended, Error, FailedCheck, FailedService, Instance, InstanceSpec, Mount,
     Neighbour, Neighbourhood, NotEntered, Progress, Readiness, Service, ServiceSpec, Services,
     StartError, State,
 };
@@ -23,16 +23,13 @@ use uuid::Uuid;
 use super::{
     Docker,
     addresses::Place,
-    agent::{AGENT_PATH, Source},
+    agent::AGENT_PATH,
     announcement::tell,
-    authorities,
     engine::{Client, EngineResult, exec, failure::is_timeout},
     hosts::hosts_command,
-    image, images,
-    labels::{SERVICE, SERVICE_CONTAINER, SUPERVISED, label},
-    names::{SystemName, service_name},
-    ownership::Ownership,
-    reuse,
+    image,
+    labels::{SERVICE, SUPERVISED, label},
+    names::SystemName,
     service_lists::{of_instance, of_space, running},
     stop, supervision, volume,
 };
@@ -56,112 +53,6 @@ impl Docker {
         let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
         stop_all(client, &ids, grace).await?;
         dismiss_all(client, &ids).await
-    }
-
-    async fn bring_up_service(
-        &self,
-        instance: &Instance,
-        spec: &ServiceSpec,
-        place: Place,
-        progress: &Progress,
-    ) -> Result<Service, StartError> {
-        spec.container.check()?;
-        let failed = self.failed("prepare the service");
-        let client = self.client().await.map_err(failed)?;
-        let dismissed = async {
-            // Other services of the space may start at the same time.
-            let _guard = self.locks.lock(instance.labels.space).await;
-            // The service of a container that has vanished may still use the volumes.
-            let all = of_space(&client, instance.labels.space).await?.into_iter();
-            let (own, old): (Vec<_>, Vec<_>) =
-                all.partition(|one| label(one, SERVICE_CONTAINER) == Some(&instance.id.0));
-            let old = Vec::from_iter(old.into_iter().filter_map(|one| one.id));
-            dismiss_all(&client, &old).await.map(|()| own)
-        };
-        let in_use = async {
-            let details = client.inspect(&instance.id.0).await.ok().flatten();
-            details.as_ref().map(Source::of).filter(|source| *source != Source::Own)
-        };
-        let (dismissed, in_use, image) =
-            tokio::join!(dismissed, in_use, image::ensure(&client, &spec.container, progress));
-        let existing = dismissed.map_err(failed)?;
-        let image = image?;
-        let system = match &spec.container.system {
-            Some(system) => {
-                Some(self.open_system(&client, &spec.container, system, &image, progress).await?)
-            }
-            None => None,
-        };
-        let image = system.as_ref().map_or(image, |system| system.base.clone());
-        let mut container = self.service_container(instance, spec, &image.id);
-        authorities::set_variables(container.program.env.get_or_insert_default(), &image.variables);
-        // A system has the agent anyway, and gets its command at each start.
-        let mut agent =
-            system.is_none().then(|| self.agent_source(&spec.container, &Ownership::default()));
-        let command = reuse::command(spec, &image, matches!(place, Place::Own(_)));
-        let command = command.filter(|_| system.is_none());
-        let needs_mark = command.is_some();
-        if command.is_some() {
-            (container.program.entrypoint, container.program.cmd) = (command, Some(Vec::new()));
-        }
-        let mounts = &mut container.mounts;
-        // Two services may create the same missing source.
-        let guard = self.locks.lock(instance.labels.space).await;
-        let binds = self.prepare_binds(&client, &instance.id.0, spec, &image, mounts, progress);
-        let mut binds = binds.await.map_err(failed)?;
-        drop(guard);
-        self.place_service(&mut container, spec, place);
-        let id = match system {
-            Some(system) => {
-                self.prepare_service_system(&client, system, spec, container, progress).await?
-            }
-            None => {
-                self.resolve_mount_points(&client, &image, &mut container.mounts)
-                    .await
-                    .map_err(failed)?;
-                // The volume with the agent does not count: each run of a server has another one.
-                let settings = binds.outline().map(|all| container.service_hash(self.owner, &all));
-                let settings = settings.transpose().map_err(failed)?;
-                let kept = reuse::keep_or_remove(&client, &existing, &spec.name, settings.as_ref());
-                if let Some(id) = kept.await.map_err(failed)? {
-                    agent = None;
-                    binds.skip_links();
-                    if needs_mark {
-                        reuse::mark(&client, &id, progress).await;
-                    }
-                    id
-                } else {
-                    container.service_settings = settings;
-                    container
-                        .mounts
-                        .extend(agent.as_ref().and_then(|source| source.mount(self.owner)));
-                    let name = service_name(&spec.name, &instance.id.0);
-                    let created = container.create(&client, self.owner, &name).await;
-                    created.map_err(|failure| self.flavour.create(failure))?
-                }
-            }
-        };
-        let started = async {
-            // The volume from which the instance runs its agent is complete, and no operator can prune it.
-            if let Some(source) = agent.as_ref().filter(|_| agent != in_use) {
-                self.install_agent(&client, &id, &image.id, source).await.map_err(failed)?;
-            }
-            authorities::add(&client, &id, &spec.container, progress).await;
-            binds.complete(&client, &instance.id.0, &id, progress).await.map_err(failed)?;
-            client.start(&id).await.map_err(self.failed("start the service"))
-        };
-        if let Err(error) = started.await {
-            if spec.container.system.is_some() {
-                self.take_back_boot(&client, &id).await;
-            }
-            return Err(error.into());
-        }
-        let ports = images::tcp_ports(image.exposed);
-        let check = match &spec.check {
-            Check::Command(words) => words.clone(),
-            Check::OfImage => program_of(image.check),
-        };
-        Ok(Service { id, ports, check })
     }
 
     pub(super) async fn run_as_root(
@@ -511,7 +402,7 @@ async fn stop_all(client: &Client, ids: &[String], grace: Duration) -> EngineRes
 }
 
 /// Dismisses services. Podman refuses to remove one while another has its network, so a failure is retried once.
-async fn dismiss_all(client: &Client, ids: &[String]) -> EngineResult<()> {
+pub(super) async fn dismiss_all(client: &Client, ids: &[String]) -> EngineResult<()> {
     let results = join_all(ids.iter().map(|id| stop::dismiss(client, id))).await;
     for (id, result) in ids.iter().zip(results) {
         if result.is_err() {
@@ -525,15 +416,4 @@ async fn dismiss_all(client: &Client, ids: &[String]) -> EngineResult<()> {
 /// they do a container that has just ended.
 fn is_not_found(status: i64, output: &str) -> bool {
     status == 127 || (status == 126 && output.contains("exec: \""))
-}
-
-/// Returns the program of an image's `HEALTHCHECK`.
-fn program_of(test: Vec<String>) -> Vec<String> {
-    match test.split_first() {
-        Some((kind, words)) if kind == "CMD" => words.to_vec(),
-        Some((kind, words)) if kind == "CMD-SHELL" => {
-            vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
-        }
-        _ => Vec::new(),
-    }
 }
