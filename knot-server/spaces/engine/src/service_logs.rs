@@ -33,7 +33,7 @@ pub trait ServiceLogs: Send + Sync {
     fn last_end<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<String>, Error>>;
 
     /// Returns the records of a container since the start of its instance, optionally only from a second on.
-    /// With `follow`, they continue until the container ends.
+    /// With `follow`, they continue until the container ends. Fails once the instance is gone.
     fn records<'a>(
         &'a self,
         instance: &'a Instance,

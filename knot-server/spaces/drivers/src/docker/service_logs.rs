@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, future::ready};
 
-use bollard::{container::LogOutput, models::ContainerState};
+use bollard::{
+    container::LogOutput,
+    models::{ContainerInspectResponse, ContainerState},
+};
 use futures_util::{StreamExt as _, future::BoxFuture};
 use jiff::Timestamp;
 use knot_engine::{
@@ -13,6 +16,7 @@ use knot_engine::{
 use super::{
     Docker,
     engine::{Failure, Flavour, failure::refusal, state},
+    find,
     labels::{SERVICE, label},
     service_lists::of_instance,
 };
@@ -48,10 +52,10 @@ impl ServiceLogs for Docker {
     ) -> BoxFuture<'a, Result<Records, Error>> {
         let flavour = self.flavour;
         Box::pin(self.ask(READ, move |client| async move {
-            // The container of a system also has the output of earlier generations, which had other secrets.
+            // The container of a system also has the output of other generations, which have other secrets.
             let found = client.inspect(&instance.id.0).await?;
-            let found = found.ok_or_else(|| refusal("the space's container is gone"))?;
-            let start = found.state.and_then(|one| start_of(&one, flavour)).unwrap_or_default();
+            let start = found.and_then(|one| start_of_instance(instance, one, flavour));
+            let start = start.ok_or_else(|| refusal("the space has stopped or restarted"))?;
             let convert = move |output: Result<LogOutput, Failure>| {
                 let record = output.map(|output| record(output, start));
                 ready(record.map_err(|failure| flavour.engine(READ, failure)).transpose())
@@ -60,6 +64,17 @@ impl ServiceLogs for Docker {
             Ok(output.filter_map(convert).boxed())
         }))
     }
+}
+
+/// Like [`start_of`], unless the `container` no longer belongs to the instance: a system passes on to the next generation.
+fn start_of_instance(
+    instance: &Instance,
+    container: ContainerInspectResponse,
+    flavour: Flavour,
+) -> Option<Timestamp> {
+    let start = start_of(container.state.as_ref()?, flavour)?;
+    let current = find::instance(&instance.id.0, container)?;
+    (current.labels.generation == instance.labels.generation).then_some(start)
 }
 
 /// Returns the earliest time that a record from the current run of a space's container can have.
@@ -91,7 +106,43 @@ fn time_of(word: &[u8]) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use bollard::models::ContainerConfig;
+    use knot_core::generation::Generation;
+    use knot_engine::{InstanceId, Labels, Owner};
+    use uuid::Uuid;
+
     use super::*;
+
+    #[test]
+    fn an_instance_has_no_records_once_its_system_has_passed_on() {
+        let labels = Labels {
+            owner: Owner { cluster: Uuid::from_u128(1), home: Uuid::from_u128(2) },
+            space: Uuid::from_u128(3),
+            generation: Generation { term: 1, n: 1 },
+            config_hash: "h".to_owned(),
+        };
+        let config =
+            ContainerConfig { labels: Some(labels.to_map()), ..ContainerConfig::default() };
+        let started_at = Some("1970-01-01T00:01:00Z".to_owned());
+        let run = ContainerState { started_at, ..ContainerState::default() };
+        let instance = Instance { id: InstanceId("x".to_owned()), labels, state: State::Running };
+        let system = format!("/knot-dev.system.{}.1", Uuid::from_u128(4).simple());
+        for (name, expected) in [
+            ("/knot-dev-00000003-1-1".to_owned(), Some(60)),
+            (format!("{system}.1.1.h"), Some(60)),
+            (format!("{system}.1.2.h"), None),
+            (system, None),
+        ] {
+            let container = ContainerInspectResponse {
+                name: Some(name.clone()),
+                config: Some(config.clone()),
+                state: Some(run.clone()),
+                ..ContainerInspectResponse::default()
+            };
+            let start = start_of_instance(&instance, container, Flavour::Docker);
+            assert_eq!(start.map(Timestamp::as_second), expected, "{name}");
+        }
+    }
 
     #[test]
     fn the_times_of_docker_and_of_podman_are_split_off() {
