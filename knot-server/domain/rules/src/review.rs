@@ -20,7 +20,7 @@ mod terminal_end;
 use std::collections::HashSet;
 
 use futures_util::future::join_all;
-use knot_api::review::Review;
+use knot_api::review::{Review, ReviewChanges};
 use knot_backups::volumes::catalogue;
 use knot_core::{
     clock::Timestamp,
@@ -30,7 +30,10 @@ use knot_core::{
     replica::Doc,
     schema::Entity as _,
 };
-use knot_facts::journal::{Kind, Line, review_mask};
+use knot_facts::{
+    journal::{Kind, Line, review_mask},
+    mask::Mask,
+};
 use knot_server_monitoring::activity::notes::note_entry;
 use knot_server_state::{
     access::{
