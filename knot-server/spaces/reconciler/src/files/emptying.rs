@@ -7,7 +7,7 @@
 use std::{mem::take, sync::Arc, time::Duration};
 
 use knot_core::{
-    agent::files::{Entry, Item},
+    agent::files::Item,
     model::{Tree, Volume},
     replica::Doc,
 };
@@ -67,7 +67,7 @@ impl Emptying<'_> {
         let trees = [&own, &copy, &fresh].map(|one| (tree(one), Location::Volume(one.clone())));
         let reservation = context.helpers.reserve(Some(space.id()));
         let files = Files::new(self.storage, reservation, trees.into(), Vec::new()).await?;
-        let top = transfer(&files, &own, &copy, None).await.map_err(|Failure(why)| {
+        transfer(&files, &own, &copy).await.map_err(|Failure(why)| {
             Failure(format!(
                 "the old files cannot be copied: {why}; free disk space, or delete them yourself"
             ))
@@ -77,8 +77,7 @@ impl Emptying<'_> {
         spare.ids.clear();
         self.set_aside(copy.id, fresh.id).await?;
         spare.ids.push(own.id);
-        // Podman gives a new volume to the user of its first container, so the top directory keeps its owner.
-        transfer(&files, &fresh, &own, top).await.map_err(|Failure(why)| {
+        transfer(&files, &fresh, &own).await.map_err(|Failure(why)| {
             Failure(format!("{why}; restart the space, to see the new files in {OTHER_VOLUMES}"))
         })?;
         spare.ids.clear();
@@ -107,31 +106,20 @@ fn tree(volume: &VolumeSpec) -> Tree {
     Tree::Volume(volume.id.to_string())
 }
 
-/// Makes one volume equal to another, and returns its top directory. `top` replaces that of the source.
-async fn transfer(
-    files: &Files,
-    from: &VolumeSpec,
-    to: &VolumeSpec,
-    mut top: Option<Entry>,
-) -> Result<Option<Entry>, Failure> {
+/// Makes one volume equal to another.
+async fn transfer(files: &Files, from: &VolumeSpec, to: &VolumeSpec) -> Result<(), Failure> {
     let (mut reader, mut writer) =
         (files.read(&tree(from), &[]).await?, files.write(&tree(to)).await?);
     while let Some(item) = reader.next().await? {
-        let item = match item {
-            Item::Problem(problem) => {
-                return Err(Failure(shorten(&format!("cannot read {problem}"))));
-            }
-            Item::Entry(entry) if entry.path.is_empty() => {
-                Item::Entry(top.get_or_insert(entry).clone())
-            }
-            item => item,
-        };
+        if let Item::Problem(problem) = &item {
+            return Err(Failure(shorten(&format!("cannot read {problem}"))));
+        }
         writer.send(&item).await?;
     }
     for problem in writer.finish().await? {
         tracing::warn!(volume = %to.id, %problem, "a file has lost its owner or attributes");
     }
-    Ok(top)
+    Ok(())
 }
 
 impl Drop for Spare {
