@@ -143,6 +143,9 @@ pub struct VolumeStatus {
     /// Archived volumes that the engine no longer lists. They count as archived again if they return.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pruned: BTreeSet<String>,
+    /// The ids on the engine that an emptying of the volume has used. The server removes those to which no document leads.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub spare: BTreeSet<String>,
     /// The cause, if creating, resizing or removing the volume failed.
     #[serde(default)]
     pub cause: Option<String>,

@@ -17,11 +17,11 @@ use knot_core::{
     agent::files::{Pulse, Request, Scope, Stamp},
     generation::Generation,
     id::Id,
-    model::{ObservedState, Placement, Space, SpaceStatus, SystemVolume, Tree},
+    model::{ObservedState, Placement, Reattach, Space, SpaceStatus, SystemVolume, Tree, Volume},
     net::Agents,
 };
 use knot_engine::Driver;
-use knot_facts::failure::Failure;
+use knot_facts::{failure::Failure, indexes::volumes_of};
 use quinn::{RecvStream, SendStream};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -76,6 +76,8 @@ pub(crate) struct Files {
     pub(crate) instance: Option<Generation>,
     /// The ids of the trees that only services can write.
     of_services: Vec<Uuid>,
+    /// The result of [`exchanges`] when the files were opened.
+    exchanges: Vec<(Id<Volume>, Reattach)>,
 }
 
 /// Opens the current files of a space on its home. The space may be running, stopped or deleted.
@@ -107,6 +109,7 @@ async fn open_through(
     uses_agent: bool,
 ) -> Result<(Files, Vec<String>), Failure> {
     let storage = Storage::holding(context, id).await?;
+    let exchanges = exchanges(context, id);
     let (trees, lost) = storage.current().await?;
     // A start records its state before it interrupts helpers, so one of the two sees the other.
     let mut reservation = context.helpers.reserve_reader(id).ok_or_else(|| {
@@ -139,7 +142,13 @@ async fn open_through(
     // An agent that leaves its system to a helper is not root, so it cannot read all of a volume either.
     mounted.take_if(|served| system.is_some_and(|system| !served.contains(&system)));
     let files = Files::new(&storage, reservation, trees, mounted.unwrap_or_default()).await?;
-    Ok((Files { instance, of_services, ..files }, lost))
+    Ok((Files { instance, of_services, exchanges, ..files }, lost))
+}
+
+/// Returns the volumes of a space that have got other files. Each emptying changes the result.
+fn exchanges(context: &Context, space: Id<Space>) -> Vec<(Id<Volume>, Reattach)> {
+    let volumes = volumes_of(&context.replica, space).into_iter();
+    volumes.filter_map(|volume| Some((volume.id(), volume.reattach?))).collect()
 }
 
 fn own_system() -> Tree {
@@ -194,8 +203,8 @@ impl Files {
         mounted: Vec<Uuid>,
     ) -> Result<Self, AttemptError> {
         let (space, agents) = (storage.space.id(), storage.context.net.agents().clone());
-        let (helpers, instance, of_services) = Default::default();
-        let mut files = Self { space, agents, trees, helpers, instance, of_services };
+        let (helpers, instance, of_services, exchanges) = Default::default();
+        let mut files = Self { space, agents, trees, helpers, instance, of_services, exchanges };
         let mut others = files.trees.clone();
         others.retain(|_, tree| !mounted.contains(&tree.id()));
         files.start_helpers(storage, reservation, others).await?;

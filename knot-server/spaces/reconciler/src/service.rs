@@ -104,6 +104,7 @@ impl Service {
             moves: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
             departures: Default::default(),
             volumes: Mutex::default(),
+            emptying: Default::default(),
             lost: Default::default(),
             stop: CancellationToken::new(),
         });

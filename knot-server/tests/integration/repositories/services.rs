@@ -183,7 +183,9 @@ volumes: {rows: {}}
     let volume = volume.trim();
     let in_volume = |script: &str| scene.shell(&space, &format!("cd /.volumes/{volume}; {script}"));
     for round in ["first", "second"] {
-        in_volume(&format!("mkdir {round}; echo 2 > seed"));
+        in_volume(&format!(
+            "mkdir {round}; head -c 20000000 /dev/urandom > {round}/a; echo 2 > seed"
+        ));
         scene.knot(&format!("space restart {space} --service db --empty-volumes"));
         assert_eq!(in_volume("ls; cat seed starts"), "seed\nstarts\n1\nstart\n");
         assert_eq!(in_volume("echo new > row; wget -qO- db:5432/row"), "new\n");
@@ -191,7 +193,7 @@ volumes: {rows: {}}
 
     scene.knot(&format!("volume reattach {space}:{volume}-old-1 --to {volume}"));
     scene.wait_until_running(&space);
-    assert_eq!(in_volume("ls; cat seed"), "first\nseed\nstarts\n2\n");
+    assert_eq!(in_volume("ls; cat seed; wc -c < first/a"), "first\nseed\nstarts\n2\n20000000\n");
 }
 
 #[test]

@@ -171,6 +171,7 @@ impl Plan {
         let own = server::compare(app, space, repositories, [&branch.commit, commit], mask).await;
         match (&own.problem, &mut answer.problem) {
             (None, _) => return own,
+            _ if own.diff.is_some() && answer.diff.is_none() => return own,
             (Some(why), Some(other)) => {
                 *other = format!("the server cannot compare it: {why}. Also, {other}")
             }

@@ -4,8 +4,10 @@
 //! hostile. So git checks nothing out, has limits, gets no token, and does not run as root.
 
 use std::{
-    env, io,
-    os::unix::fs::chown,
+    env,
+    fs::Permissions,
+    io,
+    os::unix::fs::{PermissionsExt as _, chown},
     path::Path,
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -33,8 +35,9 @@ use super::{output::Output, space::MAX_ERRORS};
 const SCRIPT: &str = concat!(include_str!("compare.sh"), include_str!("server.sh"));
 /// How long one comparison may take, including the wait for its turn.
 const TIME_LIMIT: Duration = Duration::from_secs(25);
-/// The user and the group `nobody`.
-const NOBODY: u32 = 65_534;
+/// The user and the group of git under a server that is root. Distributions assign this id to nothing, so no other
+/// program can read git's files or variables.
+const STRANGER: u32 = 65_533;
 
 /// Limits the number of comparisons that this process runs at once.
 static TURNS: Semaphore = Semaphore::const_new(4);
@@ -50,13 +53,17 @@ pub(super) async fn compare(
     [commit, target]: [&str; 2],
     mask: &Mask,
 ) -> ReviewChanges {
-    let mut output = Output::new(mask);
+    let (mut output, mut late) = (Output::new(mask), "it is busy with other branches: try again");
     let run = async {
         let failed = |error: io::Error| format!("running git has failed: {error}");
         let _turn = TURNS.acquire().await;
+        late = "fetching the commits has taken too long";
         let relay = Relay::start(app.keys.keyring(), space, repositories).await.map_err(failed)?;
-        // `nobody` may be unable to reach the directory in `TMPDIR`.
-        let home = tempfile::Builder::new().prefix("knot-review.").tempdir_in("/tmp");
+        // git's user may be unable to reach the directory in `TMPDIR`.
+        let home = tempfile::Builder::new()
+            .prefix("knot-review.")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in("/tmp");
         let home = home.map_err(failed)?;
         let script = Script::start(home.path(), &relay, [commit, target]).map_err(failed)?;
         match script.read(&mut output).await.map_err(failed)? {
@@ -65,8 +72,7 @@ pub(super) async fn compare(
         }
     };
     let ran = timeout(TIME_LIMIT, run).await;
-    let late = |_| Err("fetching the commits has taken too long".to_owned());
-    let mut changes = output.finish(ran.unwrap_or_else(late));
+    let mut changes = output.finish(ran.unwrap_or_else(|_| Err(late.to_owned())));
     changes.is_from_host = true;
     changes
 }
@@ -80,8 +86,8 @@ impl Script {
         command.env("GIT_CONFIG_PARAMETERS", format!("'http.extraHeader={}'", relay.header()));
         command.envs([("GIT_CONFIG_NOSYSTEM", "1"), ("GIT_ALLOW_PROTOCOL", "http")]);
         // The root of a user namespace may have no other user.
-        if geteuid().is_root() && chown(home, Some(NOBODY), Some(NOBODY)).is_ok() {
-            command.uid(NOBODY).gid(NOBODY);
+        if geteuid().is_root() && chown(home, Some(STRANGER), Some(STRANGER)).is_ok() {
+            command.uid(STRANGER).gid(STRANGER);
         }
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.current_dir(home).process_group(0).spawn().map(Self)

@@ -34,7 +34,7 @@ find_commit() {
 # Returns whether more history cannot change the merge base.
 is_deep_enough() {
     [ -s "$HOME/git/shallow" ] || return 0
-    base=$(ours merge-base "$target" "$commit") &&
+    base=$(ours merge-base "$target" "$commit") && [ "$(ours merge-base --all "$target" "$commit")" = "$base" ] &&
         ! ours rev-list "$target" "$commit" --not "$base" -- | grep -qxFf "$HOME/git/shallow"
 }
 

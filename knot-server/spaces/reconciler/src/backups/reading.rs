@@ -93,7 +93,7 @@ impl Reading<'_> {
         has_lasted: bool,
     ) -> Result<Stored, Unstored> {
         let mut live = Live::new(context, files, MAX_PAUSE);
-        let captured = moment::capture(&mut live, &mut self, &context.data).await;
+        let captured = live.capture(&mut self).await;
         let Self { tally, .. } = self;
         *tally.paused.lock() = live.paused();
         let capture = match captured {
@@ -102,6 +102,9 @@ impl Reading<'_> {
             Err(moment::Error::Receiver(error)) => return Err(Unstored::Repository(error.into())),
             Err(moment::Error::Origin(AttemptError::Interrupted(why))) if !has_lasted => {
                 return Err(Unstored::Space(Failure(why)));
+            }
+            Err(error @ moment::Error::Emptied) => {
+                return Err(Unstored::Space(AttemptError::from(error).into()));
             }
             Err(error) => {
                 let Failure(why) = AttemptError::from(error).into();

@@ -71,6 +71,8 @@ pub(crate) enum Error {
     NotAdmitted,
     /// More than the limit has changed, up to the entry with this path.
     TooMuch(Bytes),
+    /// A volume was emptied after the files were opened, so they are no longer those of the space.
+    Emptied,
     Spool(io::Error),
     Origin(AttemptError),
     Receiver(AttemptError),
@@ -94,6 +96,7 @@ impl From<Error> for AttemptError {
             Error::NotAdmitted | Error::TooMuch(_) => {
                 Self::Interrupted("too many files have changed".to_owned())
             }
+            Error::Emptied => Self::Interrupted("a volume was emptied meanwhile".to_owned()),
             Error::Spool(error) => Self::Refused(format!(
                 "the home cannot set the changed files aside: {error}; an admin must free disk space there"
             )),
@@ -143,7 +146,7 @@ impl Capture {
 }
 
 /// Captures the files. If many have changed, the receiver gets them first. The spool is in `directory`.
-pub(crate) async fn capture<O: Origin>(
+async fn capture<O: Origin>(
     origin: &mut O,
     receiver: &mut impl Receiver<O>,
     directory: &Path,

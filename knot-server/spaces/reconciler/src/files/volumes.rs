@@ -13,6 +13,7 @@ mod mount;
 pub(crate) mod old_archives;
 mod orphans;
 mod remains;
+pub(super) mod spares;
 mod trees;
 mod undeleted;
 
@@ -201,6 +202,7 @@ async fn apply_documents(
         if !context.freshness.of(volume.space).may_act() {
             continue;
         }
+        spares::remove(context, id, &**driver).await?;
         archives::compare(context, &volume, spec.id, platform, engine_volumes).await?;
         if volume.dropped && volume.discard.contains(&spec.id.to_string()) {
             remove_dropped(context, id, spec.id, &**driver).await?;

@@ -190,7 +190,8 @@ impl Setup<'_> {
         let hosts = spec.hosts.clone();
         spec.hosts.extend(addresses.of_space.iter().map(|name| (name.clone(), PENDING)));
         spec.own_names.clone_from(&addresses.own_names);
-        let mounted = spec.mounts.iter().map(|mount| mount.volume.name.clone()).collect();
+        let mounted =
+            spec.mounts.iter().map(|one| (one.volume.name.clone(), one.volume.id)).collect();
         Ok(Layout {
             spec,
             services: Startup {

@@ -27,6 +27,7 @@ use knot_facts::failure::Failure;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 pub(crate) use self::restart::Restarter;
 use super::{
@@ -82,8 +83,8 @@ pub(crate) struct Startup {
     pub(super) exposed: BTreeSet<u16>,
     /// The names of the volumes that replace binds of the checkout.
     pub(super) substitutes: BTreeSet<String>,
-    /// The names of the volumes that the space's own container has.
-    pub(super) mounted: BTreeSet<String>,
+    /// The ids on the engine of the volumes that the space's own container has, by name.
+    pub(super) mounted: BTreeMap<String, Uuid>,
     /// The host names of the space.
     pub(super) hosts: BTreeMap<String, IpAddr>,
     pub(super) inputs: Inputs,

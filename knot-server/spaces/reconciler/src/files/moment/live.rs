@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Error, Obstacle, Origin};
+use super::{Capture, Error, Obstacle, Origin, Receiver, capture};
 use crate::{
     context::{Context, attempt::AttemptError},
-    files::{Files, Reader, Storage},
+    files::{Files, Reader, Storage, exchanges},
 };
 
 /// How long an agent may take to connect again after a pause.
@@ -56,6 +56,19 @@ impl<'a> Live<'a> {
     /// No pause lasts longer than `max_pause`, which must not exceed the drivers' own limit.
     pub(crate) fn new(context: &'a Context, files: Files, max_pause: Duration) -> Self {
         Self { context, files, max_pause, pauses: Arc::default() }
+    }
+
+    /// Captures the files for a receiver.
+    pub(crate) async fn capture(
+        &mut self,
+        receiver: &mut impl Receiver<Self>,
+    ) -> Result<Capture, Error> {
+        let context = self.context;
+        let captured = capture(self, receiver, &context.data).await;
+        match exchanges(context, self.files.space) == self.files.exchanges {
+            true => captured,
+            false => Err(Error::Emptied),
+        }
     }
 
     /// Returns how long programs have stood still.

@@ -179,7 +179,10 @@ async fn commit(
 async fn hold(context: &Context, id: Id<Volume>, engine: Uuid) -> Result<(), EditError> {
     let held = |status: &mut VolumeStatus| {
         clear_status(status);
-        status.engine_id = Some(engine.to_string());
+        let name = engine.to_string();
+        // The loop of the volumes may have archived an id since the commit.
+        status.archived.retain(|one| *one != name && !status.spare.contains(one));
+        status.engine_id = Some(name);
     };
     change(context, id, held).await
 }

@@ -1,6 +1,6 @@
 //! Gives a new space the files that its original has at one moment. Both have the same home.
 //!
-//! The files of a running original are [captured](moment) first. A pause for that lasts at most 60 seconds. The
+//! The files of a running original are [captured](files::moment) first. A pause for that lasts at most 60 seconds. The
 //! copy of a stopped one begins again after a command such as `knot cp` has changed its files.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -21,7 +21,7 @@ use crate::{
     context::{Context, attempt::AttemptError},
     files::{
         self, Files, Items, Storage,
-        moment::{self, Live, Obstacle, Receiver},
+        moment::{Live, Obstacle, Receiver},
     },
     record::{self, FilesEvent},
 };
@@ -125,8 +125,7 @@ struct Volumes<'a> {
 impl Volumes<'_> {
     /// Gets the files of a running original.
     async fn capture(&mut self, live: &mut Live<'_>) -> Result<(), AttemptError> {
-        let directory = &self.transfer.context.data;
-        let capture = moment::capture(live, self, directory).await?;
+        let capture = live.capture(self).await?;
         if let Some(doubt) = capture.doubt {
             return Err(AttemptError::Failed(match doubt.obstacle {
                 Obstacle::Platform => {

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     context::{Context, given_secrets},
-    files::{Storage, emptying::Emptying},
+    files::{Storage, emptying::Emptying, volumes::OTHER_VOLUMES},
     record::{self, Event},
     setup::{
         Revision, Setup,
@@ -137,7 +137,8 @@ impl<'a> Restarter<'a> {
         let mut asides = BTreeMap::new();
         if let Err(Failure(why)) = self.empty(space, engine, &startup, &emptied, &mut asides).await
         {
-            refuse(format!("emptying its volumes failed: {why}"));
+            let advice = self.advice_on_mounts(&startup).map(|advice| format!("; {advice}"));
+            refuse(format!("emptying its volumes failed: {why}{}", advice.unwrap_or_default()));
         }
         // The documents know each exchange of files, also one that a crash has interrupted.
         for mount in startup.services.iter_mut().flat_map(|(spec, _)| &mut spec.container.mounts) {
@@ -211,7 +212,7 @@ impl<'a> Restarter<'a> {
             };
             let storage = Storage::holding(self.context, space.id()).await?;
             let mut emptying = Emptying { storage: &storage, volume, aside: None };
-            let result = match startup.mounted.contains(name) {
+            let result = match startup.mounted.contains_key(name) {
                 true => emptying.clear(engine, &startup.images_of(name)).boxed().await,
                 false => emptying.replace().await,
             };
@@ -219,6 +220,19 @@ impl<'a> Restarter<'a> {
             result?;
         }
         Ok(())
+    }
+
+    /// Returns what to do if an emptying has ended while a volume's document led to its substitute.
+    fn advice_on_mounts(self, startup: &Startup) -> Option<String> {
+        let (replica, id) = (&self.context.replica, Id::from_uuid(self.instance.labels.space));
+        let space: Doc<Space> = replica.get(id)?;
+        let (name, _) = startup.mounted.iter().find(|(name, mounted)| {
+            let volume = replica.get(Volume::id_of(id, name));
+            volume.is_some_and(|one| engine_id(one.id(), &one, Some(&space)) != **mounted)
+        })?;
+        Some(format!(
+            "restart the space, because its {OTHER_VOLUMES}/{name} is no longer that volume"
+        ))
     }
 
     /// Waits for a restarted service as a start of the space does. Returns a record with the outcome for that service.
@@ -244,7 +258,8 @@ impl<'a> Restarter<'a> {
     pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
         let reporter = self.reporter();
         reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
-        record_failure(&reporter, name, "was interrupted in its restart", None);
+        let advice = self.load().and_then(|(_, startup, _)| self.advice_on_mounts(&startup));
+        record_failure(&reporter, name, "was interrupted in its restart", advice);
         let space = Id::from_uuid(self.instance.labels.space);
         record::write(self.context, space, Event::SetUp(reporter.status())).await
     }
