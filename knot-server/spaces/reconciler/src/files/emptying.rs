@@ -52,7 +52,7 @@ impl Emptying<'_> {
             let mount = Mount { volume: fresh.clone(), path: (*path).to_owned() };
             engine.fill_volumes(image, &[mount]).await?;
         }
-        // On one connection, the unread files would hold up the writer's reply.
+        // A helper serves one stream at a time.
         let (from, to) = tokio::try_join!(self.open([&own, &fresh]), self.open([&copy, &own]))?;
         let failed = |why| {
             Failure(format!(
