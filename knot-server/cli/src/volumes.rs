@@ -1,6 +1,6 @@
 //! `knot volume`: manages volumes.
 
-use std::time::Duration;
+mod unused;
 
 use clap::Subcommand;
 use serde_json::json;
@@ -10,14 +10,10 @@ use super::context::Context;
 use super::failure::Failure;
 use super::progress::Progress;
 use super::text::{Cell, Colour, clean, table};
-use super::wait::{self, Expectation, Goal};
 use knot_api::{
-    AttachVolume, CreateVolume, Desired, DiscardVolume, EditVolume, Orphan, ReattachVolume,
-    ReattachVolumeTo, Space, Volume, Volumes, routes,
+    AttachVolume, CreateVolume, Desired, DiscardVolume, EditVolume, Orphan, ReattachVolume, Space,
+    Volume, Volumes, routes,
 };
-
-/// How long to wait for the restart of a space whose repository is not being set up.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -132,7 +128,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             "will be detached as soon as its space is stopped",
         ),
         Command::Reattach { name, to: Some(to), .. } => {
-            reattach_unused(context, &client, &name, to).await?
+            let space = running_space(&client, &name).await;
+            let (response, outcome) = unused::reattach(context, &client, &name, &to, space).await?;
+            return show(context, &response, &outcome);
         }
         Command::Reattach { name, engine_id, to: None } => {
             let request = ReattachVolume { engine_id };
@@ -160,10 +158,15 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             return context.output.show(&result, |_| format!("{} will be deleted\n", clean(&name)));
         }
     };
+    show(context, &response, outcome)
+}
+
+fn show(context: &Context, response: &ApiResponse<Volume>, outcome: &str) -> Result<(), Failure> {
     context.output.show(&response.raw, |_| {
         format!(
-            "{} {outcome} (server {})\n",
+            "{} {} (server {})\n",
             clean(&response.value.name),
+            clean(outcome),
             clean(&response.value.server)
         )
     })
@@ -182,32 +185,6 @@ async fn running_space(client: &Client, volume: &str) -> Option<String> {
     };
     let space: ApiResponse<Space> = client.get(&routes::GET_SPACE.at([&key])).await.ok()?;
     (space.value.desired == Desired::Running).then_some(space.value.name)
-}
-
-/// Reattaches an unused volume. If `name` has its space and that should run, waits for the restart.
-async fn reattach_unused(
-    context: &Context,
-    client: &Client,
-    name: &str,
-    to: String,
-) -> Result<(ApiResponse<Volume>, &'static str), Failure> {
-    let before: Option<ApiResponse<Space>> = match name.split_once(':') {
-        Some((space, _)) => Some(client.get(&routes::GET_SPACE.at([space])).await?),
-        None => None,
-    };
-    let mut request = ReattachVolumeTo::default();
-    request.to = to;
-    let response: ApiResponse<Volume> =
-        client.send(&routes::REATTACH_VOLUME_TO.at([name]), Body::Json(&request)).await?;
-    let Some(before) = before.filter(|space| space.value.desired == Desired::Running) else {
-        return Ok((response, "will be reattached at the space's next start"));
-    };
-    let progress = Progress::new(&before.value.name, context.shows_progress());
-    let expectation = Expectation::new(Goal::Restarted, Some(&before.value)).patient();
-    let accepted: ApiResponse<Space> =
-        client.get(&routes::GET_SPACE.at([&before.value.id])).await?;
-    wait::outcome(client, &expectation, &accepted.value, RESTART_TIMEOUT, &progress).await?;
-    Ok((response, "is reattached, and its space has restarted"))
 }
 
 async fn list(context: &Context, client: &Client, orphans: bool) -> Result<(), Failure> {

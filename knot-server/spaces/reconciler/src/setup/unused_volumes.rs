@@ -68,11 +68,12 @@ impl Setup<'_> {
         }
         for volume in unused {
             let name = &volume.name;
-            // An earlier start has decided for a volume that was dropped already.
             let heir = successor(&volume.service, &volume.service_path, &uses);
             let earlier = self.earlier_volume(name).filter(|_| volume.successor.is_empty());
             let inherited = earlier.as_ref().map(|one| one.successor.as_str());
-            let heir = heir.filter(|_| !volume.dropped).or(inherited.filter(|one| !one.is_empty()));
+            let heir = heir
+                .filter(|_| needs_successor(&volume, template))
+                .or(inherited.filter(|one| !one.is_empty()));
             if let Some(one) = earlier.as_ref().filter(|_| volume.service.is_empty()) {
                 let (service, path) = (&one.service, &one.service_path);
                 volumes::note_service(context, space.id(), name, service, path).await?;
@@ -142,6 +143,12 @@ fn covering(name: &str, path: &str, checkout: &str) -> Option<SpaceNotice> {
     (!rest.is_empty()).then(|| notices::checkout_covered(name, path, &files))
 }
 
+/// Returns whether a start chooses the successor of a volume. An earlier choice holds while that volume is in use.
+fn needs_successor(volume: &Volume, template: &Template) -> bool {
+    !volume.dropped
+        || !(volume.successor.is_empty() || template.volumes.contains_key(&volume.successor))
+}
+
 /// Returns the new volume to suggest for the files that a service had at a path: the only one with that path, or else
 /// of that service. Earlier releases have recorded neither.
 fn successor<'a>(service: &str, path: &str, new: &[Use<'a>]) -> Option<&'a str> {
@@ -168,6 +175,17 @@ mod tests {
         assert_eq!(successor("cache", "/data", &new), None);
         assert_eq!(successor("mail", "/spool", &new[..1]), None);
         assert_eq!(successor("", "", &new[..1]), Some("a"));
+    }
+
+    #[test]
+    fn a_successor_is_chosen_again_once_it_is_unused_itself() {
+        let volumes = [("pg-data".to_owned(), "/pg".to_owned())].into();
+        let template = Template { volumes, ..Template::default() };
+        for (name, expected) in [("db-data", true), ("pg-data", false), ("", false)] {
+            let volume = Volume { dropped: true, successor: name.to_owned(), ..Volume::default() };
+            assert_eq!(needs_successor(&volume, &template), expected, "{name}");
+        }
+        assert!(needs_successor(&Volume::default(), &template));
     }
 
     #[test]

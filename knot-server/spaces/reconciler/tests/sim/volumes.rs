@@ -145,6 +145,20 @@ fn the_name_of_a_reattached_volume_can_be_declared_again() {
 }
 
 #[test]
+fn a_volume_keeps_its_files_if_the_start_no_longer_uses_its_target() {
+    play(10, async |world| {
+        replace_files(world).await;
+        world.reattach_to("other-old-1", "other").await;
+        world.oracle.lock().chosen(world.space.uuid(), Files::new());
+        world.declare(&[("third", "/data")]).await;
+        world.restart_space().await;
+        assert!(!is_handed_over(world, "other-old-1"));
+        let notice = world.notice();
+        assert!(notice.contains("dev:other-old-1 ") && !notice.contains("--to other"), "{notice}");
+    });
+}
+
+#[test]
 fn a_copy_knows_where_the_files_of_an_unused_volume_belong() {
     play(5, async |world| {
         replace_files(world).await;

@@ -25,7 +25,7 @@ handlers! {
 
     /// Puts the files of an unused volume in the place of those of another volume of its space.
     ///
-    /// A running space restarts. The replaced files become an unused volume.
+    /// A running space restarts. If it then still uses the other volume, the replaced files become an unused volume.
     REATTACH_VOLUME_TO => reattach_to {
         request_body = ReattachVolumeTo,
         responses((status = 200, body = Volume)),
