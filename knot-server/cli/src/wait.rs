@@ -357,7 +357,11 @@ mod tests {
             assert_eq!(expectation.evaluate(&now), WaitStatus::Waiting);
         }
         assert_eq!(expectation.evaluate(&with("1.1", 2, Running, None)), WaitStatus::Reached);
+        let stopping = |state| Space { desired: Desired::Stopped, ..with("1.1", 2, state, None) };
+        assert_eq!(expectation.evaluate(&stopping(Restarting)), WaitStatus::Waiting);
         for now in [
+            stopping(knot_api::ServiceState::Stopped),
+            Space { home_reachable: false, ..stopping(Restarting) },
             with("1.1", 2, Failed, None),
             with("1.1", 2, Running, Some("late")),
             with("1.2", 0, Running, None),

@@ -99,7 +99,16 @@ pub(crate) async fn request_restart(
         Err(failure) => {
             let now = read_space(client, &before.id).await;
             let code = failure.code().to_owned();
-            let hints = now.map(|now| consequences(&now.value, service)).unwrap_or_default();
+            let hints = match now {
+                Ok(now) if now.value.generation == before.generation => {
+                    consequences(&now.value, service)
+                }
+                _ if empty_volumes => vec![format!(
+                    "if a volume was emptied, `knot space show {}` says how to undo that",
+                    before.name
+                )],
+                _ => Vec::new(),
+            };
             return Err(hints.iter().fold(failure, |failure, hint| failure.with_hint(&code, hint)));
         }
     };

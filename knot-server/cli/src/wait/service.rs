@@ -29,7 +29,10 @@ impl Restart {
             WaitStatus::Refused(format!("restarting service {service} of {name} failed: {why}"))
         };
         let service = service_of(space, &self.name);
-        if space.desired == Desired::Stopped
+        // Until the home has seen a stop, it may still empty volumes.
+        let is_busy = space.home_reachable
+            && service.is_some_and(|one| one.state == ServiceState::Restarting);
+        if (space.desired == Desired::Stopped && !is_busy)
             || generation(space) > self.generation
             || service.is_some_and(|one| one.state == ServiceState::Stopped)
         {

@@ -29,7 +29,11 @@ pub(crate) fn recorded(space: &Space, status: &SpaceStatus) -> Vec<Service> {
         service.detail = problem.filter(|_| has_trouble).map(|one| one.message.clone());
         service.name.clone_from(name);
         (service.volumes, service.restarts) = (own.volumes, own.restarts);
-        (service.emptied, service.refusal, service.loss) = (own.emptied, own.refusal, own.loss);
+        service.refusal = own.refusal;
+        // Otherwise, clients would take them for the consequences of the pending request.
+        if !is_requested {
+            (service.emptied, service.loss) = (own.emptied, own.loss);
+        }
         service
     };
     let mut all = Vec::from_iter(workspace.services.iter().map(show));

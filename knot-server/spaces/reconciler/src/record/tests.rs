@@ -184,3 +184,14 @@ fn a_transfer_does_not_overrule_a_stand_in() {
     let index = |event| apply(SpaceStatus::default(), event, at).engine_index;
     assert_eq!([installed_inexactly(), Event::JobSeen(None), begun(1)].map(index), [0, 9, 9]);
 }
+
+#[test]
+fn a_stop_keeps_what_the_restart_of_a_service_has_emptied() {
+    let mut workspace = WorkspaceStatus::default();
+    let db = workspace.service_states.entry("db".to_owned()).or_default();
+    db.emptied.insert("rows".to_owned(), "rows-old-1".to_owned());
+    let set_up = Event::SetUp(Some(Box::new(workspace.clone())));
+    let events = [begun(1), set_up, Event::Entered(Stopping), Event::Entered(Stopped)];
+    let stopped = after(SpaceStatus::default(), &events).workspace.unwrap();
+    assert_eq!(stopped.service_states, workspace.service_states);
+}

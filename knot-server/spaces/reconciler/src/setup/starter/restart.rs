@@ -15,7 +15,9 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, Error, Instance, InstanceSpec, Mount, Progress, ServiceSpec, Services};
-use knot_facts::{failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id};
+use knot_facts::{
+    failure::Failure, indexes::volumes_of, resolved_template::ResolvedTemplate, volumes::engine_id,
+};
 
 use super::{
     Dependencies, Starter, Startup, State,
@@ -134,9 +136,15 @@ impl<'a> Restarter<'a> {
             }
             return Ok(outcome());
         }
-        let mut asides = BTreeMap::new();
-        if let Err(Failure(why)) = self.empty(space, engine, &startup, &emptied, &mut asides).await
-        {
+        let mut has_emptied = false;
+        let note = |volume: &str, aside: String| {
+            has_emptied = true;
+            reporter.update_service(name, |own| drop(own.emptied.insert(volume.to_owned(), aside)));
+        };
+        let result = self.empty(space, engine, &startup, &emptied, note).await;
+        // Before any refusal, which would end the waits of clients.
+        reporter.publish().await;
+        if let Err(Failure(why)) = result {
             let advice = self.advice_on_mounts(&startup).map(|advice| format!("; {advice}"));
             refuse(format!("emptying its volumes failed: {why}{}", advice.unwrap_or_default()));
         }
@@ -150,14 +158,12 @@ impl<'a> Restarter<'a> {
         let mut starter = self.starter(engine, &reporter, &progress, &startup, reached);
         let before = starter.containers(&group).await;
         // An entrypoint may have noted outside the volumes that it has filled them.
-        if !asides.is_empty()
-            && let Err(error) = engine.remove_named_services(self.instance, &group).await
+        if has_emptied && let Err(error) = engine.remove_named_services(self.instance, &group).await
         {
             refuse(format!(
                 "its volumes are empty, but its container is not new: {error}; empty them again"
             ));
         }
-        reporter.update_service(name, |own| own.emptied = asides);
         let announced = starter.start_again(&group).await;
         if let Some(loss) = describe_loss(&before, &starter.containers(&group).await) {
             progress.line(&loss);
@@ -197,14 +203,14 @@ impl<'a> Restarter<'a> {
         }
     }
 
-    /// Empties the volumes of these mounts. Adds the names of the volumes with their old files to `asides`.
+    /// Empties the volumes of these mounts. `note` gets the name of each, and that of the volume with its old files.
     async fn empty(
         self,
         space: &Doc<Space>,
         engine: &dyn Services,
         startup: &Startup,
         mounts: &[Mount],
-        asides: &mut BTreeMap<String, String>,
+        mut note: impl FnMut(&str, String),
     ) -> Result<(), Failure> {
         for name in BTreeSet::from_iter(mounts.iter().map(|mount| &mount.volume.name)) {
             let Some(volume) = self.context.replica.get(Volume::id_of(space.id(), name)) else {
@@ -216,10 +222,25 @@ impl<'a> Restarter<'a> {
                 true => emptying.clear(engine, &startup.images_of(name)).boxed().await,
                 false => emptying.replace().await,
             };
-            asides.extend(emptying.aside.map(|aside| (name.clone(), aside)));
+            if let Some(aside) = emptying.aside {
+                note(name, aside);
+            }
             result?;
         }
         Ok(())
+    }
+
+    /// Records the volumes that a cancelled restart has emptied. Before it, the space had the volumes `before`.
+    pub(crate) async fn record_emptied(self, name: &str, before: &[Doc<Volume>]) {
+        let space = Id::from_uuid(self.instance.labels.space);
+        let mut asides = volumes_of(&self.context.replica, space);
+        asides.retain(|one| {
+            !one.successor.is_empty() && before.iter().all(|old| old.id() != one.id())
+        });
+        let emptied = asides.iter().map(|one| (one.successor.clone(), one.name.clone()));
+        let reporter = self.reporter();
+        reporter.update_service(name, |own| own.emptied.extend(emptied));
+        reporter.publish().await;
     }
 
     /// Returns what to do if an emptying has ended while a volume's document led to its substitute.
