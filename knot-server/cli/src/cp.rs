@@ -95,6 +95,13 @@ pub(crate) async fn run(context: &Context, options: Cp) -> Result<(), Failure> {
         (CopyPath::Remote { space, path }, CopyPath::Local(to)) => {
             let into = to.is_dir();
             let copy = async |files: &mut Files, copied: &mut Copied| {
+                let may_be_unused = !unused && path.bytes().starts_with(b"/.volumes/");
+                if may_be_unused && files.find(&path).await?.is_none() {
+                    return Err(Error::Entry(Failure::operation(format!(
+                        "cannot access {path} in the space: no such file or directory; if no service uses \
+                         the volume, add --unused"
+                    ))));
+                }
                 download::copy(files, path.clone(), (&to, into), recursive, copied).await
             };
             supervised(context, reconnect, &space, reach, &mut copied, copy).await?;
