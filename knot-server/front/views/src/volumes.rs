@@ -52,8 +52,8 @@ pub fn show_all(
     let rows = volumes.iter().flat_map(|volume| {
         let shown = show(app, lookup, volume);
         let archived = archived(app, servers, volume, &shown);
-        // Its files are in the row of another volume. Older servers declare the name again without clearing the mark.
-        let is_only_a_name = volume.handed_over
+        // Older servers declare the name again without clearing the marks.
+        let is_only_a_name = (volume.handed_over || is_aside(volume))
             && volume.dropped
             && volume.path.is_empty()
             && shown.engine_id.is_empty();
@@ -62,6 +62,12 @@ pub fn show_all(
     let mut volumes: Vec<Volume> = rows.collect();
     volumes.sort_by(|a, b| (&a.space, &a.name, &a.id).cmp(&(&b.space, &b.name, &b.id)));
     volumes
+}
+
+/// Returns whether a home has created a volume for the replaced files of another one.
+fn is_aside(volume: &model::Volume) -> bool {
+    let number = volume.name.rsplit_once("-old-").map(|(_, number)| number.parse::<u32>());
+    matches!(number, Some(Ok(_))) && volume.reattach.is_some() && !volume.successor.is_empty()
 }
 
 /// Returns the server whose engine stores a volume, or should.

@@ -213,6 +213,28 @@ async fn a_volume_whose_files_another_one_has_is_not_listed_as_removed() {
 }
 
 #[tokio::test]
+async fn a_volume_for_replaced_files_is_listed_only_while_it_has_them() {
+    let (server, anna, _) = server_with_users().await;
+    let (space, _) = space_with_archived(&server, &anna, &[]).await;
+    for name in ["data-old-1", "former"] {
+        let id = Volume::id_of(space, name);
+        let put = server.replica.put(id, Author::Server(server.replica.me()), move |edit| {
+            edit.set(Volume::name, name.to_owned());
+            edit.set(Volume::space, space);
+            edit.set(Volume::dropped, true);
+            edit.set(Volume::reattach, Some(Reattach::default()));
+            edit.set(Volume::successor, "data".to_owned());
+            Ok(())
+        });
+        put.await.unwrap();
+        server.replica.publish_record(id, &VolumeStatus::default()).await.unwrap();
+    }
+    let list = anna.get("/volumes").await.ok();
+    let names = list["volumes"].as_array().unwrap().iter().map(|one| one["name"].clone());
+    assert_eq!(Vec::from_iter(names), ["data", "former"]);
+}
+
+#[tokio::test]
 async fn the_volumes_of_a_deleted_space_are_marked() {
     let (server, anna, _) = server_with_users().await;
     let (space, _) = space_with_archived(&server, &anna, &[Uuid::from_u128(7)]).await;
