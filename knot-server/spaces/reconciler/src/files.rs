@@ -246,6 +246,11 @@ impl Files {
         self.helpers.iter().find(|(_, trees)| trees.contains(&tree)).map(|(helper, _)| helper)
     }
 
+    /// Returns whether a helper has ended. That of a running system ends with the system's container.
+    fn has_lost_helper(&self) -> bool {
+        self.helpers.iter().any(|(helper, _)| helper.connection.close_reason().is_some())
+    }
+
     /// Lets helpers serve these trees of a running space.
     async fn leave_to_helpers(
         &mut self,
@@ -330,7 +335,9 @@ impl Files {
         let id =
             self.trees.get(tree).ok_or_else(|| Failure(format!("the space has no {tree}")))?.id();
         let streams = match self.helper(id) {
-            Some(helper) => helper.connection.open_bi().await.map_err(Failure::from)?,
+            Some(helper) => helper.connection.open_bi().await.map_err(|error| {
+                Failure(format!("the connection to the helper with the files has ended: {error}"))
+            })?,
             None => self.agents.open(self.space.uuid()).await.map_err(Failure::from)?,
         };
         stream::request(streams, request(id), scope).await

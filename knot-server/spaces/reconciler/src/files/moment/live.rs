@@ -65,9 +65,15 @@ impl<'a> Live<'a> {
     ) -> Result<Capture, Error> {
         let context = self.context;
         let captured = capture(self, receiver, &context.data).await;
-        match exchanges(context, self.files.space) == self.files.exchanges {
-            true => captured,
-            false => Err(Error::Emptied),
+        match captured {
+            _ if exchanges(context, self.files.space) != self.files.exchanges => {
+                Err(Error::Emptied)
+            }
+            Err(Error::Origin(AttemptError::Interrupted(_))) if self.files.has_lost_helper() => {
+                let why = "a container ended while its files were read, as when a service restarts; knot tries again";
+                Err(Error::Origin(AttemptError::Interrupted(why.to_owned())))
+            }
+            captured => captured,
         }
     }
 
