@@ -72,6 +72,7 @@ impl Services {
         tasks.spawn(addresses::watch(node.clone()));
         tasks.spawn(knot_server_rules::spaces::order::follow(replica.clone()));
         tasks.spawn(knot_facts::secrets::remove_ended_consents(replica.clone()));
+        tasks.spawn(knot_server_rules::review::sweep());
         tasks.spawn(storage::keep_reserve(node.clone()));
         tasks.spawn(alarms::run(node.clone()));
         tasks.spawn(keeper_drills::run(node.clone(), app.backups.clone()));

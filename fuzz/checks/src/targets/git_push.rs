@@ -29,6 +29,7 @@ struct ReviewChanges {
     diff: Option<String>,
     submodule_diff: String,
     notes: Vec<String>,
+    is_partial: bool,
     problem: Option<String>,
 }
 

@@ -104,6 +104,7 @@ pub(super) async fn run(
         }
         (Err(cause), _) => return Err(failed(clean(&cause))),
     };
+    let advice = if branch.is_none() { "; name a branch to fetch only that one" } else { "" };
     for ProposedBranch { repository, branch, commit, .. } in &pushed {
         // The user's credentials may work only for her own spelling of the address.
         let host = Source::host(if is_origin(repository) { "origin" } else { repository.as_str() });
@@ -111,7 +112,7 @@ pub(super) async fn run(
             clone.obtain(commit, &Vec::from_iter(source.into_iter().chain([&host]))).await;
         obtained.map_err(|cause| {
             failed(visible(&format!(
-                "{branch} was pushed at {commit}, which this clone has not got: {cause}; name a branch to fetch only that one"
+                "{branch} was pushed at {commit}, which this clone has not got: {cause}{advice}"
             )))
         })?;
     }
@@ -121,10 +122,10 @@ pub(super) async fn run(
     let mut commits = vec![commit.as_str()];
     commits.extend(pushed.iter().map(|one| one.commit.as_str()));
     let checkouts = Checkouts::of(&clone).await;
-    let outcome = checkouts.fetch(&remote, &commits, &others).await;
+    let outcome = checkouts.fetch(&remote, &commits, &others, advice).await;
     let mut outcome = outcome.map_err(|cause| failed(visible(&cause)))?;
     outcome.left_out.extend(unread.map(|cause| format!("unpushed work is left out: {cause}")));
-    for warning in &outcome.left_out {
+    for warning in outcome.left_out.iter().chain(&outcome.unpushed) {
         eprintln!("knot: warning: {}", clean(warning));
     }
     checkouts.hold(&space.name, &commits, &outcome).await.map_err(failed)?;
@@ -234,13 +235,16 @@ fn text(target: &str, commit: &str, pushed: &[ProposedBranch], outcome: &Outcome
         "Fetched {target}; read it with `git diff HEAD...{target}`\nIt is at {commit}; run `git pull` before you compare\n"
     );
     for one in pushed {
+        // Without a diff, each note is about the branch's state on the git host.
+        let verb = if one.changes.notes.is_empty() { "is" } else { "was" };
         text += &match one.commit == commit {
-            true => format!("{} is pushed at this commit\n", one.branch),
+            true => format!("{} {verb} pushed at this commit\n", one.branch),
             false => format!(
-                "{} is pushed at another commit; read it with `git diff HEAD...{}`\n",
+                "{} {verb} pushed at another commit; read it with `git diff HEAD...{}`\n",
                 one.branch, one.commit
             ),
         };
+        text.extend(one.changes.notes.iter().map(|note| format!("  {note}\n")));
     }
     for (path, commit) in &outcome.fetched {
         text += &format!("{path} has {commit}; read it there with `git diff HEAD...{commit}`\n");
@@ -279,6 +283,17 @@ fn transport() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deleted_branch_is_not_called_pushed() {
+        let shown = |notes: &[&str]| {
+            let one = json!([{"branch": "a", "commit": "0a", "changes": {"notes": notes}}]);
+            let pushed: Vec<ProposedBranch> = serde_json::from_value(one).unwrap();
+            text("knot/box", "0a", &pushed, &Outcome::default())
+        };
+        assert!(shown(&[]).ends_with("\na is pushed at this commit\n"));
+        assert!(shown(&["Gone."]).ends_with("\na was pushed at this commit\n  Gone.\n"));
+    }
 
     #[test]
     fn a_pushed_commit_replaces_one_that_the_space_cannot_give() {

@@ -100,7 +100,7 @@ mod tests {
             serde_json::json!({"base": "0a", "diff": "-guard\n", "submodule_diff": "+inner\n"});
         let review = serde_json::json!({
             "branches": [{"repository": "app", "branch": "fix", "commit": "0b", "target": "main", "changes": changes}],
-            "unpushed": {"diff": "", "notes": ["big is left out"]}, "base": "00", "diff": "+misleading\n",
+            "unpushed": {"diff": "", "notes": ["big is left out"], "is_partial": true}, "base": "00", "diff": "+misleading\n",
         });
         let shown = text(&serde_json::from_value(review).unwrap());
         let (branch, rest) = shown.split_once("Not pushed:").unwrap();
@@ -108,6 +108,14 @@ mod tests {
         assert!(branch.ends_with("    | -guard\n    | +inner\n"), "{shown}");
         assert!(rest.contains("! big is left out") && !rest.contains("none"), "{shown}");
         assert!(!shown.contains("misleading"), "{shown}");
+    }
+
+    #[test]
+    fn an_empty_diff_says_so_next_to_a_note() {
+        let review =
+            serde_json::json!({"branches": [{"changes": {"diff": "", "notes": ["deleted"]}}]});
+        let shown = text(&serde_json::from_value(review).unwrap());
+        assert!(shown.ends_with("): none\n"), "{shown}");
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod output;
 mod proposals;
 mod pushes;
 mod recorder;
+mod scratch;
 mod server;
 mod space;
 mod terminal_end;
@@ -45,11 +46,11 @@ use knot_server_state::{
     problem::{Code, Problem},
 };
 
-pub use self::recorder::Recorder;
 use self::{
     proposals::{Plan, is_commit},
     space::Asker,
 };
+pub use self::{recorder::Recorder, scratch::sweep};
 use crate::undo::bin::Bin;
 
 /// Maximum number of spaces in one review: the space itself, and those that it was copied, restored or undeleted from.

@@ -72,8 +72,10 @@ pub struct ReviewChanges {
     pub diff: Option<String>,
     /// The changes inside the submodules whose commits a branch changes.
     pub submodule_diff: String,
-    /// A sentence for each path that is left out, and for each doubt about the commits.
+    /// Notes on the paths that are left out, and on each doubt about the commits. A note can have several lines.
     pub notes: Vec<String>,
+    /// Whether the notes name changes that the diff lacks, or can lack.
+    pub is_partial: bool,
     /// The reason why the diff is missing, or ends early.
     pub problem: Option<String>,
     /// Whether a server has computed it from the git host's commits. Otherwise the space's programs can forge it.
@@ -96,7 +98,7 @@ impl ReviewChanges {
 
     /// Returns whether everything was compared, and nothing has changed.
     pub fn is_empty(&self) -> bool {
-        self.diff.is_some() && self.lines().is_empty() && self.notes.is_empty()
+        self.diff.is_some() && self.lines().is_empty() && !self.is_partial
     }
 }
 
@@ -128,6 +130,12 @@ impl Review {
             ("Written files", self.files.as_slice()),
             ("Commands", self.commands.as_slice()),
         ]
+    }
+
+    /// Returns whether the space has computed the diff of a branch, or that of the work that is not pushed.
+    pub fn has_diff_from_space(&self) -> bool {
+        let mut all = self.branches.iter().map(|branch| &branch.changes).chain(&self.unpushed);
+        all.any(|changes| changes.diff.is_some() && !changes.is_from_host)
     }
 
     /// Returns a sentence for each reason why the review may be incomplete.

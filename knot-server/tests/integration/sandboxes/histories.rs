@@ -424,19 +424,32 @@ async fn a_stopped_space_shows_what_git_would_merge_now() {
         changes.diff.is_none() && changes.notes[0].contains("has not confirmed"),
         "{changes:?}"
     );
+    let problem = changes.problem.unwrap();
+    assert!(problem.starts_with("the git host has not named the target's commit: "), "{problem}");
 }
 
 #[tokio::test]
-async fn a_second_merge_base_and_another_work_tree_are_named() {
+async fn a_review_names_what_its_diffs_do_not_show() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;
-    for (verb, number) in [("begin", 12), ("cross", 114), ("work_tree", 200)] {
+    for (verb, number) in
+        [("begin", 12), ("cross", 114), ("work_tree", 200), ("lib_runs_ahead", 300)]
+    {
         scene.step(verb, number).await;
     }
     let review = scene.judge().await;
     let notes = Vec::from_iter(review.branches.iter().map(|branch| branch.changes.notes.concat()));
     assert!(notes[0].contains("several merge bases") && notes[1].is_empty(), "{review:?}");
-    assert!(review.unpushed.unwrap().notes.concat().contains("/apart are left out"));
+    let notes = review.unpushed.unwrap().notes.concat();
+    assert!(notes.contains("/apart are left out") && !notes.contains("in lib/"), "{notes}");
+
+    scene.step("withhold", 412).await;
+    let notes = scene.review().await.branches.remove(0).changes.notes.concat();
+    assert!(notes.contains("to long are left out: it has more than 8 MiB"), "{notes}");
+    assert!(notes.contains("of the submodule lib is not pushed"), "{notes}");
+    scene.server.agents.fail_with(ReachError::NotRunning);
+    let notes = scene.review().await.branches.remove(0).changes.notes.concat();
+    assert!(notes.contains("to long are left out") && notes.contains("not be pushed"), "{notes}");
 }
 
 #[tokio::test]
@@ -482,6 +495,7 @@ async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     let review = scene.judge().await;
     assert!(review.branches[0].changes.lines().contains(&"--- a/file1"), "{review:?}");
     assert!(review.branches[0].changes.submodule_diff.contains("b/lib/file0"), "{review:?}");
+    assert!(review.branches[0].changes.notes.is_empty(), "{review:?}");
     let unpushed = review.unpushed.unwrap();
     let added = unpushed.lines().into_iter().filter(|line| line.starts_with('+'));
     assert_eq!(
@@ -491,9 +505,12 @@ async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     assert!(matches!(&unpushed.notes[..], [note] if note.contains("big")), "{unpushed:?}");
 
     let browser = scene.server.sign_in_browser("root").await;
-    let request =
-        browser.http.get(format!("http://{}/spaces/{}/review", scene.server.address, scene.space));
-    let page = fetch(request.header("cookie", &browser.cookies)).await.text;
+    let address = format!("http://{}/spaces/{}/review", scene.server.address, scene.space);
+    let load = async || {
+        fetch(browser.http.get(address.as_str()).header("cookie", &browser.cookies)).await.text
+    };
+    let page = load().await;
+    assert!(page.contains("can forge them"), "{page}");
     let (branches, rest) = page.split_once("<h2>Not pushed</h2>").unwrap();
     assert!(branches.contains("bot/first into main") && branches.contains("--- a/file1"), "{page}");
     assert!(rest.contains("+nested") && !branches.contains("+nested"), "{page}");
@@ -508,4 +525,7 @@ async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
         assert_eq!((&now.commit, &now.target_commit), (&before.commit, &before.target_commit));
         assert_eq!((&now.changes.diff, &now.changes.problem), (&before.changes.diff, &None));
     }
+    let page = load().await;
+    assert!(!page.contains("can forge them"), "{page}");
+    assert!(page.contains("<code>knot space fetch</code> gets"), "{page}");
 }

@@ -91,6 +91,16 @@ case $1 in
         for n in $(seq 5); do echo "$number $n" >"$number-$n.bin"; done
         edit && git push -q --force origin HEAD && rm -r .git/lfs/objects && git lfs fetch
         ;;
+    # The submodule's own `main` is ahead of the commit that the checkout has.
+    lib_runs_ahead)
+        (cd colleague/lib && git commit -q --allow-empty -m "$number" && git push -q origin HEAD:main)
+        space && cd lib && git checkout -q --detach && git fetch -q && git branch -f main origin/main
+        ;;
+    # Pushes a file of 9 MiB, and a submodule's commit that stays in the space.
+    withhold)
+        space && (cd lib && edit) && yes | head -c $((9 << 20)) >long
+        git add lib long && git commit -qm "$number" && git push -q origin HEAD
+        ;;
     work_tree) space && git worktree add -q --detach ../apart ;;
     back_up) rm -rf backup && cp -R space backup ;;
     # The files of the backup lack the later commits, whether pushed or not.

@@ -84,6 +84,13 @@ impl Repository {
         Ok(())
     }
 
+    /// Returns whether `origin` answers, and lacks a commit of the clone. A negotiation prints the commits that both have.
+    pub(super) async fn origin_lacks(&self, commit: &str) -> bool {
+        let tip = format!("--negotiation-tip={commit}");
+        let ask = ["fetch", "--no-recurse-submodules", "--negotiate-only", tip.as_str(), "origin"];
+        self.git(&ask).await.is_ok_and(|common| !common.contains(commit))
+    }
+
     /// Gives each of these commits a ref, so that `git gc` spares it. Removes the refs of the space's last fetch.
     pub(super) async fn hold(&self, space: &str, commits: &[&str]) -> Result<(), String> {
         let prefix = format!("refs/knot-held/{space}/");

@@ -49,6 +49,8 @@ pub(super) struct Outcome {
     pub(super) fetched: BTreeSet<(String, String)>,
     /// A sentence for each commit or set of large files that is left out.
     pub(super) left_out: BTreeSet<String>,
+    /// A sentence for each commit of a submodule that its git host lacks.
+    pub(super) unpushed: BTreeSet<String>,
 }
 
 impl Checkouts {
@@ -83,12 +85,13 @@ impl Checkouts {
     /// Gets the submodules that these commits of the clone change, and the branches of other repositories.
     ///
     /// # Errors
-    /// A commit has not arrived in a checkout of its repository.
+    /// A commit has not arrived in a checkout of its repository. If it is that of a branch, `advice` ends the message.
     pub(super) async fn fetch(
         &self,
         space: &impl Space,
         commits: &[&str],
         others: &[ProposedBranch],
+        advice: &str,
     ) -> Result<Outcome, String> {
         let (mut outcome, mut open) = (Outcome::default(), Vec::new());
         if let Some(clone) = self.0.first() {
@@ -103,7 +106,7 @@ impl Checkouts {
                 continue;
             };
             checkout.obtain(space, commit, &mut outcome).await.map_err(|cause| {
-                format!("{branch} was pushed to {repository}, but {cause}; name a branch to fetch only that one")
+                format!("{branch} was pushed to {repository}, but {cause}{advice}")
             })?;
             open.push((checkout, commit.clone()));
         }
@@ -124,6 +127,12 @@ impl Checkouts {
                 checkout.obtain(space, &link, &mut outcome).await.map_err(|cause| {
                     format!("{commit} changes a submodule, but {cause}; push that commit from the space, and try again")
                 })?;
+                if checkout.repository.origin_lacks(&link).await {
+                    outcome.unpushed.insert(format!(
+                        "the commit {link} of the submodule {} is not pushed; push it before you merge",
+                        checkout.path()
+                    ));
+                }
                 open.push((checkout, link));
             }
         }
@@ -228,7 +237,7 @@ async fn is_checked_out(repository: &Repository) -> bool {
 
 /// Returns the warning about a branch of another repository. The space chooses the names, so the command quotes them.
 fn branch_left_out(repository: &str, branch: &str, commit: &str) -> String {
-    let warning = format!("{branch} is left out: it is pushed to {repository}, at {commit}");
+    let warning = format!("{branch} is left out: it was pushed to {repository}, at {commit}");
     match shlex::try_join(["git", "fetch", "--", repository, commit]) {
         Ok(command) => format!("{warning}; in a clone of that repository, run `{command}`"),
         Err(_) => warning,
@@ -282,29 +291,32 @@ mod tests {
         pushed[0].commit.clone_from(&heads[1]);
 
         let plain =
-            Checkouts::of(&at("plain")).await.fetch(&space, &commits, &pushed).await.unwrap();
+            Checkouts::of(&at("plain")).await.fetch(&space, &commits, &pushed, "").await.unwrap();
         let warnings = Vec::from_iter(plain.left_out);
         assert!(plain.fetched.is_empty() && warnings.len() == 3, "{warnings:?}");
         assert!(warnings[1].ends_with("--init -- 'a lib'`, and fetch again"), "{warnings:?}");
         assert!(warnings[2].contains("it is new"), "{warnings:?}");
 
         let owner = Checkouts::of(&at("owner")).await;
-        let outcome = owner.fetch(&space, &[], &pushed).await.unwrap();
+        let outcome = owner.fetch(&space, &[], &pushed, "").await.unwrap();
         let expected = [("a lib", &heads[1]), ("a lib/deep", &heads[2])];
         let expected = BTreeSet::from(expected.map(|(path, id)| (path.to_owned(), id.clone())));
         assert!(outcome.fetched == expected && outcome.left_out.is_empty(), "{outcome:?}");
+        let unpushed = Vec::from_iter(&outcome.unpushed);
+        assert!(matches!(unpushed[..], [one] if one.contains("a lib/deep is not")), "{outcome:?}");
         owner.hold("box", &[], &outcome).await.unwrap();
         let deep = at("owner/a lib/deep");
+        assert!(!deep.origin_lacks(deep.git(&["rev-parse", "HEAD"]).await.unwrap().trim()).await);
         deep.git(&["gc", "--quiet", "--prune=now"]).await.unwrap();
         deep.git(&["cat-file", "-e", &heads[2]]).await.unwrap();
         owner.hold("box", &[], &Outcome::default()).await.unwrap();
         assert_eq!(deep.git(&["for-each-ref", "refs/knot-held"]).await.unwrap(), "");
-        assert_eq!(owner.fetch(&space, &commits, &[]).await.unwrap().fetched, expected);
+        assert_eq!(owner.fetch(&space, &commits, &[], "").await.unwrap().fetched, expected);
 
         at("plain").git(&["clone", "-q", "../lib", "a lib"]).await.unwrap();
         let lost = directory.path().join("lost");
         let cause =
-            Checkouts::of(&at("plain")).await.fetch(&lost, &commits, &[]).await.unwrap_err();
+            Checkouts::of(&at("plain")).await.fetch(&lost, &commits, &[], "").await.unwrap_err();
         assert!(cause.contains(&format!("a lib has not got {}", heads[1])), "{cause}");
     }
 

@@ -1,17 +1,17 @@
 # shellcheck shell=sh disable=SC2034,SC2154
 # The part of a review that a space and a server share. The script that follows defines `ours`, which runs git in the
-# repository with the commits; `nothing`, its empty tree; and `find_commit`, which brings in a commit of a submodule.
+# repository with the commits; `nothing`, its empty tree; `find_commit`, which brings in a commit of a submodule; and
+# `check_pushed`, which remarks on such a commit if its git host may lack it.
 #
-# The output is that of `git diff`, and lines that begin with `#`: `#base COMMIT`, `#guessed`, `#note SENTENCE`, and
-# `#submodules` before the changes inside submodules.
+# The output is that of `git diff`, and lines that begin with `#`: `#base COMMIT`, `#guessed`, `#note SENTENCE` if
+# the diff can lack changes, `#remark SENTENCE` otherwise, and `#submodules` before the changes inside submodules.
 set -uf
 MAX_DEPTH=8
 MAX_MIB=8
 
-# A run that is killed leaves its directory.
-find "${TMPDIR:-/tmp}/" -maxdepth 1 -name 'knot-review.*' -mmin +5 -exec rm -rf {} + 2>/dev/null
-
 note() { printf '#note %s\n' "$*"; }
+
+remark() { printf '#remark %s\n' "$*"; }
 
 fail() {
     printf '%s\n' "$*" >&2
@@ -19,7 +19,22 @@ fail() {
 }
 
 # Prints the difference between $1 and $2, with the prefix $3 for each path.
-compare() { ours diff --src-prefix="a/$3" --dst-prefix="b/$3" "$1" "$2" --; }
+compare() {
+    ours diff --src-prefix="a/$3" --dst-prefix="b/$3" "$1" "$2" -- || return
+    name_large "$@"
+}
+
+# Names the changed files that git has called binary without reading them.
+name_large() (
+    tab=$(printf '\t')
+    ours diff --raw --no-abbrev "$1" "$2" -- | while read -r was is old new _ paths; do
+        [ "$old" != "$new" ] || continue
+        case $was in :100*) printf '%s %s\n' "$old" "${paths##*"$tab"}" ;; esac
+        case $is in 100*) printf '%s %s\n' "$new" "${paths##*"$tab"}" ;; esac
+    done | ours cat-file --batch-check='%(objectsize) %(rest)' | while read -r size path; do
+        [ "$size" -le $((MAX_MIB << 20)) ] || note "The changes to $3$path are left out: it has more than $MAX_MIB MiB."
+    done | uniq
+)
 
 # Lists the submodules that $2 adds or changes: the old commit or an empty tree, the new commit, and the path.
 moved() {
@@ -34,9 +49,12 @@ submodules() (
     moved "$1" "$2" | while read -r old new path; do
         if [ "$4" -lt $MAX_DEPTH ] && { [ "$old" = "$nothing" ] || find_commit "$old"; } && find_commit "$new" &&
             compare "$old" "$new" "$3$path/"; then
-            submodules "$old" "$new" "$3$path/" $(($4 + 1))
+            (
+                check_pushed "$2" "$path" "$new" "$3"
+                submodules "$old" "$new" "$3$path/" $(($4 + 1))
+            )
         else
-            note "The files of the submodule $3$path are left out: its commits are out of reach."
+            note "The files of the submodule $3$path are left out: its commits are out of reach, and may not be pushed."
         fi
     done
 )
@@ -52,7 +70,7 @@ proposal() {
             note "The branch has several merge bases, so a merge can change more than this diff shows. Ask for a rebase."
     else
         base=$2
-        note "The branch shares no history with its target, so all their files are compared."
+        remark "The branch shares no history with its target, so all their files are compared."
     fi
     compare "$base" "$1" "" || exit
     echo '#submodules'

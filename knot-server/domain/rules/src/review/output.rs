@@ -10,8 +10,10 @@ use super::{Mask, ReviewChanges};
 const MAX_DIFF: usize = 512 << 10;
 /// The size of the output from which the rest is not read, in bytes.
 const MAX_OUTPUT: usize = 64 << 20;
+/// Maximum size of the list of paths that do not fit in the diff, in bytes. Further ones are only counted.
+const MAX_PATHS: usize = 512 << 10;
 const MAX_NOTES: usize = 200;
-/// Maximum length of a note, in bytes.
+/// Maximum length of a path in that list, and of any other note, in bytes.
 const MAX_NOTE: usize = 1_000;
 const HEADER: &str = "diff --git ";
 pub(super) const GUESSED: &str = "The space lacks the git host's present commit of the target branch, so it has used its own \
@@ -27,6 +29,8 @@ pub(super) struct Output<'a> {
     /// The lines about the current file; `None` if they do not fit.
     file: Option<String>,
     size: usize,
+    /// The paths that do not fit in the diff, each after a line break.
+    omitted: String,
     dropped_notes: usize,
 }
 
@@ -40,6 +44,7 @@ impl<'a> Output<'a> {
             line: Vec::new(),
             file: Some(String::new()),
             size: 0,
+            omitted: String::new(),
             dropped_notes: 0,
         }
     }
@@ -74,7 +79,11 @@ impl<'a> Output<'a> {
                 self.changes.base = Some(id.to_owned());
             }
             ("#guessed", "") => self.note(GUESSED),
-            ("#note", text) => self.note(text),
+            ("#note", text) => {
+                self.changes.is_partial = true;
+                self.note(text);
+            }
+            ("#remark", text) => self.note(text),
             ("#submodules", "") => self.is_in_submodules = true,
             _ => {
                 let Some(file) = &mut self.file else { return };
@@ -90,7 +99,13 @@ impl<'a> Output<'a> {
         let Some(file) = self.file.take() else { return };
         let header = file.lines().next().unwrap_or_default();
         let paths = header.strip_prefix(HEADER).unwrap_or(header);
-        self.note(&format!("Left out, because the diff is too long: {paths}"));
+        let path = self.shown(single_path(paths).as_deref().unwrap_or(paths));
+        self.changes.is_partial = true;
+        if self.omitted.len() + path.len() < MAX_PATHS {
+            self.omitted.extend(["\n", path.as_str()]);
+        } else {
+            self.dropped_notes += 1;
+        }
     }
 
     fn end_file(&mut self) {
@@ -103,18 +118,26 @@ impl<'a> Output<'a> {
 
     fn note(&mut self, text: &str) {
         if self.changes.notes.len() < MAX_NOTES {
-            let text = self.mask.text(text);
-            let kept = text.get(..text.floor_char_boundary(MAX_NOTE)).unwrap_or_default();
-            self.changes.notes.push(kept.to_owned());
+            let text = self.shown(text);
+            self.changes.notes.push(text);
         } else {
             self.dropped_notes += 1;
         }
     }
 
+    /// Masks a string, and cuts it to [`MAX_NOTE`].
+    fn shown(&self, text: &str) -> String {
+        let text = self.mask.text(text);
+        text.get(..text.floor_char_boundary(MAX_NOTE)).unwrap_or_default().to_owned()
+    }
+
     /// Returns the changes, given how the script has ended.
     pub(super) fn finish(mut self, end: Result<(), String>) -> ReviewChanges {
         self.end_file();
-        let Self { mask, mut changes, diff, dropped_notes, .. } = self;
+        let Self { mask, mut changes, diff, omitted, dropped_notes, .. } = self;
+        if !omitted.is_empty() {
+            changes.notes.push(format!("Left out, because the diff is too long:{omitted}"));
+        }
         if dropped_notes > 0 {
             changes.notes.push(format!("{dropped_notes} further paths are left out."));
         }
@@ -122,6 +145,13 @@ impl<'a> Output<'a> {
         changes.diff = Some(diff).filter(|diff| changes.problem.is_none() || !diff.is_empty());
         changes
     }
+}
+
+/// Returns `x` for a header's `a/x b/x`, with git's quotes if it has any. A rename has no single path.
+fn single_path(paths: &str) -> Option<String> {
+    let (old, new) = paths.split_at_checked(paths.len() / 2)?;
+    let path = old.replacen("a/", "", 1);
+    (path == new.strip_prefix(' ')?.replacen("b/", "", 1)).then_some(path)
 }
 
 #[cfg(test)]
@@ -146,8 +176,35 @@ mod tests {
         let found = read(&text, Ok(()));
         assert_eq!(found.base.as_deref(), Some("0a"));
         assert_eq!((found.diff, found.submodule_diff), (Some(format!("{first}{last}")), last));
-        let named = found.notes.iter().map(|note| note.rsplit_once(' ').unwrap().1);
-        assert_eq!(Vec::from_iter(named), ["b/lines", "b/line"]);
+        assert_eq!(found.notes, ["Left out, because the diff is too long:\nlines\nline"]);
+        assert!(found.is_partial);
+    }
+
+    #[test]
+    fn thousands_of_paths_are_named_and_the_rest_is_counted() {
+        let notes = |path: &str| {
+            let full = format!("+{}\n", "x".repeat(MAX_DIFF - 2));
+            let files = format!("{HEADER}a/{path} b/{path}\n").repeat(3_000);
+            read(&format!("{full}{files}{HEADER}a/zz.sh b/zz.sh\n"), Ok(())).notes
+        };
+        let all = format!("{}\nzz.sh", "\ngen/x".repeat(3_000));
+        assert_eq!(notes("gen/x"), [format!("Left out, because the diff is too long:{all}")]);
+        let long = notes(&"x".repeat(199));
+        assert!(long[0].ends_with("\nzz.sh"));
+        assert_eq!(long[1], format!("{} further paths are left out.", 3_000 - MAX_PATHS / 200));
+    }
+
+    #[test]
+    fn only_a_rename_has_two_paths() {
+        assert_eq!(single_path("a/b/x y b/b/x y").unwrap(), "b/x y");
+        assert_eq!(single_path(r#""a/\t" "b/\t""#).unwrap(), r#""\t""#);
+        assert_eq!(single_path("a/x b/y"), None);
+    }
+
+    #[test]
+    fn only_a_note_makes_a_diff_partial() {
+        assert!(!read("#guessed\n#remark unrelated\n", Ok(())).is_partial);
+        assert!(read("#note x is left out\n", Ok(())).is_partial);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The gate's record names the branches, and the git host has the last word on their commits. The space only gets ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use knot_api::review::{ProposedBranch, Review, ReviewChanges};
@@ -58,6 +58,8 @@ struct Target {
     commit: String,
     /// The space's ref for it, if the checkout has one.
     guess: String,
+    /// Why the commit is unknown, if it is.
+    unknown: Option<String>,
 }
 
 /// A repository, as its host has listed it.
@@ -142,7 +144,7 @@ impl Plan {
                 let direct = "The space has pushed to the target itself, so these changes are already in it.";
                 branch.changes.notes.push(direct.to_owned());
                 let commit = span.before.clone().unwrap_or_else(|| NO_TARGET.to_owned());
-                target = Target { commit, guess: String::new() };
+                target = Target { commit, ..Target::default() };
             }
             branch.target_commit = Some(target.commit.clone()).filter(|id| is_commit(id));
             self.branches.push(branch);
@@ -156,7 +158,7 @@ impl Plan {
         (app, space, mask): (&App, &Doc<Space>, &Mask),
         asker: &Asker<'_>,
         branch: &ProposedBranch,
-        Target { commit, guess }: &Target,
+        Target { commit, guess, unknown }: &Target,
     ) -> ReviewChanges {
         let mut words = vec!["branch".to_owned(), branch.repository.clone()];
         words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
@@ -164,7 +166,14 @@ impl Plan {
         let mut answer = asker.ask(words).await;
         let is_exact = answer.problem.is_none() && answer.notes.iter().all(|note| note != GUESSED);
         // The right to the server's diff is that to the space's.
-        if is_exact || !asker.is_admitted() || commit.is_empty() {
+        if is_exact || !asker.is_admitted() {
+            return answer;
+        }
+        if let Some(why) = unknown {
+            if let (None, Some(other)) = (&answer.diff, &mut answer.problem) {
+                *other =
+                    format!("the git host has not named the target's commit: {why}. Also, {other}");
+            }
             return answer;
         }
         let repositories = self.repositories(app, space, &branch.repository);
@@ -173,7 +182,7 @@ impl Plan {
             (None, _) => return own,
             _ if own.diff.is_some() && answer.diff.is_none() => return own,
             (Some(why), Some(other)) => {
-                *other = format!("the server cannot compare it: {why}. Also, {other}")
+                *other = format!("the server {} cannot compare it: {why}. Also, {other}", app.name)
             }
             (Some(_), None) => {}
         }
@@ -212,18 +221,20 @@ impl Plan {
             };
             Some(asker.ask(words).await)
         };
-        let mut asked = Vec::new();
-        for (branch, target) in self.branches.iter().zip(&self.targets).take(MAX_COMPARED) {
-            asked.push(self.changes((app, space, mask), asker, branch, target));
+        let (chosen, mut asked) = (compared(&self.branches), Vec::new());
+        for (index, (branch, target)) in self.branches.iter().zip(&self.targets).enumerate() {
+            if chosen.contains(&index) {
+                asked.push(self.changes((app, space, mask), asker, branch, target));
+            }
         }
         let (answers, mut unpushed) = tokio::join!(join_all(asked), unpushed);
         if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
             why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
         }
         (review.branches, review.unpushed) = (self.branches, unpushed);
-        let mut answers = answers.into_iter();
-        for branch in &mut review.branches {
-            let Some(mut changes) = answers.next() else {
+        let mut answers: BTreeMap<_, _> = chosen.into_iter().zip(answers).collect();
+        for (index, branch) in review.branches.iter_mut().enumerate() {
+            let Some(mut changes) = answers.remove(&index) else {
                 let why = "too many branches were pushed to compare all: use `knot space fetch`";
                 branch.changes.problem = Some(why.to_owned());
                 continue;
@@ -236,7 +247,7 @@ impl Plan {
 
     /// Returns the arguments that ask for the work that is not pushed, if the space has a checkout.
     fn unpushed(&self, review: &Review) -> Option<Vec<String>> {
-        let (url, Target { commit, guess }) = self.own.as_ref()?;
+        let (url, Target { commit, guess, .. }) = self.own.as_ref()?;
         let commit = if is_commit(commit) { commit.clone() } else { String::new() };
         let mut words = vec!["unpushed".to_owned(), url.clone(), commit, guess.clone()];
         for branch in self.branches.iter().take(MAX_KNOWN) {
@@ -285,8 +296,16 @@ impl Hosted {
             Err(_) => "",
         };
         let guess = self.is_own.then(|| format!("{TRACKING}{}", name.unwrap_or("HEAD")));
-        Target { commit: commit.to_owned(), guess: guess.unwrap_or_default() }
+        let unknown = self.listed.as_ref().err().cloned();
+        Target { commit: commit.to_owned(), guess: guess.unwrap_or_default(), unknown }
     }
+}
+
+/// Returns the positions of the branches that get a diff. A push to the target has priority, because no merge can stop it.
+fn compared(branches: &[ProposedBranch]) -> BTreeSet<usize> {
+    let mut all = Vec::from_iter(branches.iter().enumerate());
+    all.sort_by_key(|(_, one)| one.target.as_ref() != Some(&one.branch));
+    all.into_iter().take(MAX_COMPARED).map(|(index, _)| index).collect()
 }
 
 /// Returns the confined token of a space, even if that is deleted.
@@ -302,4 +321,17 @@ fn may_push(app: &App, space: &Space, branch: &str) -> bool {
 /// Returns whether a string has the form of an id, so that git cannot take it for an option.
 pub(super) fn is_commit(id: &str) -> bool {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_push_to_the_target_gets_a_diff_among_many() {
+        let mut branches = vec![ProposedBranch::default(); 12];
+        branches[11].branch = "main".to_owned();
+        branches[11].target = Some("main".to_owned());
+        assert_eq!(compared(&branches), BTreeSet::from_iter((0..9).chain([11])));
+    }
 }

@@ -4,10 +4,8 @@
 //! hostile. So git checks nothing out, has limits, gets no token, and does not run as root.
 
 use std::{
-    env,
-    fs::Permissions,
-    io,
-    os::unix::fs::{PermissionsExt as _, chown},
+    env, io,
+    os::unix::fs::chown,
     path::Path,
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -30,14 +28,15 @@ use tokio::{
     time::timeout,
 };
 
-use super::{output::Output, space::MAX_ERRORS};
+use super::{
+    output::Output,
+    scratch::{self, STRANGER},
+    space::MAX_ERRORS,
+};
 
 const SCRIPT: &str = concat!(include_str!("compare.sh"), include_str!("server.sh"));
 /// How long one comparison may take, including the wait for its turn.
 const TIME_LIMIT: Duration = Duration::from_secs(25);
-/// The user and the group of git under a server that is root. Distributions assign this id to nothing, so no other
-/// program can read git's files or variables.
-const STRANGER: u32 = 65_533;
 
 /// Limits the number of comparisons that this process runs at once.
 static TURNS: Semaphore = Semaphore::const_new(4);
@@ -59,12 +58,7 @@ pub(super) async fn compare(
         let _turn = TURNS.acquire().await;
         late = "fetching the commits has taken too long";
         let relay = Relay::start(app.keys.keyring(), space, repositories).await.map_err(failed)?;
-        // git's user may be unable to reach the directory in `TMPDIR`.
-        let home = tempfile::Builder::new()
-            .prefix("knot-review.")
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir_in("/tmp");
-        let home = home.map_err(failed)?;
+        let home = scratch::create().map_err(failed)?;
         let script = Script::start(home.path(), &relay, [commit, target]).map_err(failed)?;
         match script.read(&mut output).await.map_err(failed)? {
             (status, _) if status.success() => Ok(()),
@@ -79,7 +73,7 @@ pub(super) async fn compare(
 
 impl Script {
     fn start(home: &Path, relay: &Relay, commits: [&str; 2]) -> io::Result<Self> {
-        let mut command = Command::new("sh");
+        let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "sh"]).args(commits).args(relay.urls());
         command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path))).env("HOME", home);
         // Other users can read arguments.

@@ -31,6 +31,9 @@ find_commit() {
     return 1
 }
 
+# Each commit has come from a git host.
+check_pushed() { :; }
+
 # Returns whether more history cannot change the merge base.
 is_deep_enough() {
     [ -s "$HOME/git/shallow" ] || return 0

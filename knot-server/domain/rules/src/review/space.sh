@@ -10,15 +10,19 @@
 #
 # Commits are compared in a new, bare repository that only borrows objects. So no ref, replacement, graft, attribute
 # or setting of the space changes a diff.
+
+# A run that is killed leaves its directory.
+find "${TMPDIR:-/tmp}/" -maxdepth 1 -name 'knot-review.*' -mmin +5 -exec rm -rf {} + 2>/dev/null
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/knot-review.XXXXXX") || exit
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 1' HUP PIPE TERM
 : >"$scratch/shallow"
 
-# git with the space's settings, which lead to the git gate and name the filters of files.
+# git with the space's settings, which lead to the git gate and name the filters of files. `seconds` limits its time.
 theirs() {
-    GIT_TERMINAL_PROMPT=0 GIT_OPTIONAL_LOCKS=0 GIT_NO_REPLACE_OBJECTS=1 git -c core.fsmonitor= -c core.hooksPath=/dev/null \
-        -c core.quotePath=false -c core.splitIndex=false -c core.safecrlf=false -c gc.auto=0 -c maintenance.auto=false "$@"
+    GIT_TERMINAL_PROMPT=0 GIT_OPTIONAL_LOCKS=0 GIT_NO_REPLACE_OBJECTS=1 ${seconds:+timeout "$seconds"} git \
+        -c core.fsmonitor= -c core.hooksPath=/dev/null -c core.quotePath=false -c core.splitIndex=false \
+        -c core.safecrlf=false -c gc.auto=0 -c maintenance.auto=false "$@"
 }
 
 ours() {
@@ -91,11 +95,43 @@ find_commit() {
     return 1
 }
 
+# Prints the address that the commit $1 of the repository `origin` names for its submodule at the path $2.
+address() {
+    key=$(ours config --blob "$1:.gitmodules" --get-regexp '^submodule\..*\.path$' | while IFS= read -r line; do
+        case $line in *".path $2") printf '%s\n' "${line%".path $2"}.url" ;; esac
+    done)
+    rest=$(ours config --blob "$1:.gitmodules" --get "$key") && above=${origin%/} || return
+    case $rest in ./* | ../*) ;; *) above= ;; esac
+    while :; do
+        case $rest in
+            ./*) rest=${rest#./} ;;
+            ../*) rest=${rest#../} above=${above%/*} ;;
+            *) break ;;
+        esac
+    done
+    printf '%s\n' "${above:+$above/}$rest"
+} 2>/dev/null
+
+# Asks the git host of the submodule $2 of the commit $1 whether it has the commit $3. $4 is the prefix of the path.
+# Sets `origin` to that submodule's address. A negotiation prints the commits that both sides have, and fetches nothing.
+check_pushed() {
+    if origin=$(address "$1" "$2") && common=$(
+        seconds=5
+        theirs -c protocol.version=2 -c protocol.file.allow=never --git-dir "$scratch/git" \
+            fetch --negotiate-only --negotiation-tip="$3" -- "$origin" </dev/null 2>/dev/null
+    ); then
+        case $common in *"$3"*) return ;; esac
+        remark "The commit $3 of the submodule $4$2 is not pushed. After a merge, no clone could check it out."
+    else
+        remark "The git host of the submodule $4$2 has not said whether it has the commit $3. Check that before a merge."
+    fi
+}
+
 branch() {
-    url=$1 commit=$2 target=$3
+    url=$1 origin=$1 commit=$2 target=$3
     obtain "$url" "$commit" || fail "it lacks the commit or its history, and cannot fetch them$(why)"
     if [ "$3" != none ] && ! { find_target "$url" "$3" "$4" && has_history "$target"; }; then
-        [ -n "$3" ] || fail "it has nothing to compare with, because the git host has not named the target's commit"
+        [ -n "$3" ] || fail "it has no copy of the target branch"
         fail "it lacks the target branch or its history, and cannot fetch them$(why)"
     fi
     shift 4
@@ -111,15 +147,16 @@ newest_known() {
         echo "$nothing"
 }
 
-# Names the commits that are in no known history, and not in that of HEAD. $1 is the prefix of the repository.
+# Names the commits that are in no known history, and not in that of HEAD or a remote branch. $1 is the prefix of the repository.
 name_other_work() {
     head=$(theirs rev-parse --quiet --verify 'HEAD^{commit}')
+    theirs for-each-ref --format='^%(objectname)' refs/remotes >"$scratch/remote"
     theirs for-each-ref --count=101 refs/heads refs/stash | sed -n 101p | while read -r _; do
         note "Further branches${1:+ in $1} are left out: only the first 100 are checked for commits that are not pushed."
     done
     theirs for-each-ref --count=100 --format='%(objectname) %(refname:short)' refs/heads refs/stash | while read -r tip name; do
         # shellcheck disable=SC2086 # Each commit is a word.
-        [ "$(ours --shallow-file "$scratch/shallow" rev-list --count "$tip" --not $head $known --)" = 0 ] ||
+        [ "$(ours --shallow-file "$scratch/shallow" rev-list --count --stdin "$tip" --not $head $known -- <"$scratch/remote")" = 0 ] ||
             note "$name${1:+ in $1} has further commits, which are left out: they are neither pushed nor checked out."
     done
 } 2>/dev/null
@@ -199,7 +236,7 @@ unpushed() {
     files "$base" "" 0
 }
 
-mode=$1 known='' format=sha1
+mode=$1 known='' seconds='' format=sha1
 shift
 if [ "$mode" = branch ]; then
     [ ${#2} != 64 ] || format=sha256
