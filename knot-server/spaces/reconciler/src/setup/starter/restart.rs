@@ -143,7 +143,9 @@ impl<'a> Restarter<'a> {
         };
         let result = self.empty(space, engine, &startup, &emptied, note).await;
         // Before any refusal, which would end the waits of clients.
-        reporter.publish().await;
+        if has_emptied {
+            reporter.publish().await;
+        }
         if let Err(Failure(why)) = result {
             let advice = self.advice_on_mounts(&startup).map(|advice| format!("; {advice}"));
             refuse(format!("emptying its volumes failed: {why}{}", advice.unwrap_or_default()));
