@@ -318,8 +318,8 @@ fn broken_system() {
     assert_eq!(scene.shell(&space, "cat /.previous/root/notes"), "work\n");
 }
 
-/// The space runs as an ordinary user, and its service as another one.
-fn services_keep_their_systems(scene: &Scene) {
+/// The space runs as an ordinary user, and its service as another one. Returns the name of its running copy.
+fn services_keep_their_systems(scene: &Scene) -> String {
     let image = scene.image.replace("/repository:", "/template:");
     let file = scene.site.path(&scene.name);
     let apply = |lines: &str| {
@@ -362,13 +362,21 @@ fn services_keep_their_systems(scene: &Scene) {
             .unwrap_or_default();
         assert!(!settings.contains("hush-72"), "{settings}");
     }
+    copy
 }
 
 #[test]
 #[ignore = "slow"]
 fn an_ordinary_user_and_a_service_keep_their_systems() {
     let Some(scene) = as_root(Site::shared(), "") else { return };
-    services_keep_their_systems(&scene);
+    let space = services_keep_their_systems(&scene);
+
+    // The service has no volume, so the second rebuild must not replace the files of the first.
+    for _ in 0..2 {
+        scene.knot(&format!("space rebuild {space}"));
+    }
+    assert_has(scene.knot(&format!("space show {space}")), &["/.previous-* for 30 days"]);
+    assert_eq!(scene.shell(&space, "ls -d /.previous-*-db").lines().count(), 2);
 }
 
 #[test]

@@ -188,7 +188,8 @@ pub(crate) fn system_reset(
 /// One notice stands for all services, because a rebuild resets each of them.
 pub(crate) fn services_rebuilt() -> SpaceNotice {
     let message = "each service was reset, because of the rebuild: files outside its volumes are in \
-                   /.previous-*, until the next rebuild";
+                   /.previous-* for 30 days, but the next rebuild replaces those of a service with a \
+                   volume or a bind";
     new(NoticeTopic::SystemReset, "services", message.to_owned())
 }
 
