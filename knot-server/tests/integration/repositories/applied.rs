@@ -1,7 +1,7 @@
 //! Only a rebuild reads the checkout. Every other start uses the applied configuration.
 
 use knot_test_support::{images::Layer, wait::eventually};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     scene::{COMPOSE, CONFIG, DEVCONTAINER, Scene, assert_has},
@@ -71,10 +71,18 @@ volumes:
     scene.knot(&format!("backup restore {space} --backup {backup}"));
     check(&scene, &space, 4);
 
+    scene.knot(&format!("space delete {space}"));
+    let undeleted: Value =
+        serde_json::from_str(&scene.knot(&format!("undelete space {space} --json"))).unwrap();
+    let space = undeleted["id"].as_str().unwrap();
+    scene.adopt(space);
+    scene.knot(&format!("space start {space}"));
+    check(&scene, space, 5);
+
     // Without its system, a start promises only the volumes.
     scene.knot(&format!("host-policy deny registry:{}", scene.registry.host()));
     scene.try_knot(&format!("space restart {space}")).ok();
-    scene.wait_for_notice(&space);
+    scene.wait_for_notice(space);
     let shown = scene.knot(&format!("space show {space}"));
     assert_has(&shown, &["only /", "a stop keeps only volumes"]);
     assert!(!shown.contains("everything except"), "{shown}");

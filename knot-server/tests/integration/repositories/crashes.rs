@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use knot_test_support::wait::eventually;
+use knot_test_support::{debian::try_docker, wait::eventually};
 use serde_json::json;
 
 use super::{
-    scene::{APP, CONFIG, DEVCONTAINER, DOCKERFILE, HAS_TOOL, INSTALL_TOOL, Scene},
+    scene::{APP, CONFIG, DEVCONTAINER, DOCKERFILE, HAS_TOOL, INSTALL_TOOL, Scene, assert_has},
     site::Site,
 };
 
@@ -111,8 +111,13 @@ fn recovered_without_image() {
         "mounts": ["source=history,target=/history,type=volume"],
         "postCreateCommand": INSTALL_TOOL,
     });
-    scene.commit(&config, &[(DOCKERFILE, &format!("FROM {}\nRUN touch /built\n", scene.image))]);
+    let (from, input) = (format!("FROM {}\n", scene.image), ".devcontainer/input");
+    scene
+        .commit(&config, &[(DOCKERFILE, &format!("{from}COPY input /built\n")), (input, "work\n")]);
     let space = scene.create_saved();
+    // The new home must build the applied recipe, not this one.
+    scene.write(&space, CONFIG, json!({"image": scene.template_image}));
+    scene.write(&space, DOCKERFILE, from);
     scene.shell(&space, "echo work | tee uncommitted ~/note /history/log");
     scene.through = 1;
     scene.wait_until_saved(&space);
@@ -129,5 +134,19 @@ fn recovered_without_image() {
     scene.knot(&format!("space recover {space} --to beta --snapshot {backup} --force"));
     assert_eq!(scene.wait_until_saved(&space)["home"], "beta");
     let files = format!("{HAS_TOOL}; cat /built uncommitted ~/note /history/log");
-    assert_eq!(scene.shell(&space, &files), "work\n".repeat(3));
+    assert_eq!(scene.shell(&space, &files), "work\n".repeat(4));
+
+    // The recipe has only a digest of the context.
+    scene.write(&space, input, "other");
+    scene.knot(&format!("space stop {space}"));
+    eventually("the images to go", || {
+        for image in scene.own_images() {
+            try_docker(None, &["rmi", &image]).ok();
+        }
+        scene.own_images().is_empty().then_some(())
+    });
+    scene.despite_problems(&format!("space start {space}"));
+    let remedy = format!("only `knot space rebuild {}-0` can help", scene.name);
+    assert_has(scene.wait_for_notice(&space), &["the context of", "has changed", &remedy]);
+    assert_eq!(scene.shell(&space, "echo $IMAGE"), "template\n");
 }
