@@ -447,6 +447,13 @@ async fn a_review_names_what_its_diffs_do_not_show() {
     let notes = scene.review().await.branches.remove(0).changes.notes.concat();
     assert!(notes.contains("to long are left out: it has more than 8 MiB"), "{notes}");
     assert!(notes.contains("of the submodule lib is not pushed"), "{notes}");
+
+    scene.step("break_files", 500).await;
+    let unpushed = scene.review().await.unpushed.unwrap();
+    let (lines, notes) = (unpushed.lines(), unpushed.notes.concat());
+    assert!(lines.contains(&"+in draft") && lines.contains(&"+in file0"), "{unpushed:?}");
+    assert!(notes.contains("a.broken are left") && notes.contains("a.wide are left"), "{notes}");
+
     scene.server.agents.fail_with(ReachError::NotRunning);
     let notes = scene.review().await.branches.remove(0).changes.notes.concat();
     assert!(notes.contains("to long are left out") && notes.contains("not be pushed"), "{notes}");

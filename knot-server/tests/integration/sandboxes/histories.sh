@@ -101,6 +101,13 @@ case $1 in
         space && (cd lib && edit) && yes | head -c $((9 << 20)) >long
         git add lib long && git commit -qm "$number" && git push -q origin HEAD
         ;;
+    # git can add neither `a.broken` nor `a.wide`, and cannot read the unchanged `kept.broken`.
+    break_files)
+        space && echo kept >kept.broken && git add kept.broken
+        printf '%s\n' '*.broken filter=broken' '*.wide working-tree-encoding=UTF-16' >.gitattributes
+        git config filter.broken.process false && git config filter.broken.required true
+        for file in a.broken a.wide draft file0; do echo "in $file" >"$file"; done
+        ;;
     work_tree) space && git worktree add -q --detach ../apart ;;
     back_up) rm -rf backup && cp -R space backup ;;
     # The files of the backup lack the later commits, whether pushed or not.

@@ -25,6 +25,14 @@ theirs() {
         -c core.safecrlf=false -c gc.auto=0 -c maintenance.auto=false "$@"
 }
 
+# Like `theirs`, without the filters, of which a broken one ends git.
+unfiltered() (
+    IFS='
+'
+    for key in $(theirs config --name-only --get-regexp '^filter\.'); do set -- -c "$key=" "$@"; done
+    theirs "$@"
+)
+
 ours() {
     env -i PATH="$PATH" GIT_CONFIG_NOSYSTEM=1 GIT_DEFAULT_HASH="$format" git -c core.commitGraph=false \
         -c core.quotePath=false -c core.bigFileThreshold="${MAX_MIB}m" --literal-pathspecs --git-dir "$scratch/git" "$@"
@@ -169,6 +177,34 @@ name_work_trees() {
     done | few
 } 2>/dev/null
 
+# Adds the lines $1 to $2 of the list of changed paths to the index. If that fails, it tries each half, while `tries` last.
+add_range() {
+    if [ $((tries -= 1)) -lt 0 ]; then
+        sed -n "$1,$2p" "$scratch/changed" | while IFS= read -r path; do
+            note "Uncommitted changes to $prefix$path are left out: git has failed on too many other files."
+        done
+    elif sed -n "$1,$2p" "$scratch/changed" | theirs update-index --add --remove --replace --stdin >/dev/null 2>"$scratch/refusal"; then
+        return
+    elif [ "$1" -lt "$2" ]; then
+        add_range "$1" $((($1 + $2) / 2))
+        add_range $((($1 + $2) / 2 + 1)) "$2"
+    else
+        note "Uncommitted changes to $prefix$(sed -n "$1p" "$scratch/changed") are left out: $(tail -n 1 "$scratch/refusal")"
+    fi
+}
+
+# Adds the changed files that match these patterns to the index, and names those on which git fails.
+add_separately() {
+    unfiltered ls-files --others --modified --exclude-standard -- "$@" >"$scratch/changed" 2>"$scratch/errors" ||
+        echo "fatal: listing files failed" >>"$scratch/errors"
+    # A deleted file must come before the directory that replaces it.
+    LC_ALL=C sort -u -o "$scratch/changed" "$scratch/changed"
+    # Each write of an index reads the files that are as new as that index, even unchanged ones.
+    unfiltered update-index --force-write-index 2>>"$scratch/errors"
+    tries=200
+    [ ! -s "$scratch/changed" ] || add_range 1 $(($(wc -l <"$scratch/changed")))
+}
+
 # Writes the files of the repository in the current directory to a tree, and sets `tree`. $1 is their prefix.
 snapshot() {
     prefix=$1
@@ -178,7 +214,8 @@ snapshot() {
         note "Uncommitted changes to $prefix$path are left out: git was told to ignore them."
     done | few
     # shellcheck disable=SC2016 # The inner shell expands them.
-    theirs ls-files --others --modified --exclude-standard 2>/dev/null | sed 's|^|./|' | tr '\n' '\0' |
+    { theirs ls-files --others --modified --exclude-standard || unfiltered ls-files --others --modified --exclude-standard; } 2>/dev/null |
+        sort -u | sed 's|^|./|' | tr '\n' '\0' |
         xargs -0 sh -c '[ $# = 0 ] || find "$@" -prune -type f -size "+$0"' $((MAX_MIB * 2048)) >"$scratch/large" 2>/dev/null
     children >"$scratch/children"
     set --
@@ -189,11 +226,13 @@ snapshot() {
     while IFS= read -r path; do
         if is_repository "$path"; then set -- "$@" ":(exclude,literal)$path"; fi
     done <"$scratch/children"
-    tree=$(
+    (
         export GIT_INDEX_FILE="$scratch/index" GIT_OBJECT_DIRECTORY="$scratch/git/objects"
-        theirs add --all --ignore-errors -- . "$@" </dev/null >/dev/null 2>"$scratch/errors" || echo "fatal: adding files failed" >>"$scratch/errors"
-        theirs write-tree 2>>"$scratch/errors"
-    )
+        # After a fatal error, git has added nothing.
+        theirs add --all --ignore-errors -- . "$@" >/dev/null 2>"$scratch/errors" || add_separately . "$@"
+        unfiltered write-tree >"$scratch/tree" 2>>"$scratch/errors"
+    ) </dev/null | few
+    tree=$(cat "$scratch/tree")
     grep -E '^(error|fatal|warning: could not)' "$scratch/errors" | uniq | while IFS= read -r line; do
         note "Files${prefix:+ in $prefix} are left out: $line"
     done | few
