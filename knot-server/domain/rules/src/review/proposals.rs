@@ -2,7 +2,10 @@
 //!
 //! The gate's record names the branches, and the git host has the last word on their commits. The space only gets ids.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use futures_util::future::join_all;
 use knot_api::review::{ProposedBranch, Review, ReviewChanges};
@@ -43,12 +46,24 @@ pub(super) struct Plan {
     pub(super) branches: Vec<ProposedBranch>,
     /// The target of each branch.
     targets: Vec<Target>,
+    /// The priority of each branch.
+    priorities: Vec<Priority>,
     /// The addresses of the repositories with pushes, each with the user whose token has pushed.
     pushers: BTreeMap<String, Id<User>>,
     /// The address of the space's own repository, and the target of its checkout.
     own: Option<(String, Target)>,
     /// Whether the space is or was confined, so that it can have work to review.
     has_work: bool,
+}
+
+/// The claim of a branch to a diff. The fields decide in their order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Priority {
+    /// Whether the branch is the target itself, so that no merge can stop its changes.
+    is_target: bool,
+    /// Whether the host still has the branch, or has not answered.
+    may_exist: bool,
+    newest_push: usize,
 }
 
 /// A target, as the arguments of the script.
@@ -120,6 +135,7 @@ impl Plan {
         host: &Hosted,
         mask: &Mask,
     ) {
+        let may_exist = host.listed.is_err() || !commits.is_empty();
         let mut found = Vec::new();
         for commit in commits {
             let moved = "The git host has another commit than the last one that the gate has seen.";
@@ -140,7 +156,8 @@ impl Plan {
             branch.target = host.target.as_deref().map(|target| mask.text(target));
             branch.changes.notes.extend(note);
             let mut target = host.target();
-            if branch.target.as_deref() == Some(name) {
+            let is_target = branch.target.as_deref() == Some(name);
+            if is_target {
                 let direct = "The space has pushed to the target itself, so these changes are already in it.";
                 branch.changes.notes.push(direct.to_owned());
                 let commit = span.before.clone().unwrap_or_else(|| NO_TARGET.to_owned());
@@ -149,6 +166,7 @@ impl Plan {
             branch.target_commit = Some(target.commit.clone()).filter(|id| is_commit(id));
             self.branches.push(branch);
             self.targets.push(target);
+            self.priorities.push(Priority { is_target, may_exist, newest_push: span.newest });
         }
     }
 
@@ -221,7 +239,7 @@ impl Plan {
             };
             Some(asker.ask(words).await)
         };
-        let (chosen, mut asked) = (compared(&self.branches), Vec::new());
+        let (chosen, mut asked) = (compared(&self.priorities), Vec::new());
         for (index, (branch, target)) in self.branches.iter().zip(&self.targets).enumerate() {
             if chosen.contains(&index) {
                 asked.push(self.changes((app, space, mask), asker, branch, target));
@@ -301,10 +319,10 @@ impl Hosted {
     }
 }
 
-/// Returns the positions of the branches that get a diff. A push to the target has priority, because no merge can stop it.
-fn compared(branches: &[ProposedBranch]) -> BTreeSet<usize> {
-    let mut all = Vec::from_iter(branches.iter().enumerate());
-    all.sort_by_key(|(_, one)| one.target.as_ref() != Some(&one.branch));
+/// Returns the positions of the branches that get a diff.
+fn compared(priorities: &[Priority]) -> BTreeSet<usize> {
+    let mut all = Vec::from_iter(priorities.iter().enumerate());
+    all.sort_by_key(|&(_, priority)| Reverse(priority));
     all.into_iter().take(MAX_COMPARED).map(|(index, _)| index).collect()
 }
 
@@ -328,10 +346,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_push_to_the_target_gets_a_diff_among_many() {
-        let mut branches = vec![ProposedBranch::default(); 12];
-        branches[11].branch = "main".to_owned();
-        branches[11].target = Some("main".to_owned());
-        assert_eq!(compared(&branches), BTreeSet::from_iter((0..9).chain([11])));
+    fn the_target_then_existing_then_new_branches_get_a_diff() {
+        let listed = Ok(Branches::default());
+        let host = Hosted { listed, target: Some("0".to_owned()), is_own: true };
+        let (mut plan, mask) = (Plan::default(), Mask::default());
+        for newest in 0..13 {
+            let span = Span { before: None, after: Some("a".to_owned()), newest };
+            let commits = Vec::from_iter((newest == 1).then(|| "a".to_owned()));
+            plan.add("", &newest.to_string(), &span, commits, &host, &mask);
+        }
+        assert_eq!(compared(&plan.priorities), BTreeSet::from_iter((0..2).chain(5..13)));
     }
 }

@@ -18,22 +18,26 @@ pub(super) struct Repository {
 pub(super) struct Span {
     pub(super) before: Option<String>,
     pub(super) after: Option<String>,
+    /// The position of its newest push among the lines.
+    pub(super) newest: usize,
 }
 
 /// Returns the repositories by their addresses. `lines` are sorted by time.
 pub(super) fn by_repository(lines: &[Line]) -> BTreeMap<String, Repository> {
-    let mut pushes = BTreeMap::<(String, &str), Vec<Pushed>>::new();
+    let mut pushes = BTreeMap::<(String, &str), (Vec<Pushed>, usize)>::new();
     let mut all = BTreeMap::new();
-    for line in lines {
+    for (position, line) in lines.iter().enumerate() {
         if let (Some(pushed), Some(name)) = (line.pushed(), line.text.strip_prefix("refs/heads/")) {
             let repository = Repository { pusher: line.owner, branches: BTreeMap::new() };
             all.insert(pushed.repository.clone(), repository);
-            pushes.entry((pushed.repository.clone(), name)).or_default().push(pushed);
+            let (of_branch, newest) = pushes.entry((pushed.repository.clone(), name)).or_default();
+            of_branch.push(pushed);
+            *newest = position;
         }
     }
-    for ((url, name), pushes) in pushes {
+    for ((url, name), (pushes, newest)) in pushes {
         if let Some(repository) = all.get_mut(&url) {
-            repository.branches.insert(name.to_owned(), span(&pushes));
+            repository.branches.insert(name.to_owned(), span(&pushes, newest));
         }
     }
     all
@@ -41,7 +45,7 @@ pub(super) fn by_repository(lines: &[Line]) -> BTreeMap<String, Repository> {
 
 /// Each push names the commit that it replaces, and that orders the pushes through different servers. Their clocks
 /// decide only if another user has pushed in between, or if the branch ends where it began.
-fn span(pushes: &[Pushed]) -> Span {
+fn span(pushes: &[Pushed], newest: usize) -> Span {
     let mut arrivals = BTreeMap::<Option<&str>, i64>::new();
     for push in pushes {
         *arrivals.entry(push.old.as_deref()).or_default() -= 1;
@@ -53,6 +57,7 @@ fn span(pushes: &[Pushed]) -> Span {
     Span {
         before: first.and_then(|push| push.old.clone()),
         after: last.and_then(|push| push.new.clone()),
+        newest,
     }
 }
 
@@ -67,7 +72,7 @@ mod tests {
             old: commit(old),
             new: commit(new),
         });
-        let Span { before, after } = span(&Vec::from_iter(pushes));
+        let Span { before, after, .. } = span(&Vec::from_iter(pushes), 0);
         [before, after].map(Option::unwrap_or_default)
     }
 
