@@ -9,6 +9,8 @@ use crate::failure::Failure;
 
 /// Maximum size of an image, in bytes.
 pub(super) const MAX_IMAGE: usize = 3 << 20;
+/// Maximum size of a file that is edited or read by lines, in bytes.
+pub(super) const MAX_FILE: usize = 16 << 20;
 
 /// Returns the media type of an image in a format that models read, by its first bytes.
 pub(super) fn image_type(bytes: &[u8]) -> Option<&'static str> {
@@ -61,36 +63,40 @@ pub(super) struct Edited {
     pub(super) replacements: usize,
     /// The number of the line in which the first one begins.
     pub(super) line: usize,
-    /// Whether the edit has mixed LF into a text that had only CRLF.
-    pub(super) mixes_line_ends: bool,
 }
 
 /// Replaces the only occurrence of `old`, or `all` of them.
+///
+/// If all lines of the text end with CRLF, LF in `old` and `new` stands for CRLF, unless the edit replaces CRLF itself.
 pub(super) fn replace(text: &str, old: &str, new: &str, all: bool) -> Result<Edited, Failure> {
+    let converts = has_only_crlf(text) && old != "\r\n";
+    let [old, new] = [old, new].map(|part| match converts {
+        true => part.replace("\r\n", "\n").replace('\n', "\r\n"),
+        false => part.to_owned(),
+    });
+    let (old, new) = (old.as_str(), new.as_str());
     let why = match text.split_once(old) {
         _ if old.is_empty() => "is empty; use write_file for a new file",
-        None if text.contains(&old.replace('\n', "\r\n")) => {
-            "ends its lines with \\n; use \\r\\n, as the file does"
-        }
         None => "does not occur in it; read the file, and copy the text with its white space",
         Some((before, _)) if !all && text.rfind(old) != Some(before.len()) => {
             "occurs more than once; include the lines around it, or set `replace_all`"
         }
         Some((before, _)) => {
             let (replacements, line) = (text.matches(old).count(), before.split('\n').count());
-            let edited = text.replace(old, new);
-            let mixes_line_ends =
-                has_crlf_and_lf(text) == (true, false) && has_crlf_and_lf(&edited) == (true, true);
-            return Ok(Edited { text: edited, replacements, line, mixes_line_ends });
+            if all && replacements.saturating_mul(new.len()) > MAX_FILE {
+                return Err(Failure::operation(
+                    "the file would grow too much: edit it with run_command",
+                ));
+            }
+            return Ok(Edited { text: text.replace(old, new), replacements, line });
         }
     };
     Err(Failure::usage(format!("the file is unchanged: `old_text` {why}")))
 }
 
-/// Returns whether some line ends with CRLF, and whether some line ends with LF alone.
-fn has_crlf_and_lf(text: &str) -> (bool, bool) {
+fn has_only_crlf(text: &str) -> bool {
     let crlf = text.matches("\r\n").count();
-    (crlf > 0, text.matches('\n').count() > crlf)
+    crlf > 0 && text.matches('\n').count() == crlf
 }
 
 #[cfg(test)]
@@ -115,9 +121,7 @@ mod tests {
     #[test]
     fn only_an_unambiguous_text_is_replaced() {
         let text = "aaa\r\nb\r\n";
-        for (old, why) in
-            [("", "empty"), ("aa", "more than"), ("c", "not occur"), ("a\nb", "ends its")]
-        {
+        for (old, why) in [("", "empty"), ("aa", "more than"), ("c", "not occur")] {
             assert!(replace(text, old, "x", false).unwrap_err().to_string().contains(why), "{old}");
         }
         let edited = replace(text, "b", "", false).unwrap();
@@ -126,15 +130,16 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_that_mixes_lf_into_crlf_says_so() {
-        for (text, old, new, expected, mixes) in [
-            ("a\r\nb\r\n", "b", "b\nc", "a\r\nb\nc\r\n", true),
-            ("a\r\nb\r\n", "b", "b\r\nc", "a\r\nb\r\nc\r\n", false),
-            ("a\r\nb\r\n", "\r\n", "\n", "a\nb\n", false),
-            ("a\r\nb\n", "b", "b\nc", "a\r\nb\nc\n", false),
+    fn an_edit_keeps_the_line_ends_of_a_file() {
+        for (text, old, new, expected) in [
+            ("a\r\nb\r\n", "b", "b\nc\r\nd", "a\r\nb\r\nc\r\nd\r\n"),
+            ("a\r\nb\r\n", "a\nb\n", "c\n", "c\r\n"),
+            ("a\r\nb\r\n", "\nb", "", "a\r\n"),
+            ("a\r\nb\r\n", "\r\n", "\n", "a\nb\n"),
+            ("a\r\nb\n", "b", "b\nc", "a\r\nb\nc\n"),
+            ("b", "b", "b\nc", "b\nc"),
         ] {
-            let edited = replace(text, old, new, true).unwrap();
-            assert_eq!((edited.text.as_str(), edited.mixes_line_ends), (expected, mixes));
+            assert_eq!(replace(text, old, new, true).unwrap().text, expected);
         }
     }
 

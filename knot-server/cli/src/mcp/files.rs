@@ -5,14 +5,12 @@ use serde_json::{Value, json};
 
 use super::{
     call::{Answer, Call, IMAGE, with},
-    content::{self, MAX_IMAGE},
+    content::{self, MAX_FILE, MAX_IMAGE},
 };
 use crate::{cp::single::Remote, failure::Failure};
 
 /// Maximum number of bytes that one call reads.
 const MAX_READ: usize = 64 << 10;
-/// Maximum size of a file that is edited or read by lines, in bytes.
-const MAX_FILE: usize = 16 << 20;
 /// Maximum number of entries that one call lists.
 const MAX_ENTRIES: usize = 500;
 
@@ -128,19 +126,11 @@ pub(super) async fn edit(call: &Call<'_>) -> Answer {
     let before = String::from_utf8(load_all(call, MAX_FILE, "edit it with run_command").await?)
         .map_err(|_| Failure::operation("the file is not UTF-8: edit it with run_command"))?;
     let [old, new] = ["old_text", "new_text"].map(|name| call.arguments.text(name));
-    let all = call.arguments.switch("replace_all");
-    if all && before.matches(old).count().saturating_mul(new.len()) > MAX_FILE {
-        return Err(Failure::operation("the file would grow too much: edit it with run_command"));
-    }
-    let edited = content::replace(&before, old, new, all)?;
+    let edited = content::replace(&before, old, new, call.arguments.switch("replace_all"))?;
     store(call, &edited.text).await?;
-    let mixed = "`new_text` has ended lines with \\n, but the file uses \\r\\n. Correct them with another edit.";
-    let fields = [
-        ("replacements", json!(edited.replacements)),
-        ("line", json!(edited.line)),
-        ("size", json!(edited.text.len())),
-    ];
-    Ok(fields.into_iter().chain(edited.mixes_line_ends.then(|| ("next", json!(mixed)))).collect())
+    Ok(
+        json!({ "replacements": edited.replacements, "line": edited.line, "size": edited.text.len() }),
+    )
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Answer {

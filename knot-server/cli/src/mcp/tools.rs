@@ -359,7 +359,8 @@ const TOOLS: &[Tool] = &[
     Tool {
         name: "edit_file",
         title: "Edit a file",
-        description: "Replaces a piece of text in a file. It must occur exactly once, unless you set `replace_all`.",
+        description: "Replaces a piece of text in a file. It must occur exactly once, unless you set `replace_all`. \
+                      A CRLF file stays CRLF.",
         effect: Effect::Changes,
         traits: &[Finishes],
         output: &[("integer", &["replacements", "line", "size"])],
