@@ -32,6 +32,24 @@ async def kill_server() -> None:
     await asyncio.to_thread(input, "kill\n")
 
 
+async def editors(client: Any, space: str) -> None:
+    conflict = """git init -q /tmp/editors && cd /tmp/editors && git config user.name bot && git config user.email bot@git.example &&
+        git config core.editor false && git config sequence.editor false &&
+        for n in 1 2 3; do echo $n >file && git add file && git commit -qm m$n; done &&
+        ! git rebase --onto HEAD~2 HEAD~1 && git add file"""
+    assert (await run(client, space, conflict))["exit_code"] == 0
+    for command, subject in [
+        ("git rebase --continue", "m3"),
+        ("git rebase -i HEAD~1", "m3"),
+        ("git -c core.editor='sed -i s/m3/m4/' commit --amend", "m4"),
+        ("GIT_EDITOR='sed -i s/m4/m5/' git commit --amend", "m5"),
+        ("EDITOR='sed -i s/m5/m6/' GIT_SEQUENCE_EDITOR='sed -i s/^pick/reword/' git rebase -i HEAD~1", "m6"),
+        ("git -c core.editor='sed -i s/^pick/drop/' rebase -i HEAD~1", "m1"),
+    ]:
+        ran = await run(client, space, f"{command} >&2 && git log -1 --format=%s", directory="/tmp/editors")
+        assert ran["stdout"] == f"{subject}\n", ran
+
+
 async def work(client: Any, repository: str) -> None:
     assert [one["name"] for one in (await call(client, "list_templates"))["templates"]] == ["sandbox"]
     created = await call(client, "create_space", repository=repository, key="first")
@@ -44,6 +62,8 @@ async def work(client: Any, repository: str) -> None:
     await call(client, "edit_file", space=app, path="answer", old_text="41", new_text="42")
     assert (await run(client, app, "./test"))["exit_code"] == 0
     assert {"name": "answer", "kind": "file", "size": 3} in (await call(client, "list_files", space=app))["entries"]
+
+    await editors(client, app)
 
     await run(client, app, "echo old >/dev/shm/keep; head -c 200000000 /dev/zero >/dev/shm/full")
     await fail(client, "operation_failed", "write_file", space=app, path="/dev/shm/keep", content="x" * 40_000)
