@@ -83,6 +83,7 @@ impl Services {
             tasks.spawn(peer_queries::serve(streams, node.clone(), spaces.query_server(), keeper));
         }
         let journals = spaces.query_server().journals().clone();
+        tasks.spawn(journals.clone().publish_extracts());
         tasks.spawn(journals.spread(peer_queries::JournalHolders(net.clone())));
         if let Some(calls) = net.take_agent_streams() {
             tasks.spawn(ports::space_to_space::serve(app.clone(), calls));

@@ -17,7 +17,8 @@ pub(super) async fn show(context: &Context, name: &str, no_diff: bool) -> Result
 /// Every line from the token or the space has a mark, so that it cannot pass for a heading or an entry.
 fn text(review: &Review) -> String {
     let mut lines = review.warnings();
-    let none = if review.has_withheld { " none shown" } else { " none recorded" };
+    let none =
+        if review.has_withheld || review.has_gaps { " none shown" } else { " none recorded" };
     for (heading, entries) in review.sections() {
         lines.push(format!("{heading}:{}", if entries.is_empty() { none } else { "" }));
         for entry in entries {

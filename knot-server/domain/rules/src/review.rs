@@ -32,7 +32,7 @@ use knot_core::{
     schema::Entity as _,
 };
 use knot_facts::{
-    journal::{Kind, Line, review_mask},
+    journal::{Extract, Kind, Line, review_mask},
     mask::Mask,
 };
 use knot_server_monitoring::activity::notes::note_entry;
@@ -111,6 +111,10 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
 
 /// Returns the lines of all servers by time, and the names of the servers that have not sent theirs.
 async fn collect(app: &App, sources: &[(Id<Space>, Timestamp)]) -> (Vec<Line>, Vec<String>) {
+    let mut extracts = Vec::new();
+    for &(space, until) in sources.iter().take(MAX_SOURCES) {
+        extracts.extend(Extract::all(&app.replica, space, until));
+    }
     let servers = members(app);
     let mut parts = Vec::new();
     for server in &servers {
@@ -128,6 +132,9 @@ async fn collect(app: &App, sources: &[(Id<Space>, Timestamp)]) -> (Vec<Line>, V
     let mut seen = HashSet::new();
     lines.retain(|line| seen.insert(line.clone()));
     drop(seen);
+    for extract in extracts {
+        extract.complete(&mut lines);
+    }
     lines.sort_by_key(|line| line.at);
     (lines, unreachable)
 }

@@ -23,7 +23,7 @@ pub struct Review {
     pub hosts: Vec<ReviewEntry>,
     /// The pushes that the gate has passed on or refused.
     pub pushes: Vec<ReviewEntry>,
-    /// Whether entries were dropped, because of a limit or a failed write.
+    /// Whether entries are missing, because of a limit, failure or loss.
     pub has_gaps: bool,
     /// Whether the lists leave out entries that the caller may not read.
     pub has_withheld: bool,
@@ -140,7 +140,7 @@ impl Review {
 
     /// Returns a sentence for each reason why the review may be incomplete.
     pub fn warnings(&self) -> Vec<String> {
-        let gaps = "Some entries were dropped, because there were too many or a write failed.";
+        let gaps = "Some entries are missing: there were too many, a write failed, or no reachable server still has them.";
         let withheld =
             "Entries of another user's token are withheld. Ask that user or an administrator.";
         let base = "The home has not confirmed the starting commit, so the diff may lack earlier commits. Check with `knot space fetch`.";

@@ -2,11 +2,13 @@
 //!
 //! Each server stores the lines that it has observed, and sends copies to two others, which pass them on. A reader asks all servers. No
 //! request waits for the disk or for a copy: a line is queued, and another thread masks and appends it.
+//! Only the starting commit and the pushed branches are also in the database, and so in its backups.
 //!
 //! So a crash can lose the last entries. A stop loses the hosts that the home has not yet read from
 //! the gate. The input of a command appears when its connection ends.
 
 mod copies;
+mod extract;
 mod line;
 mod mask;
 mod store;
@@ -23,12 +25,15 @@ use knot_core::{
     agent::gate_events::Event,
     id::{Id, ServerId},
     model::Space,
+    replica::Replica,
     secrets::Keyring,
 };
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
+#[doc(hidden)]
+pub use self::extract::Extract;
 use self::store::{Part, Store};
 pub use self::{
     copies::Holders,
@@ -57,6 +62,9 @@ struct Inner {
     /// This server's parts with lines that [`Journals::spread`] has not seen yet.
     changed: Mutex<BTreeSet<Part>>,
     has_changed: Notify,
+    /// The spaces with lines that [`Journals::publish_extracts`] has not seen yet.
+    unpublished: Mutex<BTreeSet<Id<Space>>>,
+    has_unpublished: Notify,
 }
 
 impl Journals {
@@ -64,7 +72,16 @@ impl Journals {
     pub fn new(directory: PathBuf, keyring: Keyring) -> Self {
         let store = Mutex::new(Store::new(directory));
         let (queue, changed, has_changed) = (Mutex::default(), Mutex::default(), Notify::new());
-        Self(Arc::new(Inner { keyring, queue, store, changed, has_changed }))
+        let (unpublished, has_unpublished) = (Mutex::default(), Notify::new());
+        Self(Arc::new(Inner {
+            keyring,
+            queue,
+            store,
+            changed,
+            has_changed,
+            unpublished,
+            has_unpublished,
+        }))
     }
 
     /// Queues a line, and returns at once. If the queue is full, the journal gets a [gap](Kind::Gap) instead.
@@ -117,7 +134,7 @@ impl Journals {
     /// A file cannot be read or written.
     #[doc(hidden)]
     pub async fn keep(&self, from: ServerId, space: Id<Space>, lines: Vec<Line>) -> io::Result<()> {
-        if self.0.is_gone(space) {
+        if is_gone(self.0.keyring.replica(), space) {
             return Ok(());
         }
         let inner = Arc::clone(&self.0);
@@ -153,7 +170,7 @@ impl Journals {
         while stop.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
             let inner = Arc::clone(&self.0);
             let swept = spawn_blocking(move || {
-                inner.store.lock().remove_if(&|space| inner.is_gone(space));
+                inner.store.lock().remove_if(&|space| is_gone(inner.keyring.replica(), space));
             });
             swept.await.ok();
         }
@@ -161,13 +178,12 @@ impl Journals {
     }
 }
 
-impl Inner {
-    /// Returns whether a space can no longer be undeleted.
-    fn is_gone(&self, space: Id<Space>) -> bool {
-        let replica = self.keyring.replica();
-        replica.tombstone(space).is_some() && replica.deleted(space).is_none()
-    }
+/// Returns whether a space can no longer be undeleted.
+fn is_gone(replica: &Replica, space: Id<Space>) -> bool {
+    replica.tombstone(space).is_some() && replica.deleted(space).is_none()
+}
 
+impl Inner {
     fn flush(&self) {
         let (mut store, replica) = (self.store.lock(), self.keyring.replica());
         let queue = std::mem::take(&mut *self.queue.lock());
@@ -181,6 +197,8 @@ impl Inner {
             }
             self.changed.lock().insert(Part { space: id, writer: None });
             self.has_changed.notify_one();
+            self.unpublished.lock().insert(id);
+            self.has_unpublished.notify_one();
         }
     }
 }

@@ -14,13 +14,14 @@ use futures_util::future::BoxFuture;
 use knot_api::review::{ProposedBranch, Review};
 use knot_core::{
     agent::{Command, Exit, FromAgent, MAX_CHUNK, Open},
+    clock::Timestamp,
     id::{Id, ServerId},
     model::{Space, SpaceStatus, WorkspaceStatus},
     secrets::Keyring,
     wire::{MAX_AGENT_FRAME, read_frame, write_frame},
 };
 use knot_facts::{
-    journal::{Holders, Journals, Line},
+    journal::{Extract, Holders, Journals, Kind, Line},
     secrets::git,
 };
 use knot_server::app::ReachError;
@@ -528,4 +529,45 @@ async fn a_rebase_a_lost_home_and_a_nested_repository_hide_nothing() {
     let page = load().await;
     assert!(!page.contains("can forge them"), "{page}");
     assert!(page.contains("<code>knot space fetch</code> gets"), "{page}");
+}
+
+#[tokio::test]
+async fn the_database_alone_keeps_the_branches_and_the_starting_commit() {
+    let Some(forge) = forge() else { return };
+    let scene = Scene::start(&forge, 0).await;
+    let replica = &scene.server.replica;
+    let about = Line::about(replica, &replica.get(scene.space).unwrap()).unwrap();
+    let mut bases = Vec::new();
+    for (verb, number) in [("begin", 12), ("submodule", 412)] {
+        let journals = scene.home.lock().journals.clone();
+        let _publishing = AbortOnDropHandle::new(tokio::spawn(journals.clone().publish_extracts()));
+        scene.step(verb, number).await;
+        // Each home takes the first commit that it sees for the starting commit.
+        let head = scene.git_in_space("rev-parse HEAD").await;
+        journals.add(scene.space, about.with(Kind::Base, head.clone(), String::new(), ""));
+        bases.push(head);
+        assert_eq!(scene.review().await.has_gaps, verb != "begin");
+
+        let mut written = journals.read(scene.space).await.unwrap();
+        written.retain(|line| match line.kind {
+            Kind::Base => verb == "begin",
+            kind => kind == Kind::Push && line.text.starts_with("refs/heads/"),
+        });
+        let are_published = async || {
+            let mut lines = Vec::new();
+            for extract in Extract::all(replica, scene.space, Timestamp(i64::MAX)) {
+                extract.complete(&mut lines);
+            }
+            let missing = written.iter().find(|line| !lines.contains(line));
+            missing.map_or(Ok(()), |line| Err(format!("no record of {line:?}")))
+        };
+        until(are_published).await.unwrap();
+
+        *scene.home.lock() = Home::new(scene.server.app.keys.keyring(), &scene.journals);
+        let data = scene.server.directory.path();
+        fs::rename(data.join("journals"), data.join(format!("lost-{verb}"))).unwrap();
+    }
+    let review = scene.judge().await;
+    assert!(review.has_gaps, "{review:?}");
+    assert_eq!((review.base.as_ref(), review.is_base_unconfirmed), (bases.first(), false));
 }
