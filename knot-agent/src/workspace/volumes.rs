@@ -21,6 +21,9 @@ use rustix::{
 use super::binds::Binds;
 use crate::{engine, image_files, program::CommandContext, temporary};
 
+/// The directory with the volumes that nothing mounts elsewhere in the space.
+const OTHER_VOLUMES: &str = "/.volumes";
+
 /// Prepares all volumes and binds. Returns the problems.
 pub(super) fn prepare(
     container: &DevContainer,
@@ -37,6 +40,12 @@ pub(super) fn prepare(
     let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid())).ok();
     let previous = owner(checkout).filter(|(uid, _)| *uid != 0 && user.0 != 0);
     let mounts = current_mounts();
+    // A saved image has the mount points of earlier starts, which would look like empty volumes.
+    for entry in fs::read_dir(OTHER_VOLUMES).into_iter().flatten().flatten() {
+        if !mounts.contains(&entry.path()) {
+            fs::remove_dir(entry.path()).ok();
+        }
+    }
     // The checkout comes last, because its owner tells an interrupted start who the previous user was.
     let others = container.owned.iter().map(Path::new).filter(|path| *path != checkout);
     for path in others.chain([checkout]) {
@@ -82,7 +91,7 @@ pub(super) fn current_mounts() -> BTreeSet<PathBuf> {
 fn uncovered<'a>(volume: &'a Path, mounts: &'a BTreeSet<PathBuf>) -> &'a Path {
     let identity = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     let mut all = mounts.iter().map(PathBuf::as_path);
-    all.find(|other| other.starts_with("/.volumes") && identity(other) == identity(volume))
+    all.find(|other| other.starts_with(OTHER_VOLUMES) && identity(other) == identity(volume))
         .unwrap_or(volume)
 }
 

@@ -191,9 +191,22 @@ volumes: {rows: {}}
         assert_eq!(in_volume("echo new > row; wget -qO- db:5432/row"), "new\n");
     }
 
+    // Each write during an emptying is in the old volume or in the new one.
+    in_volume(
+        "setsid sh -c 'for n in $(seq 9999); do [ -e /tmp/end ] && break; touch w$n; usleep 20000; done; touch /tmp/ended' >/dev/null 2>&1 &",
+    );
+    scene.knot(&format!("space restart {space} --service db --empty-volumes"));
+    let new = in_volume("touch /tmp/end; until [ -e /tmp/ended ]; do usleep 10000; done; ls");
+
     scene.knot(&format!("volume reattach {space}:{volume}-old-1 --to {volume}"));
     scene.wait_until_running(&space);
     assert_eq!(in_volume("ls; cat seed; wc -c < first/a"), "first\nseed\nstarts\n2\n20000000\n");
+    let all = new + &scene.shell(&space, &format!("ls /.volumes/{volume}-old-3"));
+    let mut numbers = Vec::from_iter(
+        all.lines().filter_map(|name| name.strip_prefix('w')?.parse::<usize>().ok()),
+    );
+    numbers.sort_unstable();
+    assert!(numbers.len() > 1 && numbers.iter().copied().eq(1..=numbers.len()), "{numbers:?}");
 }
 
 #[test]

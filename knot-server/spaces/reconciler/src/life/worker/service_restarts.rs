@@ -9,7 +9,6 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Instance, Platform};
-use knot_facts::indexes::volumes_of;
 use parking_lot::Mutex;
 
 use super::{Worker, decide::Observation};
@@ -47,7 +46,7 @@ impl Worker {
         self.check_services_soon();
         let restarter = Restarter { context: &context, driver, instance };
         let Some(request) = request else { return restarter.give_up(name).await };
-        let (worker, before) = (&*self, volumes_of(&context.replica, space.id()));
+        let worker = &*self;
         let restart = async {
             let prepare =
                 |revision: Revision| worker.prepare_services(space, status.generation, revision);
@@ -56,10 +55,7 @@ impl Worker {
         };
         tokio::select! {
             result = restart.boxed() => result,
-            () = worker.wait_while(|| worker.should_run(space)) => {
-                restarter.record_emptied(name, &before).await;
-                Ok(())
-            }
+            () = worker.wait_while(|| worker.should_run(space)) => Ok(()),
         }
     }
 

@@ -15,9 +15,7 @@ use knot_core::{
     replica::{Doc, EditError},
 };
 use knot_engine::{Driver, Error, Instance, InstanceSpec, Mount, Progress, ServiceSpec, Services};
-use knot_facts::{
-    failure::Failure, indexes::volumes_of, resolved_template::ResolvedTemplate, volumes::engine_id,
-};
+use knot_facts::{failure::Failure, resolved_template::ResolvedTemplate, volumes::engine_id};
 
 use super::{
     Dependencies, Starter, Startup, State,
@@ -26,7 +24,7 @@ use super::{
 use crate::{
     context::{Context, given_secrets},
     files::{Storage, emptying::Emptying, volumes::OTHER_VOLUMES},
-    record::{self, Event},
+    record::{self, Event, notices},
     setup::{
         Revision, Setup,
         addresses::{NOWHERE, Place},
@@ -136,20 +134,13 @@ impl<'a> Restarter<'a> {
             }
             return Ok(outcome());
         }
-        let mut has_emptied = false;
-        let note = |volume: &str, aside: String| {
-            has_emptied = true;
-            reporter.update_service(name, |own| drop(own.emptied.insert(volume.to_owned(), aside)));
-        };
-        let result = self.empty(space, engine, &startup, &emptied, note).await;
-        // Before any refusal, which would end the waits of clients.
-        if has_emptied {
-            reporter.publish().await;
-        }
+        let result = self.empty(space, engine, &startup, &emptied, (&reporter, name)).await;
         if let Err(Failure(why)) = result {
-            let advice = self.advice_on_mounts(&startup).map(|advice| format!("; {advice}"));
-            refuse(format!("emptying its volumes failed: {why}{}", advice.unwrap_or_default()));
+            self.warn_of_old_mounts(&startup).await?;
+            refuse(format!("emptying its volumes failed: {why}"));
         }
+        let has_emptied =
+            outcome().service_states.get(name).is_some_and(|own| !own.emptied.is_empty());
         // The documents know each exchange of files, also one that a crash has interrupted.
         for mount in startup.services.iter_mut().flat_map(|(spec, _)| &mut spec.container.mounts) {
             if let Some(volume) = context.replica.get(Volume::id_of(space.id(), &mount.volume.name))
@@ -205,57 +196,50 @@ impl<'a> Restarter<'a> {
         }
     }
 
-    /// Empties the volumes of these mounts. `note` gets the name of each, and that of the volume with its old files.
+    /// Empties the volumes of these mounts, and records each for a service at once: a stop or a crash may follow.
     async fn empty(
         self,
         space: &Doc<Space>,
         engine: &dyn Services,
         startup: &Startup,
         mounts: &[Mount],
-        mut note: impl FnMut(&str, String),
+        (reporter, service): (&Reporter<'_>, &str),
     ) -> Result<(), Failure> {
         for name in BTreeSet::from_iter(mounts.iter().map(|mount| &mount.volume.name)) {
             let Some(volume) = self.context.replica.get(Volume::id_of(space.id(), name)) else {
                 continue;
             };
             let storage = Storage::holding(self.context, space.id()).await?;
-            let mut emptying = Emptying { storage: &storage, volume, aside: None };
-            let result = match startup.mounted.contains_key(name) {
-                true => emptying.clear(engine, &startup.images_of(name)).boxed().await,
-                false => emptying.replace().await,
+            let emptying = Emptying { storage: &storage, volume: &volume };
+            let (aside, substituted) = if startup.mounted.contains_key(name) {
+                let images = startup.images_of(name);
+                let (aside, substituted) = emptying.substitute(engine, &images).boxed().await?;
+                (aside, Some(substituted))
+            } else {
+                (emptying.replace().await?, None)
             };
-            if let Some(aside) = emptying.aside {
-                note(name, aside);
+            let emptied = aside.map(|aside| (name.clone(), aside));
+            reporter.update_service(service, |own| own.emptied.extend(emptied));
+            reporter.publish().await;
+            if let Some(substituted) = substituted {
+                substituted.finish().boxed().await?;
             }
-            result?;
         }
         Ok(())
     }
 
-    /// Records the volumes that a cancelled restart has emptied. Before it, the space had the volumes `before`.
-    pub(crate) async fn record_emptied(self, name: &str, before: &[Doc<Volume>]) {
-        let space = Id::from_uuid(self.instance.labels.space);
-        let mut asides = volumes_of(&self.context.replica, space);
-        asides.retain(|one| {
-            !one.successor.is_empty() && before.iter().all(|old| old.id() != one.id())
-        });
-        let emptied = asides.iter().map(|one| (one.successor.clone(), one.name.clone()));
-        let reporter = self.reporter();
-        reporter.update_service(name, |own| own.emptied.extend(emptied));
-        reporter.publish().await;
-    }
-
-    /// Returns what to do if an emptying has ended while a volume's document led to its substitute.
-    fn advice_on_mounts(self, startup: &Startup) -> Option<String> {
+    /// Names each mount of the space's container whose emptying has ended while the volume had a substitute.
+    async fn warn_of_old_mounts(self, startup: &Startup) -> Result<(), EditError> {
         let (replica, id) = (&self.context.replica, Id::from_uuid(self.instance.labels.space));
-        let space: Doc<Space> = replica.get(id)?;
-        let (name, _) = startup.mounted.iter().find(|(name, mounted)| {
+        let Some(space) = replica.get::<Space>(id) else { return Ok(()) };
+        for (name, mounted) in &startup.mounted {
             let volume = replica.get(Volume::id_of(id, name));
-            volume.is_some_and(|one| engine_id(one.id(), &one, Some(&space)) != **mounted)
-        })?;
-        Some(format!(
-            "restart the space, because its {OTHER_VOLUMES}/{name} is no longer that volume"
-        ))
+            if volume.is_some_and(|one| engine_id(one.id(), &one, Some(&space)) != *mounted) {
+                let notice = notices::mount_abandoned(&format!("{OTHER_VOLUMES}/{name}"));
+                record::warn(self.context, id, notice).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits for a restarted service as a start of the space does. Returns a record with the outcome for that service.
@@ -281,8 +265,10 @@ impl<'a> Restarter<'a> {
     pub(crate) async fn give_up(self, name: &str) -> Result<(), EditError> {
         let reporter = self.reporter();
         reporter.update_service(name, |own| own.phase = ServicePhase::Settled);
-        let advice = self.load().and_then(|(_, startup, _)| self.advice_on_mounts(&startup));
-        record_failure(&reporter, name, "was interrupted in its restart", advice);
+        if let Some((_, startup, _)) = self.load() {
+            self.warn_of_old_mounts(&startup).await?;
+        }
+        record_failure(&reporter, name, "was interrupted in its restart", None);
         let space = Id::from_uuid(self.instance.labels.space);
         record::write(self.context, space, Event::SetUp(reporter.status())).await
     }
