@@ -2,7 +2,7 @@
 
 use std::{future::pending, time::Duration};
 
-use knot_api::exec::{ClientMessage, Ended, Open};
+use knot_api::exec::{ClientMessage, Ended, Open, editors_without_terminal};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
@@ -59,15 +59,6 @@ async fn find_bash(call: &Call<'_>) -> Result<Option<&'static str>, Failure> {
     Remote::with(call.client, call.space(), find).await
 }
 
-/// Returns an editor for git that runs the setting `key` if it comes from `git -c`, and else the editor in `variable`.
-///
-/// So no configuration file counts. `GIT_CONFIG_COUNT` would do that too, but would replace the space's own value.
-fn git_editor(key: &str, variable: &str) -> String {
-    format!(
-        r#"case $(git config --show-origin {key}) in command*) e=$(git config {key});; *) e=${variable};; esac; sh -c "${{e:-true}} \"\$@\"" editor"#
-    )
-}
-
 pub(super) async fn run(call: &Call<'_>) -> Answer {
     let (arguments, limit) = (&call.arguments, call.timeout(DEFAULT_WAIT));
     let input = arguments.text("stdin");
@@ -86,12 +77,7 @@ pub(super) async fn run(call: &Call<'_>) -> Answer {
         let (lasting, service) = (call.session.lasting()?, service.as_deref());
         let (mut environment, directory) =
             (arguments.texts("environment"), arguments.given("directory"));
-        // No editor works without a terminal, so git keeps the text that it proposes.
-        for (name, editor) in [
-            ("EDITOR", "true".to_owned()),
-            ("GIT_EDITOR", git_editor("core.editor", "EDITOR")),
-            ("GIT_SEQUENCE_EDITOR", git_editor("sequence.editor", "GIT_EDITOR")),
-        ] {
+        for (name, editor) in editors_without_terminal() {
             environment.entry(name.to_owned()).or_insert(editor);
         }
         let open = Open {

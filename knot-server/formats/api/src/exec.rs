@@ -20,6 +20,24 @@ pub const OUTPUT: u8 = 1;
 /// The first byte of a binary message from the server that contains stderr.
 pub const ERROR_OUTPUT: u8 = 2;
 
+/// Returns the variables with which git keeps the text that it proposes, because no editor works without a terminal.
+///
+/// An editor from `git -c` or from the command's own variables still runs; one from a file of settings does not.
+/// `GIT_CONFIG_COUNT` would do that too, but would replace the space's own value.
+#[doc(hidden)]
+pub fn editors_without_terminal() -> [(&'static str, String); 3] {
+    let editor = |key: &str, variable: &str| {
+        format!(
+            r#"case $(git config --show-origin {key}) in command*) e=$(git config {key});; *) e=${variable};; esac; sh -c "${{e:-true}} \"\$@\"" editor"#
+        )
+    };
+    [
+        ("EDITOR", "true".to_owned()),
+        ("GIT_EDITOR", editor("core.editor", "EDITOR")),
+        ("GIT_SEQUENCE_EDITOR", editor("sequence.editor", "GIT_EDITOR")),
+    ]
+}
+
 /// The command to run: the client's first message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Open {

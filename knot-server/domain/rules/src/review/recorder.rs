@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use knot_api::exec::Ended;
+use knot_api::exec::{Ended, editors_without_terminal};
 use knot_core::{
     agent::{Attach, Command, CommandSpec, Exit},
     id::Id,
@@ -181,8 +181,13 @@ impl Session {
         };
         let mut facts = vec![self.place.clone()];
         facts.extend(run.directory.iter().map(|directory| format!("in {}", quote(directory))));
-        facts
-            .extend(run.environment.iter().map(|(name, value)| format!("{name}={}", quote(value))));
+        // `knot mcp` adds these to each command.
+        let usual = editors_without_terminal();
+        for (name, value) in &run.environment {
+            if !usual.iter().any(|(key, editor)| key == name && editor == value) {
+                facts.push(format!("{name}={}", quote(value)));
+            }
+        }
         facts.retain(|fact| !fact.is_empty());
         self.add(Kind::Command, text, facts.join(", "), "no end seen");
     }
