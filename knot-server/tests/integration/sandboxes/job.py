@@ -239,7 +239,7 @@ def compare_with_pull_request(password: str, space: str) -> None:
     assert json.loads(sh("knot --json space show app"))["desired"] == "stopped"
     [stopped] = json.loads(sh("knot --json space review app"))["branches"]
     assert stopped["changes"]["diff"] == branch["changes"]["diff"], stopped
-    sh(f"cd app; git pull -q origin main && git merge -q --no-edit {branch['commit']}^ && git push -q origin HEAD:main")
+    push_to_main(f"git -c user.name=bert -c user.email=bert@example.org merge --no-ff --no-commit {branch['commit']}^")
     [rest] = json.loads(sh("knot --json space review app"))["branches"]
     assert changes(rest["changes"]["diff"]) == changes(sh(f"git -C app diff HEAD...{branch['commit']}")) != changes(merged), rest
     sh("knot space start app")
