@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{
     engine::{Client, EngineResult},
-    labels::{SERVICE_CONTAINER, SERVICE_SPACE},
+    labels::{SERVICE, SERVICE_CONTAINER, SERVICE_SPACE, label},
     names::{Named, listed_name},
 };
 
@@ -29,6 +29,17 @@ pub(super) async fn running(
     let states = [ContainerSummaryStateEnum::RUNNING, ContainerSummaryStateEnum::PAUSED];
     all.retain(|service| service.state.is_some_and(|state| states.contains(&state)));
     Ok(all)
+}
+
+/// Returns the services of an instance that have these names.
+pub(super) async fn named(
+    client: &Client,
+    instance: &Instance,
+    names: &[String],
+) -> EngineResult<Vec<ContainerSummary>> {
+    let mut services = of_instance(client, instance).await?;
+    services.retain(|one| label(one, SERVICE).is_some_and(|name| names.contains(name)));
+    Ok(services)
 }
 
 async fn list(client: &Client, filter: String) -> EngineResult<Vec<ContainerSummary>> {

@@ -30,7 +30,7 @@ use super::{
     image,
     labels::{SERVICE, SUPERVISED, label},
     names::SystemName,
-    service_lists::{of_instance, of_space, running},
+    service_lists::{named, of_instance, of_space, running},
     stop, supervision, volume,
 };
 
@@ -213,8 +213,7 @@ impl Services for Docker {
         Box::pin(async move {
             let failed = self.failed("stop a service");
             let client = self.client().await.map_err(failed)?;
-            let mut services = of_instance(&client, instance).await.map_err(failed)?;
-            services.retain(|one| label(one, SERVICE).is_some_and(|name| names.contains(name)));
+            let mut services = named(&client, instance, names).await.map_err(failed)?;
             let ids = Vec::from_iter(services.iter().filter_map(|service| service.id.clone()));
             // A backup may have paused one.
             let mut guards = Vec::new();
@@ -235,8 +234,7 @@ impl Services for Docker {
         names: &'a [String],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(self.ask("remove a service", move |client| async move {
-            let mut services = of_instance(&client, instance).await?;
-            services.retain(|one| label(one, SERVICE).is_some_and(|name| names.contains(name)));
+            let services = named(&client, instance, names).await?;
             let ids = Vec::from_iter(services.into_iter().filter_map(|service| service.id));
             dismiss_all(&client, &ids).await
         }))
