@@ -57,6 +57,12 @@ fn list(parent: &Path) -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
+    #[test]
+    fn no_other_user_can_read_the_commits() {
+        let directory = create().unwrap();
+        assert_eq!(directory.path().metadata().unwrap().mode() & 0o777, 0o700);
+    }
+
     #[tokio::test]
     async fn only_a_directory_that_outlasts_each_comparison_is_removed() {
         let parent = tempfile::tempdir().unwrap();
