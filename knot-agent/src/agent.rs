@@ -100,6 +100,11 @@ pub async fn run(mut settings: Settings) -> Result<(), Error> {
     if launch.has_gate {
         tokio::spawn(knot_gate::container::lend().map_err(Error::Socket)?);
     }
+    if launch.serves_names
+        && let Err(error) = crate::name_server::start(launch.runs_engine)
+    {
+        tracing::warn!("{error}");
+    }
     let mut terminate = StopSignals::handle().map_err(Error::Runtime)?;
     // The handlers do nothing. But under `nohup`, or in the background of a script, these signals
     // would otherwise be ignored, and sessions would inherit that. They do not inherit handlers.

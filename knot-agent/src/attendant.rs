@@ -14,16 +14,12 @@
 //! If a user kills the attendant, the service loses its names until it restarts.
 
 use std::{
-    env,
     ffi::OsString,
     fs,
     io::{self, Write as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
-    os::{
-        fd::{AsFd as _, OwnedFd},
-        unix::process::CommandExt as _,
-    },
-    process::{Command, ExitCode, Stdio},
+    os::fd::AsFd as _,
+    process::ExitCode,
     time::Duration,
 };
 
@@ -37,8 +33,10 @@ use tokio::{
 };
 
 use crate::{
+    detached::detach,
     hosts,
     listeners::{self, LOOPBACK},
+    name_server,
     neighbours::{CONTROL, HELD_BY, WITHOUT_LOOPBACK},
     sharers,
 };
@@ -73,6 +71,10 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
     if let [_, names] = arguments.as_slice() {
         runtime.block_on(wait_for_boot());
+        // First, because the service's program begins as soon as it has its names.
+        if name_server::is_wanted() {
+            name_server::start_apart();
+        }
         let started = hosts::add(names).and_then(|()| start(space));
         if let Err(error) = started.and_then(|port| writeln!(io::stdout(), "{port}")) {
             writeln!(io::stderr(), "knot-agent: cannot attend the service: {error}").ok();
@@ -119,14 +121,6 @@ fn start(space: IpAddr) -> io::Result<u16> {
     let listener = TcpListener::bind((any, 0))?;
     let port = listener.local_addr()?.port();
     detach(&[ARGUMENT, &space.to_string()], listener.into()).map(|()| port)
-}
-
-/// Starts this program again, so that it outlasts the engine's command.
-fn detach(arguments: &[&str], socket: OwnedFd) -> io::Result<()> {
-    let mut command = Command::new(env::current_exe()?);
-    command.args(arguments).env_clear().current_dir("/").process_group(0);
-    command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().map(drop)
 }
 
 /// Serves the space until the control connection ends.

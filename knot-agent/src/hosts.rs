@@ -16,7 +16,7 @@ pub const ADD_HOSTS: &str = "--add-hosts";
 pub(crate) const OF_BOOT: &str = "KNOT_BOOT_HOSTS";
 /// The address of a service that does not run. A connection to it fails at once.
 pub(crate) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
-const FILE: &str = "/etc/hosts";
+pub(crate) const FILE: &str = "/etc/hosts";
 
 /// Gives the names in the arguments the address that comes first in them.
 pub fn set(arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -42,7 +42,7 @@ fn exit_code(written: io::Result<()>) -> ExitCode {
 
 /// Gives names an address.
 fn change(address: &str, names: &[String]) -> io::Result<()> {
-    rewrite(|before| with_address(&before, address, names))
+    rewrite_mounted(FILE, |before| with_address(&before, address, names))
 }
 
 /// Like [`add`], and makes each name without an address reach nothing.
@@ -56,7 +56,7 @@ pub(crate) fn apply(words: &str) -> io::Result<()> {
 
 /// Gives names their addresses. Each word has the form `NAME:ADDRESS`.
 pub(crate) fn add(words: &str) -> io::Result<()> {
-    rewrite(|before| {
+    rewrite_mounted(FILE, |before| {
         let pairs = words.split(' ').filter_map(|word| word.split_once(':'));
         pairs.fold(before, |hosts, (name, address)| {
             with_address(&hosts, address, &[name.to_owned()])
@@ -64,12 +64,12 @@ pub(crate) fn add(words: &str) -> io::Result<()> {
     })
 }
 
-/// The file is a mount point, so it cannot be replaced. Readers must never find it empty.
-fn rewrite(edit: impl FnOnce(String) -> String) -> io::Result<()> {
-    let mut file = fs::File::options().write(true).open(FILE)?;
+/// Changes a file that is a mount point, and so cannot be replaced. Readers must never find it empty.
+pub(crate) fn rewrite_mounted(path: &str, edit: impl FnOnce(String) -> String) -> io::Result<()> {
+    let mut file = fs::File::options().write(true).open(path)?;
     // The home and the agent may both change it.
     file.lock().ok();
-    let after = edit(fs::read_to_string(FILE)?);
+    let after = edit(fs::read_to_string(path)?);
     file.write_all(after.as_bytes())?;
     file.set_len(after.len() as u64)
 }
@@ -77,8 +77,17 @@ fn rewrite(edit: impl FnOnce(String) -> String) -> io::Result<()> {
 /// Returns the address that a name has in the file.
 pub(crate) fn address_of(name: &str) -> Option<IpAddr> {
     let hosts = fs::read_to_string(FILE).ok()?;
-    let line = hosts.lines().find(|line| line.split_whitespace().skip(1).any(|one| one == name))?;
-    line.split_whitespace().next()?.parse().ok()
+    entries(&hosts).find(|(_, one)| *one == name).map(|(address, _)| address)
+}
+
+/// Returns each name in the text of the file, after its address.
+pub(crate) fn entries(hosts: &str) -> impl Iterator<Item = (IpAddr, &str)> {
+    let lines = hosts.lines().filter_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let address: IpAddr = words.next()?.parse().ok()?;
+        Some(words.map(move |name| (address, name)))
+    });
+    lines.flatten()
 }
 
 fn with_address(hosts: &str, address: &str, names: &[String]) -> String {

@@ -56,6 +56,7 @@ pub mod checks;
 pub mod children;
 mod compat;
 mod credentials;
+mod detached;
 mod disk;
 #[doc(hidden)]
 pub mod disk_usage;
@@ -88,6 +89,7 @@ mod listeners;
 pub mod log_receiver;
 pub mod modes;
 pub mod monitor;
+pub mod name_server;
 mod neighbours;
 mod open_files;
 pub mod output;

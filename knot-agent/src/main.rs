@@ -9,8 +9,8 @@ use std::{
 
 use knot_agent::{
     addresses, agent, attendant, bind_volume, disk_usage, gate, git_credential, git_http, git_ssh,
-    hosts, image_files, inside, launch, launch::Settings, ownership, probe, service_start,
-    session_leader, sessions, supervisor, system, trial,
+    hosts, image_files, inside, launch, launch::Settings, name_server, ownership, probe,
+    service_start, session_leader, sessions, supervisor, system, trial,
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
@@ -57,6 +57,7 @@ fn main() -> ExitCode {
         Some(first) if first == hosts::ADD_HOSTS => return hosts::add_all(arguments),
         Some(first) if first == attendant::ARGUMENT => return attendant::run(arguments),
         Some(first) if first == attendant::SHARER => return attendant::run_in_sharer(arguments),
+        Some(first) if first == name_server::ARGUMENT => return name_server::run(arguments),
         Some(first) if first == probe::ARGUMENT => return probe::check_service(arguments),
         Some(first) if first == system::ENTER => return system::enter(),
         Some(first) if first == system::JOB => return system::carry_out(arguments),

@@ -2,7 +2,7 @@
 //!
 //! At each start, an engine writes the `/etc/hosts` that the container was created with. In a later run, those addresses
 //! are out of date, and programs such as nginx read them only once. The service's user may be unable to change the
-//! file, so this process waits until the `attendant` has.
+//! file, so this process waits until the `attendant` has. Likewise, it waits for the `name_server` in each run.
 
 use std::{
     env,
@@ -18,11 +18,11 @@ use std::{
 pub use knot_protocol::agent::workspace::BEGIN_SERVICE;
 use knot_protocol::agent::{
     system::START_LINE,
-    workspace::{CANNOT_RUN, RESTARTED_PATH},
+    workspace::{CANNOT_RUN, NAME_SERVER_VARIABLE, RESTARTED_PATH},
 };
 
 use crate::{
-    hosts,
+    hosts, name_server,
     program::{find_in, is_executable},
 };
 
@@ -35,14 +35,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let (name, program) =
         (arguments.next().unwrap_or_default(), arguments.next().unwrap_or_default());
-    if Path::new(RESTARTED_PATH).exists() {
+    let has_run = Path::new(RESTARTED_PATH).exists();
+    if has_run {
         io::stderr().write_all(START_LINE.as_bytes()).ok();
-        // The home takes a service that still runs after it has got its names for one that has started.
-        if exists(&program) {
-            wait_for_address(&name.to_string_lossy());
-        }
     }
-    let error = Command::new(&program).args(arguments).exec();
+    // The home takes a service that still runs after it has got its names for one that has started.
+    if (has_run || name_server::is_wanted()) && exists(&program) {
+        wait_for_address(&name.to_string_lossy());
+    }
+    let error = Command::new(&program).args(arguments).env_remove(NAME_SERVER_VARIABLE).exec();
     writeln!(io::stderr(), "knot-agent: cannot run `{}`: {error}", program.display()).ok();
     ExitCode::from(CANNOT_RUN)
 }

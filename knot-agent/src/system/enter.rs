@@ -18,6 +18,7 @@ use std::{
 use knot_protocol::agent::{
     LAUNCH_VARIABLE,
     system::{BOOT_PATH, Boot, START_LINE},
+    workspace::NAME_SERVER_VARIABLE,
 };
 use rustix::{
     fs::OFlags,
@@ -27,7 +28,7 @@ use rustix::{
 use super::{TEMPORARY, baseline::Baseline, mounts, read_file, remove, write_file};
 use crate::{
     account::Account,
-    hosts,
+    hosts, name_server,
     tree::{directory, read::join},
     user::{self, User},
 };
@@ -68,6 +69,11 @@ fn take_boot() -> Option<Boot> {
         && let Some(Err(error)) = environment.remove(hosts::OF_BOOT).map(|all| hosts::add(&all))
     {
         eprintln!("knot-agent: cannot add the other services to /etc/hosts: {error}");
+    }
+    if let Some(Boot::Run { environment, .. }) = &mut boot
+        && environment.remove(NAME_SERVER_VARIABLE).is_some()
+    {
+        name_server::start_apart();
     }
     if let Some(run @ Boot::Run { environment, .. }) = &boot
         && !environment.contains_key(LAUNCH_VARIABLE)

@@ -203,6 +203,9 @@ pub struct Launch {
     /// Whether the container has no network, and reaches everything through a [`gate`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_gate: bool,
+    /// Whether the agent is the name server for the space's services, unless the engine is.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub serves_names: bool,
     /// The time zone of the space's owner, who may have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<TimeZone>,

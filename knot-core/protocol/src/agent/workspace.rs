@@ -15,6 +15,8 @@ pub const ANNOUNCEMENT_PATH: &str = "/dev/.knot-services";
 pub const SERVICES_PATH: &str = "/.knot-services";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
+/// The variable of a service in which the agent's program must be the name server.
+pub const NAME_SERVER_VARIABLE: &str = "KNOT_NAME_SERVER";
 /// File that the home fills once the services that the container depends on are ready. The agent removes it.
 pub const DEPENDENCIES_PATH: &str = "/.knot-dependencies";
 /// The argument with which the agent's program begins each run of a service with a supervisor or its own address. A host

@@ -190,6 +190,9 @@ pub(crate) struct Container {
     /// The service that its `network_mode` names, or else itself. 0.2.0 did not store that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) network: Option<String>,
+    /// Whether it declares port 53, of TCP or UDP. Earlier releases did not store that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) has_dns_port: Option<bool>,
     /// The services that must have started first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) started: Vec<String>,

@@ -6,6 +6,8 @@ use crate::{layer::Container, recipe::Recipe};
 
 /// Maximum number of further names of a container. A plan has the same limit for all its host names.
 const MAX_ALIASES: usize = 128;
+/// The port of name servers.
+pub(crate) const DNS_PORT: u16 = 53;
 
 /// The place of one container in the network of its project.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub struct Networking {
     pub forwarded: BTreeSet<u16>,
     /// The services that must have started first. They may have been left out.
     pub started: Vec<String>,
+    /// Whether it declares port 53, of TCP or UDP. `None` without Compose, and in a recipe of an earlier release.
+    pub has_dns_port: Option<bool>,
 }
 
 impl Recipe {
@@ -55,6 +59,7 @@ impl Recipe {
             names,
             ports: container.layer.ports.keys().copied().collect(),
             published: container.layer.published.clone(),
+            has_dns_port: container.has_dns_port.map(|own| own || forwarded.contains(&DNS_PORT)),
             forwarded,
             started: container.started.clone(),
         }

@@ -211,6 +211,8 @@ pub struct ImageDetails {
     pub volumes: Vec<String>,
     /// The TCP ports of its `EXPOSE` instructions.
     pub ports: Vec<u16>,
+    /// Whether they name port 53, of TCP or UDP.
+    pub has_dns_port: bool,
 }
 
 /// An image with a short name.

@@ -12,9 +12,10 @@ use crate::{
     env_file,
     layer::{
         CommandLine, Container, Health, Layer, Request, Resource, Restart, UNPUBLISHED,
-        VOLUME_OPTIONS, is_host_name,
+        VOLUME_OPTIONS, is_host_name, port_range,
     },
     mount::Spelling,
+    networking::DNS_PORT,
     node::Node,
     project::Base,
     report::{Error, Omissions, UNSUPPORTED, harmless, quote},
@@ -44,6 +45,15 @@ pub(super) fn is_scaled_to_zero(definition: &Node) -> bool {
         .any(|n| n.text() == Some("0"))
 }
 
+/// Returns whether `ports` or `expose` have port 53 of the container, with any protocol.
+fn has_dns_port(definition: &Node) -> bool {
+    let items = ["ports", "expose"].into_iter().flat_map(|key| definition.get(key).plain().items());
+    let texts = items.filter_map(|item| item.text().or_else(|| item.get("target").text()));
+    let mut ranges =
+        texts.filter_map(|text| port_range(text.split('/').next()?.rsplit(':').next()?));
+    ranges.any(|(first, last)| (first..=last).contains(&DNS_PORT))
+}
+
 /// Returns the image and the settings of a service. It `is_space`, or runs next to the space.
 pub(super) fn translate(
     (name, is_space): (&str, bool),
@@ -58,6 +68,7 @@ pub(super) fn translate(
         name: name.to_owned(),
         layer: Layer::new(&defined.source),
         network: Some(name.to_owned()),
+        has_dns_port: Some(has_dns_port(definition)),
         started: dependencies(&|key| definition.get(key)).into_iter().map(str::to_owned).collect(),
         ..Container::default()
     };

@@ -41,3 +41,21 @@ fn each_spelling_of_a_port_keeps_its_published_number() {
     let published = Vec::from_iter(recipe.networking_of(Some("docs")).published);
     assert_eq!(published, [(1, 9001), (2, 9002), (5, 9005), (80, 8082)]);
 }
+
+#[test]
+fn port_53_counts_in_each_spelling_and_protocol() {
+    for (setting, expected) in [
+        ("ports: ['5353:53/udp']", true),
+        ("ports: ['[::1]:53:53']", true),
+        ("ports: [{target: 53, protocol: udp}]", true),
+        ("expose: [53]", true),
+        ("expose: ['1-100/udp']", true),
+        ("ports: ['53:5353/udp', 530]", false),
+    ] {
+        let compose = format!("services:\n  app: {{image: i}}\n  dns: {{image: i, {setting}}}");
+        let label = repository(r#""forwardPorts": [3000]"#, &compose).label().unwrap();
+        let recipe: Recipe = serde_json::from_str(&label).unwrap();
+        let found = [None, Some("dns")].map(|one| recipe.networking_of(one).has_dns_port);
+        assert_eq!(found, [Some(false), Some(expected)], "{setting}");
+    }
+}

@@ -1,10 +1,11 @@
 //! The addresses and host names of services.
 //!
-//! The names are in the `/etc/hosts` of each network namespace, on every engine. Docker's [`name_server`] knows them too.
+//! The names are in the `/etc/hosts` of each network namespace, on every engine. A [`name_server`] knows them too.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use bollard::models::ContainerSummary;
+use knot_core::agent::workspace::NAME_SERVER_VARIABLE;
 use knot_engine::{Error, ServiceSpec};
 
 use super::{
@@ -79,6 +80,10 @@ impl Docker {
                     let id = instance.labels.space.to_string();
                     container.endpoint =
                         name_server::endpoint(self.flavour, &space.network, &id, &spec.container);
+                }
+                if spec.container.launch.serves_names && container.endpoint.is_none() {
+                    let variable = format!("{NAME_SERVER_VARIABLE}=1");
+                    container.program.env.get_or_insert_default().push(variable);
                 }
                 container.network = space.network;
             }

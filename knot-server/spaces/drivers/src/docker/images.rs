@@ -348,6 +348,8 @@ fn details(image: ImageInspect) -> ImageDetails {
     details.metadata = labels.remove("devcontainer.metadata");
     details.description = labels.remove(DESCRIPTION);
     details.volumes = config.volumes.unwrap_or_default();
+    let mut exposed = config.exposed_ports.iter().flatten();
+    details.has_dns_port = exposed.any(|port| port.split('/').next() == Some("53"));
     details.ports = tcp_ports(config.exposed_ports);
     details.has_triggers = config.on_build.is_some_and(|triggers| !triggers.is_empty());
     details

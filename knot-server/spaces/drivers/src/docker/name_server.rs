@@ -4,7 +4,7 @@
 //! translate the plain names into those aliases. Docker follows a link at each query and only for the container that
 //! has it, so the answer follows a service that starts later, ends or restarts. It forwards the other names as usual.
 //!
-//! Podman has no links, and the default network of Docker has no name server.
+//! Podman has no links, and the predefined networks of Docker have no name server. There, the agent's program is one.
 
 use std::collections::BTreeSet;
 

@@ -74,6 +74,8 @@ pub(super) struct Addresses {
     pub(super) declared: BTreeMap<String, BTreeMap<u16, String>>,
     /// The host names for which the engine's name server returns the address of the space.
     pub(super) own_names: BTreeSet<String>,
+    /// The [owners](Self::address_owner) of the addresses of a Compose project at which no container declares port 53.
+    free_for_name_server: BTreeSet<String>,
     pub(super) omissions: Vec<Omission>,
     /// The host names that mean the space's address in its network, and not loopback.
     pub(super) of_space: Vec<String>,
@@ -114,7 +116,21 @@ impl Addresses {
             all.own_names = names;
         }
         all.assign_ports(space, services);
+        if space.has_dns_port.is_some() {
+            let named = services.iter().map(|one| (all.address_owner(&one.name), &one.networking));
+            let (taken, free): (Vec<_>, Vec<_>) = named
+                .chain([(String::new(), space)])
+                .partition(|(_, one)| one.has_dns_port == Some(true));
+            all.free_for_name_server = free.into_iter().map(|(owner, _)| owner).collect();
+            all.free_for_name_server.retain(|owner| taken.iter().all(|(other, _)| other != owner));
+        }
         all
+    }
+
+    /// Returns whether the agent's program may be the name server at the address of a service; empty for the space.
+    /// No other program there could then listen on port 53 of all interfaces.
+    pub(super) fn may_serve_names(&self, service: &str) -> bool {
+        self.free_for_name_server.contains(service)
     }
 
     /// Returns whether a service lacks the address of the space.

@@ -50,6 +50,7 @@ impl Directory<'_> {
                 spec.container.hosts = addresses.hosts_apart(&self.hosts);
                 spec.container.hosts.extend(names.iter().map(|name| (name.clone(), PENDING)));
                 spec.container.own_names = names.iter().cloned().collect();
+                spec.container.launch.serves_names = addresses.may_serve_names(&spec.name);
                 let (service, address) =
                     engine.start_service_apart(instance, &spec, progress).await?;
                 let neighbour = Neighbour::new(spec.name, address, names);

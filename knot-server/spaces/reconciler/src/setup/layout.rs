@@ -190,6 +190,7 @@ impl Setup<'_> {
         let hosts = spec.hosts.clone();
         spec.hosts.extend(addresses.of_space.iter().map(|name| (name.clone(), PENDING)));
         spec.own_names.clone_from(&addresses.own_names);
+        spec.launch.serves_names = addresses.may_serve_names("") && !spec.launch.has_host_network;
         let mounted =
             spec.mounts.iter().map(|one| (one.volume.name.clone(), one.volume.id)).collect();
         Ok(Layout {
@@ -235,6 +236,9 @@ impl Setup<'_> {
         };
         draft.spec.pull = Some(PullPolicy::Never);
         draft.exposed.extend(&image.ports);
+        if let Some(has_dns_port) = &mut draft.networking.has_dns_port {
+            *has_dns_port |= image.has_dns_port;
+        }
         let attached = volumes_of(&self.context.replica, self.space.id());
         let is_taken = |path: &str| {
             let bound = draft.spec.bind_mounts.iter().map(|mount| &mount.path).chain(&draft.bound);

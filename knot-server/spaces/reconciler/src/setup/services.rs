@@ -244,6 +244,9 @@ impl Setup<'_> {
                     why: "a stop keeps only volumes and binds; give other data a volume".to_owned(),
                 }]);
             }
+            if image.has_dns_port {
+                service.networking.has_dns_port = Some(true);
+            }
             service.exposed.extend(image.ports);
         }
         has_all

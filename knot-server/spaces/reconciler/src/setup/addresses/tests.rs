@@ -50,6 +50,23 @@ fn the_name_server_knows_the_only_container_of_a_project() {
 }
 
 #[test]
+fn a_name_server_leaves_port_53_to_the_containers_that_declare_it() {
+    let mut space = alone("app", 1).networking;
+    let mut services = [alone("web", 80), alone("vpn", 2), member("dns", Some("vpn"), 3)];
+    services[2].networking.has_dns_port = Some(true);
+    let served = |space: &Networking, has_network| {
+        let all = Addresses::of(space, &services, has_network);
+        ["", "web", "vpn"].map(|owner| all.may_serve_names(owner))
+    };
+    assert_eq!(served(&space, true), [false; 3], "a recipe that does not tell");
+    space.has_dns_port = Some(false);
+    assert_eq!(served(&space, true), [true, true, false]);
+    assert_eq!(served(&space, false), [false; 3]);
+    space.has_dns_port = Some(true);
+    assert_eq!(served(&space, true), [false, true, false]);
+}
+
+#[test]
 fn a_forwarded_port_belongs_to_the_container_that_it_names() {
     let (mut space, mut test) = (alone("app", 1).networking, alone("test-db", 5432));
     space.forwarded.insert(3000);

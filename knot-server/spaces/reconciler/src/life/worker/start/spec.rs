@@ -48,6 +48,7 @@ impl Worker {
             // A repository must ask for it.
             runs_engine: template.allow_docker && !template.devcontainer,
             has_host_network: template.network == "host",
+            serves_names: false,
             has_gate: template.limits_outgoing()
                 && platform(&template.platform).is_some_and(Platform::runs_containers),
             time_zone: zone,
