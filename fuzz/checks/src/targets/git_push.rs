@@ -122,10 +122,11 @@ fn check_diff(data: &[u8]) {
     let read = |size: usize| {
         let mut output = Output::new(&mask);
         let end = data.chunks(size).try_for_each(|part| output.add(part));
-        output.finish(end.map_err(str::to_owned))
+        (output.is_guessed(), output.finish(end.map_err(str::to_owned)))
     };
-    let whole = read(usize::MAX);
-    assert_eq!(whole, read(7));
+    let found = read(usize::MAX);
+    assert_eq!(found, read(7));
+    let (_, whole) = found;
     assert!(whole.base.iter().all(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit())));
     let mut texts = whole.diff.iter().chain([&whole.submodule_diff]).chain(&whole.notes);
     assert!(texts.all(|text| !text.contains("hidden")), "{whole:?}");

@@ -99,7 +99,7 @@ pub async fn read(app: &App, caller: &Caller, space: &Doc<Space>, with_diff: boo
     let has_checkout = with_diff && (space.confined_to.is_some() || review.base.is_some());
     let plan = Plan::new(app, space, &pushed, has_checkout, &mask).await;
     if !with_diff {
-        review.branches = plan.branches;
+        review.branches = plan.into_branches();
         return review;
     }
     let asker = Asker::new(app, caller, space, &mask).await;
@@ -153,7 +153,7 @@ async fn since_start(
         };
         return (None, Some(why.to_owned()));
     };
-    let changes = asker.ask(vec!["since".to_owned(), base]).await;
+    let changes = asker.ask(vec!["since".to_owned(), base]).await.changes;
     let left_out = Some(changes.notes.join(" ")).filter(|notes| !notes.is_empty());
     (changes.diff, changes.problem.or(left_out))
 }

@@ -16,13 +16,14 @@ const MAX_NOTES: usize = 200;
 /// Maximum length of a path in that list, and of any other note, in bytes.
 const MAX_NOTE: usize = 1_000;
 const HEADER: &str = "diff --git ";
-pub(super) const GUESSED: &str = "The space lacks the git host's present commit of the target branch, so it has used its own \
+const GUESSED: &str = "The space lacks the git host's present commit of the target branch, so it has used its own \
                        copy of that branch. Its programs can have changed that. Check with `knot space fetch`.";
 
 pub(super) struct Output<'a> {
     mask: &'a Mask,
     changes: ReviewChanges,
     diff: String,
+    is_guessed: bool,
     is_in_submodules: bool,
     /// The unfinished line, up to one byte above [`MAX_DIFF`].
     line: Vec<u8>,
@@ -40,6 +41,7 @@ impl<'a> Output<'a> {
             mask,
             changes: ReviewChanges::default(),
             diff: String::new(),
+            is_guessed: false,
             is_in_submodules: false,
             line: Vec::new(),
             file: Some(String::new()),
@@ -78,7 +80,10 @@ impl<'a> Output<'a> {
             ("#base", id) if id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 self.changes.base = Some(id.to_owned());
             }
-            ("#guessed", "") => self.note(GUESSED),
+            ("#guessed", "") => {
+                self.is_guessed = true;
+                self.note(GUESSED);
+            }
             ("#note", text) => {
                 self.changes.is_partial = true;
                 self.note(text);
@@ -129,6 +134,11 @@ impl<'a> Output<'a> {
     fn shown(&self, text: &str) -> String {
         let text = self.mask.text(text);
         text.get(..text.floor_char_boundary(MAX_NOTE)).unwrap_or_default().to_owned()
+    }
+
+    /// Returns whether the script has used the space's own copy of the target branch.
+    pub(super) fn is_guessed(&self) -> bool {
+        self.is_guessed
     }
 
     /// Returns the changes, given how the script has ended.
@@ -205,6 +215,16 @@ mod tests {
     fn only_a_note_makes_a_diff_partial() {
         assert!(!read("#guessed\n#remark unrelated\n", Ok(())).is_partial);
         assert!(read("#note x is left out\n", Ok(())).is_partial);
+    }
+
+    #[test]
+    fn a_guess_counts_although_the_mask_changes_its_note() {
+        let mut mask = Mask::default();
+        mask.add_whole("present commit");
+        let mut output = Output::new(&mask);
+        assert!(!output.is_guessed());
+        output.add(b"#guessed\n").unwrap();
+        assert!(output.is_guessed());
     }
 
     #[test]

@@ -22,10 +22,9 @@ use knot_input::repository::Url;
 use knot_server_state::app::App;
 
 use super::{
-    output::GUESSED,
     pushes::{Repository, Span},
     server,
-    space::Asker,
+    space::{Answer, Asker},
 };
 
 /// Maximum number of branches with a diff. The others are only listed.
@@ -43,17 +42,20 @@ const NOT_SEARCHED: &str =
 /// The comparisons of one review.
 #[derive(Default)]
 pub(super) struct Plan {
-    pub(super) branches: Vec<ProposedBranch>,
-    /// The target of each branch.
-    targets: Vec<Target>,
-    /// The priority of each branch.
-    priorities: Vec<Priority>,
+    proposals: Vec<Proposal>,
     /// The addresses of the repositories with pushes, each with the user whose token has pushed.
     pushers: BTreeMap<String, Id<User>>,
     /// The address of the space's own repository, and the target of its checkout.
     own: Option<(String, Target)>,
     /// Whether the space is or was confined, so that it can have work to review.
     has_work: bool,
+}
+
+/// A pushed branch, with what its comparison needs.
+struct Proposal {
+    branch: ProposedBranch,
+    target: Target,
+    priority: Priority,
 }
 
 /// The claim of a branch to a diff. The fields decide in their order.
@@ -125,6 +127,11 @@ impl Plan {
         plan
     }
 
+    /// Returns the branches, without their diffs.
+    pub(super) fn into_branches(self) -> Vec<ProposedBranch> {
+        self.proposals.into_iter().map(|proposal| proposal.branch).collect()
+    }
+
     /// Adds a pushed branch, given the host's commits for its name.
     fn add(
         &mut self,
@@ -164,9 +171,8 @@ impl Plan {
                 target = Target { commit, ..Target::default() };
             }
             branch.target_commit = Some(target.commit.clone()).filter(|id| is_commit(id));
-            self.branches.push(branch);
-            self.targets.push(target);
-            self.priorities.push(Priority { is_target, may_exist, newest_push: span.newest });
+            let priority = Priority { is_target, may_exist, newest_push: span.newest };
+            self.proposals.push(Proposal { branch, target, priority });
         }
     }
 
@@ -175,14 +181,13 @@ impl Plan {
         &self,
         (app, space, mask): (&App, &Doc<Space>, &Mask),
         asker: &Asker<'_>,
-        branch: &ProposedBranch,
-        Target { commit, guess, unknown }: &Target,
+        Proposal { branch, target: Target { commit, guess, unknown }, .. }: &Proposal,
     ) -> ReviewChanges {
         let mut words = vec!["branch".to_owned(), branch.repository.clone()];
         words.extend([branch.commit.clone(), commit.clone(), guess.clone()]);
         words.extend(self.pushers.keys().cloned());
-        let mut answer = asker.ask(words).await;
-        let is_exact = answer.problem.is_none() && answer.notes.iter().all(|note| note != GUESSED);
+        let Answer { changes: mut answer, is_guessed } = asker.ask(words).await;
+        let is_exact = answer.problem.is_none() && !is_guessed;
         // The right to the server's diff is that to the space's.
         if is_exact || !asker.is_admitted() {
             return answer;
@@ -237,19 +242,19 @@ impl Plan {
                 changes.problem = Some(NOT_SEARCHED.to_owned());
                 return has_work.then_some(changes);
             };
-            Some(asker.ask(words).await)
+            Some(asker.ask(words).await.changes)
         };
-        let (chosen, mut asked) = (compared(&self.priorities), Vec::new());
-        for (index, (branch, target)) in self.branches.iter().zip(&self.targets).enumerate() {
+        let (chosen, mut asked) = (compared(&self.proposals), Vec::new());
+        for (index, proposal) in self.proposals.iter().enumerate() {
             if chosen.contains(&index) {
-                asked.push(self.changes((app, space, mask), asker, branch, target));
+                asked.push(self.changes((app, space, mask), asker, proposal));
             }
         }
         let (answers, mut unpushed) = tokio::join!(join_all(asked), unpushed);
         if let Some(ReviewChanges { diff: None, problem: Some(why), .. }) = &mut unpushed {
             why.insert_str(0, "uncommitted files and unpushed commits are left out: ");
         }
-        (review.branches, review.unpushed) = (self.branches, unpushed);
+        (review.branches, review.unpushed) = (self.into_branches(), unpushed);
         let mut answers: BTreeMap<_, _> = chosen.into_iter().zip(answers).collect();
         for (index, branch) in review.branches.iter_mut().enumerate() {
             let Some(mut changes) = answers.remove(&index) else {
@@ -268,7 +273,7 @@ impl Plan {
         let (url, Target { commit, guess, .. }) = self.own.as_ref()?;
         let commit = if is_commit(commit) { commit.clone() } else { String::new() };
         let mut words = vec!["unpushed".to_owned(), url.clone(), commit, guess.clone()];
-        for branch in self.branches.iter().take(MAX_KNOWN) {
+        for Proposal { branch, .. } in self.proposals.iter().take(MAX_KNOWN) {
             words.extend([branch.repository.clone(), branch.commit.clone()]);
         }
         if let Some(base) = &review.base
@@ -320,8 +325,8 @@ impl Hosted {
 }
 
 /// Returns the positions of the branches that get a diff.
-fn compared(priorities: &[Priority]) -> BTreeSet<usize> {
-    let mut all = Vec::from_iter(priorities.iter().enumerate());
+fn compared(proposals: &[Proposal]) -> BTreeSet<usize> {
+    let mut all = Vec::from_iter(proposals.iter().map(|proposal| &proposal.priority).enumerate());
     all.sort_by_key(|&(_, priority)| Reverse(priority));
     all.into_iter().take(MAX_COMPARED).map(|(index, _)| index).collect()
 }
@@ -355,6 +360,6 @@ mod tests {
             let commits = Vec::from_iter((newest == 1).then(|| "a".to_owned()));
             plan.add("", &newest.to_string(), &span, commits, &host, &mask);
         }
-        assert_eq!(compared(&plan.priorities), BTreeSet::from_iter((0..2).chain(5..13)));
+        assert_eq!(compared(&plan.proposals), BTreeSet::from_iter((0..2).chain(5..13)));
     }
 }

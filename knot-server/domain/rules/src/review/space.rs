@@ -37,6 +37,13 @@ pub(super) struct Asker<'a> {
     mask: &'a Mask,
 }
 
+/// The result of one run of the script.
+pub(super) struct Answer {
+    pub(super) changes: ReviewChanges,
+    /// Whether the space has used its own copy of the target branch.
+    pub(super) is_guessed: bool,
+}
+
 impl<'a> Asker<'a> {
     pub(super) async fn new(
         app: &'a App,
@@ -56,11 +63,12 @@ impl<'a> Asker<'a> {
     }
 
     /// Runs the script with these arguments.
-    pub(super) async fn ask(&self, arguments: Vec<String>) -> ReviewChanges {
+    pub(super) async fn ask(&self, arguments: Vec<String>) -> Answer {
         let mut output = Output::new(self.mask);
         let ran = timeout(TIME_LIMIT, self.run(arguments, &mut output)).await;
         let late = "the space has not sent the diff in time: try again, or use `knot space fetch`";
-        output.finish(ran.unwrap_or_else(|_| Err(late.to_owned())))
+        let is_guessed = output.is_guessed();
+        Answer { changes: output.finish(ran.unwrap_or_else(|_| Err(late.to_owned()))), is_guessed }
     }
 
     async fn run(&self, arguments: Vec<String>, output: &mut Output<'_>) -> Result<(), String> {
