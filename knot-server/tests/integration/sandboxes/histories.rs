@@ -461,6 +461,23 @@ async fn a_review_names_what_its_diffs_do_not_show() {
 }
 
 #[tokio::test]
+async fn a_commit_that_the_submodules_own_repository_lacks_is_named_also_after_a_stop() {
+    let Some(forge) = forge() else { return };
+    forge.imitate_gitlab();
+    let scene = Scene::start(&forge, ".git").await;
+    for (verb, number) in [("begin", 12), ("misplace", 412)] {
+        scene.step(verb, number).await;
+    }
+    let running = scene.review().await.branches.remove(0).changes;
+    assert!(running.notes.concat().contains("of the submodule lib is not pushed"), "{running:?}");
+
+    scene.server.agents.fail_with(ReachError::NotRunning);
+    let stopped = scene.review().await.branches.remove(0).changes;
+    assert!(stopped.is_from_host && !running.is_from_host, "{stopped:?}");
+    assert_eq!((stopped.notes, stopped.submodule_diff), (running.notes, running.submodule_diff));
+}
+
+#[tokio::test]
 async fn the_review_of_a_space_that_was_given_away_says_what_it_lacks() {
     let Some(forge) = forge() else { return };
     let scene = Scene::start(&forge, 0).await;

@@ -101,6 +101,11 @@ case $1 in
         space && (cd lib && edit) && yes | head -c $((9 << 20)) >long
         git add lib long && git commit -qm "$number" && git push -q origin HEAD
         ;;
+    # Pushes a submodule's commit, but to the wrong repository.
+    misplace)
+        space && (cd lib && edit && git push -q "$APP" HEAD:refs/heads/bot/stray)
+        git add lib && git commit -qm "$number" && git push -q origin HEAD
+        ;;
     # git can add neither `a.broken` nor `a.wide`, and cannot read the unchanged `kept.broken`.
     break_files)
         space && echo kept >kept.broken && git add kept.broken

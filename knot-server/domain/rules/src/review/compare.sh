@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2034,SC2154
 # The part of a review that a space and a server share. The script that follows defines `ours`, which runs git in the
-# repository with the commits; `nothing`, its empty tree; `find_commit`, which brings in a commit of a submodule; and
-# `check_pushed`, which remarks on such a commit if its git host may lack it.
+# repository with the commits; `nothing`, its empty tree; `origin`, its address; `find_commit`, which brings in a commit
+# of a submodule; and `negotiate URL COMMIT`, which runs `git fetch --negotiate-only`.
 #
 # The output is that of `git diff`, and lines that begin with `#`: `#base COMMIT`, `#guessed`, `#note SENTENCE` if
 # the diff can lack changes, `#remark SENTENCE` otherwise, and `#submodules` before the changes inside submodules.
@@ -42,6 +42,34 @@ moved() {
         [ "$was" = :160000 ] || old=$nothing
         [ "$is" != 160000 ] || printf '%s %s %s\n' "$old" "$new" "$path"
     done
+}
+
+# Prints the address that the commit $1 of the repository `origin` names for its submodule at the path $2.
+address() {
+    key=$(ours config --blob "$1:.gitmodules" --get-regexp '^submodule\..*\.path$' | while IFS= read -r line; do
+        case $line in *".path $2") printf '%s\n' "${line%".path $2"}.url" ;; esac
+    done)
+    rest=$(ours config --blob "$1:.gitmodules" --get "$key") && above=${origin%/} || return
+    case $rest in ./* | ../*) ;; *) above= ;; esac
+    while :; do
+        case $rest in
+            ./*) rest=${rest#./} ;;
+            ../*) rest=${rest#../} above=${above%/*} ;;
+            *) break ;;
+        esac
+    done
+    printf '%s\n' "${above:+$above/}$rest"
+} 2>/dev/null
+
+# Asks the git host of the submodule $2 of the commit $1 whether it has the commit $3. $4 is the prefix of the path.
+# Sets `origin` to that submodule's address. A negotiation prints the commits that both sides have, and fetches nothing.
+check_pushed() {
+    if origin=$(address "$1" "$2") && common=$(negotiate "$origin" "$3" </dev/null 2>/dev/null); then
+        case $common in *"$3"*) return ;; esac
+        remark "The commit $3 of the submodule $4$2 is not pushed. After a merge, no clone could check it out."
+    else
+        remark "The git host of the submodule $4$2 has not said whether it has the commit $3. Check that before a merge."
+    fi
 }
 
 # Like `compare`, for the files inside submodules. $4 is the depth.

@@ -74,7 +74,11 @@ pub(super) async fn compare(
 impl Script {
     fn start(home: &Path, relay: &Relay, commits: [&str; 2]) -> io::Result<Self> {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", SCRIPT, "sh"]).args(commits).args(relay.urls());
+        command
+            .args(["-c", SCRIPT, "sh"])
+            .arg(relay.url())
+            .args(commits)
+            .args(relay.repositories());
         command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path))).env("HOME", home);
         // Other users can read arguments.
         command.env("GIT_CONFIG_PARAMETERS", format!("'http.extraHeader={}'", relay.header()));

@@ -103,37 +103,11 @@ find_commit() {
     return 1
 }
 
-# Prints the address that the commit $1 of the repository `origin` names for its submodule at the path $2.
-address() {
-    key=$(ours config --blob "$1:.gitmodules" --get-regexp '^submodule\..*\.path$' | while IFS= read -r line; do
-        case $line in *".path $2") printf '%s\n' "${line%".path $2"}.url" ;; esac
-    done)
-    rest=$(ours config --blob "$1:.gitmodules" --get "$key") && above=${origin%/} || return
-    case $rest in ./* | ../*) ;; *) above= ;; esac
-    while :; do
-        case $rest in
-            ./*) rest=${rest#./} ;;
-            ../*) rest=${rest#../} above=${above%/*} ;;
-            *) break ;;
-        esac
-    done
-    printf '%s\n' "${above:+$above/}$rest"
-} 2>/dev/null
-
-# Asks the git host of the submodule $2 of the commit $1 whether it has the commit $3. $4 is the prefix of the path.
-# Sets `origin` to that submodule's address. A negotiation prints the commits that both sides have, and fetches nothing.
-check_pushed() {
-    if origin=$(address "$1" "$2") && common=$(
-        seconds=5
-        theirs -c protocol.version=2 -c protocol.file.allow=never --git-dir "$scratch/git" \
-            fetch --negotiate-only --negotiation-tip="$3" -- "$origin" </dev/null 2>/dev/null
-    ); then
-        case $common in *"$3"*) return ;; esac
-        remark "The commit $3 of the submodule $4$2 is not pushed. After a merge, no clone could check it out."
-    else
-        remark "The git host of the submodule $4$2 has not said whether it has the commit $3. Check that before a merge."
-    fi
-}
+negotiate() (
+    seconds=5
+    theirs -c protocol.version=2 -c protocol.file.allow=never --git-dir "$scratch/git" \
+        fetch --negotiate-only --negotiation-tip="$2" -- "$1"
+)
 
 branch() {
     url=$1 origin=$1 commit=$2 target=$3

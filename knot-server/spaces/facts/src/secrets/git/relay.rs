@@ -1,6 +1,6 @@
 //! Lets this server's own git fetch the repositories of a space, on behalf of a review.
 //!
-//! git gets neither a token nor a host's address. Its requests pass the same checks as those of the gate, and cannot push.
+//! git gets no token, and connects to no git host. Its requests pass the same checks as those of the gate, and cannot push.
 
 use std::{
     convert::Infallible,
@@ -95,9 +95,14 @@ impl Relay {
         Ok(Self { address, shared, _end: end.drop_guard() })
     }
 
-    /// Returns the addresses for git, in the order of the repositories.
-    pub fn urls(&self) -> impl Iterator<Item = String> {
-        (0..self.shared.repositories.len()).map(|index| format!("http://{}/{index}", self.address))
+    /// Returns the relay's own address. git appends a slash and the address of a repository, in any spelling.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Returns the addresses of the repositories, in their order.
+    pub fn repositories(&self) -> Vec<String> {
+        self.shared.addresses()
     }
 
     /// Returns the header that each request needs.
@@ -155,18 +160,30 @@ impl Shared {
 
     async fn pass_on(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
         let (head, body) = request.into_parts();
-        let unknown = || Refusal::denied("a review only fetches");
-        let (index, path) =
-            head.uri.path().trim_start_matches('/').split_once('/').ok_or_else(unknown)?;
-        let found = index.parse().ok().and_then(|index: usize| self.repositories.get(index));
-        let (url, user) = found.ok_or_else(unknown)?;
+        let path = head.uri.path().trim_start_matches('/');
+        let listed = path.strip_suffix("/info/refs");
+        let address = listed.or_else(|| path.strip_suffix(UPLOAD_PACK)?.strip_suffix('/'));
+        let found = address.and_then(|address| self.find(address));
+        let (url, user) = found
+            .ok_or_else(|| Refusal::denied("a review only fetches the token's repositories"))?;
         let access = Access::of_review(&self.keyring, &self.space, url, Some(*user));
         let access = access.map_err(Refusal::denied)?;
-        match path {
-            "info/refs" => list_refs(&self.hosts, &access, UPLOAD_PACK, &head.headers).await,
-            UPLOAD_PACK => fetch(&self.hosts, &access, &head.headers, body).await,
-            _ => Err(unknown()),
+        match listed {
+            Some(_) => list_refs(&self.hosts, &access, UPLOAD_PACK, &head.headers).await,
+            None => fetch(&self.hosts, &access, &head.headers, body).await,
         }
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.repositories.iter().map(|(url, _)| url.to_string()).collect()
+    }
+
+    /// Returns the repository that an address means. A submodule can use each spelling that works in the space.
+    fn find(&self, address: &str) -> Option<&(Url, Id<User>)> {
+        let all = self.addresses();
+        let exact = all.iter().find(|one| *one == address);
+        let named = exact.or_else(|| Url::parse(address).ok()?.find_in_any_case(&all))?;
+        self.repositories.get(all.iter().position(|one| one == named)?)
     }
 
     /// Returns a body with the same bytes, which ends the relay at its limit.
