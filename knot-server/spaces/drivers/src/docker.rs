@@ -433,9 +433,13 @@ impl Driver for Docker {
         instance: &'a Instance,
         bytes: usize,
     ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
-        Box::pin(async move {
-            let read = self.read_log(&instance.id.0, bytes).await;
-            read.map_err(self.failed("read a container's output"))
-        })
+        Box::pin(self.ask("read a container's output", move |client| async move {
+            let id = instance.id.0.as_str();
+            let Some(details) = client.inspect(id).await? else { return Ok(Vec::new()) };
+            match Self::has_stale_log(&client, id, &details).await {
+                true => Ok(Vec::new()),
+                false => self.read_log(id, bytes).await,
+            }
+        }))
     }
 }

@@ -36,6 +36,7 @@ impl Docker {
         let is_system = details.name.as_deref().and_then(SystemName::parse).is_some();
         let mut mounts = details.mounts.iter().flatten();
         let has_gate = mounts.any(|mount| mount.destination.as_deref() == Some(gate::DIRECTORY));
+        let wants_log = bytes > 0 && !Self::has_stale_log(&client, id, &details).await;
         let found = find::instance(id, details);
         // The container of a system outlasts its instances.
         if is_system
@@ -55,9 +56,9 @@ impl Docker {
                 Stopped::Ended(ended)
             }
         };
-        let output = match bytes {
-            0 => Vec::new(),
-            _ => self.read_log(id, bytes).await.unwrap_or_default(),
+        let output = match wants_log {
+            true => self.read_log(id, bytes).await.unwrap_or_default(),
+            false => Vec::new(),
         };
         let removed = async {
             match is_system {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use bollard::models::ExecConfig;
+use bollard::models::{ContainerInspectResponse, ExecConfig};
 use knot_core::agent::{
     ADDRESSES_PATH,
     system::{BOOT_PATH, Boot, ORIGIN_PATH, Origin},
     workspace::{DEPENDENCIES_PATH, SERVICES_PATH, SETTINGS_PATH},
 };
-use knot_engine::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError};
+use knot_engine::{Instance, InstanceSpec, Labels, Progress, ServiceSpec, StartError, State};
 use tracing::warn;
 
 use super::{MAX_REMEMBERED, kept::Kept, provide::Opened};
@@ -16,7 +16,7 @@ use crate::docker::{
     Docker,
     agent::{AGENT_PATH, Source},
     container::Container,
-    engine::{Access, Client, EngineResult, Entry},
+    engine::{Access, Client, EngineResult, Entry, Kind, state},
     image::{self, Image},
     names::{Claim, SystemName},
     network,
@@ -75,12 +75,14 @@ impl Docker {
         let claim = Claim::Instance(labels.generation, labels.config_hash.clone());
         let id = &kept.container;
         let name = SystemName { claim, ..kept.name.clone() };
-        client.rename(id, &name.to_string()).await.map_err(failed)?;
-        let complete = async {
+        let start = async {
+            // Before the claim, so that the previous run's log never counts as that of this instance.
             self.write_boot(client, id, &boot, &system.origin).await.map_err(failed)?;
-            settings.upload(client, id).await.map_err(failed)
+            client.rename(id, &name.to_string()).await.map_err(failed)?;
+            let complete = async { settings.upload(client, id).await.map_err(failed) };
+            self.start_after(client, spec, id, complete, progress).await
         };
-        let started = self.start_after(client, spec, id, complete, progress).await;
+        let started = start.await;
         if stop::needs_clean_up(&started) {
             self.take_back_boot(client, id).await;
         }
@@ -148,6 +150,18 @@ impl Docker {
         client.unpack(container, "/", &entries).await?;
         self.systems.trust_agent(container);
         Ok(())
+    }
+
+    /// Returns whether a container is a system that has not carried out its boot. Its log then ends with the previous run,
+    /// which may have had other secrets. Also returns `true` if the engine cannot tell.
+    pub(in crate::docker) async fn has_stale_log(
+        client: &Client,
+        container: &str,
+        details: &ContainerInspectResponse,
+    ) -> bool {
+        details.name.as_deref().and_then(SystemName::parse).is_some()
+            && details.state.clone().map(state) != Some(State::Running)
+            && !matches!(client.kind(container, BOOT_PATH).await, Ok(Kind::Missing))
     }
 
     /// Removes the secrets and the claim of a start that has failed. If this fails, the next start replaces both.
