@@ -1,5 +1,5 @@
 #!/bin/sh
-# Usage: histories.sh VERB NUMBER. One step of a generated history, in the directory with all its clones.
+# Usage: steps.sh VERB NUMBER. One step of a generated history, in the directory with all its clones.
 #
 # $APP is the address of a repository, whose submodule is $LIB. `home` has the git settings of the space, and `.` those of
 # everybody else. A step of the space may fail, as after a shallow fetch, and then leaves a clean checkout.
