@@ -39,6 +39,7 @@ pub enum Layer {
     Docker,
     Glibc,
     Redis,
+    Nginx,
     Django,
     Vite,
     /// One small file that no other image has. An engine must download all layers above it again.

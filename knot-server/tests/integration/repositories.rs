@@ -19,6 +19,7 @@ mod first_day;
 mod gallery;
 mod generated;
 mod images;
+mod name_server;
 pub(crate) mod one_command;
 mod outbound;
 mod rebuilds;
