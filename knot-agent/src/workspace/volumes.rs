@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use knot_protocol::agent::workspace::DevContainer;
+use knot_protocol::agent::workspace::{DevContainer, OTHER_VOLUMES};
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -20,9 +20,6 @@ use rustix::{
 
 use super::binds::Binds;
 use crate::{engine, image_files, program::CommandContext, temporary};
-
-/// The directory with the volumes that nothing mounts elsewhere in the space.
-const OTHER_VOLUMES: &str = "/.volumes";
 
 /// Prepares all volumes and binds. Returns the problems.
 pub(super) fn prepare(

@@ -13,6 +13,8 @@ pub const SETTINGS_PATH: &str = "/.knot-settings";
 pub const ANNOUNCEMENT_PATH: &str = "/dev/.knot-services";
 /// Replaces [`ANNOUNCEMENT_PATH`] in a container of an older release, or with the `/dev` of its host. The agent removes it.
 pub const SERVICES_PATH: &str = "/.knot-services";
+/// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
+pub const OTHER_VOLUMES: &str = "/.volumes";
 /// The argument with which the agent's program changes `/etc/hosts`. An address and its names follow.
 pub const SET_HOSTS: &str = "--set-hosts";
 /// The variable of a service in which the agent's program must be the name server.

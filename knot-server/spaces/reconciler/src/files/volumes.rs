@@ -25,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use knot_core::agent::workspace::OTHER_VOLUMES;
 use knot_core::with_causes;
 use knot_core::{
     id::{Author, Id, ServerId},
@@ -50,8 +51,6 @@ use crate::context::Context;
 
 /// The name of the volume with the home directory of a development container's user.
 pub(crate) const HOME_VOLUME: &str = "user-home";
-/// The directory with the volumes that a space has, but that nothing mounts elsewhere in it.
-pub(crate) const OTHER_VOLUMES: &str = "/.volumes";
 /// The mount point of the space's newest previous changes.
 pub(crate) const PREVIOUS_PATH: &str = "/.previous";
 
